@@ -38,13 +38,14 @@ impl Client {
         Ok(())
     }
 
-    /// The members of the cluster.
+    /// The members of the cluster as they are now. What a member that is behind would say may be of one that was
+    /// at the same address before.
     ///
     /// # Errors
     ///
     /// In words, as for all calls here: there is nothing that a caller could tell apart.
     pub async fn member_list(&mut self) -> Result<Vec<pb::Member>, String> {
-        let request = pb::MemberListRequest::default();
+        let request = pb::MemberListRequest { linearizable: true };
         let ask = |channel| async move { ClusterClient::new(channel).member_list(request).await };
         Ok(self.administer(ask).await?.members)
     }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use tokio::time::{Instant, sleep};
 
 use super::Cluster;
@@ -13,6 +13,7 @@ use crate::ops::Call;
 const SERVE_TIME: Duration = Duration::from_secs(60);
 /// How long one question to a member may take.
 const ASK_TIME: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_millis(50);
 
 impl Cluster {
     /// The member that says of itself that it leads, in the highest term.
@@ -32,15 +33,24 @@ impl Cluster {
             .map(|(_, member)| member)
     }
 
-    /// The id by which the cluster knows a member.
+    /// The id by which the cluster knows a member. One that has just been started may take a while to say it.
     ///
     /// # Errors
     ///
     /// When the member does not say it.
     pub async fn id(&self, member: usize) -> Result<u64> {
+        let end = Instant::now() + SERVE_TIME;
         let mut client = Client::new(self.target(member), ASK_TIME);
-        let status = client.status().await.map_err(anyhow::Error::msg);
-        Ok(status.with_context(|| format!("id of member {member}"))?.id)
+        loop {
+            match client.status().await {
+                Ok(status) => return Ok(status.id),
+                Err(failure) if Instant::now() > end => {
+                    let failure = anyhow::Error::msg(failure);
+                    return Err(failure.context(format!("id of member {member}")));
+                }
+                Err(_) => sleep(PAUSE).await,
+            }
+        }
     }
 
     /// Waits until every member answers a linearizable read. One that was allowed to end by itself may do so a
@@ -77,7 +87,7 @@ impl Cluster {
                         "member {member} does not serve within {SERVE_TIME:?}: {failure:?}"
                     );
                 }
-                sleep(Duration::from_millis(50)).await;
+                sleep(PAUSE).await;
             }
         }
         Ok(())

@@ -36,19 +36,21 @@ const TRANSFER_LAG_MAX: u64 = 1024;
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Member {
-    /// The members of the cluster.
+    /// The members of the cluster, as this member knows them or as they are by now. As it was applied: what
+    /// the log says after that may yet be taken back.
     pub async fn members(&self, linearizable: bool) -> Result<Vec<PbMember>> {
-        if !linearizable {
-            return Ok(self.members_now());
+        if linearizable {
+            self.read_barrier().await?;
         }
-        self.read_barrier().await?;
-        // As it was applied: what the log says after that may yet be taken back.
-        let (_, membership) = self.0.mvcc.membership().ok_or(Error::Unhealthy)?;
+        let Some((_, membership)) = self.0.mvcc.membership() else {
+            return Ok(Vec::new());
+        };
         let membership = decode_membership(&membership);
         let membership = membership.map_err(|error| Error::Internal(error.to_string()))?;
         Ok(members_of(&membership))
     }
 
+    /// The members that this one works with: a change counts before it is committed.
     pub(super) fn members_now(&self) -> Vec<PbMember> {
         members_of(&self.membership())
     }
@@ -344,7 +346,7 @@ impl Member {
     }
 
     /// Hands leadership over before a graceful stop, when somebody can take it.
-    pub(super) async fn hand_over(&self) {
+    pub async fn hand_over(&self) {
         if !self.is_leader() {
             return;
         }

@@ -4,11 +4,13 @@
     reason = "real members in this process, and tasks of the test's own"
 )]
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
+use openraft::ChangeMembers;
 use seams::Seams;
 use support::{Cluster, eventually, get, put};
 use tokio::time::timeout;
@@ -19,6 +21,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::Member;
+use crate::consensus::types::Node;
 use crate::error::Error;
 use crate::metrics::To;
 use crate::pb::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -265,4 +268,23 @@ async fn a_change_that_was_carried_out_although_its_answer_was_lost_is_no_error(
     assert_eq!(reply.members.len(), 2);
     let refused = leader.change_membership(remove(false)).await;
     assert_eq!(refused.unwrap_err(), Error::MemberNotFound);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_that_may_yet_be_taken_back_is_not_told() {
+    let mut cluster = Cluster::start(3).await;
+    let leader = cluster.leader().await;
+    for other in [(leader + 1) % 3, (leader + 2) % 3] {
+        cluster.stop(other).await;
+    }
+    let leader = cluster.member(leader);
+    let raft = leader.consensus().raft.clone();
+    let newcomer = ChangeMembers::AddNodes(BTreeMap::from([(1, Node::default())]));
+    let change = tokio::spawn(async move { raft.change_membership(newcomer, true).await });
+    eventually("a change in the log", || async {
+        (leader.members_now().len() == 4).then_some(())
+    })
+    .await;
+    assert_eq!(leader.members(false).await.unwrap().len(), 3);
+    change.abort();
 }
