@@ -157,6 +157,8 @@ pub(super) struct Session<C, S> {
     unanswered: VecDeque<Instant>,
     heard: Instant,
     silence: Pin<Box<Sleep>>,
+    /// Whether the peer has closed the connection.
+    is_closed: bool,
 }
 
 impl<C, S> Session<C, S>
@@ -172,7 +174,14 @@ where
             unanswered: VecDeque::new(),
             heard: Instant::now(),
             silence: Box::pin(sleep(SILENCE_MAX)),
+            is_closed: false,
         }
+    }
+
+    /// The connection, for another session. One that is closed, or on which an answer is to come, is of no more use.
+    pub(super) fn into_connection(self) -> Option<C> {
+        let is_free = !self.is_closed && self.unanswered.is_empty();
+        is_free.then_some(self.connection)
     }
 
     /// Sends what there is, as far as the connection takes it.
@@ -219,6 +228,7 @@ where
         }
         if let Poll::Ready(reply) = self.connection.poll_next_unpin(context) {
             self.heard = Instant::now();
+            self.is_closed = reply.is_none();
             let sent = self.unanswered.pop_front().unwrap_or(self.heard);
             return Poll::Ready(reply.map(|reply| Ok((reply?, sent))));
         }
@@ -279,6 +289,26 @@ mod tests {
         let (answers, ()) = tokio::join!(session.collect::<Vec<_>>(), answering);
         assert_eq!(answers.len(), 3);
         assert!(answers.iter().all(Result::is_ok));
+    }
+
+    #[tokio::test]
+    async fn a_connection_serves_one_session_after_the_other_until_it_is_closed() {
+        let (mut leader, mut follower) = connection(1 << 20);
+        for index in 1..3 {
+            let mut session = Session::new(leader, stream::iter([request(index, 1)]));
+            let answering = async {
+                assert_eq!(follower.next().await.unwrap().unwrap(), request(index, 1));
+                follower.send(AppendReply::default()).await.unwrap();
+            };
+            let (answer, ()) = tokio::join!(session.next(), answering);
+            answer.unwrap().unwrap();
+            leader = session.into_connection().unwrap();
+        }
+        let mut session = Session::new(leader, stream::iter([request(3, 1)]));
+        assert!(session.next().now_or_never().is_none());
+        drop(follower);
+        assert!(session.next().await.is_none());
+        assert!(session.into_connection().is_none());
     }
 
     #[tokio::test(start_paused = true)]

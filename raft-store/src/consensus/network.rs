@@ -21,7 +21,7 @@ use openraft::raft::{
 use openraft::{OptionalSend, RPCTypes, RaftNetworkFactory, RaftNetworkV2};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
-use seams::Tasks;
+use seams::{Tasks, lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
@@ -155,6 +155,7 @@ impl Network {
             name: reach::name_of(target, node),
             heartbeat,
             heartbeats: Heartbeats::default(),
+            appends: Mutex::default(),
             client: self.peers.client(target, node),
             node: node.clone(),
             figures: Figures::new(&self.metrics, target, heartbeat),
@@ -182,6 +183,9 @@ pub struct Link {
     name: String,
     heartbeat: bool,
     heartbeats: Heartbeats,
+    /// The connection for appends, between two streams: a new leader looks for the last entry that a peer shares
+    /// with it by one stream after the other, and commits nothing before it is found.
+    appends: Mutex<Option<Leading>>,
     client: Client,
     node: Node,
     figures: Figures,
@@ -228,6 +232,14 @@ impl Figures {
 }
 
 impl Link {
+    /// A new connection for appends.
+    async fn connect(&self) -> Rpc<Leading> {
+        let connecting = self.network.peers.appends(self.target, &self.node);
+        let connecting = async { connecting.await.map(tonic::Response::new) };
+        self.within(RPCTypes::AppendEntries, SETUP_TIMEOUT, connecting)
+            .await
+    }
+
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
         RPCError::Timeout(RaftTimeout {
             action,
@@ -385,11 +397,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let spare = Arc::<Spare>::default();
             let input = outgoing::paced(input, &self.network.awaited, spare.clone(), is_known);
             let requests = input.map(append_to_pb).boxed();
-            let connecting = self.network.peers.appends(self.target, &self.node);
-            let connecting = async { connecting.await.map(tonic::Response::new) };
-            let connection = self
-                .within(RPCTypes::AppendEntries, SETUP_TIMEOUT, connecting)
-                .await?;
+            let kept = lock(&self.appends).take();
+            let connection = match kept {
+                Some(connection) => connection,
+                None => self.connect().await?,
+            };
             let answers = Answers {
                 replies: Session::new(connection, requests),
                 target,
@@ -397,6 +409,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 acknowledged,
                 spare,
                 followers: self.network.followers.clone(),
+                kept: &self.appends,
             };
             let answers = stream::unfold(
                 Some(answers),
@@ -517,26 +530,35 @@ fn failed_snapshot(status: &Status) -> RPCError<TypeConfig> {
 }
 
 /// The answers of a peer to a stream of appends.
-struct Answers {
+struct Answers<'s> {
     replies: Session<Leading, BoxStream<'static, peer::AppendRequest>>,
     target: u64,
     vote: Vote,
     acknowledged: Arc<Acknowledged>,
     spare: Arc<Spare>,
     followers: Followers,
+    /// Where the connection goes afterwards.
+    kept: &'s Mutex<Option<Leading>>,
 }
 
-impl Answers {
+impl Answers<'_> {
     /// The next one, and those after it if there can be any; `None` when the peer ended the stream.
     async fn next(mut self) -> Option<(Rpc<StreamAppendResult<TypeConfig>>, Option<Self>)> {
-        let (reply, sent) = match self.replies.next().await? {
-            Ok(answer) => answer,
-            Err(error) => return Some((Err(RPCError::Network(NetworkError::new(&error))), None)),
+        let (reply, sent) = match self.replies.next().await {
+            Some(Ok(answer)) => answer,
+            Some(Err(error)) => {
+                return Some((Err(RPCError::Network(NetworkError::new(&error))), None));
+            }
+            None => {
+                *lock(self.kept) = self.replies.into_connection();
+                return None;
+            }
         };
         let answer = append_result(reply);
         let answer =
             answer.and_then(|result| self.acknowledged.check(self.target, self.vote, result));
         let Ok(Ok(last)) = &answer else {
+            // The peer ends the connection of a request that it refuses.
             return Some((answer, None));
         };
         self.spare
