@@ -55,7 +55,7 @@ const SILENCE: Duration = Duration::from_millis(500);
 const FIRST_SILENCE: Duration = Duration::from_millis(300);
 
 /// Between two looks at who is silent.
-const LOOK: Duration = Duration::from_millis(200);
+const LOOK: Duration = Duration::from_millis(250);
 
 /// Between two looks whether the API server is ready.
 const BOOTSTRAP_LOOK: Duration = Duration::from_millis(100);
@@ -335,6 +335,6 @@ async fn look_while_leading(member: &Member, sender: &watch::Sender<BTreeSet<Str
             *known = silent;
             is_news
         });
-        sleep(LOOK).await;
+        sleep(member.seams().clock.until_tick(LOOK)).await;
     }
 }

@@ -62,7 +62,7 @@ impl Manifests {
                     tell(&self.dir, &done.troubles, &told, is_new);
                     (seen, told) = (Some(stamp), done.troubles);
                 }
-                sleep(LOOK).await;
+                sleep(self.seams.clock.until_tick(LOOK)).await;
             }
         };
         tokio::select! {

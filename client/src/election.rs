@@ -303,10 +303,12 @@ impl Elector {
         spec.renew_time = Some(now);
     }
 
-    /// Renews the Lease until it is lost, which yields nothing, or the term is to end. Attempts begin a retry
-    /// period apart; one without an answer is given up in time for others.
+    /// Renews the Lease until it is lost, which yields nothing, or the term is to end. There is an attempt in each
+    /// retry period; one without an answer is given up in time for others.
     async fn renew(&self, mut held: Held, scope: &Tasks) -> Option<Held> {
-        let mut next = Instant::now() + self.config.retry_period;
+        // All Leases of a cluster are renewed at the same moments: the store writes them at once.
+        let next_tick = || Instant::now() + self.seams.clock.until_tick(self.config.retry_period);
+        let mut next = next_tick();
         loop {
             let end = held.renewed + self.config.renew_deadline;
             tokio::select! {
@@ -324,11 +326,11 @@ impl Elector {
                 return None;
             }
             let until = end.min(started + self.config.attempt());
+            next = next_tick();
             let renewed = tokio::select! {
                 renewed = timeout_at(until, self.renew_once(&held)) => renewed,
                 () = scope.cancelled() => return Some(held),
             };
-            next = started + self.config.retry_period;
             match renewed {
                 Ok(Ok(lease)) => {
                     held.lease = lease;

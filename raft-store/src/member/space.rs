@@ -221,9 +221,10 @@ pub(super) async fn watch(member: Member) {
         }
         member.0.disk_short.store(stand.short, Ordering::Relaxed);
         member.tend_alarms(stand.short, &mut quota_warned).await;
+        let pause = member.seams().clock.until_tick(TICK);
         tokio::select! {
             () = member.tasks().cancelled() => return,
-            () = sleep(TICK) => {}
+            () = sleep(pause) => {}
         }
     }
 }

@@ -84,7 +84,7 @@ pub(super) fn start(member: &Member) {
     tasks.core("belonging", belonging::watch(member.clone()));
 }
 
-/// Runs `work` after each `period` until the member stops.
+/// Runs `work` once in each `period` until the member stops.
 fn every<F>(
     name: &'static str,
     period: Duration,
@@ -96,9 +96,10 @@ fn every<F>(
     let member = member.clone();
     member.tasks().clone().core(name, async move {
         loop {
+            let pause = member.seams().clock.until_tick(period);
             tokio::select! {
                 () = member.tasks().cancelled() => return,
-                () = sleep(period) => {}
+                () = sleep(pause) => {}
             }
             tokio::select! {
                 () = member.tasks().cancelled() => return,
