@@ -108,6 +108,7 @@ impl Serving {
 
     /// Takes no more requests, ends watches and finishes what is under way.
     pub(crate) async fn shutdown(self) {
+        self.api.tasks.shutdown().await;
         self.tasks.shutdown().await;
     }
 }
@@ -135,7 +136,7 @@ pub(crate) async fn start(
     let mut parts = parts(config, name, seams, &tasks)?;
     parts.encryption = encryption(config, seams, &tasks)?;
     let api = Api::start(store, parts, seams, &tasks);
-    let bound = server::serve(listener, tls, api.clone(), &tasks)?;
+    let bound = server::serve(listener, tls, api.clone())?;
     tracing::info!(%bound, "the API is served");
     let delay = config.shutdown_delay_duration.0;
     Ok(Serving { tasks, api, delay })

@@ -71,11 +71,13 @@ async fn serve(config: &ServerConfig) -> Result<()> {
     store::until_told(&member, &mut signals).await?;
     let bound = config.store.shutdown_timeout.0 + serving.delay();
     let drain = async {
-        // Whoever takes over needs the store to do so.
+        // The store's leadership goes first: whoever takes over the rest writes there.
+        member.hand_over().await;
         control_plane.shutdown().await;
         serving.leave().await;
-        // The store's leadership goes first, so that the other masters lose no time with it.
-        tokio::join!(serving.shutdown(), member.shutdown());
+        // Requests that are under way need the store.
+        serving.shutdown().await;
+        member.shutdown().await;
         tasks.shutdown().await;
     };
     signals.drain(bound, drain).await;

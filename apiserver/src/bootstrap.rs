@@ -79,8 +79,7 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str) -> Doc {
 /// Makes what is missing and keeps it, until the tasks end.
 pub fn keep(api: &Arc<Api>) {
     endpoints::keep(api);
-    let (api, owner) = (api.clone(), api.tasks.clone());
-    owner.clone().spawn("bootstrap", async move {
+    api.keep("bootstrap", |api| async move {
         let mut pause = FIRST_RETRY;
         loop {
             match ensure(&api).await {
@@ -92,10 +91,7 @@ pub fn keep(api: &Arc<Api>) {
                     tracing::warn!(%status, "the cluster's own objects could not be made")
                 }
             }
-            tokio::select! {
-                () = sleep(pause) => {}
-                () = owner.cancelled() => return,
-            }
+            sleep(pause).await;
         }
     });
 }

@@ -318,8 +318,7 @@ impl Flow {
 
     /// Follows what is stored, and lets levels borrow, until the tasks end.
     pub fn follow(api: &Arc<Api>) {
-        let (api, owner) = (api.clone(), api.tasks.clone());
-        owner.clone().spawn("priority-and-fairness", async move {
+        api.keep("priority-and-fairness", |api| async move {
             let (mut seen, mut divided) = (None, api.seams.clock.now());
             loop {
                 api.memory.look(&*api.seams.disk);
@@ -333,10 +332,7 @@ impl Flow {
                     divided = now;
                     api.flow.borrow(now, &api.metrics);
                 }
-                tokio::select! {
-                    () = sleep(LOOK_INTERVAL) => {}
-                    () = owner.cancelled() => return,
-                }
+                sleep(api.seams.clock.until_tick(LOOK_INTERVAL)).await;
             }
         });
     }

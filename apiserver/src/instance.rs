@@ -51,7 +51,7 @@ pub struct Api {
     pub seams: Seams,
     /// The name of this server, for audits.
     pub name: String,
-    /// Who owns what runs for requests.
+    /// Who owns what runs for requests. They read what the server follows, which goes on until they have ended.
     pub tasks: Tasks,
     /// What every cluster has was there once: until then nobody but masters may do anything.
     pub is_bootstrapped: AtomicBool,
@@ -146,8 +146,10 @@ fn authorizer(wanted: Vec<Wanted>, storage: &Arc<Storage>, rbac: &Arc<Rbac>) -> 
 }
 
 impl Api {
-    /// An API server over a store, serving the built-in resources.
+    /// An API server over a store, serving the built-in resources. To end it in good order, shut down its
+    /// [`tasks`](Self::tasks) before those that it is given.
     pub fn start(store: Arc<dyn Store>, parts: Parts, seams: &Seams, tasks: &Tasks) -> Arc<Self> {
+        let requests = tasks.child();
         let metrics = Arc::new(Metrics::default());
         let auditor = parts.audit;
         let auditor = auditor.map(|config| Auditor::start(config, &metrics, seams, tasks));
@@ -166,6 +168,7 @@ impl Api {
             parts.compaction_interval,
             seams,
             tasks,
+            &requests,
         );
         let lookup = Lookup {
             objects: storage.clone(),
@@ -184,7 +187,7 @@ impl Api {
             leases: Leases::new(store),
             seams: seams.clone(),
             name: parts.name,
-            tasks: tasks.clone(),
+            tasks: requests,
             is_bootstrapped: AtomicBool::new(false),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),
             authorizer,
@@ -220,6 +223,17 @@ impl Api {
     /// Whether clients are to go elsewhere.
     pub fn is_leaving(&self) -> bool {
         self.leaving.load(Ordering::Relaxed) || self.tasks.is_cancelled()
+    }
+
+    /// Does something until the server ends; what is under way then is given up.
+    pub fn keep<F>(self: &Arc<Self>, name: &'static str, work: impl FnOnce(Arc<Self>) -> F)
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (ends, work) = (self.tasks.token(), work(self.clone()));
+        self.tasks.spawn(name, async move {
+            ends.run_until_cancelled(work).await;
+        });
     }
 
     /// What is stored, as fresh as the watch cache.

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -60,20 +61,15 @@ pub struct Peer {
     pub leave: Notify,
 }
 
-/// Serves connections of a listener until the tasks end.
+/// Serves connections of a listener until the server's tasks end.
 ///
 /// # Errors
 ///
 /// If the listener has no address.
-pub fn serve(
-    mut listener: Box<dyn Listener>,
-    tls: Tls,
-    api: Arc<Api>,
-    tasks: &Tasks,
-) -> io::Result<SocketAddr> {
+pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Result<SocketAddr> {
     let bound = listener.local_addr()?;
-    let owner = tasks.clone();
-    tasks.spawn("accept", async move {
+    let owner = api.tasks.clone();
+    owner.clone().spawn("accept", async move {
         loop {
             let accepted = tokio::select! {
                 accepted = listener.accept() => accepted,
@@ -81,8 +77,7 @@ pub fn serve(
             };
             match accepted {
                 Ok((stream, address)) => {
-                    let connection =
-                        connection(stream, address, tls.clone(), api.clone(), owner.clone());
+                    let connection = connection(stream, address, tls.clone(), api.clone());
                     owner.spawn("connection", connection);
                 }
                 Err(error) => {
@@ -95,13 +90,8 @@ pub fn serve(
     Ok(bound)
 }
 
-async fn connection(
-    stream: BoxedStream,
-    address: SocketAddr,
-    tls: Tls,
-    api: Arc<Api>,
-    tasks: Tasks,
-) {
+async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc<Api>) {
+    let tasks = api.tasks.clone();
     let stream = match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -125,7 +115,9 @@ async fn connection(
     let scope = api.storage.quorum.scope();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());
-        async move { Ok::<_, Infallible>(handler::handle(&api, &peer, request).await) }
+        // In a box, because it is large: HTTP/2 would keep its room for as long as the answer lasts, as that to a watch.
+        let handled = async move { handler::handle(&api, &peer, request).await };
+        handled.map(Ok::<_, Infallible>).boxed()
     });
     let builder = builder(&tasks);
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
@@ -182,6 +174,19 @@ mod tests {
     use seams::Seams;
 
     use super::*;
+    use crate::testing::{PATIENCE, Server};
+
+    #[tokio::test]
+    async fn what_is_under_way_is_finished_while_the_server_ends() {
+        const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+        let server = Server::start().await;
+        server.api.tasks.cancel();
+        let made = server.ask("POST", MAPS, r#"{"metadata":{"name":"a"}}"#);
+        made.await.ok();
+        // Who asks for the latest waits until the server has followed the store that far.
+        let list = timeout(PATIENCE, server.ask("GET", MAPS, "")).await;
+        assert!(list.unwrap().ok().to_string().contains(r#""name":"a""#));
+    }
 
     #[tokio::test]
     async fn headers_may_be_as_long_as_go_takes_them() {

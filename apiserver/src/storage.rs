@@ -84,13 +84,14 @@ pub struct Storage {
 
 impl Storage {
     /// Storage of some resources, by group and name, and of an interval of their past (0: of all). It is
-    /// filled as soon as the store answers.
+    /// filled as soon as the store answers, and followed as long as `tasks`; clients are sent away with `requests`.
     pub fn start(
         store: Arc<dyn Store>,
         sources: Vec<((String, String), Source)>,
         past: Duration,
         seams: &Seams,
         tasks: &Tasks,
+        requests: &Tasks,
     ) -> Arc<Self> {
         let mut by_name: HashMap<String, HashMap<String, _>> = HashMap::new();
         for ((group, resource), source) in &sources {
@@ -102,7 +103,7 @@ impl Storage {
         cache.follow(seams, tasks);
         compaction::keep(&cache, store.clone(), tasks);
         Arc::new(Self {
-            quorum: Quorum::of(&cache, store.clone(), tasks),
+            quorum: Quorum::of(&cache, store.clone(), requests),
             writer: Writer {
                 store,
                 cache: cache.clone(),

@@ -167,7 +167,7 @@ impl Server {
         let seams = &self.api.seams;
         let tls = Tls::load(cert, key, &*seams.disk).unwrap();
         let listener = seams.net.listen("127.0.0.1:0").await.unwrap();
-        server::serve(listener, tls, self.api.clone(), &self.tasks).unwrap()
+        server::serve(listener, tls, self.api.clone()).unwrap()
     }
 
     /// The store.

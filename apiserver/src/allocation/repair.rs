@@ -29,8 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Looks, and repairs, until the tasks end.
 pub fn keep(api: &Arc<Api>) {
-    let (api, owner) = (api.clone(), api.tasks.clone());
-    owner.clone().spawn("repair-allocations", async move {
+    api.keep("repair-allocations", |api| async move {
         loop {
             let pause = match look(&api).await {
                 Ok(()) => INTERVAL,
@@ -39,10 +38,7 @@ pub fn keep(api: &Arc<Api>) {
                     RETRY
                 }
             };
-            tokio::select! {
-                () = sleep(pause) => {}
-                () = owner.cancelled() => return,
-            }
+            sleep(pause).await;
         }
     });
 }

@@ -47,16 +47,16 @@ pub(super) fn keep(api: &Arc<Api>) {
         return;
     };
     owner.clone().spawn("apiserver-lease", async move {
-        let mut seen = Seen::new();
-        loop {
-            if let Err(status) = turn(&api, address, &mut seen).await {
-                tracing::debug!(%status, "the addresses of the API could not be kept");
+        let kept = async {
+            let mut seen = Seen::new();
+            loop {
+                if let Err(status) = turn(&api, address, &mut seen).await {
+                    tracing::debug!(%status, "the addresses of the API could not be kept");
+                }
+                sleep(api.seams.clock.until_tick(INTERVAL)).await;
             }
-            tokio::select! {
-                () = sleep(INTERVAL) => {}
-                () = owner.cancelled() => break,
-            }
-        }
+        };
+        owner.token().run_until_cancelled(kept).await;
         // Should the store be gone already, others notice soon enough.
         let _ = timeout(FAREWELL, leave(&api)).await;
     });
