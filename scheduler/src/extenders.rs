@@ -111,13 +111,12 @@ impl Extenders {
         }
     }
 
-    /// Whether anybody has a say about nodes for a pod.
-    pub(crate) fn concerns(&self, pod: &Pod) -> bool {
-        // To a pod that is not known yet asking is refused, so that it is tried again.
-        self.pod(pod).map_or(true, |pod| {
-            let mut interested = self.interested(&pod);
-            interested.any(|(one, _)| !one.filter.is_empty() || !one.prioritize.is_empty())
-        })
+    /// Whether anybody has a say about nodes for a pod. Fails for one that is not known here yet: it is to be
+    /// tried again, or nobody could be asked who makes way for it.
+    pub(crate) fn concerns(&self, pod: &Pod) -> Result<bool, String> {
+        let pod = self.pod(pod)?;
+        let mut interested = self.interested(&pod);
+        Ok(interested.any(|(one, _)| !one.filter.is_empty() || !one.prioritize.is_empty()))
     }
 
     fn pod(&self, pod: &Pod) -> Result<Arc<core::Pod>, String> {

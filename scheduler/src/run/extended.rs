@@ -21,9 +21,17 @@ impl Term {
         seed: u64,
         laps: &mut Laps<'_>,
     ) -> Attempt {
-        let concerned = self.writer.extenders.as_ref();
-        let concerned = concerned.filter(|extenders| extenders.concerns(&info.pod));
         let (start, mut said) = (self.next_start, Said::default());
+        let failed = |error| Attempt {
+            decision: Decision::Error(error),
+            next_start: start,
+        };
+        let extenders = self.writer.extenders.as_ref();
+        let concerned = extenders.map_or(Ok(false), |extenders| extenders.concerns(&info.pod));
+        let concerned = match concerned {
+            Ok(concerned) => extenders.filter(|_| concerned),
+            Err(error) => return failed(error),
+        };
         loop {
             let turn = Turn {
                 start,
@@ -42,10 +50,7 @@ impl Term {
                 None => Ok(()),
             };
             if let Err(error) = asked {
-                return Attempt {
-                    decision: Decision::Error(error),
-                    next_start: start,
-                };
+                return failed(error);
             }
         }
     }
