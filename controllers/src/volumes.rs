@@ -159,8 +159,8 @@ pub struct VolumeSpec {
     pub csi: Option<CsiSource>,
     /// The directory on some machine that it is.
     pub host_path: Option<HostPath>,
-    /// Whether it is an NFS export.
-    pub nfs: Option<Present>,
+    /// The export of NFS that it is.
+    pub nfs: Option<Export>,
     /// Whether it is a disk behind iSCSI.
     pub iscsi: Option<Present>,
     /// Whether it is a disk behind Fibre Channel.
@@ -185,6 +185,16 @@ pub struct CsiSource {
 #[serde(default)]
 pub struct HostPath {
     /// Where it is.
+    pub path: String,
+}
+
+/// An export of NFS.
+#[derive(Debug, Clone, Default, PartialEq, Deserialize)]
+#[serde(default)]
+pub struct Export {
+    /// Who exports it.
+    pub server: String,
+    /// What it is called there.
     pub path: String,
 }
 

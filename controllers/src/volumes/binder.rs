@@ -5,19 +5,24 @@ mod edit;
 mod matching;
 mod plan;
 mod plugins;
+mod recycler;
 #[cfg(test)]
 mod stories;
 
-use std::sync::Arc;
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, errors};
-use k8s_openapi::api::core::v1::{PersistentVolume, PersistentVolumeClaim};
+use k8s_openapi::api::core::v1::{self as core, PersistentVolume, PersistentVolumeClaim};
 use kube::api::{Api, DeleteParams, PostParams};
+use seams::lock;
+use serde_json::Value;
 
 use self::plan::{ClaimWorld, Step, VolumeWorld};
 use self::plugins::Deleter;
+use self::recycler::Recycler;
 use super::{Claim, Class, Volume, claim_keys, is_pod_terminated};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
@@ -45,7 +50,11 @@ pub struct Binder {
     claims: Informer<Claim>,
     volumes: Informer<Volume>,
     classes: Informer<Class>,
-    pods: Index<Pod>,
+    pods: Informer<Pod>,
+    /// The pods that use a claim.
+    users: Index<Pod>,
+    /// By the names of volumes, the ids of the pods that this process started to empty them.
+    recyclers: Mutex<HashMap<String, String>>,
     _subscriptions: [Subscription; 4],
 }
 
@@ -67,7 +76,9 @@ impl Controller for Binder {
                 wake_by_classes(&classes, &claims, queue),
                 wake_by_pods(&pods, queue),
             ],
-            pods: pods.index("claim", claim_keys),
+            users: pods.index("claim", claim_keys),
+            pods,
+            recyclers: Mutex::default(),
             claims,
             volumes,
             classes,
@@ -130,10 +141,13 @@ fn wake_by_classes(
     })
 }
 
-/// What a claim says of the pods it waits for follows the pods.
+/// What a claim says of the pods it waits for follows the pods, and a volume is free once one has emptied it.
 fn wake_by_pods(pods: &Informer<Pod>, queue: &Queue<Wake>) -> Subscription {
     let queue = queue.clone();
     pods.on_change(move |old, new| {
+        if let Some(volume) = new.and_then(|pod| recycler::ended_for(pod)) {
+            queue.add(Wake::Volume(volume.into()));
+        }
         let Some(pod) = new.filter(|_| old.is_none()) else {
             return;
         };
@@ -199,7 +213,7 @@ impl Binder {
     }
 
     fn waiting_pods(&self, claim: &Claim) -> Vec<String> {
-        let pods = self.pods.get(&claim.key());
+        let pods = self.users.get(&claim.key());
         let waits = |pod: &&Arc<Pod>| !is_pod_terminated(pod) && pod.spec.node_name.is_empty();
         let pods = pods.iter().filter(waits);
         pods.map(|pod| pod.name().to_string()).collect()
@@ -230,6 +244,7 @@ impl Binder {
         let world = VolumeWorld {
             using_pods: self.using_pods(&volume),
             has_namesake: namesake.is_some(),
+            recycler: self.recycler(name),
             volume: volume.clone(),
             claim: claim.clone(),
         };
@@ -265,10 +280,19 @@ impl Binder {
 
     fn using_pods(&self, volume: &Volume) -> Vec<String> {
         let key = volume.claim_key().unwrap_or_default();
-        let pods = self.pods.get(&key);
+        let pods = self.users.get(&key);
         let pods = pods.iter().filter(|pod| !is_pod_terminated(pod));
         pods.map(|pod| format!("{}/{}", pod.namespace(), pod.name()))
             .collect()
+    }
+
+    /// What has become of the pod that empties a volume.
+    fn recycler(&self, volume: &str) -> Option<Recycler> {
+        let pod = self
+            .pods
+            .get(recycler::NAMESPACE, &recycler::name(volume))?;
+        let is_ours = lock(&self.recyclers).get(volume).map(String::as_str) == Some(pod.uid());
+        Some(Recycler::of(&pod, is_ours))
     }
 
     /// Carries steps out, one after the other.
@@ -325,9 +349,42 @@ impl Binder {
                 }
             }
             Step::Delete(deleter) => self.delete(deleter, judged, written).await?,
+            Step::Recycle(pod) => {
+                if let Some(volume) = &judged.volume {
+                    self.recycle(volume.name(), *pod).await?;
+                }
+            }
+            Step::EndRecycler => {
+                if let Some(volume) = &judged.volume {
+                    let pods = self.recycler_pods();
+                    let name = recycler::name(volume.name());
+                    errors::if_found(pods.delete(&name, &DeleteParams::default()).await)?;
+                    lock(&self.recyclers).remove(volume.name());
+                }
+            }
             Step::Fail(why) => return Err(Error::other(why)),
         }
         Ok(())
+    }
+
+    fn recycler_pods(&self) -> Api<core::Pod> {
+        Api::namespaced(self.context.client.clone(), recycler::NAMESPACE)
+    }
+
+    /// Starts the pod that empties a volume.
+    async fn recycle(&self, volume: &str, pod: Value) -> Result<(), Error> {
+        let pod = serde_json::from_value(pod).map_err(|error| Error::other(error.to_string()))?;
+        let pods = self.recycler_pods();
+        match pods.create(&PostParams::default(), &pod).await {
+            Ok(made) => {
+                let uid = made.metadata.uid.unwrap_or_default();
+                lock(&self.recyclers).insert(volume.to_owned(), uid);
+                Ok(())
+            }
+            // The informer has yet to hear of it.
+            Err(error) if errors::is_already_exists(&error) => Ok(()),
+            Err(error) => Err(error.into()),
+        }
     }
 
     async fn take_volume(

@@ -113,6 +113,16 @@ impl Apis {
         .await
     }
 
+    /// Lets a pod end, as its node would say.
+    async fn ends(&self, name: &str, phase: &str) {
+        let status = Patch::Merge(json!({"status": {"phase": phase}}));
+        let params = PatchParams::default();
+        self.pods
+            .patch_status(name, &params, &status)
+            .await
+            .unwrap();
+    }
+
     async fn event(&self, reason: &str) -> String {
         eventually(&format!("the event {reason}"), async || {
             let all = self.events.list(&ListParams::default()).await.unwrap();
@@ -232,6 +242,50 @@ async fn a_provisioner_is_asked_and_the_default_class_given_afterwards() {
         message.contains("external provisioner 'd.example.com' or manually"),
         "{message}"
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_is_emptied_for_the_next_claim() {
+    let cluster = start(&[
+        "persistentvolume-binder-controller",
+        "persistentvolumeclaim-protection-controller",
+    ])
+    .await;
+    let apis = Apis::of(&cluster);
+    let volume = json!({
+        "metadata": {"name": "v"},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"],
+            "capacity": {"storage": "3Gi"},
+            "persistentVolumeReclaimPolicy": "Recycle",
+            "hostPath": {"path": "/data/v"},
+        },
+    });
+    // Whoever has the name of the pod before it says nothing about the volume.
+    let directory = json!({"name": "v", "hostPath": {"path": "/"}});
+    create(&cluster, PODS, pod("recycler-for-v", "n", directory)).await;
+    apis.ends("recycler-for-v", "Succeeded").await;
+    create(&cluster, VOLUMES, volume).await;
+    create(&cluster, CLAIMS, claim("c", Some(""))).await;
+    apis.volume_is("v", "Bound").await;
+    let now = DeleteParams::default();
+    apis.claims.delete("c", &now).await.unwrap();
+
+    let recycler = eventually("a pod empties the volume", async || {
+        let pod = apis.pods.get_opt("recycler-for-v").await.unwrap()?;
+        let spec = pod.spec.unwrap();
+        (spec.active_deadline_seconds == Some(90)).then_some(spec)
+    })
+    .await;
+    let directory = recycler.volumes.unwrap()[0].host_path.clone().unwrap();
+    assert_eq!(directory.path, "/data/v");
+    apis.volume_is("v", "Released").await;
+    apis.ends("recycler-for-v", "Succeeded").await;
+    apis.volume_is("v", "Available").await;
+    gone(&apis.pods, "recycler-for-v").await;
+    apis.event("VolumeRecycled").await;
+    create(&cluster, CLAIMS, claim("next", Some(""))).await;
+    apis.volume_is("v", "Bound").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,9 +6,11 @@ use std::sync::Arc;
 use client::View;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use serde_json::Value;
 
 use super::matching;
 use super::plugins::{self, Deleter, Migration};
+use super::recycler::{self, Recycler};
 use crate::note::Note;
 use crate::volumes::{
     Amounts, BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, Class, PRE_RESIZE_CAPACITY,
@@ -34,6 +36,10 @@ pub(super) enum Step {
     SyncClaim,
     /// Remove what is behind the volume, then the volume.
     Delete(Deleter),
+    /// Start the pod that empties the volume.
+    Recycle(Box<Value>),
+    /// Remove that pod.
+    EndRecycler,
     /// Try again later, for this reason.
     Fail(String),
 }
@@ -111,6 +117,8 @@ pub(super) struct VolumeWorld {
     pub(super) using_pods: Vec<String>,
     /// Whether there is any claim of that name.
     pub(super) has_namesake: bool,
+    /// The pod that empties it.
+    pub(super) recycler: Option<Recycler>,
 }
 
 /// The steps for a claim.
@@ -521,15 +529,39 @@ fn released(world: &VolumeWorld) -> Vec<Step> {
                 message,
             ))]
         }
-        // Recycling is deprecated, and there is no recycler here.
-        "Recycle" => fail(
-            "VolumeFailedRecycle",
-            "No recycler plugin found for the volume!".into(),
-        ),
+        "Recycle" => recycled(world, fail),
         _ => fail(
             "VolumeUnknownReclaimPolicy",
             "Volume has unrecognized PersistentVolumeReclaimPolicy".into(),
         ),
     });
     steps
+}
+
+/// A volume that a pod empties for the next claim.
+fn recycled(world: &VolumeWorld, fail: impl Fn(&'static str, String) -> Vec<Step>) -> Vec<Step> {
+    const FAILED: &str = "VolumeFailedRecycle";
+    let Some(pod) = recycler::pod(&world.volume) else {
+        return fail(FAILED, "No recycler plugin found for the volume!".into());
+    };
+    match &world.recycler {
+        None => vec![Step::Recycle(Box::new(pod))],
+        Some(Recycler::Works) => Vec::new(),
+        Some(Recycler::Foreign) => vec![
+            Step::EndRecycler,
+            Step::Fail("old recycler pod found, will retry later".into()),
+        ],
+        Some(Recycler::Done) => {
+            let note = Note::normal("VolumeRecycled", "Volume recycled");
+            let end = [Step::EndRecycler, Step::NoteVolume(note)];
+            end.into_iter().chain(unbind(&world.volume)).collect()
+        }
+        Some(Recycler::Failed(why)) => {
+            let why = format!("Recycle failed: failed to recycle volume: {why}");
+            let mut steps = vec![Step::EndRecycler];
+            steps.extend(fail(FAILED, why.clone()));
+            steps.push(Step::Fail(why));
+            steps
+        }
+    }
 }
