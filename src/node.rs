@@ -1,5 +1,5 @@
-//! `trireme node`: hollow nodes, which say they run pods and run nothing. [`certificate`] is how one that
-//! joined proves who it is.
+//! `trireme node`: hollow nodes, which say they run pods and run nothing, and the announcer of load balancers.
+//! [`certificate`] is how a node that joined proves who it is.
 
 pub(crate) mod certificate;
 
@@ -11,6 +11,7 @@ use client::Identity;
 use deploy::config::values::Span;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources};
 use deploy::kubeconfig;
+use node::announcer::Announcer;
 use node::hollow::{self, Agent, Behaviour, Voices};
 use regex::Regex;
 use serde_json::{Value, json};
@@ -22,7 +23,7 @@ use crate::run;
 /// The component whose work it is: objects remember it as their manager.
 const KUBELET: &str = "kubelet";
 
-/// Runs hollow nodes until the process is told to stop.
+/// Runs what the settings name until the process is told to stop.
 pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
     let config: NodeConfig = config::load(&Sources {
         file: arguments.config.clone(),
@@ -32,15 +33,21 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
     let hollow = hollow_config(&config)?;
     process::run(&config.process, KUBELET, |process: &Process| {
         let client = process.access.client(&Identity::Component, None);
-        let voices = match config.impersonate {
-            true => Voices::Impersonating(client),
-            false => Voices::Own(vec![client]),
-        };
-        let agent = Agent::new(hollow, voices, &process.seams, &process.tasks);
-        let tasks = process.tasks.clone();
-        process
-            .tasks
-            .spawn("hollow nodes", async move { agent.run(&tasks).await });
+        let (seams, tasks) = (&process.seams, &process.tasks);
+        if let Some(node) = config.announce_as.clone() {
+            let announcer = Announcer::new(node, client.clone(), seams, tasks);
+            let ends = tasks.clone();
+            tasks.spawn("announcer", async move { announcer.run(&ends).await });
+        }
+        if config.hollow > 0 {
+            let voices = match config.impersonate {
+                true => Voices::Impersonating(client),
+                false => Voices::Own(vec![client]),
+            };
+            let agent = Agent::new(hollow, voices, seams, tasks);
+            let ends = tasks.clone();
+            tasks.spawn("hollow nodes", async move { agent.run(&ends).await });
+        }
         // The kubeconfig is the node's own.
         if let (Some(name), Some(path)) = (&config.hostname_override, &config.process.kubeconfig) {
             certificate::renew(name, path, process)?;

@@ -14,7 +14,8 @@ use super::store::given;
 Examples:
   trireme node --hollow 3 --kubeconfig ~/.local/state/trireme/dev/kubeconfig
   trireme node --hollow 5000 --kubeconfig k --pod-start-after 500ms --pod-stop-after 1s
-  trireme node --config /etc/trireme/node.yaml")]
+  trireme node --config /etc/trireme/node.yaml
+  trireme node --announce-as $(hostname) --kubeconfig /etc/kubernetes/kubelet.conf")]
 pub(crate) struct NodeArguments {
     /// A YAML file with settings
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
@@ -48,6 +49,10 @@ struct NodeFlags {
     /// The name of the only node, whose own the kubeconfig is, as `trireme join` writes it
     #[arg(long, value_name = "NAME", help_heading = "Nodes")]
     hostname_override: Option<String>,
+    /// The node for which the addresses of load balancers are announced in this machine's networks; empty for
+    /// none [default: that of --hostname-override]
+    #[arg(long, value_name = "NAME", help_heading = "Nodes")]
+    announce_as: Option<String>,
     /// Whether nodes are impersonated over shared connections; otherwise the kubeconfig is the only
     /// node's own [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Nodes")]

@@ -4,6 +4,7 @@ mod commands;
 mod failover;
 mod ha;
 mod joining;
+mod load_balancers;
 mod metrics;
 mod upkeep;
 mod workloads;

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+pub(crate) mod machine;
 pub(crate) mod sandbox;
 pub(crate) mod stories;
 
@@ -398,11 +399,11 @@ pub(crate) struct LoadBalancers {
 }
 
 impl LoadBalancers {
-    pub(crate) fn start(dev: &Dev, pool: &str) -> LoadBalancers {
-        let kubeconfig = dev.dir.join("kubeconfig");
-        let mut command = trireme(&["cloud-controller-manager", "--load-balancer-pools", pool]);
+    pub(crate) fn start(kubeconfig: &Path, pools: &str) -> LoadBalancers {
+        let mut command = trireme(&["cloud-controller-manager", "--load-balancer-pools", pools]);
         command.arg("--kubeconfig").arg(kubeconfig);
-        let log = fs::File::create(dev.dir.join("cloud-controller-manager.log")).unwrap();
+        let log = kubeconfig.with_file_name("cloud-controller-manager.log");
+        let log = fs::File::create(log).unwrap();
         command.stderr(log);
         LoadBalancers {
             _process: Talk::start(command),

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::values::ip;
 use async_trait::async_trait;
+use client::announcement::{ANNOUNCED_BY, addresses, announcer};
 use client::{Informer, Informers, Key};
 use k8s_openapi::api::core::v1::{LoadBalancerIngress, LoadBalancerStatus, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -18,14 +19,12 @@ use self::plan::Range;
 use super::provider::{Balancer, CloudError, CloudProvider, LoadBalancers};
 use crate::endpointslice::topology::is_ready;
 use crate::node::Node;
-use crate::service_endpoints::{service_of, spec_of, strings};
+use crate::service_endpoints::{service_of, spec_of};
 
 /// The `spec.loadBalancerClass` of this provider.
 pub const CLASS: &str = "trireme.io/local";
 /// The prefix of the annotations that this provider writes.
 pub const ANNOTATION_PREFIX: &str = "lb.trireme.io/";
-/// The annotation of a Service that names the node that answers for its addresses.
-pub const ANNOUNCED_BY: &str = "lb.trireme.io/announced-by";
 
 /// What addresses there are to give.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -63,7 +62,7 @@ impl Local {
         let mut taken = BTreeSet::new();
         for service in self.services.list() {
             if Key::of(&*service) != *key {
-                taken.extend(has(&service));
+                taken.extend(addresses(&service));
             }
         }
         for (other, addresses) in self.given().iter() {
@@ -94,20 +93,6 @@ impl Local {
     }
 }
 
-/// The addresses that a Service has.
-fn has(service: &Service) -> Vec<IpAddr> {
-    let balancer = service
-        .status
-        .as_ref()
-        .and_then(|status| status.load_balancer.as_ref());
-    let ingress = balancer
-        .iter()
-        .flat_map(|balancer| balancer.ingress.iter().flatten());
-    ingress
-        .filter_map(|ingress| ip::parse(ingress.ip.as_deref()?))
-        .collect()
-}
-
 impl CloudProvider for Local {
     fn load_balancers(&self) -> Option<&dyn LoadBalancers> {
         Some(self)
@@ -132,7 +117,7 @@ impl LoadBalancers for Local {
         let has_addresses =
             |status: &LoadBalancerStatus| status.ingress.as_ref().is_some_and(|i| !i.is_empty());
         // The API server empties the status of a Service that is no LoadBalancer any more.
-        let is_announced = strings(&service.metadata.annotations).contains_key(ANNOUNCED_BY);
+        let is_announced = announcer(service).is_some();
         let there = status.as_ref().is_some_and(has_addresses) || is_announced;
         Ok(there.then(|| Balancer {
             status: status.unwrap_or_default(),
@@ -142,20 +127,15 @@ impl LoadBalancers for Local {
 
     async fn ensure(&self, service: &Service, nodes: &[Arc<Node>]) -> Result<Balancer, CloudError> {
         let key = Key::of(service);
-        let mut current = has(service);
+        let mut current: Vec<IpAddr> = addresses(service).collect();
         current.extend(self.given().get(&key).into_iter().flatten());
         let taken = self.taken(&key);
         let addresses = plan::addresses(service, &current, &taken, &self.config.pools);
         let addresses = addresses.map_err(CloudError::Other)?;
         self.given().insert(key.clone(), addresses.clone());
         let candidates = self.candidates(service, &key, nodes);
-        let announced_by = strings(&service.metadata.annotations).get(ANNOUNCED_BY);
-        let announcer = plan::announcer(
-            &key.to_string(),
-            announced_by.map(String::as_str),
-            &candidates,
-        );
-        let announcer = announcer.unwrap_or_default().to_owned();
+        let chosen = plan::announcer(&key.to_string(), announcer(service), &candidates);
+        let chosen = chosen.unwrap_or_default().to_owned();
         let ingress = addresses.into_iter().map(|address| LoadBalancerIngress {
             ip: Some(ip::canonical(address)),
             ip_mode: Some("VIP".to_owned()),
@@ -165,7 +145,7 @@ impl LoadBalancers for Local {
             status: LoadBalancerStatus {
                 ingress: Some(ingress.collect()),
             },
-            annotations: [(ANNOUNCED_BY.to_owned(), announcer)].into(),
+            annotations: [(ANNOUNCED_BY.to_owned(), chosen)].into(),
         })
     }
 

@@ -37,7 +37,7 @@ impl fmt::Display for Label {
     }
 }
 
-/// The settings of a process that runs hollow nodes.
+/// The settings of a process that runs hollow nodes, or announces load balancers for a node.
 ///
 /// `docs/settings.md` has the table of defaults and meanings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -57,6 +57,9 @@ pub struct NodeConfig {
     pub first_node: u32,
     /// The name of the only node, whose own the kubeconfig is. Default: none.
     pub hostname_override: Option<String>,
+    /// The node for which the addresses of load balancers are announced; empty for none. Default:
+    /// `hostname-override`.
+    pub announce_as: Option<String>,
     /// Whether requests of nodes impersonate them, over connections that all share; otherwise the
     /// kubeconfig is the only node's own. Default: true.
     #[serde(with = "text")]
@@ -113,6 +116,7 @@ impl Default for NodeConfig {
             node_prefix: "node".into(),
             first_node: 1,
             hostname_override: None,
+            announce_as: None,
             impersonate: true,
             node_labels: Vec::new(),
             register_with_taints: Vec::new(),
@@ -135,10 +139,12 @@ impl Default for NodeConfig {
 
 impl Settings for NodeConfig {
     fn resolve(&mut self) {
-        if self.hostname_override.is_some() {
+        if let Some(name) = &self.hostname_override {
             self.hollow = self.hollow.max(1);
             self.impersonate = false;
+            self.announce_as.get_or_insert_with(|| name.clone());
         }
+        self.announce_as.take_if(|name| name.is_empty());
     }
 
     fn problems(&self) -> Vec<Problem> {
@@ -149,7 +155,7 @@ impl Settings for NodeConfig {
                 message: message.into(),
             });
         };
-        if self.hollow == 0 {
+        if self.hollow == 0 && self.announce_as.is_none() {
             wrong(
                 "hollow",
                 "say how many hollow nodes: this version runs no containers",
@@ -192,7 +198,10 @@ mod tests {
         .unwrap();
         assert_eq!(config.node_labels[1].to_string(), "c=");
         let one = loaded(&[("kubeconfig", "k"), ("hostname-override", "n")]).unwrap();
-        assert!(one.hollow == 1 && !one.impersonate);
+        assert!(one.hollow == 1 && !one.impersonate && one.announce_as.as_deref() == Some("n"));
+        // Beside the kubelet of another maker.
+        let beside = loaded(&[("kubeconfig", "k"), ("announce-as", "n")]).unwrap();
+        assert_eq!(beside.hollow, 0);
         let error = loaded(&[
             ("hollow", "3"),
             ("impersonate", "false"),

@@ -1,115 +1,17 @@
 //! Machines come together by `init`, `token create` and `join`: three masters and a node, each of which has a
 //! directory and an address of its own and is told nothing but what the commands print.
 
-use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::fs;
 
 use nix::sys::signal::Signal;
 
-use crate::support::sandbox::{sandboxed, system};
-use crate::support::{Kubectl, Talk, must, refused, text, trireme, until};
-
-/// A machine: its name and what is its own.
-struct Machine {
-    name: &'static str,
-    address: String,
-    dir: PathBuf,
-    flags: Vec<String>,
-}
-
-impl Machine {
-    /// The `n`th machine, whose directory is below this one. They share a network, so that each has an
-    /// address instead of ports.
-    fn new(all: &Path, n: usize) -> Machine {
-        let name = ["a", "b", "c", "n"][n];
-        let address = format!("192.0.2.{}", n + 1);
-        system("ip", &["address", "add", &address, "dev", "lo"]);
-        let dir = all.join(name);
-        let data = dir.join("data");
-        let flags = [
-            ["--name", name],
-            ["--address", &address],
-            ["--dir", dir.to_str().unwrap()],
-            ["--data-dir", data.to_str().unwrap()],
-        ];
-        let flags = flags.concat().iter().map(ToString::to_string).collect();
-        Machine {
-            name,
-            address,
-            dir,
-            flags,
-        }
-    }
-
-    fn file(&self, name: &str) -> String {
-        self.dir.join(name).to_str().unwrap().to_string()
-    }
-
-    /// Runs a subcommand whose other arguments are these; yields what it printed.
-    #[track_caller]
-    fn must(&self, arguments: &[String]) -> String {
-        must(&[arguments, &self.flags].concat())
-    }
-
-    /// Runs what a command told its reader to run.
-    fn start(&self, told: &str) -> Talk {
-        let line = told.lines().filter_map(|line| line.split_once("trireme "));
-        let mut all = line.filter(|(_, rest)| rest.contains("--config"));
-        let arguments: Vec<&str> = all.next().unwrap().1.split_whitespace().collect();
-        let mut command = trireme(&arguments);
-        command.stderr(File::create(self.dir.join("log")).unwrap());
-        Talk::start(command)
-    }
-
-    /// Runs a master, which leaves other addresses to others and signs for a minute.
-    fn start_master(&self, told: &str) -> Talk {
-        let config = self.dir.join("server.yaml");
-        let text = fs::read_to_string(&config).unwrap();
-        let text = text.replace("0.0.0.0", &self.address);
-        let own = format!("listen-api-url: https://{}:6443\n", self.address);
-        fs::write(config, text + &own + "cluster-signing-duration: 1m\n").unwrap();
-        self.start(told)
-    }
-
-    fn kubectl(&self) -> Kubectl {
-        Kubectl::of(self.dir.join("admin.kubeconfig"))
-    }
-
-    #[track_caller]
-    fn is_served(&self) -> Kubectl {
-        let kubectl = self.kubectl();
-        until("the master serves", || {
-            kubectl.succeeds(&["get", "--raw", "/readyz"])
-        });
-        kubectl
-    }
-
-    /// The words of the command that `token create` prints here.
-    #[track_caller]
-    fn invite(&self, further: &[&str]) -> Vec<String> {
-        let kubeconfig = self.file("admin.kubeconfig");
-        let create = ["token", "create", "--kubeconfig", &kubeconfig];
-        let printed = must(&[&create, further].concat());
-        let line = printed
-            .lines()
-            .find(|line| line.starts_with("trireme join"));
-        let words = line.unwrap().split_whitespace().skip(1);
-        words.map(ToString::to_string).collect()
-    }
-
-    /// The same for a master, whose own address the reader fills in.
-    #[track_caller]
-    fn invite_master(&self) -> Vec<String> {
-        let mut words = self.invite(&["--master", "--dir", self.dir.to_str().unwrap()]);
-        let at = words.iter().position(|word| word == "--address").unwrap();
-        assert_eq!(words.drain(at..at + 2).nth(1).unwrap(), "ADDRESS");
-        words
-    }
-}
+use crate::support::machine::Machine;
+use crate::support::sandbox::sandboxed;
+use crate::support::{refused, text, trireme, until};
 
 /// The masters that a cluster names, or a node knows.
 fn names_all(text: &str, masters: &[&Machine]) -> bool {
-    masters.iter().all(|master| text.contains(&master.address))
+    masters.iter().all(|master| text.contains(master.address))
 }
 
 #[test]
@@ -120,7 +22,13 @@ fn needs_netns_machines_become_a_cluster() {
 
 fn machines_become_a_cluster() {
     let dir = tempfile::tempdir().unwrap();
-    let [a, b, c, n] = [0, 1, 2, 3].map(|at| Machine::new(dir.path(), at));
+    let machine = |name, address| Machine::new(dir.path(), name, address);
+    let [a, b, c] = [
+        machine("a", "192.0.2.1"),
+        machine("b", "192.0.2.2"),
+        machine("c", "192.0.2.3"),
+    ];
+    let n = machine("n", "192.0.2.4");
 
     let first = a.start_master(&a.must(&["init".to_string()]));
     let kubectl = a.is_served();

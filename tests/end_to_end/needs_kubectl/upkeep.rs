@@ -20,7 +20,7 @@ fn the_cluster_is_kept_in_order() {
     let dir = tempfile::tempdir().unwrap();
     let dev = Dev::with_nodes(dir.path(), 3);
     // Addresses that nobody has.
-    let _balancers = LoadBalancers::start(&dev, "192.0.2.8-192.0.2.9");
+    let _balancers = LoadBalancers::start(&dev.dir.join("kubeconfig"), "192.0.2.8-192.0.2.9");
     tell(
         &dev.kubectl(),
         &[

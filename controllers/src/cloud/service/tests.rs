@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex};
 
 use api::values::ip::Cidr;
+use client::announcement::announcer;
 use k8s_openapi::api::core::v1::{Event, Node, Service};
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
@@ -12,8 +13,8 @@ use tonic::{Request, Response, Status};
 use super::ServiceController;
 use crate::cloud::grpc::pb;
 use crate::cloud::grpc::pb::cloud_server::{Cloud, CloudServer};
+use crate::cloud::local;
 use crate::cloud::local::plan::Range;
-use crate::cloud::local::{self, ANNOUNCED_BY};
 use crate::cloud::node::CloudNodes;
 use crate::cloud::route::RouteController;
 use crate::cloud::{self, service::plan::FINALIZER};
@@ -86,7 +87,7 @@ async fn a_service_gets_an_address_from_a_pool_and_gives_it_back() {
         .unwrap();
     let found = eventually("it has an address and a node", || async {
         let service = services.get("a").await.unwrap();
-        let announced = service.metadata.annotations.as_ref()?.get(ANNOUNCED_BY)?;
+        let announced = announcer(&service)?;
         (announced == "n1" && ips(&service) == ["192.0.2.10"]).then_some(service)
     })
     .await;

@@ -1,0 +1,260 @@
+//! Load balancers on bare metal: the node that a Service names answers for its addresses in the local network,
+//! so that neighbours and routers send their packets here. The service proxy does the rest.
+//!
+//! - `held`: what it answers for, and when it must be silent
+//! - `frames`: questions, answers and claims; `link`: interfaces, and frames to and from them
+//!
+//! It leaves to `controllers` which node answers for which Service.
+
+mod frames;
+mod held;
+mod link;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::announcement::{addresses, announcer};
+use client::{EventType, Informer, Informers, Key, Recorder, Subscription, View};
+use futures::future::{BoxFuture, OptionFuture, select_all};
+use k8s_openapi::api::core::v1::Service;
+use kube::{Api, Resource};
+use seams::{Seams, Tasks};
+use smoltcp::wire::EthernetAddress;
+use tokio::sync::Notify;
+use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
+
+use self::frames::Heard;
+use self::held::Held;
+use self::link::{Interface, Link};
+
+/// Between claims of the same address, and between looks at the machine's interfaces.
+const PACE: Duration = Duration::from_secs(1);
+
+/// For one request.
+const DEADLINE: Duration = Duration::from_secs(5);
+
+/// Answers for the addresses that are given to a node.
+pub struct Announcer {
+    node: String,
+    client: kube::Client,
+    services: Informer<Service>,
+    changed: Arc<Notify>,
+    _subscription: Subscription,
+    recorder: Recorder,
+    held: Held,
+    links: Vec<Link>,
+    /// Interfaces where nothing can be told, which is complained of once.
+    mute: BTreeSet<String>,
+    /// An address that somebody else claims, and whether it is this node's nevertheless.
+    asked: Option<BoxFuture<'static, (IpAddr, bool)>>,
+}
+
+impl Announcer {
+    /// The announcer of the node of this name. Nothing is answered before [`Self::run`].
+    pub fn new(node: String, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Announcer {
+        let services = Informers::new(client.clone(), seams, tasks).of::<Service>();
+        let changed = Arc::new(Notify::new());
+        let (wake, name) = (changed.clone(), node.clone());
+        let is_ours = move |service: &&Arc<Service>| announcer(service) == Some(&name);
+        Announcer {
+            recorder: Recorder::start(&client, "announcer", &node, seams, tasks),
+            _subscription: services.on_change(move |old, new| {
+                if old.into_iter().chain(new).any(|service| is_ours(&service)) {
+                    wake.notify_one();
+                }
+            }),
+            node,
+            client,
+            services,
+            changed,
+            held: Held::default(),
+            links: Vec::new(),
+            mute: BTreeSet::new(),
+            asked: None,
+        }
+    }
+
+    /// Answers until the tasks end.
+    pub async fn run(mut self, tasks: &Tasks) {
+        let mut ticks = interval(PACE);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                () = tasks.cancelled() => return,
+                () = self.changed.notified() => self.look(),
+                _ = ticks.tick(), if !self.held.is_empty() => {
+                    self.connect();
+                    self.claim();
+                    self.ask();
+                }
+                (at, heard) = hear(&self.links) => self.heard(at, heard),
+                Some((address, is_ours)) = OptionFuture::from(self.asked.as_mut()) => {
+                    self.asked = None;
+                    if is_ours {
+                        tracing::warn!(%address, "somebody else claims an address that is this node's");
+                        self.held.confirm(address, Instant::now());
+                    }
+                }
+            }
+        }
+    }
+
+    /// Takes up the addresses that are this node's now.
+    fn look(&mut self) {
+        let services = self.services.list();
+        let ours = services.iter().filter(|service| self.is_ours(service));
+        let given = ours.flat_map(|service| {
+            let key = Key::of(&**service);
+            addresses(service).map(move |address| (address, key.clone()))
+        });
+        let new = self.held.hold(given.collect::<BTreeMap<_, _>>());
+        self.connect();
+        self.claim();
+        for (address, service) in new {
+            self.note(address, &service);
+        }
+    }
+
+    fn is_ours(&self, service: &Service) -> bool {
+        !service.is_deleted() && announcer(service) == Some(&self.node)
+    }
+
+    /// Opens what is needed on the interfaces whose networks have the addresses.
+    fn connect(&mut self) {
+        let interfaces = Interface::all().unwrap_or_else(|error| {
+            tracing::warn!(%error, "the interfaces of this machine are not known");
+            Vec::new()
+        });
+        let held = &self.held;
+        let is_needed = |one: &Interface| held.addresses().any(|address| one.reaches(address));
+        let needed: Vec<Interface> = interfaces.into_iter().filter(is_needed).collect();
+        self.links.retain(|link| needed.contains(&link.interface));
+        for interface in needed {
+            if self.links.iter().any(|link| link.interface == interface) {
+                continue;
+            }
+            let name = interface.name.clone();
+            match Link::open(interface) {
+                Ok(link) => {
+                    self.mute.remove(&name);
+                    self.held
+                        .claim_again(|address| link.interface.reaches(address));
+                    self.links.push(link);
+                }
+                Err(error) if self.mute.insert(name.clone()) => {
+                    tracing::warn!(interface = name, %error, "load balancers are not announced");
+                }
+                Err(_) => {}
+            }
+        }
+        for link in &mut self.links {
+            if let Err(error) = link.listen(self.held.addresses()) {
+                tracing::warn!(interface = link.interface.name, %error, "questions may not arrive");
+            }
+        }
+    }
+
+    /// Those on whose networks neighbours look for an address.
+    fn links_to(&self, address: IpAddr) -> impl Iterator<Item = &Link> {
+        let links = self.links.iter();
+        links.filter(move |link| link.interface.reaches(address))
+    }
+
+    fn claim(&mut self) {
+        for address in self.held.claims() {
+            for link in self.links_to(address) {
+                for claim in frames::claims(address, link.interface.ethernet()) {
+                    link.tell(&claim);
+                }
+            }
+        }
+    }
+
+    fn heard(&mut self, at: usize, heard: io::Result<Vec<u8>>) {
+        let link = &self.links[at];
+        let frame = match heard {
+            Ok(frame) => frame,
+            Err(error) => {
+                // It is opened anew once the interface is up again.
+                tracing::info!(interface = link.interface.name, %error, "an interface is gone");
+                self.links.remove(at);
+                return;
+            }
+        };
+        match frames::read(&frame, link.interface.ethernet()) {
+            Some(Heard::Question { address, answer })
+                if self.held.answers(address) && link.interface.reaches(address) =>
+            {
+                link.tell(&answer);
+            }
+            // On a machine with two interfaces in a network, one hears the other.
+            Some(Heard::Claim { address, by }) if !self.is_own(by) => {
+                self.held.dispute(address, Instant::now());
+            }
+            _ => {}
+        }
+    }
+
+    fn is_own(&self, by: EthernetAddress) -> bool {
+        let mut links = self.links.iter();
+        links.any(|link| link.interface.ethernet() == by)
+    }
+
+    /// Asks whose a disputed address is.
+    fn ask(&mut self) {
+        let (None, Some((address, service))) = (&self.asked, self.held.disputed()) else {
+            return;
+        };
+        let api: Api<Service> = Api::namespaced(self.client.clone(), &service.namespace);
+        let node = self.node.clone();
+        self.asked = Some(Box::pin(async move {
+            let service = timeout(DEADLINE, api.get(&service.name)).await;
+            let is_ours = matches!(service, Ok(Ok(service)) if announcer(&service) == Some(&node)
+                && addresses(&service).any(|one| one == address));
+            (address, is_ours)
+        }));
+    }
+
+    /// Tells who looks at the Service where its address is.
+    fn note(&self, address: IpAddr, service: &Key) {
+        let Some(service) = self.services.get(&service.namespace, &service.name) else {
+            return;
+        };
+        let there = self.links_to(address);
+        let names: Vec<&str> = there.map(|link| &*link.interface.name).collect();
+        let (kind, reason, message) = match names.as_slice() {
+            [] => (
+                EventType::Warning,
+                "AnnounceFailed",
+                format!(
+                    "node {} has no interface in the network of {address}, or may not use it",
+                    self.node
+                ),
+            ),
+            names => (
+                EventType::Normal,
+                "Announcing",
+                format!(
+                    "node {} answers for {address} on {}",
+                    self.node,
+                    names.join(", ")
+                ),
+            ),
+        };
+        self.recorder
+            .event(&service.object_ref(&()), kind, reason, message);
+    }
+}
+
+/// The next frame of any link, with the number of the link.
+async fn hear(links: &[Link]) -> (usize, io::Result<Vec<u8>>) {
+    if links.is_empty() {
+        return std::future::pending().await;
+    }
+    let all = links.iter().map(|link| Box::pin(link.hear()));
+    let (heard, at, _) = select_all(all).await;
+    (at, heard)
+}
