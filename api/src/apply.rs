@@ -9,6 +9,7 @@ mod atom;
 mod managed;
 mod scale;
 mod set;
+mod versions;
 mod walk;
 
 use std::collections::BTreeMap;
@@ -57,6 +58,14 @@ pub struct FieldManager<'a> {
     pub reset: Option<&'a Set>,
     /// The time of the write, as metav1.Time.
     pub now: &'a str,
+}
+
+/// What a write does to fields.
+#[derive(Clone)]
+struct Changes {
+    /// They are new, or have another value.
+    changed: Set,
+    removed: Set,
 }
 
 /// A field that somebody else owns.
@@ -151,13 +160,8 @@ impl FieldManager<'_> {
 
     /// What `manager` comes to own by an update, and what others lose.
     fn track(&self, managed: &mut Managed, old: &Doc, new: &Doc, manager: &str) {
-        let changes = self.compare(old.root(), new.root());
-        let mut mine = changes.modified;
-        mine.unite(changes.added);
-        for owned in managed.owners.values_mut() {
-            owned.fields.subtract(&mine);
-            owned.fields.subtract(&changes.removed);
-        }
+        let changes = self.dispossess(managed, None, [old, new], |_, _, _| {});
+        let mut mine = changes.changed;
         mine.subtract(&changes.removed);
         mine.drop_fields(&UNOWNED);
         if !mine.is_empty() {
@@ -169,7 +173,6 @@ impl FieldManager<'_> {
             owned.api_version = self.api_version.to_string();
             owned.time = Some(self.now.to_string());
         }
-        managed.owners.retain(|_, owned| !owned.fields.is_empty());
     }
 
     /// Applies a configuration to a live object on behalf of `manager`. The result conforms and has
@@ -204,13 +207,21 @@ impl FieldManager<'_> {
             }
             other => other?,
         };
-        if manager == "kubectl" {
-            refresh_last_applied(&mut new, config);
-        }
         if new == old {
             // Nothing to do is no reason for a new time, or for a first one.
             let before = Managed::read(live).unwrap_or_default();
             managed.restore_time(&self.id(manager, managed::APPLY), &before);
+        }
+        conform(&mut new, self.schema, Unknown::Keep).map_err(|error| {
+            ApplyError::Invalid(format!(
+                "failed to convert new object ({}) to proper version: unable to convert \
+                 unstructured object to {}: {error}",
+                self.named(new.root()),
+                go_kind(self.api_version, self.kind),
+            ))
+        })?;
+        if manager == "kubectl" {
+            refresh_last_applied(&mut new, config);
         }
         managed.write(&mut new);
         Ok(new)
@@ -250,7 +261,8 @@ impl FieldManager<'_> {
         )
     }
 
-    /// The merge of a configuration, and who owns what then.
+    /// The merge of a configuration, and who owns what then. Values are as the configuration spells them: upstream
+    /// takes `1000m` for a change of `1`, and an empty list for a change of none.
     fn merge(
         &self,
         live: &Doc,
@@ -266,40 +278,26 @@ impl FieldManager<'_> {
         if let Some(reset) = self.reset {
             wanted.subtract_with_below(reset);
         }
-        let last = managed
-            .owners
-            .get(&id)
-            .map(|owned| owned.fields.clone())
-            .unwrap_or_default();
         let owned = Owned {
             fields: wanted,
             api_version: self.api_version.to_string(),
             time: Some(self.now.to_string()),
         };
-        managed.owners.insert(id.clone(), owned);
-        let mut new = self.prune(merged, &managed, &last);
-        if let Err(error) = conform(&mut new, self.schema, Unknown::Keep) {
-            return Err(ApplyError::Invalid(format!(
-                "failed to convert new object ({}) to proper version: unable to convert \
-                 unstructured object to {}: {error}",
-                self.named(new.root()),
-                go_kind(self.api_version, self.kind),
-            )));
-        }
-        let changes = self.compare(live.root(), new.root());
-        let mut changed = changes.modified;
-        changed.unite(changes.added);
+        let last = managed.owners.insert(id.clone(), owned);
+        let pruned = last.and_then(|last| self.prune(&merged, &managed, &last));
+        let new = pruned.unwrap_or(merged);
         let mut conflicts = Vec::new();
-        for (other, owned) in managed.owners.iter_mut().filter(|(other, _)| **other != id) {
-            let contested = owned.fields.intersection(&changed);
-            let name = other.describe(owned);
-            conflicts.extend(contested.paths().iter().map(|path| Conflict {
-                manager: name.clone(),
-                path: path_text(path),
-            }));
-            owned.fields.subtract(&contested);
-            owned.fields.subtract(&changes.removed);
-        }
+        self.dispossess(
+            &mut managed,
+            Some(&id),
+            [live, &new],
+            |other, owned, lost| {
+                conflicts.extend(lost.paths().iter().map(|path| Conflict {
+                    manager: other.describe(owned),
+                    path: path_text(path),
+                }));
+            },
+        );
         if !force && !conflicts.is_empty() {
             return Err(ApplyError::Conflict(conflicts));
         }
@@ -308,34 +306,6 @@ impl FieldManager<'_> {
         }
         managed.owners.retain(|_, owned| !owned.fields.is_empty());
         Ok((new, managed))
-    }
-
-    /// Removes what the manager applied before, does not any more, and nobody else owns.
-    fn prune(&self, merged: Doc, managed: &Managed, last: &Set) -> Doc {
-        if last.is_empty() {
-            return merged;
-        }
-        let schema = self.schema;
-        let named = |set: &Set| walk::with_named(set, schema);
-        let pruned = walk::remove(merged.root(), &named(last), schema);
-        let all = managed
-            .owners
-            .values()
-            .fold(Set::default(), |mut all, owned| {
-                all.unite(owned.fields.clone());
-                all
-            });
-        let merged_set = named(&walk::field_set(merged.root(), schema));
-        let pruned_set = named(&walk::field_set(pruned.root(), schema));
-        // What others own comes back.
-        let gone = merged_set.difference(&pruned_set.union(&named(&all)));
-        let pruned = walk::remove(merged.root(), &gone, schema);
-        // What was removed only because it stood in something removed comes back as well.
-        let pruned_set = named(&walk::field_set(pruned.root(), schema));
-        let gone = merged_set
-            .difference(&pruned_set)
-            .intersection(&named(last));
-        walk::remove(merged.root(), &gone, schema)
     }
 
     /// Client-side apply left the last configuration in an annotation: `kubectl` may change what
@@ -355,8 +325,7 @@ impl FieldManager<'_> {
             .map(|last| {
                 let changes = self.compare(last.root(), live.root());
                 let set = walk::field_set(last.root(), self.schema);
-                set.difference(&changes.modified)
-                    .difference(&changes.added)
+                set.difference(&changes.changed)
                     .difference(&changes.removed)
             });
         let Some(allowed) = allowed else {
@@ -371,14 +340,15 @@ impl FieldManager<'_> {
         self.merge(live, config, managed, "kubectl", true)
     }
 
-    fn compare(&self, old: Node<'_>, new: Node<'_>) -> walk::Comparison {
-        let mut changes = walk::compare(old, new, self.schema);
+    fn compare(&self, old: Node<'_>, new: Node<'_>) -> Changes {
+        let found = walk::compare(old, new, self.schema);
+        let (mut changed, mut removed) = (found.modified, found.removed);
+        changed.unite(found.added);
         if let Some(reset) = self.reset {
-            changes.removed.subtract_with_below(reset);
-            changes.modified.subtract_with_below(reset);
-            changes.added.subtract_with_below(reset);
+            changed.subtract_with_below(reset);
+            removed.subtract_with_below(reset);
         }
-        changes
+        Changes { changed, removed }
     }
 
     fn id(&self, name: &str, operation: &'static str) -> Manager {
@@ -398,9 +368,14 @@ impl FieldManager<'_> {
     }
 }
 
+/// Group and version.
+fn split(api_version: &str) -> (&str, &str) {
+    api_version.split_once('/').unwrap_or(("", api_version))
+}
+
 /// A kind as Go prints its GroupVersionKind.
 fn go_kind(api_version: &str, kind: &str) -> String {
-    let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
+    let (group, version) = split(api_version);
     format!("{group}/{version}, Kind={kind}")
 }
 

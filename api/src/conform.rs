@@ -208,7 +208,11 @@ impl Pass<'_> {
 
     fn element(&mut self, id: Id, shape: &Shape, at: Maybe<'_>) -> Result<(), TypeError> {
         if self.doc.cell(id).kind == Kind::Null {
-            self.zero(id, shape)?;
+            match shape {
+                // No bytes come back from upstream's store as empty ones.
+                Shape::Bytes => self.doc.assign(id, New::Str("")),
+                _ => self.zero(id, shape)?,
+            }
         }
         self.value(id, shape, at)
     }

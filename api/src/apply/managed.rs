@@ -1,6 +1,6 @@
 //! `metadata.managedFields`: managers and what they own, read and written.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::set::Set;
 use crate::doc::{Doc, Kind, New, Node};
@@ -68,6 +68,20 @@ pub(super) fn is_reset(list: Node<'_>) -> bool {
 impl Managed {
     pub(super) fn is_empty(&self) -> bool {
         self.owners.is_empty()
+    }
+
+    /// The versions that owners wrote through, each once.
+    pub(super) fn versions(&self) -> impl Iterator<Item = &str> {
+        let all = self.owners.values().map(|owned| &*owned.api_version);
+        all.collect::<BTreeSet<_>>().into_iter()
+    }
+
+    /// All that is owned through a version.
+    pub(super) fn through(&self, api_version: &str) -> Set {
+        let owners = self.owners.values();
+        owners
+            .filter(|owned| owned.api_version == api_version)
+            .fold(Set::default(), |all, owned| all.union(&owned.fields))
     }
 
     /// The owners of an object.

@@ -48,6 +48,13 @@ impl Story {
         })
     }
 
+    /// Goes on through another version.
+    fn through(&mut self, version: &'static str) -> &mut Self {
+        crate::convert::convert(&mut self.live, self.kind, self.version, version).unwrap();
+        self.version = version;
+        self
+    }
+
     fn config(&self, text: &str) -> Doc {
         let mut doc = Doc::literal(text);
         doc.set_path(&["apiVersion"], self.version);
@@ -413,6 +420,58 @@ fn subresources_are_managers_of_their_own() {
         story.refused("one", r#"{"status":{"phase":"Failed"}}"#),
         r#"Apply failed with 1 conflict: conflict with "kubelet" with subresource "status" using v1: .status.phase"#
     );
+}
+
+#[test]
+fn values_are_compared_as_they_are_spelled() {
+    for (spec, field) in [
+        (r#"{"spec":{"hard":{"cpu":"1000m"}}}"#, ".spec.hard.cpu"),
+        (r#"{"spec":{"scopes":[]}}"#, ".spec.scopes"),
+    ] {
+        let mut story = Story::of("v1", "ResourceQuota");
+        let want = format!(r#"Apply failed with 1 conflict: conflict with "one": {field}"#);
+        assert_eq!(story.apply("one", spec).refused("two", spec), want);
+    }
+}
+
+#[test]
+fn no_bytes_are_empty_ones() {
+    Story::of("v1", "Secret")
+        .apply("one", r#"{"data":{"a":null}}"#)
+        .has(&["data"], r#"{"a":""}"#);
+}
+
+#[test]
+fn owners_through_other_versions_count() {
+    const TARGET: &[&str] = &["spec", "targetCPUUtilizationPercentage"];
+    let metrics = |percent: u32| {
+        format!(
+            r#"{{"spec":{{"metrics":[{{"type":"Resource","resource":{{"name":"cpu","target":{{"type":"Utilization","averageUtilization":{percent}}}}}}}]}}}}"#
+        )
+    };
+    let mut story = Story::of("autoscaling/v1", "HorizontalPodAutoscaler");
+    story.apply("old", r#"{"spec":{"targetCPUUtilizationPercentage":50}}"#);
+    assert_eq!(
+        story.through("autoscaling/v2").refused("new", &metrics(60)),
+        r#"Apply failed with 1 conflict: conflict with "old": .spec.targetCPUUtilizationPercentage"#
+    );
+    story
+        .apply("new", &metrics(50))
+        .apply("new", r#"{"spec":{"maxReplicas":3}}"#)
+        .through("autoscaling/v1")
+        .has(TARGET, "50")
+        .through("autoscaling/v2")
+        .force("new", &metrics(60))
+        .owners(&["new Apply .spec.metrics"]);
+}
+
+#[test]
+fn owners_through_other_groups_are_forgotten() {
+    Story::of("v1", "Event")
+        .apply("old", r#"{"reason":"a"}"#)
+        .through("events.k8s.io/v1")
+        .apply("new", r#"{"reason":"b"}"#)
+        .owners(&["new Apply .reason"]);
 }
 
 #[test]

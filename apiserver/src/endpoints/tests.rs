@@ -10,3 +10,4 @@ mod mistakes;
 mod reach;
 mod reads;
 mod scales;
+mod versions;

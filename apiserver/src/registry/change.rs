@@ -2,8 +2,9 @@
 
 use api::codec::yaml;
 use api::conform::{Strict, Unknown, conform};
+use api::convert::convert;
 use api::defaults;
-use api::doc::{Doc, Kind, Node};
+use api::doc::{Doc, Kind};
 use api::field::FieldError;
 use api::patch;
 use api::schema::Type;
@@ -11,8 +12,10 @@ use api::status::{Qualified, Status};
 use api::values::go;
 
 use super::call::{Call, Outcome};
-use super::object::not_registered;
 use super::write::Change;
+
+/// What an object says that it is.
+const TYPE_META: [&str; 2] = ["kind", "apiVersion"];
 
 /// PUT: a whole new object.
 pub struct Replace(pub Doc);
@@ -113,20 +116,32 @@ impl Patch {
             };
             Status::invalid(nothing, "", &[error])
         };
-        if self.kind != PatchKind::Strategic {
-            check_kind(live.root(), doc.root()).map_err(invalid)?;
-        }
+        // A patch need not say what the object is, but it may make it one of another version.
+        let [kind, version] = TYPE_META.map(|key| live.root().text(&[key]));
+        let named = TYPE_META.map(|key| match (self.kind, doc.root().text(&[key])) {
+            (PatchKind::Strategic, _) | (_, "") => live.root().text(&[key]).to_string(),
+            (_, text) => text.to_string(),
+        });
+        let [named_kind, named_version] = &named;
+        let schema = match named == [kind, version] {
+            true => schema,
+            false => call
+                .type_of(named_version, named_kind, kind)
+                .map_err(invalid)?,
+        };
         if doc.root().kind() == Kind::Object {
-            // What the object is was settled before.
             let top = doc.top();
-            for key in ["kind", "apiVersion"] {
-                doc.set(top, key, live.root().text(&[key]));
-            }
+            doc.set(top, "kind", kind);
+            doc.set(top, "apiVersion", named_version);
         }
         let found = conform(&mut doc, schema, Unknown::Drop);
         let found = found.map_err(|error| invalid(error.to_string()))?;
         let strict: Vec<Strict> = self.strict.iter().cloned().chain(found).collect();
         call.judge_strict(&strict, invalid)?;
+        if named_version != version {
+            let converted = convert(&mut doc, kind, named_version, version);
+            converted.map_err(|error| invalid(error.to_string()))?;
+        }
         Ok(doc)
     }
 }
@@ -148,18 +163,6 @@ impl Change for Patch {
     fn expects_revision(&self) -> bool {
         false
     }
-}
-
-/// A patch must not make another kind of an object, but it need not say what it is.
-fn check_kind(live: Node<'_>, doc: Node<'_>) -> Result<(), String> {
-    let [kind, version] = ["kind", "apiVersion"].map(|key| match doc.text(&[key]) {
-        "" => live.text(&[key]),
-        text => text,
-    });
-    if [kind, version] == ["kind", "apiVersion"].map(|key| live.text(&[key])) {
-        return Ok(());
-    }
-    Err(not_registered(kind, version))
 }
 
 /// Reads a configuration that is to be applied.

@@ -90,20 +90,35 @@ impl Call<'_> {
     }
 
     fn wrong_type(&self, version: &str, kind: &str, expected: &Expected<'_>) -> String {
-        let (group, short) = version.split_once('/').unwrap_or(("", version));
-        let wanted = expected.kind;
-        let why = if api::schema::kind(group, short, kind).is_none() {
-            not_registered(kind, version)
-        } else if kind == wanted {
-            return format!(
+        let (short, wanted) = (short_version(version), expected.kind);
+        match self.type_of(version, kind, wanted) {
+            Ok(_) => format!(
                 "the API version in the data ({version}) does not match the expected API version ({})",
                 expected.api_version
-            );
-        } else {
+            ),
+            Err(why) => {
+                format!("{kind} in version {short:?} cannot be handled as a {wanted}: {why}")
+            }
+        }
+    }
+
+    /// The type that a document names, or why that is no version of the wanted kind.
+    pub(super) fn type_of(
+        &self,
+        version: &str,
+        kind: &str,
+        wanted: &str,
+    ) -> Result<&'static Type, String> {
+        let (group, short) = version.split_once('/').unwrap_or(("", version));
+        let found = api::schema::kind(group, short, kind);
+        let found = found.ok_or_else(|| not_registered(kind, version))?;
+        if kind != wanted {
             let package = internal_package(self.row.resource.group);
-            format!("converting ({short}.{kind}) to ({package}.{wanted}): unknown conversion")
-        };
-        format!("{kind} in version {short:?} cannot be handled as a {wanted}: {why}")
+            return Err(format!(
+                "converting ({short}.{kind}) to ({package}.{wanted}): unknown conversion"
+            ));
+        }
+        Ok(found)
     }
 
     /// What a strict decoder complains of: an error, warnings or nothing.
@@ -191,6 +206,13 @@ impl Call<'_> {
         })
     }
 
+    /// Notes what an ordinary write comes to own. That includes what the stored version implies.
+    pub(super) fn tracked(&self, live: &Doc, doc: Doc) -> Outcome<Doc> {
+        let mut doc = self.to_request(self.to_stored(doc)?)?;
+        self.with_field_manager(|owners| owners.update(live, &mut doc, &self.manager));
+        Ok(doc)
+    }
+
     /// An object that does not exist, for those who compare.
     pub fn nothing(&self) -> Doc {
         let mut doc = Doc::new();
@@ -204,7 +226,7 @@ impl Call<'_> {
 }
 
 /// Why something is of no kind that there is.
-pub fn not_registered(kind: &str, version: &str) -> String {
+fn not_registered(kind: &str, version: &str) -> String {
     format!(
         "no kind {kind:?} is registered for version {version:?} in scheme \
          \"pkg/api/legacyscheme/scheme.go:30\""

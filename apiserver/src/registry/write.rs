@@ -96,8 +96,7 @@ impl Call<'_> {
         self.drop_repeated_owners(&mut doc);
         self.set_system_fields(&mut doc);
         if !tracks_itself {
-            let nothing = self.nothing();
-            self.with_field_manager(|owners| owners.update(&nothing, &mut doc, &self.manager));
+            doc = self.tracked(&self.nothing(), doc)?;
         }
         let mut doc = self.to_stored(doc)?;
         let prefix = text(&doc, "generateName").to_string();
@@ -273,9 +272,7 @@ impl Call<'_> {
         self.drop_repeated_owners(&mut doc);
         self.check_preconditions(change, &mut doc, &old)?;
         if !change.tracks_itself() {
-            self.with_field_manager(|owners| {
-                owners.update(&old_in_request, &mut doc, &self.manager);
-            });
+            doc = self.tracked(&old_in_request, doc)?;
         }
         let mut new = self.to_stored(doc)?;
         let mut along = self.along().await?;

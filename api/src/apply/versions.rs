@@ -1,0 +1,112 @@
+//! Owners name their fields in the version that they wrote through: what they lose and what they keep alive is found
+//! out in that version.
+
+use std::borrow::Cow;
+
+use super::managed::{Managed, Manager, Owned};
+use super::{Changes, FieldManager, Set, split, walk};
+use crate::conform::{Unknown, conform};
+use crate::convert::convert;
+use crate::doc::Doc;
+use crate::schema;
+
+impl FieldManager<'_> {
+    /// Takes from all owners but one what a write changes or removes; `lost` is told what each had of the former.
+    /// Owners through versions that exist no more are forgotten.
+    pub(super) fn dispossess(
+        &self,
+        managed: &mut Managed,
+        but: Option<&Manager>,
+        [old, new]: [&Doc; 2],
+        mut lost: impl FnMut(&Manager, &Owned, &Set),
+    ) -> Changes {
+        let changes = self.compare(old.root(), new.root());
+        let changes_in = |version: &str| {
+            let other = self.through(version)?;
+            let (old, new) = (other.converted(old, self)?, other.converted(new, self)?);
+            Some(other.compare(old.root(), new.root()))
+        };
+        managed.owners.retain(|manager, owned| {
+            if Some(manager) == but {
+                return true;
+            }
+            let changes = match owned.api_version == self.api_version {
+                true => Some(Cow::Borrowed(&changes)),
+                false => changes_in(&owned.api_version).map(Cow::Owned),
+            };
+            let Some(changes) = changes else {
+                return false;
+            };
+            let contested = owned.fields.intersection(&changes.changed);
+            lost(manager, owned, &contested);
+            owned.fields.subtract(&contested);
+            owned.fields.subtract(&changes.removed);
+            !owned.fields.is_empty()
+        });
+        changes
+    }
+
+    /// A merged object without what its manager applied `last`, does not any more, and nobody else owns. None if that
+    /// was through a version that exists no more.
+    pub(super) fn prune(&self, merged: &Doc, managed: &Managed, last: &Owned) -> Option<Doc> {
+        let then = self.through(&last.api_version)?;
+        let merged = then.converted(merged, self)?;
+        let last = walk::with_named(&last.fields, then.schema);
+        let mut pruned = walk::remove(merged.root(), &last, then.schema);
+        pruned = then.with_owned(&pruned, &merged, managed);
+        for version in managed.versions().filter(|one| *one != then.api_version) {
+            if let Some(other) = self.through(version)
+                && let Some(whole) = other.converted(&merged, &then)
+            {
+                let kept = other.with_owned(&*other.converted(&pruned, &then)?, &whole, managed);
+                pruned = then.converted(&kept, &other)?.into_owned();
+            }
+        }
+        // What was removed only because it stood in something removed comes back as well.
+        let gone = then.missing(&pruned, &merged).intersection(&last);
+        let pruned = walk::remove(merged.root(), &gone, then.schema);
+        Some(self.converted(&pruned, &then)?.into_owned())
+    }
+
+    /// A part of an object, with all that anybody owns of the whole through this version.
+    fn with_owned(&self, part: &Doc, whole: &Doc, managed: &Managed) -> Doc {
+        let owned = walk::with_named(&managed.through(self.api_version), self.schema);
+        let gone = self.missing(part, whole).difference(&owned);
+        walk::remove(whole.root(), &gone, self.schema)
+    }
+
+    /// The fields that a part of an object lacks.
+    fn missing(&self, part: &Doc, whole: &Doc) -> Set {
+        let fields =
+            |doc: &Doc| walk::with_named(&walk::field_set(doc.root(), self.schema), self.schema);
+        fields(whole).difference(&fields(part))
+    }
+
+    /// The same write through another version, if the kind has it. Upstream looks in no other group, not even for events.
+    fn through<'v>(&'v self, api_version: &'v str) -> Option<FieldManager<'v>> {
+        let (group, version) = split(api_version);
+        if group != split(self.api_version).0 {
+            return None;
+        }
+        let schema = match api_version == self.api_version {
+            true => self.schema,
+            false => schema::kind(group, version, self.kind)?,
+        };
+        Some(FieldManager {
+            schema,
+            api_version,
+            ..*self
+        })
+    }
+
+    /// An object in this version.
+    fn converted<'d>(&self, doc: &'d Doc, from: &FieldManager<'_>) -> Option<Cow<'d, Doc>> {
+        if from.api_version == self.api_version {
+            return Some(Cow::Borrowed(doc));
+        }
+        let mut doc = doc.clone();
+        conform(&mut doc, from.schema, Unknown::Drop).ok()?;
+        convert(&mut doc, self.kind, from.api_version, self.api_version).ok()?;
+        Some(Cow::Owned(doc))
+    }
+}
