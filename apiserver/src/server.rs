@@ -16,7 +16,7 @@ use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
 use rustls_pki_types::CertificateDer;
-use seams::{BoxedStream, Listener, Tasks};
+use seams::{BoxedStream, Listener, Stream, Tasks, corked};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
@@ -91,7 +91,6 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
 }
 
 async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc<Api>) {
-    let tasks = api.tasks.clone();
     let stream = match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
@@ -111,7 +110,14 @@ async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc
         user: None,
         leave: Notify::new(),
     });
-    let here = peer.clone();
+    if let Err(error) = corked(stream, |stream| requests(stream, peer, api)).await {
+        tracing::debug!(%address, %error, "connection ended with an error");
+    }
+}
+
+/// Answers the requests of a connection.
+async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>) {
+    let (tasks, here, address) = (api.tasks.clone(), peer.clone(), peer.address);
     let scope = api.storage.quorum.scope();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());

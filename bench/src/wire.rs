@@ -9,7 +9,9 @@ use bytes::{Buf, Bytes, BytesMut};
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
+use seams::corked;
 use tokio::net::TcpStream;
+use tokio::sync::oneshot;
 
 /// Windows large enough that flow control is never what is measured.
 const STREAM_WINDOW_BYTES: u32 = 16 << 20;
@@ -55,15 +57,21 @@ impl Connection {
             .await
             .with_context(|| format!("connect to {address}"))??;
         socket.set_nodelay(true)?;
-        let (send, connection) = h2::client::Builder::new()
-            .initial_window_size(STREAM_WINDOW_BYTES)
-            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-            .max_concurrent_reset_streams(0)
-            .enable_push(false)
-            .handshake::<_, Bytes>(socket)
-            .await?;
-        // The task is the connection: it ends with it, and errors reach the calls.
-        tokio::task::spawn_local(async move { drop(connection.await) });
+        let (opened, send) = oneshot::channel();
+        // The task is the connection: it ends with it, and errors reach the calls. Calls that are made together
+        // leave together, as those of etcd's own client do.
+        tokio::task::spawn_local(corked(socket, async |socket| {
+            let (send, connection) = h2::client::Builder::new()
+                .initial_window_size(STREAM_WINDOW_BYTES)
+                .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+                .max_concurrent_reset_streams(0)
+                .enable_push(false)
+                .handshake::<_, Bytes>(socket)
+                .await?;
+            drop(opened.send(send));
+            connection.await
+        }));
+        let send = send.await.context("no handshake")?;
         let mut headers = HeaderMap::with_capacity(2);
         headers.insert("content-type", HeaderValue::from_static("application/grpc"));
         headers.insert("te", HeaderValue::from_static("trailers"));

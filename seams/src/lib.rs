@@ -4,12 +4,13 @@
 //! runs in one process under turmoil, deterministically by seed, with faults.
 //!
 //! - [`clock`]: monotonic and wall time; [`rng`]: randomness.
-//! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams.
+//! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
 
 pub mod clock;
+pub mod cork;
 pub mod disk;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
@@ -23,6 +24,7 @@ pub mod spawn;
 use std::sync::Arc;
 
 pub use clock::{Clock, RealClock};
+pub use cork::corked;
 pub use disk::{Disk, File, Open, RealDisk};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;

@@ -18,7 +18,7 @@ use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use seams::{BoxedStream, Listener, Net, Tasks};
+use seams::{BoxedStream, Listener, Net, Tasks, corked};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::authority::Lenient;
@@ -133,19 +133,18 @@ async fn serve(
     tasks: Tasks,
     handler: impl Handler,
 ) {
-    let result = match security {
+    let stream: BoxedStream = match security {
         Security::Tls(tls) => match tls.accept(stream).await {
-            Ok(stream) => serve_http(stream, &tasks, handler).await,
+            Ok(stream) => Box::new(stream),
             Err(error) => {
                 tracing::warn!(%peer, %error, "TLS handshake failed");
                 return;
             }
         },
-        Security::PlainLoopback | Security::PlainAnywhere => {
-            serve_http(Lenient::new(stream), &tasks, handler).await
-        }
+        Security::PlainLoopback | Security::PlainAnywhere => Box::new(Lenient::new(stream)),
     };
-    if let Err(error) = result {
+    let served = corked(stream, |stream| serve_http(stream, &tasks, handler)).await;
+    if let Err(error) = served.unwrap_or_else(|error| Err(error.into())) {
         tracing::debug!(%peer, %error, "connection ended with an error");
     }
 }
