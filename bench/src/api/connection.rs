@@ -8,6 +8,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::ServerName;
+use tokio::io::BufReader;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -68,6 +69,8 @@ impl Connection {
         stream.set_nodelay(true)?;
         let name = ServerName::try_from("localhost")?;
         let connector = TlsConnector::from(target.tls.clone());
+        // rustls reads 4 KiB at a time, and the generator shares the processor with what it measures.
+        let stream = BufReader::with_capacity(64 << 10, stream);
         let stream = connector.connect(name, stream).await?;
         let (sender, connection) = handshake(TokioIo::new(stream)).await?;
         tokio::task::spawn_local(async move {

@@ -112,29 +112,40 @@ pub(crate) async fn until(
     try_join_all(workers).await.map(drop)
 }
 
-/// Opens watches that count lines for as long as the process lives.
-pub(crate) async fn watchers(
-    targets: &[Target],
-    count: usize,
-    path: &str,
-) -> Result<Rc<Cell<u64>>> {
-    let counted = Rc::new(Cell::new(0));
+/// What watchers have met.
+#[derive(Default)]
+pub(crate) struct Watched {
+    pub(crate) events: Cell<u64>,
+    /// Watches that the server ended, as upstream does with those that it cannot keep up with.
+    pub(crate) ended: Cell<u64>,
+}
+
+/// Opens watches on a resource that count its changes for as long as the servers live. One that is ended begins
+/// anew: a server would be measured with fewer watchers otherwise.
+pub(crate) async fn watchers(targets: &[Target], count: usize, path: &str) -> Result<Rc<Watched>> {
+    const FROM_NOW: &str =
+        "watch=1&resourceVersion=0&resourceVersionMatch=NotOlderThan&sendInitialEvents=false";
+    let watched = Rc::new(Watched::default());
     for at in 0..count {
         let mut connection = Connection::open(&targets[at % targets.len()]).await?;
-        let response = connection
-            .send(&Request::get(path, "application/json"))
-            .await?;
-        let mut body = response.into_body();
-        let counted = counted.clone();
+        let request = Request::get(&format!("{path}?{FROM_NOW}"), "application/json");
+        let mut response = connection.send(&request).await?;
+        if !response.status().is_success() {
+            bail!("a watch was refused: {}", response.status());
+        }
+        let watched = watched.clone();
         tokio::task::spawn_local(async move {
-            while let Some(Ok(frame)) = body.frame().await {
-                if let Ok(data) = frame.into_data() {
+            while response.status().is_success() {
+                while let Some(Ok(frame)) = response.frame().await {
+                    let data = frame.into_data().unwrap_or_default();
                     let lines = memchr::memchr_iter(b'\n', &data).count();
-                    counted.set(counted.get() + lines as u64);
+                    watched.events.update(|events| events + lines as u64);
                 }
+                watched.ended.update(|ended| ended + 1);
+                response = connection.send(&request).await?;
             }
-            drop(connection);
+            anyhow::Ok(())
         });
     }
-    Ok(counted)
+    Ok(watched)
 }

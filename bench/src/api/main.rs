@@ -246,25 +246,22 @@ impl Run<'_> {
     /// Every watcher sees every change of one namespace's configmaps.
     async fn watch(&mut self) -> Result<()> {
         let path = "/api/v1/namespaces/kube-system/configmaps";
-        let counted = load::watchers(
-            self.targets,
-            self.options.watchers,
-            &format!("{path}?watch=1&resourceVersion=0"),
-        )
-        .await?;
-        let (before, started, seen) = (self.subject.cpu(), Instant::now(), counted.get());
+        let watched = load::watchers(self.targets, self.options.watchers, path).await?;
+        let (before, started, seen) = (self.subject.cpu(), Instant::now(), watched.events.get());
         let window = Duration::from_secs_f64(self.options.seconds);
-        // Enough for the watchers to be what limits.
-        let writers = 16;
+        let writers = self.options.connections;
         let make = |worker: usize, at: usize| {
             Request::post(path, objects::kilobyte(&format!("w-{worker}-{at}")))
         };
         load::until(self.targets, writers, started + window, &make).await?;
         let took = started.elapsed();
-        let events = counted.get() - seen;
+        let events = watched.events.get() - seen;
         let cpu = (self.subject.cpu() - before).as_secs_f64() * 1e6 / events.max(1) as f64;
         let rate = events as f64 / took.as_secs_f64();
         self.report.add("events delivered", rate, "/s", Some(cpu));
+        if watched.ended.get() > 0 {
+            println!("  {} watches were ended", watched.ended.get());
+        }
         Ok(())
     }
 }
