@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
 use tokio::time::{timeout, timeout_at};
 
@@ -23,15 +24,30 @@ use crate::pb::log::command::Op;
 use crate::store::{Store, WatchStream};
 use crate::watch::LocalOptions;
 
+/// Counts a proposal until it is answered, or its client gives up.
+struct Pending<'g>(&'g Gauge);
+
+impl<'g> Pending<'g> {
+    fn new(gauge: &'g Gauge) -> Self {
+        gauge.inc();
+        Pending(gauge)
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        self.0.dec();
+    }
+}
+
 impl Member {
     /// Proposes one operation and returns the state machine's answer to it.
     pub(crate) async fn propose(&self, op: Op, metadata: Bytes) -> Result<Response> {
         self.check_serving()?;
         self.0.mvcc.check_alarms(&op)?;
         let command = self.encode(op, metadata)?;
-        self.0.metrics.proposals_pending.inc();
+        let _pending = Pending::new(&self.0.metrics.proposals_pending);
         let applied = self.consensus().propose(command).await;
-        self.0.metrics.proposals_pending.dec();
         if applied.is_err() {
             self.0.metrics.proposals_failed.inc();
         }

@@ -288,3 +288,18 @@ async fn a_change_that_may_yet_be_taken_back_is_not_told() {
     assert_eq!(leader.members(false).await.unwrap().len(), 3);
     change.abort();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_proposal_whose_client_gave_up_is_pending_no_more() {
+    let mut cluster = Cluster::start(3).await;
+    cluster.leader().await;
+    cluster.stop(1).await;
+    cluster.stop(2).await;
+    let alone = cluster.member(0).clone();
+    let pending = || alone.0.metrics.proposals_pending.get();
+    let mut write = Box::pin(put(&alone, "a", "b"));
+    assert!(futures::poll!(&mut write).is_pending());
+    assert_eq!(pending(), 1);
+    drop(write);
+    assert_eq!(pending(), 0);
+}
