@@ -2,7 +2,8 @@
 //!
 //! Apply only publishes into the ring. One task, the dispatcher, follows the ring, looks up who is
 //! interested in each changed key and rings their bells; when it is behind, it takes many
-//! revisions at once and rings each bell once.
+//! revisions at once and rings each bell once. After a change that woke many streams it pauses: waking
+//! one costs more than an event, and what comes meanwhile leaves in one response.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
@@ -21,6 +22,12 @@ use crate::pb::mvccpb::KeyValue;
 
 /// How much the dispatcher looks at before it lets other tasks run, in weight of the ring.
 const DISPATCH_BYTES: usize = 4 << 20;
+/// A change that concerns so many streams is followed by a pause. API servers, with a stream or two for
+/// a resource each, are never that many.
+pub(super) const CROWD: u32 = 16;
+/// The pause for each of them, a few times what waking it costs, and for all together.
+const PAUSE: Duration = Duration::from_micros(300);
+pub(super) const PAUSE_MAX: Duration = Duration::from_millis(10);
 /// How often a read retries when the history does not have a revision that the ring skipped: a
 /// snapshot is being installed. 20 ms apart, for 10 s in all.
 const INSTALL_RETRIES: usize = 500;
@@ -338,12 +345,16 @@ impl Shared {
         change.event.kv.clone()
     }
 
-    /// Looks up one batch of revisions; false if there was none.
-    fn dispatch(&self) -> bool {
+    fn is_behind(&self) -> bool {
+        self.dispatched.load(Ordering::Acquire) < self.ring.head()
+    }
+
+    /// Looks up one batch of revisions; yields the most streams that a change concerned.
+    fn dispatch(&self) -> u32 {
         let next = self.dispatched.load(Ordering::Acquire) + 1;
         let (reached, revisions) = match self.ring.read(next, i64::MAX, DISPATCH_BYTES) {
             RingRead::Revisions(found) => (next - 1 + found.len() as i64, found),
-            RingRead::CaughtUp => return false,
+            RingRead::CaughtUp => return 0,
             // The ring jumped (a snapshot was installed) or moved on faster than this task:
             // whatever was missed may matter to anybody.
             RingRead::Behind => (self.ring.floor() - 1, Vec::new()),
@@ -352,11 +363,15 @@ impl Shared {
         if revisions.is_empty() {
             index.bells.values().for_each(|bell| bell.mark(next));
         }
+        let mut most = 0;
         for revision in &revisions {
             for change in &revision.changes {
+                let mut streams = 0;
                 index.interest.around(change.key(), |bells| {
                     bells.values().for_each(|b| b.mark(revision.revision));
+                    streams += bells.len();
                 });
+                most = most.max(streams);
             }
         }
         // After the marks: who reads this finds the marks of every revision up to here.
@@ -368,20 +383,20 @@ impl Shared {
             }
             waits
         });
-        true
+        u32::try_from(most).unwrap_or(u32::MAX)
     }
 }
 
 async fn run_dispatcher(shared: Arc<Shared>) {
     let token = shared.tasks.token();
     while !token.is_cancelled() {
-        if shared.dispatch() {
-            tokio::task::yield_now().await;
-            continue;
-        }
-        tokio::select! {
-            () = shared.ring.published() => {}
-            () = token.cancelled() => {}
+        match shared.dispatch() {
+            streams @ CROWD.. => tokio::time::sleep(PAUSE_MAX.min(PAUSE * streams)).await,
+            _ if shared.is_behind() => tokio::task::yield_now().await,
+            _ => tokio::select! {
+                () = shared.ring.published() => {}
+                () = token.cancelled() => {}
+            },
         }
     }
     shared.stopped.store(true, Ordering::Release);

@@ -7,8 +7,9 @@ use bytes::Bytes;
 use futures::FutureExt;
 use proptest::prelude::*;
 use seams::{Tasks, Threads};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
+use super::hub::{CROWD, PAUSE_MAX};
 use super::local::{LocalOptions, LocalWatch};
 use super::testing::{RANGES, StoreStep, TestStore, store_step};
 use super::{History, KeyRange, LeaderWatch, WatchHub};
@@ -66,6 +67,23 @@ fn values(events: &[Event]) -> Vec<String> {
     let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
     let value = |e: &Event| e.kv.as_ref().map_or(String::new(), |kv| text(&kv.value));
     events.iter().map(value).collect()
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_crowd_waits_for_what_follows_a_change() {
+    for (streams, waits) in [(CROWD - 1, false), (CROWD, true), (1000, true)] {
+        let world = World::new(1 << 20);
+        let mut watches: Vec<_> = (0..streams).map(|_| world.watch("a", "", 0)).collect();
+        let began = Instant::now();
+        world.store.put("a", "1");
+        assert_eq!(values(&events(&mut watches[0]).await), ["1"]);
+        assert_eq!(began.elapsed(), Duration::ZERO);
+        assert!(watches[0].next().now_or_never().is_none());
+        world.store.put("a", "2");
+        assert_eq!(values(&events(&mut watches[0]).await), ["2"]);
+        assert_eq!(!began.elapsed().is_zero(), waits, "{streams}");
+        assert!(began.elapsed() <= PAUSE_MAX);
+    }
 }
 
 #[tokio::test(start_paused = true)]
