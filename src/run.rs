@@ -18,19 +18,19 @@ use crate::telemetry::{self, Telemetry};
 /// measured on two cores, a second worker costs half again as much per write, in wake-ups alone.
 pub(crate) fn runtime() -> Result<Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    Builder::new_multi_thread()
-        .worker_threads(cores.saturating_sub(1).max(1))
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")
+    started(Builder::new_multi_thread().worker_threads(cores.saturating_sub(1).max(1)))
 }
 
 /// A runtime for a role that serves the API: encryption and encoding take more than the log.
 pub(crate) fn serving_runtime() -> Result<Runtime> {
-    Builder::new_multi_thread()
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")
+    started(&mut Builder::new_multi_thread())
+}
+
+fn started(builder: &mut Builder) -> Result<Runtime> {
+    // A task that is woken waits its turn, instead of running next: Raft and connections then find many
+    // requests and answers at once, and not one.
+    let runtime = builder.disable_lifo_slot().enable_all().build();
+    runtime.context("cannot start the runtime")
 }
 
 /// The variables of this process, as far as they are text.

@@ -1,9 +1,11 @@
 //! Requests on their way to a follower: some wait for the next ones, to go with them.
 //!
 //! openraft tells followers of entries and of commits in requests of their own, and each of them wakes half a dozen
-//! tasks and a disk. Two kinds can wait:
+//! tasks and a disk. Three kinds can wait:
 //!
 //! - News of a commit, a millisecond at most: who writes one thing after the other sends the next a moment later.
+//! - While no follower has had a client for some time, also such news as go with entries: followers then apply every
+//!   few milliseconds, and not entry by entry.
 //! - Everything for a follower that the others make a majority without: it hears of what happened every
 //!   few milliseconds, unless an entry lacks a majority for longer than usual.
 //!
@@ -29,6 +31,8 @@ const HOLD: Duration = Duration::from_millis(1);
 const PACE: Duration = Duration::from_millis(5);
 /// How long entries wait for the others to make a majority.
 const PATIENCE: Duration = Duration::from_millis(2);
+/// Followers that had no client for so long are not expected to have one.
+const UNASKED: Duration = Duration::from_millis(100);
 /// A request with more bytes has nothing to gain from waiting.
 const WAITING_BYTES_MAX: usize = 64 << 10;
 
@@ -91,7 +95,8 @@ where
         awaited: awaited.0.subscribe(),
         follower,
         is_known,
-        told: 0,
+        told: (None, Instant::now()),
+        asked: (0, Instant::now()),
         sent: None,
     };
     unfold(outgoing, |mut outgoing| async move {
@@ -105,7 +110,9 @@ struct Outgoing<S: Stream, F> {
     follower: Arc<Spare>,
     is_known: F,
     /// The last commit that the peer was told of, and when.
-    told: u64,
+    told: (Option<LogId>, Instant),
+    /// The last entry that a client of any follower waited for, and when.
+    asked: (u64, Instant),
     sent: Option<Instant>,
 }
 
@@ -122,7 +129,7 @@ where
         while bytes <= WAITING_BYTES_MAX
             && let Some(end) = self.end_of_wait(&request, progress)
         {
-            let (told, commit) = (self.told, index(request.leader_commit));
+            let (told, commit) = (index(self.told.0), index(request.leader_commit));
             let input = Pin::new(&mut self.input);
             tokio::select! {
                 biased;
@@ -140,9 +147,24 @@ where
                 () = sleep_until(end) => break,
             }
         }
-        self.told = index(request.leader_commit);
-        self.sent = Some(Instant::now());
+        let now = Instant::now();
+        match self.can_news_wait(&request, now) {
+            true => request.leader_commit = self.told.0,
+            false => self.told = (request.leader_commit, now),
+        }
+        self.sent = Some(now);
         Some(request)
+    }
+
+    /// Whether a request can leave without its news: it has entries whose commit will be news again.
+    fn can_news_wait(&mut self, request: &Request, now: Instant) -> bool {
+        let awaited = *self.awaited.borrow();
+        if awaited > self.asked.0 {
+            self.asked = (awaited, now);
+        }
+        index(last(request)) > index(request.leader_commit)
+            && now < self.told.1 + PACE
+            && now >= self.asked.1 + UNASKED
     }
 
     /// Until when a request can wait for the next one; `None` if it cannot.
@@ -267,6 +289,24 @@ mod tests {
         // Whether the peer has what comes before is the question here.
         link.push(6, 0, 6);
         assert_eq!(link.next().await, (0, 6, Duration::ZERO));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn followers_without_clients_hear_of_many_commits_together() {
+        let mut link = link();
+        let told = async |link: &mut Link, commit, entries| {
+            link.push(commit, entries, commit);
+            link.next().await.1
+        };
+        tokio::time::advance(UNASKED).await;
+        assert_eq!(told(&mut link, 1, 1).await, 1);
+        assert_eq!(told(&mut link, 2, 1).await, 1);
+        tokio::time::advance(PACE).await;
+        assert_eq!(told(&mut link, 3, 1).await, 3);
+        // No other news will follow these.
+        assert_eq!(told(&mut link, 4, 0).await, 4);
+        link.awaited.raise(4);
+        assert_eq!(told(&mut link, 5, 1).await, 5);
     }
 
     #[tokio::test(start_paused = true)]

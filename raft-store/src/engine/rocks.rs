@@ -4,6 +4,7 @@
 //! memtables of all spaces together, so that the files always hold whole batches.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
 use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
@@ -14,6 +15,9 @@ use rocksdb::{
 };
 
 use super::{Batch, Cursor, Engine, EngineError, Op, Space};
+
+/// A database that kept up is asked again after so many bytes: a millisecond's worth when it begins to slow writes.
+const UNASKED_BYTES_MAX: usize = 16 << 10;
 
 /// How RocksDB may use the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,6 +41,8 @@ impl Default for RocksConfig {
 pub struct RocksEngine {
     db: DB,
     unlogged: WriteOptions,
+    /// Bytes written since it was last seen to keep up.
+    unasked: AtomicUsize,
 }
 
 impl RocksEngine {
@@ -53,7 +59,11 @@ impl RocksEngine {
             DB::open_cf_descriptors(&options, dir, spaces).map_err(failed("open the database"))?;
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
-        Ok(RocksEngine { db, unlogged })
+        Ok(RocksEngine {
+            db,
+            unlogged,
+            unasked: AtomicUsize::new(UNASKED_BYTES_MAX),
+        })
     }
 
     fn family(&self, space: Space) -> Result<&ColumnFamily, EngineError> {
@@ -86,6 +96,7 @@ impl Engine for RocksEngine {
                 Op::DeleteOnce(key) => out.single_delete_cf(family, key),
             }
         }
+        self.unasked.fetch_add(batch.bytes(), Relaxed);
         self.db
             .write_opt(out, &self.unlogged)
             .map_err(failed("write a batch"))
@@ -141,13 +152,20 @@ impl Engine for RocksEngine {
     }
 
     fn is_congested(&self) -> bool {
+        if self.unasked.load(Relaxed) < UNASKED_BYTES_MAX {
+            return false;
+        }
         // Of the whole database, whichever family is asked.
         let slow = [
             properties::IS_WRITE_STOPPED,
             properties::ACTUAL_DELAYED_WRITE_RATE,
         ];
-        slow.into_iter()
-            .any(|sign| matches!(self.db.property_int_value(sign), Ok(Some(1..))))
+        let shows = |sign| matches!(self.db.property_int_value(sign), Ok(Some(1..)));
+        let is_congested = slow.into_iter().any(shows);
+        if !is_congested {
+            self.unasked.store(0, Relaxed);
+        }
+        is_congested
     }
 
     fn disk_bytes(&self) -> u64 {
@@ -228,9 +246,8 @@ fn space_options(space: Space, config: &RocksConfig, cache: &Cache) -> Options {
     // A whole index is larger than a shard of a small cache: it would be read and decompressed anew
     // for every key.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
-    table.set_partition_filters(true);
     table.set_pin_top_level_index_and_filter(true);
-    table.set_bloom_filter(10.0, false);
+    // No filters: the index in memory knows what exists, and the files of history do not overlap.
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
     if matches!(space, Space::Kv | Space::Revisions) {

@@ -138,18 +138,23 @@ impl Directory {
     /// Zeros written ahead make later writes overwrites, whose fdatasync commits no metadata.
     pub(super) fn create_zeroed(&self, name: &str, bytes: u64) -> io::Result<PathBuf> {
         // Synced chunk by chunk: the log's own syncs wait behind one chunk, and not behind a whole segment.
-        const CHUNK: usize = 1 << 20;
+        const CHUNK: u64 = 1 << 20;
+        // The kernel caches a file in pieces as large as they were written, and goes through all blocks of
+        // such a piece whenever a record in it is written or synced.
+        const PIECE: u64 = 32 << 10;
         let temporary = self.path.join(format!("{name}.tmp"));
         let path = self.path.join(name);
         {
             let file = self.disk.open(&temporary, Open::REPLACE)?;
-            let zeros = vec![0; CHUNK.min(bytes as usize)];
+            let zeros = vec![0; PIECE as usize];
             let mut at = 0;
             while at < bytes {
-                let n = (bytes - at).min(zeros.len() as u64);
+                let n = (bytes - at).min(PIECE);
                 file.write_all_at(&zeros[..n as usize], at)?;
-                file.sync_data()?;
                 at += n;
+                if at.is_multiple_of(CHUNK) {
+                    file.sync_data()?;
+                }
             }
             file.sync_all()?;
         }
