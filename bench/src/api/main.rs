@@ -74,6 +74,10 @@ impl Options {
     fn wants(&self, name: &str) -> bool {
         only::wants(&self.only, name)
     }
+
+    fn pods_per_connection(&self) -> usize {
+        self.pods.div_ceil(self.connections)
+    }
 }
 
 fn main() -> Result<()> {
@@ -139,7 +143,7 @@ async fn accounts(targets: &[Target]) -> Result<()> {
 async fn fill(options: &Options, targets: &[Target]) -> Result<()> {
     let path = "/api/v1/namespaces/default/pods";
     let workers = options.connections;
-    let per_worker = options.pods.div_ceil(workers);
+    let per_worker = options.pods_per_connection();
     load::each(targets, workers, per_worker, &|worker, at| {
         Request::post(path, objects::pod(&format!("list-{worker}-{at}")))
     })
@@ -201,8 +205,9 @@ impl Run<'_> {
     }
 
     async fn reads(&mut self) -> Result<()> {
+        let own = self.options.pods_per_connection().clamp(1, 100);
         let pod = |worker: usize, at: usize| {
-            format!("/api/v1/namespaces/default/pods/list-{worker}-{}", at % 100)
+            format!("/api/v1/namespaces/default/pods/list-{worker}-{}", at % own)
         };
         if self.options.wants("get") {
             let make = |worker, at| Request::get(&pod(worker, at), "application/json");
