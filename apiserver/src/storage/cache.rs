@@ -282,21 +282,19 @@ impl Cache {
                 ..RangeRequest::default()
             };
             let page = self.store.range(request).await?;
-            for pair in &page.kvs {
+            let last = page.kvs.last().filter(|_| page.more);
+            let next = last.map(|last| [&last.key[..], &[0]].concat());
+            // Each value is given up at once, and the next object takes its memory.
+            for pair in page.kvs {
                 if let Some((source, local)) = self.source_of(&pair.key)
-                    && let Some(object) = read(source, pair)
+                    && let Some(object) = read(source, &pair)
                 {
                     let objects = found.entry(&source.prefix).or_default();
                     objects.push((local.into(), object));
                 }
             }
-            match page.kvs.last() {
-                Some(last) if page.more => {
-                    start = last.key.to_vec();
-                    start.push(0);
-                }
-                _ => break,
-            }
+            let Some(next) = next else { break };
+            start = next;
         }
         let request = RangeRequest {
             key: keys::POLICIES.into(),

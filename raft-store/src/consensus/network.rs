@@ -49,8 +49,8 @@ use crate::server::status::status;
 /// Setting up a connection for appends: some round trips, perhaps to another continent. One to a peer that is gone
 /// is given up sooner.
 const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
-/// First and longest pause before an unreachable peer is tried again.
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(300));
+/// First and longest pause before an unreachable peer is tried again. One that has restarted serves nothing before.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
