@@ -41,6 +41,10 @@ pub(crate) async fn run(consensus: Consensus, mut queue: mpsc::Receiver<Proposal
             received = queue.recv() => received,
         };
         let Some(first) = first else { return };
+        // Where others write as well, the tasks that are ready to run are likely to bring more.
+        if calls.available_permits() < CALLS_MAX {
+            tokio::task::yield_now().await;
+        }
         let Ok(permit) = calls.clone().acquire_owned().await else {
             return;
         };

@@ -18,6 +18,8 @@ use super::{Batch, Cursor, Engine, EngineError, Op, Space};
 
 /// A database that kept up is asked again after so many bytes: a millisecond's worth when it begins to slow writes.
 const UNASKED_BYTES_MAX: usize = 16 << 10;
+/// What is compressed together. RocksDB's 4 KiB hold a single pod, and pods that are written together are much alike.
+const VALUES_BLOCK_BYTES: usize = 16 << 10;
 
 /// How RocksDB may use the machine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -247,6 +249,9 @@ fn space_options(space: Space, config: &RocksConfig, cache: &Cache) -> Options {
     // for every key.
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_pin_top_level_index_and_filter(true);
+    if space == Space::Kv {
+        table.set_block_size(VALUES_BLOCK_BYTES);
+    }
     // No filters: the index in memory knows what exists, and the files of history do not overlap.
     let mut options = Options::default();
     options.set_block_based_table_factory(&table);
