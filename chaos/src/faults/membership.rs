@@ -48,8 +48,8 @@ pub(super) async fn replace(cluster: &mut Cluster, leaving: usize, how: Leaving)
 pub(super) async fn replace_amid_crash(cluster: &mut Cluster, leaving: usize) -> Result<()> {
     let place = cluster.spare().context("no place for another member")?;
     let leaving_id = cluster.id(leaving).await?;
-    let leader = cluster.leader().await.context("nobody leads")?;
     let end = Instant::now() + CHANGE_TIME;
+    let leader = elected(cluster, end).await?;
     let url = format!("https://{}", cluster.network().peer_address(place));
     let mut others = cluster.members();
     others.retain(|at| *at != leader);
@@ -88,15 +88,22 @@ pub(super) async fn hand_over(cluster: &mut Cluster, target: usize) -> Result<()
     let id = cluster.id(target).await?;
     let end = Instant::now() + CHANGE_TIME;
     loop {
-        let leader = cluster.leader().await;
-        if leader == Some(target) {
+        let leader = elected(cluster, end).await?;
+        if leader == target {
             return Ok(());
         }
-        let answer = match leader {
-            Some(leader) => client(cluster, leader).move_leader(id).await,
-            None => Err("nobody leads".into()),
-        };
+        let answer = client(cluster, leader).move_leader(id).await;
         retry(end, "move the leadership", answer.err()).await?;
+    }
+}
+
+/// Waits for a leader: the fault before may have left none.
+async fn elected(cluster: &Cluster, end: Instant) -> Result<usize> {
+    loop {
+        if let Some(leader) = cluster.leader().await {
+            return Ok(leader);
+        }
+        retry(end, "elect a leader", None).await?;
     }
 }
 
