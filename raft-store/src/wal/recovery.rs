@@ -11,9 +11,8 @@ use super::memory::{Memory, Placed};
 use super::reading::to_record;
 #[cfg(feature = "mutants")]
 use super::record::decode_checked;
-use super::record::{ALIGN, Chain, Fault, Frame, HEADER, Record, decode};
+use super::record::{ALIGN, Chain, Fault, Frame, HEADER, Record, decode, may_start};
 use super::segment::{Directory, FIRST, FORMAT, Header, HeaderFault, Listing, Segment};
-use super::window::Window;
 use super::writer::{Queue, Shared, Writer};
 use super::{Recovered, WalConfig, WalError};
 
@@ -114,10 +113,7 @@ fn keep_spares(
     Ok(kept)
 }
 
-pub(super) fn failed<'a>(
-    action: &'static str,
-    path: &'a Path,
-) -> impl FnOnce(io::Error) -> WalError + 'a {
+fn failed<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> WalError + 'a {
     move |source| WalError::Io {
         action,
         path: path.to_path_buf(),
@@ -211,15 +207,20 @@ impl Replay {
         let mut end = None;
         for &sequence in sequences {
             let path = directory.segment_path(sequence);
-            let segment = open_segment(directory.disk.as_ref(), &path, sequence)?;
-            end = self.segment(segment, sequence == newest)?;
+            let (segment, bytes) = read_segment(directory.disk.as_ref(), &path, sequence)?;
+            end = self.segment(segment, &bytes, sequence == newest)?;
         }
         self.check_beginning(&directory.segment_path(oldest))?;
         Ok(end)
     }
 
     /// Replays one segment; tells how it ends if it is the newest.
-    fn segment(&mut self, segment: Segment, newest: bool) -> Result<Option<End>, WalError> {
+    fn segment(
+        &mut self,
+        segment: Segment,
+        bytes: &[u8],
+        newest: bool,
+    ) -> Result<Option<End>, WalError> {
         let segment = Arc::new(segment);
         let header = segment.header;
         self.memory
@@ -231,9 +232,8 @@ impl Replay {
             previous: header.checksum(),
             durable: FIRST,
         };
-        let mut window = Window::new(&segment);
         let fault = loop {
-            let frame = match self.next(window.record(chain.at)?, &chain) {
+            let frame = match self.next(bytes, &chain) {
                 Ok(frame) => frame,
                 Err(fault) => break fault,
             };
@@ -243,7 +243,7 @@ impl Replay {
                 .map_err(|reason| corrupt(&segment.path, chain.at, reason))?;
             chain.at += frame.len as u32;
             if frame.record == Record::Seal {
-                return newest.then(|| sealed(segment, chain)).transpose();
+                return Ok(newest.then(|| sealed(segment, bytes, chain)));
             }
         };
         if let Fault::Unknown(kind) = fault {
@@ -254,11 +254,12 @@ impl Replay {
             let reason = "a record is unreadable, and a later segment follows";
             return Err(corrupt(&segment.path, chain.at, reason));
         }
-        tail(segment, chain, fault).map(Some)
+        tail(segment, bytes, chain, fault).map(Some)
     }
 
-    /// The record at the end of the chain, where `rest` starts.
-    fn next<'a>(&self, rest: &'a [u8], chain: &Chain) -> Result<Frame<'a>, Fault> {
+    /// The record at the end of the chain.
+    fn next<'a>(&self, bytes: &'a [u8], chain: &Chain) -> Result<Frame<'a>, Fault> {
+        let rest = bytes.get(chain.at as usize..).unwrap_or_default();
         let frame = decode(rest, chain.salt, chain.at);
         #[cfg(feature = "mutants")]
         if self.accept_torn_tail && frame == Err(Fault::Damaged) {
@@ -318,7 +319,7 @@ impl Replay {
 }
 
 /// Decides whether the end of the newest segment is torn or damaged.
-fn tail(segment: Arc<Segment>, chain: Chain, fault: Fault) -> Result<End, WalError> {
+fn tail(segment: Arc<Segment>, bytes: &[u8], chain: Chain, fault: Fault) -> Result<End, WalError> {
     let at = chain.at;
     if at < segment.header.head_end {
         let reason = "the segment's first records are unreadable";
@@ -329,18 +330,22 @@ fn tail(segment: Arc<Segment>, chain: Chain, fault: Fault) -> Result<End, WalErr
         // At least its start must not be taken for a record again.
         garbage_end += HEADER as u32;
     }
-    let (mut window, mut look) = (Window::new(&segment), at);
-    while let Some(start) = window.next_start(look)? {
-        let Ok(frame) = decode(window.record(start)?, chain.salt, start) else {
-            look = start + ALIGN as u32;
+    let mut look = at as usize;
+    while look < bytes.len() {
+        let rest = &bytes[look..];
+        look += ALIGN;
+        if !may_start(rest, chain.salt, (look - ALIGN) as u32) {
+            continue;
+        }
+        let Ok(frame) = decode(rest, chain.salt, (look - ALIGN) as u32) else {
             continue;
         };
         if frame.durable > at {
             let reason = "a record is unreadable that was durable, as a later record shows";
             return Err(corrupt(&segment.path, at, reason));
         }
-        look = start + frame.len as u32;
-        garbage_end = look;
+        look += frame.len - ALIGN;
+        garbage_end = look as u32;
     }
     let dropped = garbage_end > at;
     if dropped {
@@ -353,23 +358,21 @@ fn tail(segment: Arc<Segment>, chain: Chain, fault: Fault) -> Result<End, WalErr
     Ok(End {
         sealed: false,
         dropped,
-        ..end(segment, chain, garbage_end)?
+        ..end(segment, bytes, chain, garbage_end)
     })
 }
 
-fn sealed(segment: Arc<Segment>, chain: Chain) -> Result<End, WalError> {
-    Ok(End {
+fn sealed(segment: Arc<Segment>, bytes: &[u8], chain: Chain) -> End {
+    End {
         sealed: true,
-        ..end(segment, chain, chain.at)?
-    })
+        ..end(segment, bytes, chain, chain.at)
+    }
 }
 
-fn end(segment: Arc<Segment>, chain: Chain, garbage_end: u32) -> Result<End, WalError> {
-    let mut rewrite = vec![0; (garbage_end - chain.durable) as usize];
-    let records = &mut rewrite[..(chain.at - chain.durable) as usize];
-    let read = segment.file.read_exact_at(records, chain.durable.into());
-    read.map_err(failed("read", &segment.path))?;
-    Ok(End {
+fn end(segment: Arc<Segment>, bytes: &[u8], chain: Chain, garbage_end: u32) -> End {
+    let mut rewrite = bytes[chain.durable as usize..chain.at as usize].to_vec();
+    rewrite.resize((garbage_end - chain.durable) as usize, 0);
+    End {
         segment,
         sealed: false,
         rewrite,
@@ -380,18 +383,21 @@ fn end(segment: Arc<Segment>, chain: Chain, garbage_end: u32) -> Result<End, Wal
             durable: chain.at,
             ..chain
         },
-    })
+    }
 }
 
-fn open_segment(disk: &dyn Disk, path: &Path, sequence: u32) -> Result<Segment, WalError> {
+fn read_segment(
+    disk: &dyn Disk,
+    path: &Path,
+    sequence: u32,
+) -> Result<(Segment, Vec<u8>), WalError> {
     let read = || -> io::Result<_> {
         let file = disk.open(path, Open::EDIT)?;
-        let len = file.len()?;
-        let mut bytes = vec![0; len.min(FIRST.into()) as usize];
+        let mut bytes = vec![0; file.len()? as usize];
         file.read_exact_at(&mut bytes, 0)?;
-        Ok((file, len, bytes))
+        Ok((file, bytes))
     };
-    let (file, len, bytes) = read().map_err(failed("read", path))?;
+    let (file, mut bytes) = read().map_err(failed("read", path))?;
     let header = match Header::decode(&bytes) {
         Ok(header) => header,
         Err(HeaderFault::Newer(found)) => {
@@ -409,13 +415,14 @@ fn open_segment(disk: &dyn Disk, path: &Path, sequence: u32) -> Result<Segment, 
         let reason = format!("its header says that it is segment {}", header.sequence);
         return Err(corrupt(path, 0, reason));
     }
-    if len < u64::from(header.capacity) {
+    if bytes.len() < header.capacity as usize {
         let reason = format!(
             "the file ends here, but should have {} bytes",
             header.capacity
         );
-        return Err(corrupt(path, len as u32, reason));
+        return Err(corrupt(path, bytes.len() as u32, reason));
     }
+    bytes.truncate(header.capacity as usize);
     let path = path.to_path_buf();
-    Ok(Segment { header, path, file })
+    Ok((Segment { header, path, file }, bytes))
 }
