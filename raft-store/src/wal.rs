@@ -21,7 +21,7 @@
 //!
 //! - [`record`]: what is in a segment; [`segment`]: the files.
 //! - [`memory`]: positions and recent entries in memory; [`reading`]: the rest from disk.
-//! - [`writer`]: the queue, group commit, rotation, recycling; [`recovery`]: opening.
+//! - [`writer`]: the queue, group commit, rotation, recycling; [`recovery`]: opening, through a [`window`].
 
 mod memory;
 mod reading;
@@ -30,6 +30,7 @@ mod recovery;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod window;
 mod writer;
 
 use std::io;

@@ -235,6 +235,11 @@ pub(super) fn may_start(bytes: &[u8], salt: u64, at: u32) -> bool {
     bytes.len() >= HEADER && u32_at(bytes, 8) == tag(salt, at)
 }
 
+/// The bytes of a record according to its header, which must be there.
+pub(super) fn claimed_len(header: &[u8]) -> usize {
+    frame_len(u32_at(header, 12) as usize)
+}
+
 fn tag(salt: u64, at: u32) -> u32 {
     salt as u32 ^ at
 }

@@ -11,8 +11,9 @@ use super::memory::{Memory, Placed};
 use super::reading::to_record;
 #[cfg(feature = "mutants")]
 use super::record::decode_checked;
-use super::record::{ALIGN, Chain, Fault, Frame, HEADER, Record, decode, may_start};
+use super::record::{ALIGN, Chain, Fault, Frame, HEADER, Record, decode};
 use super::segment::{Directory, FIRST, FORMAT, Header, HeaderFault, Listing, Segment};
+use super::window::Window;
 use super::writer::{Queue, Shared, Writer};
 use super::{Recovered, WalConfig, WalError};
 
@@ -113,7 +114,10 @@ fn keep_spares(
     Ok(kept)
 }
 
-fn failed<'a>(action: &'static str, path: &'a Path) -> impl FnOnce(io::Error) -> WalError + 'a {
+pub(super) fn failed<'a>(
+    action: &'static str,
+    path: &'a Path,
+) -> impl FnOnce(io::Error) -> WalError + 'a {
     move |source| WalError::Io {
         action,
         path: path.to_path_buf(),
@@ -207,20 +211,15 @@ impl Replay {
         let mut end = None;
         for &sequence in sequences {
             let path = directory.segment_path(sequence);
-            let (segment, bytes) = read_segment(directory.disk.as_ref(), &path, sequence)?;
-            end = self.segment(segment, &bytes, sequence == newest)?;
+            let segment = open_segment(directory.disk.as_ref(), &path, sequence)?;
+            end = self.segment(segment, sequence == newest)?;
         }
         self.check_beginning(&directory.segment_path(oldest))?;
         Ok(end)
     }
 
     /// Replays one segment; tells how it ends if it is the newest.
-    fn segment(
-        &mut self,
-        segment: Segment,
-        bytes: &[u8],
-        newest: bool,
-    ) -> Result<Option<End>, WalError> {
+    fn segment(&mut self, segment: Segment, newest: bool) -> Result<Option<End>, WalError> {
         let segment = Arc::new(segment);
         let header = segment.header;
         self.memory
@@ -232,18 +231,27 @@ impl Replay {
             previous: header.checksum(),
             durable: FIRST,
         };
+        let mut window = Window::new(&segment);
+        // From `chain.durable` on, as verified: after a failed fsync, a second read may yield other bytes.
+        let mut batch = Vec::new();
         let fault = loop {
+            let bytes = window.record(chain.at)?;
             let frame = match self.next(bytes, &chain) {
                 Ok(frame) => frame,
                 Err(fault) => break fault,
             };
+            if newest {
+                let unsynced = chain.at.saturating_sub(frame.durable) as usize;
+                batch.drain(..batch.len().saturating_sub(unsynced));
+                batch.extend_from_slice(&bytes[..frame.len]);
+            }
             chain.previous = frame.checksum;
             chain.durable = frame.durable;
             self.apply(&frame, header.sequence, chain.at)
                 .map_err(|reason| corrupt(&segment.path, chain.at, reason))?;
             chain.at += frame.len as u32;
             if frame.record == Record::Seal {
-                return Ok(newest.then(|| sealed(segment, bytes, chain)));
+                return Ok(newest.then(|| sealed(segment, batch, chain)));
             }
         };
         if let Fault::Unknown(kind) = fault {
@@ -254,12 +262,11 @@ impl Replay {
             let reason = "a record is unreadable, and a later segment follows";
             return Err(corrupt(&segment.path, chain.at, reason));
         }
-        tail(segment, bytes, chain, fault).map(Some)
+        tail(segment, batch, chain, fault).map(Some)
     }
 
-    /// The record at the end of the chain.
-    fn next<'a>(&self, bytes: &'a [u8], chain: &Chain) -> Result<Frame<'a>, Fault> {
-        let rest = bytes.get(chain.at as usize..).unwrap_or_default();
+    /// The record at the end of the chain, where `rest` starts.
+    fn next<'a>(&self, rest: &'a [u8], chain: &Chain) -> Result<Frame<'a>, Fault> {
         let frame = decode(rest, chain.salt, chain.at);
         #[cfg(feature = "mutants")]
         if self.accept_torn_tail && frame == Err(Fault::Damaged) {
@@ -319,7 +326,12 @@ impl Replay {
 }
 
 /// Decides whether the end of the newest segment is torn or damaged.
-fn tail(segment: Arc<Segment>, bytes: &[u8], chain: Chain, fault: Fault) -> Result<End, WalError> {
+fn tail(
+    segment: Arc<Segment>,
+    batch: Vec<u8>,
+    chain: Chain,
+    fault: Fault,
+) -> Result<End, WalError> {
     let at = chain.at;
     if at < segment.header.head_end {
         let reason = "the segment's first records are unreadable";
@@ -330,22 +342,18 @@ fn tail(segment: Arc<Segment>, bytes: &[u8], chain: Chain, fault: Fault) -> Resu
         // At least its start must not be taken for a record again.
         garbage_end += HEADER as u32;
     }
-    let mut look = at as usize;
-    while look < bytes.len() {
-        let rest = &bytes[look..];
-        look += ALIGN;
-        if !may_start(rest, chain.salt, (look - ALIGN) as u32) {
-            continue;
-        }
-        let Ok(frame) = decode(rest, chain.salt, (look - ALIGN) as u32) else {
+    let (mut window, mut look) = (Window::new(&segment), at);
+    while let Some(start) = window.next_start(look)? {
+        let Ok(frame) = decode(window.record(start)?, chain.salt, start) else {
+            look = start + ALIGN as u32;
             continue;
         };
         if frame.durable > at {
             let reason = "a record is unreadable that was durable, as a later record shows";
             return Err(corrupt(&segment.path, at, reason));
         }
-        look += frame.len - ALIGN;
-        garbage_end = look as u32;
+        look = start + frame.len as u32;
+        garbage_end = look;
     }
     let dropped = garbage_end > at;
     if dropped {
@@ -358,25 +366,26 @@ fn tail(segment: Arc<Segment>, bytes: &[u8], chain: Chain, fault: Fault) -> Resu
     Ok(End {
         sealed: false,
         dropped,
-        ..end(segment, bytes, chain, garbage_end)
+        ..end(segment, batch, chain, garbage_end)
     })
 }
 
-fn sealed(segment: Arc<Segment>, bytes: &[u8], chain: Chain) -> End {
+fn sealed(segment: Arc<Segment>, batch: Vec<u8>, chain: Chain) -> End {
     End {
         sealed: true,
-        ..end(segment, bytes, chain, chain.at)
+        ..end(segment, batch, chain, chain.at)
     }
 }
 
-fn end(segment: Arc<Segment>, bytes: &[u8], chain: Chain, garbage_end: u32) -> End {
-    let mut rewrite = bytes[chain.durable as usize..chain.at as usize].to_vec();
-    rewrite.resize((garbage_end - chain.durable) as usize, 0);
+/// `rewrite` is the last batch: the records from `chain.durable` on.
+fn end(segment: Arc<Segment>, mut rewrite: Vec<u8>, chain: Chain, garbage_end: u32) -> End {
+    let rewrite_at = chain.at - rewrite.len() as u32;
+    rewrite.resize((garbage_end - rewrite_at) as usize, 0);
     End {
         segment,
         sealed: false,
         rewrite,
-        rewrite_at: chain.durable,
+        rewrite_at,
         dropped: false,
         // Holds as soon as this is repaired.
         chain: Chain {
@@ -386,18 +395,15 @@ fn end(segment: Arc<Segment>, bytes: &[u8], chain: Chain, garbage_end: u32) -> E
     }
 }
 
-fn read_segment(
-    disk: &dyn Disk,
-    path: &Path,
-    sequence: u32,
-) -> Result<(Segment, Vec<u8>), WalError> {
+fn open_segment(disk: &dyn Disk, path: &Path, sequence: u32) -> Result<Segment, WalError> {
     let read = || -> io::Result<_> {
         let file = disk.open(path, Open::EDIT)?;
-        let mut bytes = vec![0; file.len()? as usize];
+        let len = file.len()?;
+        let mut bytes = vec![0; len.min(FIRST.into()) as usize];
         file.read_exact_at(&mut bytes, 0)?;
-        Ok((file, bytes))
+        Ok((file, len, bytes))
     };
-    let (file, mut bytes) = read().map_err(failed("read", path))?;
+    let (file, len, bytes) = read().map_err(failed("read", path))?;
     let header = match Header::decode(&bytes) {
         Ok(header) => header,
         Err(HeaderFault::Newer(found)) => {
@@ -415,14 +421,13 @@ fn read_segment(
         let reason = format!("its header says that it is segment {}", header.sequence);
         return Err(corrupt(path, 0, reason));
     }
-    if bytes.len() < header.capacity as usize {
+    if len < u64::from(header.capacity) {
         let reason = format!(
             "the file ends here, but should have {} bytes",
             header.capacity
         );
-        return Err(corrupt(path, bytes.len() as u32, reason));
+        return Err(corrupt(path, len as u32, reason));
     }
-    bytes.truncate(header.capacity as usize);
     let path = path.to_path_buf();
-    Ok((Segment { header, path, file }, bytes))
+    Ok(Segment { header, path, file })
 }

@@ -6,6 +6,7 @@ use seams::{Disk, FaultDisk, Open, RealClock, RealNet, SeededRng, Threads};
 use tokio::sync::oneshot;
 
 use super::segment::Header;
+use super::window::WINDOW_BYTES;
 use super::*;
 
 type Answer = oneshot::Receiver<io::Result<()>>;
@@ -409,6 +410,27 @@ async fn damage_in_the_middle_is_refused_wherever_it_is() {
             }
             whole.flip_bit(segment, offset, 3).unwrap();
         }
+    }
+}
+
+#[tokio::test]
+async fn records_and_damage_are_found_wherever_a_read_ends() {
+    for bytes in (WINDOW_BYTES - 240..WINDOW_BYTES + 40).step_by(8) {
+        let disk = FaultDisk::new(1);
+        let open = || try_open(&disk, WalConfig::default());
+        let log = open().unwrap();
+        let (saved, answer) = done();
+        log.wal.append(vec![entry(1, 0, bytes)], saved);
+        answer.await.unwrap().unwrap();
+        log.append(1, 1..2).await;
+        log.tasks.shutdown().await;
+
+        let log = open().unwrap();
+        assert_eq!(log.entries(), run(1, 0..2), "{bytes}");
+        log.tasks.shutdown().await;
+        // Only the second entry shows that the first was durable.
+        disk.flip_bit(&files(&disk, ".wal")[0], 700, 0).unwrap();
+        assert!(matches!(open(), Err(WalError::Corrupt { .. })), "{bytes}");
     }
 }
 
