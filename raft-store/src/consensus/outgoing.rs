@@ -28,7 +28,9 @@ use super::types::{Entry, LogId, TypeConfig};
 /// How long news wait: for a client that answers at once, and hardly longer than a clock can tell.
 const HOLD: Duration = Duration::from_millis(1);
 /// How often a follower is sent something that the others make a majority without.
-const PACE: Duration = Duration::from_millis(5);
+const PACE: Duration = Duration::from_millis(10);
+/// How often followers without clients are told of commits.
+const NEWS_PACE: Duration = Duration::from_millis(5);
 /// How long entries wait for the others to make a majority.
 const PATIENCE: Duration = Duration::from_millis(2);
 /// Followers that had no client for so long are not expected to have one.
@@ -163,7 +165,7 @@ where
             self.asked = (awaited, now);
         }
         index(last(request)) > index(request.leader_commit)
-            && now < self.told.1 + PACE
+            && now < self.told.1 + NEWS_PACE
             && now >= self.asked.1 + UNASKED
     }
 
@@ -301,7 +303,7 @@ mod tests {
         tokio::time::advance(UNASKED).await;
         assert_eq!(told(&mut link, 1, 1).await, 1);
         assert_eq!(told(&mut link, 2, 1).await, 1);
-        tokio::time::advance(PACE).await;
+        tokio::time::advance(NEWS_PACE).await;
         assert_eq!(told(&mut link, 3, 1).await, 3);
         // No other news will follow these.
         assert_eq!(told(&mut link, 4, 0).await, 4);

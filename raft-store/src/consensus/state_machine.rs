@@ -3,12 +3,12 @@
 #[cfg(test)]
 mod tests;
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
+use std::{io, iter};
 
-use futures::{Stream, StreamExt};
+use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use seams::{Disk, Tasks, lock};
@@ -240,8 +240,14 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        let mut batches = entries.ready_chunks(APPLY_BATCH_MAX);
-        while let Some(batch) = batches.next().await {
+        let mut entries = entries.fuse();
+        while let Some(first) = entries.next().await {
+            // Not `ready_chunks`, which makes room for a full batch each time.
+            let ready = iter::from_fn(|| entries.next().now_or_never().flatten());
+            let batch: Vec<_> = iter::once(first)
+                .chain(ready)
+                .take(APPLY_BATCH_MAX)
+                .collect();
             let _data_stays = self.gate.read().await;
             let applied = self.mvcc.applied();
             let mut input = Vec::with_capacity(batch.len());

@@ -252,7 +252,8 @@ impl Default for StateRecord {
 impl StateRecord {
     pub(super) fn encode(&self) -> Vec<u8> {
         let applied = self.applied.unwrap_or_default();
-        let mut out = vec![FORMAT, self.applied.is_some().into()];
+        let mut out = Vec::with_capacity(2 + 8 * 8);
+        out.extend([FORMAT, self.applied.is_some().into()]);
         for number in [
             applied.term,
             applied.index,
