@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::Arc;
@@ -254,17 +253,9 @@ pub fn administrator(pki: &Path) -> Result<Arc<ClientConfig>> {
     Ok(Arc::new(tls))
 }
 
-/// The first of the ports that so many masters take, all free, and below those that the kernel gives to
-/// connections: these come and go while masters are down.
+/// The first of the ports that so many masters take, all free.
 pub fn free_ports(masters: u16) -> Result<u16> {
-    let count = 10 * (masters + 1);
-    let places = (32_000 - 10_000) / count;
-    let first = u16::try_from(std::process::id() % u32::from(places))?;
-    let mut bases = (0..places).map(|at| 10_000 + (first + at) % places * count);
-    let is_free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    bases
-        .find(|base| (*base..base + count).all(is_free))
-        .context("there are no free ports")
+    Ok(seams::reserve_ports(10 * (masters + 1))?)
 }
 
 /// Processor time of a process, in the hundredths of a second that Linux counts in.

@@ -128,15 +128,9 @@ fn launch() -> Launch {
     })
 }
 
-/// A base whose ports were free a moment ago, below those that the kernel gives to connections.
+/// The first of the ports that three masters take.
 fn port_base() -> u16 {
-    const PLACES: u16 = (32_000 - 10_000) / 40;
-    let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let first = u16::try_from(std::process::id() % u32::from(PLACES)).unwrap();
-    let mut bases = (0..PLACES).map(|at| 10_000 + (first + at) % PLACES * 40);
-    bases
-        .find(|base| (1..=3).all(|n| free(base + 10 * n) && free(base + 10 * n + 1)))
-        .unwrap()
+    seams::reserve_ports(40).unwrap()
 }
 
 fn options(dir: &Path) -> Options {

@@ -2,7 +2,6 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader, Write};
-use std::net::TcpListener;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{self, Receiver};
@@ -76,16 +75,9 @@ pub(crate) fn alive(pid: u32) -> bool {
     kill(Pid::from_raw(pid.try_into().unwrap()), None).is_ok()
 }
 
-/// A base after which the ports of six masters were free a moment ago. They are below those that the kernel
-/// gives to connections, of which one might take the port of a master that is yet to start.
+/// The first of the ports that six masters take.
 pub(crate) fn port_base() -> u16 {
-    const PLACES: u16 = (32_000 - 10_000) / 70;
-    let free = |port| TcpListener::bind(("127.0.0.1", port)).is_ok();
-    let of_master = |base: u16, n: u16| (0..3).all(|port: u16| free(base + 10 * n + port));
-    let first = u16::try_from(std::process::id() % u32::from(PLACES)).unwrap();
-    let bases = (0..PLACES).map(|at| 10_000 + (first + at) % PLACES * 70);
-    let mut bases = bases.filter(|base| free(*base) && (1..=6).all(|n| of_master(*base, n)));
-    bases.next().expect("free ports")
+    seams::reserve_ports(70).unwrap()
 }
 
 /// Waits until a condition holds.

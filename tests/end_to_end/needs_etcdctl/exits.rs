@@ -2,7 +2,7 @@
 //! code and the last words of the real binary.
 
 use std::fs;
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -14,16 +14,7 @@ use crate::support::{BOUND, Etcdctl, eventually, must, signal, text, trireme, un
 
 /// A port with a free one behind it.
 fn ports() -> u16 {
-    loop {
-        let port = TcpListener::bind("127.0.0.1:0")
-            .unwrap()
-            .local_addr()
-            .unwrap()
-            .port();
-        if port < 65_000 && TcpListener::bind(("127.0.0.1", port + 1)).is_ok() {
-            return port;
-        }
-    }
+    seams::reserve_ports(2).unwrap()
 }
 
 /// A member in plain text with its log in a file; dropping it kills it.
