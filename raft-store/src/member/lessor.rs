@@ -107,10 +107,10 @@ impl Lessor {
         ids
     }
 
-    /// How long a lease has left; `None` when it is not known here.
-    pub fn remaining(&self, id: i64, now: Instant) -> Option<Duration> {
+    /// How long a lease has left under the leadership of `term`; `None` when it is not known here.
+    pub fn remaining(&self, term: u64, id: i64, now: Instant) -> Option<Duration> {
         let state = self.lock();
-        let at = state.expiry.get(&id)?;
+        let at = state.expiry.get(&id).filter(|_| state.term == term)?;
         Some(at.saturating_duration_since(now))
     }
 
@@ -239,7 +239,7 @@ mod tests {
         assert_eq!(lessor.expired(later, 10), [7]);
         assert!(lessor.renew(1, 7, 10, later));
         assert!(lessor.expired(later, 10).is_empty());
-        assert_eq!(lessor.remaining(7, later), Some(Duration::from_secs(10)));
+        assert_eq!(lessor.remaining(1, 7, later), Some(Duration::from_secs(10)));
     }
 
     #[test]
@@ -247,7 +247,7 @@ mod tests {
         let lessor = Lessor::default();
         let start = Instant::now();
         lessor.sync(1, &[(7, MAX_LEASE_TTL)], start);
-        let left = lessor.remaining(7, start);
+        let left = lessor.remaining(1, 7, start);
         assert_eq!(left.map(|left| left.as_secs()), Some(9_000_000_000));
     }
 
@@ -265,7 +265,7 @@ mod tests {
         let revoke = Op::LeaseRevoke(LeaseRevoke { ids: vec![1] });
         apply(&store, [grant(3), revoke]);
         lessor.follow(1, &store, after(4));
-        assert_eq!(lessor.remaining(1, after(4)), None);
+        assert_eq!(lessor.remaining(1, 1, after(4)), None);
         assert_eq!(lessor.expired(after(10), 9), [2]);
         assert_eq!(lessor.expired(after(14), 9), [2, 3]);
         // More at once than is remembered, and a snapshot that was installed.
@@ -278,7 +278,10 @@ mod tests {
         assert!(lessor.expired(after(15), 9).is_empty());
         apply(&store, [grant(1)]);
         lessor.follow(2, &store, after(6));
-        assert_eq!(lessor.remaining(1, after(6)), Some(Duration::from_secs(10)));
+        assert_eq!(
+            lessor.remaining(2, 1, after(6)),
+            Some(Duration::from_secs(10))
+        );
     }
 
     #[test]
@@ -288,10 +291,11 @@ mod tests {
         lessor.sync(1, &[(7, 10)], start);
         let later = start + Duration::from_secs(9);
         lessor.sync(1, &[(7, 10), (8, 10)], later);
-        assert_eq!(lessor.remaining(7, later), Some(Duration::from_secs(1)));
+        assert_eq!(lessor.remaining(1, 7, later), Some(Duration::from_secs(1)));
+        assert_eq!(lessor.remaining(2, 7, later), None, "others led meanwhile");
         lessor.sync(2, &[(7, 10)], later);
-        assert_eq!(lessor.remaining(7, later), Some(Duration::from_secs(10)));
-        assert_eq!(lessor.remaining(8, later), None);
+        assert_eq!(lessor.remaining(2, 7, later), Some(Duration::from_secs(10)));
+        assert_eq!(lessor.remaining(2, 8, later), None);
     }
 
     #[test]
@@ -318,7 +322,7 @@ mod tests {
         lessor.sync(1, &[(7, 10)], start);
         assert!(lessor.renew(2, 7, 10, start));
         lessor.sync(2, &[(7, 1)], start);
-        assert_eq!(lessor.remaining(7, start), Some(Duration::from_secs(10)));
+        assert_eq!(lessor.remaining(2, 7, start), Some(Duration::from_secs(10)));
     }
 
     #[test]

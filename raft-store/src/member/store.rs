@@ -199,9 +199,9 @@ impl Member {
         };
         if let Some(lease) = self.0.mvcc.lease(request.id) {
             let now = self.0.seams.clock.now();
-            let left = self.0.lessor.remaining(request.id, now);
+            let left = self.0.lessor.remaining(self.term(), request.id, now);
             response.granted_ttl = lease.granted_ttl;
-            response.ttl = left.map_or(lease.granted_ttl, |left| {
+            response.ttl = left.map_or(lease.left(), |left| {
                 i64::try_from(left.as_secs()).unwrap_or(i64::MAX)
             });
             if request.keys {

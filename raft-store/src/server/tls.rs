@@ -496,6 +496,42 @@ mod tests {
         tasks.shutdown().await;
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn after_a_rotation_both_sides_shake_hands_with_the_new_files() {
+        let (seams, metrics, own, new) = (Seams::real(), Metrics::new(), pki(), pki());
+        let tasks = seams.tasks();
+        let server_of = |pki: &Pki| ServerTls::load(pki.server(), &RealDisk).unwrap();
+        let (old_server, old_client) = (server_of(&own), own.client(true));
+        let (server, client) = (server_of(&own), own.client(true));
+        server.watch(seams.disk.clone(), metrics.clone(), &tasks);
+        client.watch(seams.disk.clone(), metrics.clone(), &tasks);
+        let loads = || {
+            ["server", "client"].map(|side| {
+                let result = "loaded";
+                let labels = TlsReload { side, result };
+                metrics.tls_reloads.get_or_create(&labels).get()
+            })
+        };
+        until(|| loads() == [1, 1]).await;
+
+        // In two steps: each must be noticed by itself.
+        own.put("ca.pem", &new.ca.pem());
+        until(|| loads() == [2, 2]).await;
+        for name in ["server.pem", "server.key", "client.pem", "client.key"] {
+            let content = RealDisk.read(&new.path(name)).unwrap();
+            RealDisk.write_atomic(&own.path(name), &content).unwrap();
+        }
+        until(|| loads() == [3, 3]).await;
+
+        // A paused clock would jump to the handshake's timeout while a socket is waited for.
+        tokio::time::resume();
+        talk(&server_of(&new), &client).await.unwrap();
+        talk(&server, &new.client(true)).await.unwrap();
+        assert!(talk(&old_server, &client).await.is_err());
+        assert!(talk(&server, &old_client).await.is_err());
+        tasks.shutdown().await;
+    }
+
     #[tokio::test]
     async fn errors_name_the_file() {
         let pki = pki();

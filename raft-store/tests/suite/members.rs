@@ -17,7 +17,7 @@ use raft_store::pb::peer::peer_client::PeerClient;
 use raft_store::pb::peer::{MemberChange, member_change::Change};
 use raft_store::{Error, Store, WatchItem};
 
-use crate::support::{Cluster, eventually, get, put};
+use crate::support::{Cluster, eventually, free_port, get, put};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_on_any_member_is_read_on_every_member() {
@@ -249,6 +249,25 @@ async fn an_addition_that_is_asked_for_twice_adds_one_member() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn additions_at_the_same_time_are_made_one_after_the_other() {
+    let cluster = Cluster::start(1).await;
+    let member = cluster.member(0);
+    let urls = [(); 4].map(|()| vec![format!("http://127.0.0.1:{}", free_port())]);
+    // One is wanted twice: the later call must see what the earlier one did.
+    let wanted = urls.iter().chain(&urls[..1]);
+    let additions = wanted.map(|urls| member.member_add(urls.clone(), true));
+    let answers = futures::future::join_all(additions).await;
+    let refusals: Vec<_> = answers.into_iter().filter_map(Result::err).collect();
+    assert_eq!(refusals, [Error::PeerUrlExists]);
+    let members = member.members(true).await.unwrap();
+    assert_eq!(members.len(), 1 + urls.len());
+    for urls in urls {
+        let added = members.iter().find(|member| member.peer_ur_ls == urls);
+        assert!(added.is_some_and(|added| added.is_learner), "{members:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_name_has_one_running_member_and_passes_on_when_that_is_gone() {
     let mut cluster = Cluster::start_tuned(3, |config| {
         if config.name == "m3" {
@@ -451,6 +470,41 @@ async fn leases_expire_on_the_leader_and_are_renewed_through_any_member() {
     .await;
     let gone = cluster.member(now).lease_keep_alive(77).await.unwrap();
     assert_eq!(gone.ttl, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_gives_a_lease_what_was_recorded_as_left_of_it() {
+    let (id, ttl) = (77, 600);
+    let cluster = Cluster::start_tuned(3, |config| {
+        config.lease_checkpoint_interval = Duration::from_millis(100);
+    })
+    .await;
+    let grant = LeaseGrantRequest { ttl, id };
+    cluster.member(0).lease_grant(grant).await.unwrap();
+    let next = cluster.member((cluster.leader().await + 1) % 3);
+    // Answers are rounded down: one second less would not tell it from a lease that began anew.
+    let recorded = eventually("a record of two seconds less", || async {
+        let left = next.mvcc().lease(id)?.left();
+        (left <= ttl - 2).then_some(left)
+    })
+    .await;
+    eventually("a transfer of leadership", || async {
+        let leader = cluster.member(cluster.leader().await);
+        leader.move_leader(next.id()).await.ok()
+    })
+    .await;
+    let left = || async {
+        let ask = LeaseTimeToLiveRequest { id, keys: false };
+        let told = next.lease_time_to_live(ask).await.unwrap();
+        assert!((ttl / 2..=recorded).contains(&told.ttl), "{told:?}");
+        told.ttl
+    };
+    // That holds from the first moment on, and once the new leader's own clock runs.
+    let first = left().await;
+    eventually("the lease's time to run on", || async {
+        (left().await < first).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -20,8 +20,8 @@ const SYNC_MS: u64 = 70;
 const WRITERS: u64 = 32;
 const READS: usize = 20;
 
-/// A member of three; the first one has clients, once it serves.
-async fn live(at: u64, reads: Arc<AtomicUsize>) -> turmoil::Result {
+/// Starts one of three members, on the hosts `m0` to `m2`, and waits until it serves.
+pub(crate) async fn simulated_member(at: u64) -> turmoil::Result<(Member, Arc<SimDisk>)> {
     let url = |at: u64| format!("http://m{at}:2380");
     let start = Start::New {
         members: (0..3).map(|at| (format!("m{at}"), vec![url(at)])).collect(),
@@ -40,6 +40,12 @@ async fn live(at: u64, reads: Arc<AtomicUsize>) -> turmoil::Result {
         Arc::new(move |dir: &Path| Ok(Arc::new(MemoryEngine::open(files.clone(), dir)?)));
     let member = Member::start_with(config, seams, open).await?;
     member.wait_recovered().await;
+    Ok((member, disk))
+}
+
+/// A member of three; the first one has clients, once it serves.
+async fn live(at: u64, reads: Arc<AtomicUsize>) -> turmoil::Result {
+    let (member, disk) = simulated_member(at).await?;
     disk.set_sync_latency_ms(SYNC_MS..SYNC_MS + 1);
     if at > 0 {
         return std::future::pending().await;

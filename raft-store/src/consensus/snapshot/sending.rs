@@ -108,3 +108,58 @@ pub(crate) fn chunks(
     });
     stream::once(async move { first }).chain(rest)
 }
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+    use std::sync::Arc;
+
+    use seams::{Disk, FaultDisk, Threads};
+
+    use super::*;
+
+    /// File, offset and length of each chunk for a peer that holds so much of files of these sizes.
+    async fn sent(sizes: &[usize], held: &[u64]) -> Vec<(u32, usize, usize)> {
+        let (disk, path) = (Arc::new(FaultDisk::new(1)), Path::new("/snapshot"));
+        disk.create_dir_all(path).unwrap();
+        let mut contents = Vec::new();
+        for (file, size) in sizes.iter().enumerate() {
+            let content: Vec<u8> = (0..*size).map(|at| ((file + at) % 251) as u8).collect();
+            let name = path.join(format!("{file}.sst"));
+            disk.write_atomic(&name, &content).unwrap();
+            contents.push(content);
+        }
+        let dir = SnapshotDir::new(path.to_owned(), disk);
+        let offer = SnapshotOffer {
+            files: dir.list().unwrap(),
+            ..Default::default()
+        };
+        let tasks = Tasks::new(Threads::Simulated);
+        let mut messages = pin!(chunks(dir, offer.clone(), held.to_vec(), tasks));
+        assert_eq!(messages.next().await.unwrap().offer, Some(offer));
+        let mut places = Vec::new();
+        while let Some(chunk) = messages.next().await {
+            let (file, offset) = (chunk.file, chunk.offset as usize);
+            assert!(contents[file as usize][offset..].starts_with(&chunk.data));
+            places.push((file, offset, chunk.data.len()));
+        }
+        places
+    }
+
+    #[tokio::test]
+    async fn a_transfer_resumes_behind_what_is_held_of_each_file() {
+        let places = sent(&[CHUNK_BYTES + 10, 5, 6, 7], &[3, 5, 2, 0]).await;
+        let rest = [
+            (0, 3, CHUNK_BYTES),
+            (0, CHUNK_BYTES + 3, 7),
+            (2, 2, 4),
+            (3, 0, 7),
+        ];
+        assert_eq!(places, rest);
+    }
+
+    #[tokio::test]
+    async fn a_peer_that_holds_everything_is_sent_the_offer_alone() {
+        assert!(sent(&[5, 6], &[5, 6]).await.is_empty());
+    }
+}
