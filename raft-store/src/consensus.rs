@@ -10,17 +10,20 @@
 //!   `outgoing`: what waits for other things to go with it; `traffic`: how much of it all;
 //!   `reach`: what the log says of peers that do not answer.
 //! - [`snapshot`]: checkpoints as directories, and their resumable transfer.
-//! - [`raft`]: the handle that the member uses: propose, read barrier, membership, leadership;
+//! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
+//!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
 //!   `pace`: when it is woken though nobody calls it; `heartbeats`: how a leader is heard;
 //!   `contact`: since when it was not;
 //!   `followers`: how it knows that it still is one.
 
 pub(crate) mod appends;
 mod contact;
+pub(crate) mod control;
 pub mod databases;
 mod followers;
 mod forward;
 mod heartbeats;
+pub(crate) mod leading;
 pub mod log_store;
 pub mod network;
 mod outgoing;
@@ -30,8 +33,10 @@ pub mod peers;
 pub mod raft;
 mod reach;
 mod read_index;
+pub(crate) mod recovery;
 pub mod runtime;
 pub mod snapshot;
+pub(crate) mod standing;
 pub mod state_machine;
 mod traffic;
 pub mod types;

@@ -4,8 +4,7 @@
 //!   see them.
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`store`]: the in-process [`crate::Store`].
-//! - [`leading`]: who leads; [`lessor`]: the leader's clock over leases; [`membership`]: changes of the
-//!   membership.
+//! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`probe`]: the speed of the disk.
 //! - [`fatal`]: why a member stops by itself; [`belonging`]: whether it is still a member;
@@ -18,7 +17,6 @@ pub mod format;
 mod founding;
 pub mod identity;
 mod joining;
-mod leading;
 pub mod lessor;
 mod measured;
 pub mod membership;
@@ -42,17 +40,16 @@ use seams::{Seams, Tasks};
 use thiserror::Error;
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 
+pub use crate::consensus::standing::Standing;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use identity::Identity;
 
 use crate::consensus::raft::Consensus;
-use crate::consensus::types::{position, vote_to_wal};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics;
 use crate::mvcc::Mvcc;
 use crate::pb::etcdserverpb::{AlarmRequest, AlarmResponse, HashKvResponse, ResponseHeader};
-use crate::position::LogPosition;
 use crate::wal::Wal;
 use crate::watch::WatchHub;
 use lessor::Lessor;
@@ -184,27 +181,6 @@ impl From<Error> for StartError {
     }
 }
 
-/// Where a member stands in consensus.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Standing {
-    /// The highest term it knows.
-    pub term: u64,
-    /// Whom it voted for, or follows, in that term.
-    pub voted_for: u64,
-    /// Whether a quorum made it the leader of that term.
-    pub leads: bool,
-    /// The last entry of its log, durable or not.
-    pub last_log: Option<u64>,
-    /// What it knows to be committed of its own log.
-    pub committed: Option<LogPosition>,
-    /// What it has applied.
-    pub applied: Option<LogPosition>,
-    /// Whether it is between two memberships: as long as that lasts, majorities of both decide.
-    pub is_joint: bool,
-    /// Why Raft has stopped, if it has.
-    pub failure: Option<String>,
-}
-
 /// One line of a health report.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct HealthCheck {
@@ -294,11 +270,7 @@ impl Member {
 
     /// Whether this member has no vote.
     pub fn is_learner(&self) -> bool {
-        let id = self.id();
-        self.consensus().view(|metrics| {
-            let membership = metrics.membership_config.membership();
-            !membership.voter_ids().any(|voter| voter == id)
-        })
+        self.consensus().is_learner()
     }
 
     /// The current term.
@@ -308,30 +280,12 @@ impl Member {
 
     /// What consensus says of itself, all of one instant.
     pub fn standing(&self) -> Standing {
-        self.consensus().view(|metrics| Standing {
-            term: metrics.current_term,
-            voted_for: vote_to_wal(&metrics.vote).node,
-            leads: metrics.state.is_leader(),
-            last_log: metrics.last_log_index,
-            committed: metrics.local_committed.as_ref().map(position),
-            applied: metrics.last_applied.as_ref().map(position),
-            is_joint: metrics
-                .membership_config
-                .membership()
-                .get_joint_config()
-                .len()
-                > 1,
-            failure: metrics
-                .running_state
-                .as_ref()
-                .err()
-                .map(ToString::to_string),
-        })
+        self.consensus().standing()
     }
 
     /// The index up to which the log is known to be committed.
     pub fn committed_index(&self) -> u64 {
-        let committed = self.consensus().view(|metrics| metrics.local_committed);
+        let committed = self.standing().committed;
         committed.map_or(0, |id| id.index)
     }
 
@@ -499,9 +453,7 @@ impl Member {
         self.hand_over().await;
         // Clients first, while what they wait for can still be finished; the log last.
         self.0.serving.shutdown().await;
-        if let Err(error) = self.consensus().raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end cleanly");
-        }
+        self.consensus().shutdown().await;
         self.0.tasks.shutdown().await;
         self.0.log_tasks.shutdown().await;
         let mvcc = self.0.mvcc.clone();

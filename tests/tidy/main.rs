@@ -41,6 +41,11 @@ fn every_file_opens_by_saying_what_it_is_for() {
 }
 
 #[test]
+fn openraft_stays_behind_one_module() {
+    holds(sources::openraft);
+}
+
+#[test]
 fn every_source_file_is_part_of_a_crate() {
     holds(sources::reachable);
 }

@@ -29,6 +29,17 @@ pub(crate) fn headers(tree: &Tree) -> Vec<String> {
         .collect()
 }
 
+/// Complains about files of the store that use openraft and are not of its module.
+pub(crate) fn openraft(tree: &Tree) -> Vec<String> {
+    let is_outside = |path: &str| {
+        path.starts_with("raft-store/") && !path.starts_with("raft-store/src/consensus")
+    };
+    tree.rust_files()
+        .filter(|(path, text)| is_outside(path) && text.contains("openraft::"))
+        .map(|(path, _)| format!("{path} uses openraft: ask `Consensus` instead"))
+        .collect()
+}
+
 /// Complains about long files without an entry, and about entries without a long file.
 pub(crate) fn lengths(tree: &Tree, listed: &[(&str, &str)]) -> Vec<String> {
     let is_listed = |path: &str| listed.iter().any(|(name, _)| *name == path);

@@ -65,13 +65,13 @@ const RETRY_MAX: Duration = Duration::from_millis(50);
 /// what waits for a disk that hangs would fill the memory.
 const UNWRITTEN_MAX: usize = 256 << 20;
 
-pub(crate) type Handle = Raft<TypeConfig, StateMachine>;
-pub(crate) type Metrics = RaftMetrics<TypeConfig>;
+pub(super) type Handle = Raft<TypeConfig, StateMachine>;
+pub(super) type Metrics = RaftMetrics<TypeConfig>;
 
 /// The consensus part of a member.
 #[derive(Clone)]
 pub struct Consensus {
-    pub(crate) raft: Handle,
+    pub(super) raft: Handle,
     pub(crate) id: u64,
     pub(crate) mvcc: Mvcc,
     pub(crate) state_machine: StateMachine,
@@ -181,7 +181,7 @@ impl Consensus {
     }
 
     /// Looks at Raft's state as it is now.
-    pub(crate) fn view<T>(&self, look: impl FnOnce(&Metrics) -> T) -> T {
+    pub(super) fn view<T>(&self, look: impl FnOnce(&Metrics) -> T) -> T {
         look(&self.raft.metrics().borrow_watched())
     }
 

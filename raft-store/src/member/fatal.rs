@@ -6,14 +6,12 @@
 use std::io;
 use std::path::Path;
 
-use openraft::async_runtime::WatchReceiver;
-use openraft::errors::Fatal;
 use seams::Tasks;
 
 use super::Member;
 use super::identity::{Identity, Retired};
 use crate::consensus::raft::Consensus;
-use crate::consensus::types::TypeConfig;
+use crate::consensus::standing::Breakdown;
 use crate::wal::Wal;
 
 /// What kind of trouble keeps a member from running: what a service manager may do about it.
@@ -84,40 +82,33 @@ pub(super) fn watch(
     tasks: &Tasks,
     log_tasks: &Tasks,
 ) {
-    let raft = consensus.raft.metrics();
-    // Changes rarely, unlike the whole metrics, and closes with them.
-    let mut signs = consensus.raft.server_metrics();
     let (wal, data_dir, owner) = (wal.clone(), data_dir.to_owned(), tasks.clone());
-    let (id, log_tasks) = (consensus.id, log_tasks.clone());
+    let (consensus, log_tasks) = (consensus.clone(), log_tasks.clone());
     tasks.core("raft's health", async move {
-        let mut ended = false;
+        let mut ended = None;
         loop {
             if let Some(reason) = log_tasks.failure() {
                 return owner.fail(reason);
             }
-            let fatal = match raft.borrow_watched().running_state.clone() {
-                // It ended without a word.
-                Ok(()) if ended => Some(Fatal::Panicked),
-                Ok(()) => None,
-                // The end of an orderly shutdown.
-                Err(Fatal::Stopped) => return,
-                Err(fatal) => Some(fatal),
-            };
-            if let Some(fatal) = fatal {
-                return owner.fail(reason(&fatal, wal.failed(), &data_dir, id));
+            match &ended {
+                Some(Ok(())) => return,
+                Some(Err(why)) => {
+                    return owner.fail(reason(why, wal.failed(), &data_dir, consensus.id));
+                }
+                None => {}
             }
             tokio::select! {
                 biased;
                 () = owner.cancelled() => return,
                 () = log_tasks.cancelled(), if !log_tasks.is_cancelled() => {}
-                changed = signs.changed() => ended = changed.is_err(),
+                end = consensus.ended() => ended = Some(end),
             }
         }
     });
 }
 
 /// What happened and what to do, in one line.
-fn reason(fatal: &Fatal<TypeConfig>, log: Option<io::Error>, data_dir: &Path, id: u64) -> String {
+fn reason(fatal: &Breakdown, log: Option<io::Error>, data_dir: &Path, id: u64) -> String {
     let dir = data_dir.display();
     let again = format!(
         "if that happens again, remove it with `trireme member remove {id:x}`, empty the \
@@ -131,11 +122,11 @@ fn reason(fatal: &Fatal<TypeConfig>, log: Option<io::Error>, data_dir: &Path, id
         );
     }
     match fatal {
-        Fatal::Panicked => format!(
+        Breakdown::Panicked => format!(
             "Raft panicked, which is a bug: please report it with the log above. Nothing that was \
              acknowledged is lost: start the member again; {again}"
         ),
-        _ => format!(
+        Breakdown::Storage(_) => format!(
             "the storage under {dir} failed: {what}. Nothing that was acknowledged is lost while a \
              majority of the members runs. Look for disk errors (`dmesg`), start the member again \
              on a sound disk; {again}"
@@ -164,18 +155,18 @@ mod tests {
     fn the_reason_says_what_to_do() {
         let dir = Path::new("/data");
         let full = io::Error::from_raw_os_error(28);
-        let text = reason(&Fatal::Panicked, Some(full), dir, 0xab);
+        let text = reason(&Breakdown::Panicked, Some(full), dir, 0xab);
         assert!(
             text.contains("is full") && text.contains("df -h /data"),
             "{text}"
         );
         let broken = io::Error::from_raw_os_error(5);
-        let text = reason(&Fatal::Stopped, Some(broken), dir, 0xab);
+        let text = reason(&Breakdown::Storage(String::new()), Some(broken), dir, 0xab);
         assert!(
             text.contains("dmesg") && text.contains("member remove ab"),
             "{text}"
         );
-        let text = reason(&Fatal::Panicked, None, dir, 0xab);
+        let text = reason(&Breakdown::Panicked, None, dir, 0xab);
         assert!(text.contains("a bug"), "{text}");
     }
 

@@ -25,12 +25,11 @@ const ASK_PAUSE: Duration = Duration::from_millis(100);
 /// membership, so that it does not matter who is first.
 pub(super) async fn found(member: &Member, admitted: &AtomicBool) -> Result<(), StartError> {
     let identity = &member.0.identity;
-    let raft = &member.consensus().raft;
-    let stopped = |error: &dyn std::fmt::Display| StartError::Cluster(error.to_string());
-    let initialized = raft
+    let consensus = member.consensus();
+    let initialized = consensus
         .is_initialized()
         .await
-        .map_err(|error| stopped(&error))?;
+        .map_err(StartError::Cluster)?;
     if initialized || identity.founders.is_empty() {
         admitted.store(true, Ordering::Release);
         return Ok(());
@@ -49,12 +48,10 @@ pub(super) async fn found(member: &Member, admitted: &AtomicBool) -> Result<(), 
             (founder.id, node)
         })
         .collect();
-    match raft.initialize(nodes).await {
-        Ok(()) => Ok(()),
-        // A peer was faster: its log reached this member in between.
-        Err(_) if raft.is_initialized().await.unwrap_or(false) => Ok(()),
-        Err(error) => Err(stopped(&error)),
-    }
+    consensus
+        .initialize(nodes)
+        .await
+        .map_err(StartError::Cluster)
 }
 
 /// What another founding member says to one that has no log.

@@ -3,18 +3,16 @@
 //! A new member joins as a learner: it has no vote until it holds the log. One that was asked for
 //! as a voter is promoted by the leader once it has caught up.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
-use openraft::{ChangeMembers, Instant as _};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Member;
-use crate::consensus::raft::Metrics;
-use crate::consensus::types::{Membership, Node, TypeConfig, decode_membership, members_of};
+use crate::consensus::control::ConfChange;
+use crate::consensus::types::{Membership, Node, decode_membership, members_of};
 use crate::error::{Error, Result};
 use crate::mvcc::Response;
 use crate::pb::etcdserverpb::{
@@ -209,8 +207,7 @@ impl Member {
             added_by: request,
             ..Node::default()
         };
-        self.change(ChangeMembers::AddNodes(BTreeMap::from([(id, node)])), true)
-            .await?;
+        self.change(ConfChange::AddLearner(id, node)).await?;
         tracing::info!(member = %format_args!("{id:x}"), "added a member as a learner");
         Ok(id)
     }
@@ -226,8 +223,7 @@ impl Member {
         }
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
         if !voters.contains(&id) {
-            self.change(ChangeMembers::RemoveNodes(BTreeSet::from([id])), false)
-                .await?;
+            self.change(ConfChange::RemoveLearner(id)).await?;
             return Ok(id);
         }
         let left: BTreeSet<u64> = voters
@@ -241,8 +237,7 @@ impl Member {
             self.transfer_to_best().await?;
             return Err(Error::LeaderChanged);
         }
-        self.change(ChangeMembers::RemoveVoters(BTreeSet::from([id])), false)
-            .await?;
+        self.change(ConfChange::RemoveVoter(id)).await?;
         tracing::info!(member = %format_args!("{id:x}"), "removed a member");
         Ok(id)
     }
@@ -287,8 +282,7 @@ impl Member {
     }
 
     async fn set_node(&self, id: u64, node: Node) -> Result<u64> {
-        self.change(ChangeMembers::SetNodes(BTreeMap::from([(id, node)])), true)
-            .await?;
+        self.change(ConfChange::Update(id, node)).await?;
         Ok(id)
     }
 
@@ -312,8 +306,7 @@ impl Member {
         if !self.check_quorum(&voters).await?.contains(&id) {
             return Err(Error::LearnerNotReady);
         }
-        self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true)
-            .await?;
+        self.change(ConfChange::Promote(id)).await?;
         self.0.metrics.learner_promote_successes.inc();
         tracing::info!(member = %format_args!("{id:x}"), "promoted a learner to a voter");
         Ok(id)
@@ -328,8 +321,7 @@ impl Member {
         }
         let membership = self.membership();
         if membership.get_joint_config().len() > 1 {
-            self.change(ChangeMembers::AddVoterIds(BTreeSet::new()), true)
-                .await?;
+            self.change(ConfChange::LeaveJoint).await?;
         }
         // One that has not told its name may yet be refused for it.
         let waits = |node: &Node| node.promote && !node.name.is_empty();
@@ -377,6 +369,7 @@ impl Member {
         }
         let able = membership.voter_ids().any(|voter| voter == target)
             && self
+                .consensus()
                 .lag_of(target)
                 .is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
             && !self.answering(&BTreeSet::from([target])).await.is_empty();
@@ -385,11 +378,7 @@ impl Member {
             return Err(Error::BadLeaderTransferee);
         }
         let deadline = Instant::now() + TRANSFER_TIMEOUT;
-        let raft = &self.consensus().raft;
-        raft.trigger()
-            .transfer_leader(target)
-            .await
-            .map_err(|_| Error::Stopped)?;
+        self.consensus().transfer_leader(target).await?;
         let own = self.id();
         let mut leader = self.leader_watch();
         let moved = leader.wait_for(|leader| leader.is_some_and(|leader| leader != own));
@@ -401,32 +390,22 @@ impl Member {
     }
 
     fn membership(&self) -> Membership {
-        self.consensus()
-            .view(|metrics| metrics.membership_config.membership().clone())
+        self.consensus().membership()
     }
 
-    async fn change(&self, change: ChangeMembers<u64, Node>, retain: bool) -> Result<()> {
+    async fn change(&self, change: ConfChange) -> Result<()> {
         // Raft refuses changes, with an error in the log, until the membership before them is committed.
         self.read_barrier().await?;
         let deadline = self.consensus().deadline();
-        let raft = self.consensus().raft.clone();
+        let consensus = self.consensus().clone();
         // The change has two steps; a caller that goes away must not stop it between them.
         let task = self.tasks().spawn("membership change", async move {
-            let done = raft.change_membership(change, retain).await?;
-            // The answer comes before Raft shows the membership that the next change starts from.
-            let shown =
-                |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(done.log_id);
-            let _ = raft
-                .wait(Some(deadline.saturating_duration_since(Instant::now())))
-                .metrics(shown, "the membership is shown")
-                .await;
-            Ok::<_, RaftError<TypeConfig, ClientWriteError<TypeConfig>>>(())
+            consensus.change(change, deadline).await
         });
         match timeout_at(deadline, task).await {
             Err(_) => Err(Error::Timeout),
             Ok(Err(_)) => Err(Error::Stopped),
-            Ok(Ok(Ok(_))) => Ok(()),
-            Ok(Ok(Err(error))) => Err(change_error(error)),
+            Ok(Ok(done)) => done,
         }
     }
 
@@ -485,22 +464,13 @@ impl Member {
 
     /// Whether this leader heard of a member of the cluster lately.
     pub(super) fn is_around(&self, id: u64) -> bool {
-        let heard = self.consensus().view(|metrics| heard_of(metrics, id));
+        let heard = self.consensus().has_heard(id, HEARD);
         heard && self.membership().get_node(&id).is_some()
     }
 
-    /// Entries that a member lacks, as far as the leader knows.
-    fn lag_of(&self, id: u64) -> Option<u64> {
-        self.consensus().view(|metrics| {
-            let matched = (*metrics.replication.as_ref()?.get(&id)?)?;
-            let last = metrics.last_log_index?;
-            Some(last.saturating_sub(matched.index))
-        })
-    }
-
     fn caught_up(&self, id: u64) -> bool {
-        let last = self.consensus().view(|metrics| metrics.last_log_index);
-        match (self.lag_of(id), last) {
+        let last = self.standing().last_log;
+        match (self.consensus().lag_of(id), last) {
             (Some(lag), Some(last)) => {
                 (last - lag.min(last)) * 100 >= last * PROMOTE_AT_PERCENT && lag <= TRANSFER_LAG_MAX
             }
@@ -512,64 +482,20 @@ impl Member {
     /// else knows, and none are named then. A leader that hears no majority may be the one that is gone: it may
     /// have been frozen, or have just begun to lead. Names that have passed on to members that are there are left out.
     pub fn silent(&self, patience: Duration) -> Vec<String> {
-        self.consensus().view(|metrics| {
-            let Some(heartbeat) = &metrics.heartbeat else {
-                return Vec::new();
-            };
-            let is_silent = |id: &u64| {
-                let last = heartbeat.get(id).and_then(|at| at.as_ref());
-                *id != self.id() && last.is_none_or(|at| at.elapsed() >= patience)
-            };
-            let membership = metrics.membership_config.membership();
-            let silent: Vec<u64> = membership.voter_ids().filter(is_silent).collect();
-            if silent.len() * 2 >= membership.voter_ids().count() {
-                return Vec::new();
-            }
-            let names = silent
-                .iter()
-                .filter_map(|id| Some(membership.get_node(id)?.name.clone()));
-            let is_there = |name: &String| {
-                let mut nodes = membership.nodes();
-                nodes.any(|(id, node)| node.name == *name && !is_silent(id))
-            };
-            let names = names.filter(|name| !name.is_empty() && !is_there(name));
-            names.collect()
-        })
+        self.consensus().silent(patience)
     }
 
     /// The other voters that were heard of lately, those that hold most of the log first.
     fn successors(&self) -> Vec<u64> {
         let membership = self.membership();
-        let heard = |id: &u64| self.consensus().view(|metrics| heard_of(metrics, *id));
+        let heard = |id: &u64| self.consensus().has_heard(*id, HEARD);
         let others = membership.voter_ids().filter(|id| *id != self.id());
         let mut by_lag: Vec<_> = others
             .filter(heard)
-            .filter_map(|id| Some((self.lag_of(id)?, id)))
+            .filter_map(|id| Some((self.consensus().lag_of(id)?, id)))
             .collect();
         by_lag.sort_unstable();
         by_lag.into_iter().map(|(_, id)| id).collect()
-    }
-}
-
-fn heard_of(metrics: &Metrics, id: u64) -> bool {
-    let Some(heartbeat) = &metrics.heartbeat else {
-        return false;
-    };
-    heartbeat
-        .get(&id)
-        .and_then(|at| at.as_ref())
-        .is_some_and(|at| at.elapsed() < HEARD)
-}
-
-fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
-    match error {
-        RaftError::Fatal(_) => Error::Stopped,
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
-        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Error::TimeoutLeaderFail,
-        RaftError::APIError(ClientWriteError::ChangeMembershipError(
-            ChangeMembershipError::InProgress(_),
-        )) => Error::Unhealthy,
-        RaftError::APIError(error) => Error::Internal(error.to_string()),
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock};
 
 use http::{Request, Response};
 use hyper::body::Incoming;
-use openraft::LogIdOptionExt;
 use seams::{Seams, Tasks};
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tower_service::Service;
@@ -14,18 +13,15 @@ use tower_service::Service;
 use super::config::{Config, Start};
 use super::identity::{Identity, Retired};
 use super::lessor::Lessor;
-use super::{
-    Inner, Member, StartError, fatal, founding, joining, leading, measured, probe, space, upkeep,
-};
-use crate::consensus::appends;
+use super::{Inner, Member, StartError, fatal, founding, joining, measured, probe, space, upkeep};
 use crate::consensus::databases::Databases;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::peer_server::PeerService;
 use crate::consensus::peers::{Dial, Peers};
-use crate::consensus::raft::{Consensus, Metrics as RaftMetrics, Parts};
+use crate::consensus::raft::{Consensus, Parts};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::state_machine::StateMachine;
-use crate::consensus::types::position;
+use crate::consensus::{appends, leading, recovery};
 use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
 use crate::metrics::Metrics;
 use crate::mvcc::{Mvcc, MvccConfig};
@@ -211,7 +207,7 @@ async fn start(
     #[cfg(feature = "mutants")]
     hub.plant(config.mutants.watch);
     let leader = leading::follow(&consensus, &metrics, &tasks);
-    let recovered = follow_recovery(&consensus, &tasks);
+    let recovered = recovery::follow(&consensus, &tasks);
     let mut inner = Inner {
         identity,
         config,
@@ -360,43 +356,6 @@ fn wal_config(config: &Config, metrics: &Arc<Metrics>, log_bytes: &Arc<AtomicU64
     }
 }
 
-/// Turns true once the applied state covers everything that may have been served before the last stop; that of
-/// a new member, once it covers what the cluster had when the member first heard of it.
-fn follow_recovery(consensus: &Consensus, tasks: &Tasks) -> watch::Receiver<bool> {
-    let (sender, receiver) = watch::channel(false);
-    let raft = consensus.raft.clone();
-    let cancelled = tasks.clone();
-    tasks.core("recovery", async move {
-        let waiter = raft.wait(None);
-        let wait = waiter.metrics(covers_the_past, "the leader has committed something");
-        let target = tokio::select! {
-            () = cancelled.cancelled() => return,
-            metrics = wait => match metrics {
-                Ok(metrics) => metrics.cluster_committed.index(),
-                Err(_) => return,
-            },
-        };
-        let waiter = raft.wait(None);
-        let applied = waiter.applied_index_at_least(target, "the commit is applied");
-        tokio::select! {
-            () = cancelled.cancelled() => return,
-            applied = applied => if applied.is_err() { return },
-        }
-        sender.send_replace(true);
-        // The receivers outlive this task: a closed channel would mean that the member stops.
-        cancelled.cancelled().await;
-    });
-    receiver
-}
-
-/// Whether what is known to be committed covers everything that was before. A leader knows that only once an
-/// entry of its own is: until then it may tell of less than this member has applied already, and the log does
-/// not say how much that was. Its end may never have been written.
-fn covers_the_past(metrics: &RaftMetrics) -> bool {
-    let committed = metrics.cluster_committed.as_ref();
-    committed.is_some_and(|at| position(at).term == metrics.current_term)
-}
-
 /// Answers peers; until the member is complete, they are told to come again.
 #[derive(Clone)]
 struct PeerHandler {
@@ -496,26 +455,4 @@ async fn listen_for_clients(member: &Member) -> Result<Vec<std::net::SocketAddr>
         bound.map_err(|error| io(address, error))?;
     }
     Ok(addresses)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::consensus::types::log_id;
-    use crate::position::LogPosition;
-
-    #[test]
-    fn a_new_leader_does_not_know_at_first_what_was_served() {
-        let covers = |term, index| {
-            let mut metrics = RaftMetrics::new_initial(1);
-            metrics.current_term = 3;
-            // What came after that was applied, and lost with the power.
-            metrics.last_log_index = Some(5);
-            metrics.cluster_committed = Some(log_id(LogPosition { term, index }));
-            covers_the_past(&metrics)
-        };
-        assert!(!covers(2, 5));
-        assert!(covers(3, 9));
-        assert!(!covers_the_past(&RaftMetrics::new_initial(1)));
-    }
 }

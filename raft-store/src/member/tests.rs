@@ -4,13 +4,11 @@
     reason = "real members in this process, and tasks of the test's own"
 )]
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::StreamExt;
-use openraft::ChangeMembers;
 use seams::Seams;
 use support::{Cluster, eventually, get, put};
 use tokio::time::timeout;
@@ -21,6 +19,7 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::Member;
+use crate::consensus::control::ConfChange;
 use crate::consensus::types::Node;
 use crate::error::Error;
 use crate::metrics::To;
@@ -278,9 +277,9 @@ async fn a_change_that_may_yet_be_taken_back_is_not_told() {
         cluster.stop(other).await;
     }
     let leader = cluster.member(leader);
-    let raft = leader.consensus().raft.clone();
-    let newcomer = ChangeMembers::AddNodes(BTreeMap::from([(1, Node::default())]));
-    let change = tokio::spawn(async move { raft.change_membership(newcomer, true).await });
+    let raft = leader.consensus().clone();
+    let newcomer = ConfChange::AddLearner(1, Node::default());
+    let change = tokio::spawn(async move { raft.change(newcomer, raft.deadline()).await });
     eventually("a change in the log", || async {
         (leader.members_now().len() == 4).then_some(())
     })

@@ -233,16 +233,14 @@ impl Member {
         }
         self.0.log_bytes.store(0, Ordering::Relaxed);
         tracing::debug!(pending, "making a checkpoint");
-        if self.consensus().raft.trigger().snapshot().await.is_err() {
-            tracing::debug!("raft has stopped: no checkpoint");
-        }
+        self.consensus().checkpoint().await;
     }
 
     /// Purges what a checkpoint covers of the log, but for the newest entries: as many as are kept for
     /// followers that were away, and no more bytes than there are between two checkpoints.
     async fn purge_log(&self) {
         let limits = &self.0.config.limits;
-        let Some(covered) = self.consensus().view(|metrics| metrics.snapshot) else {
+        let Some(covered) = self.consensus().checkpointed() else {
             return;
         };
         let by_count = covered.index.checked_sub(limits.log_entries_kept);
@@ -258,16 +256,7 @@ impl Member {
             return;
         }
         tracing::debug!(upto, "purging the log");
-        if self
-            .consensus()
-            .raft
-            .trigger()
-            .purge_log(upto)
-            .await
-            .is_err()
-        {
-            tracing::debug!("raft has stopped: nothing is purged");
-        }
+        self.consensus().purge_log(upto).await;
     }
 
     /// Compares this member's data with the others'. Stops serving where it is wrong, and goes on

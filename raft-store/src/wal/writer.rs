@@ -236,6 +236,7 @@ impl Writer {
         let _closer = Closer(Arc::clone(&self.shared));
         let shared = Arc::clone(&self.shared);
         let mut group = Vec::new();
+        let mut cancelled = std::pin::pin!(token.cancelled());
         loop {
             let ending = token.is_cancelled();
             let Some(committed) = shared.take_group(&mut group, ending) else {
@@ -245,7 +246,7 @@ impl Writer {
                 tokio::select! {
                     biased;
                     () = shared.wake.notified() => {}
-                    () = token.cancelled() => {}
+                    () = &mut cancelled => {}
                 }
                 continue;
             };

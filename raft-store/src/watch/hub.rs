@@ -389,13 +389,14 @@ impl Shared {
 
 async fn run_dispatcher(shared: Arc<Shared>) {
     let token = shared.tasks.token();
+    let mut cancelled = std::pin::pin!(token.cancelled());
     while !token.is_cancelled() {
         match shared.dispatch() {
             streams @ CROWD.. => tokio::time::sleep(PAUSE_MAX.min(PAUSE * streams)).await,
             _ if shared.is_behind() => tokio::task::yield_now().await,
             _ => tokio::select! {
                 () = shared.ring.published() => {}
-                () = token.cancelled() => {}
+                () = &mut cancelled => {}
             },
         }
     }

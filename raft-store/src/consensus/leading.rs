@@ -13,7 +13,7 @@ use seams::Tasks;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
-use crate::consensus::raft::Consensus;
+use super::raft::Consensus;
 use crate::metrics::Metrics;
 
 /// So many election timeouts without contact, and the leader is none: another one would have been elected.
@@ -22,7 +22,7 @@ const PATIENCE: u32 = 5;
 const LOOK: Duration = Duration::from_millis(100);
 
 /// Publishes the leader whenever it changes.
-pub(super) fn follow(
+pub(crate) fn follow(
     consensus: &Consensus,
     metrics: &Arc<Metrics>,
     tasks: &Tasks,

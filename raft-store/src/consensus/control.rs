@@ -1,0 +1,105 @@
+//! What Raft is told besides proposals: to begin, to change its members or its leader, to shorten its log, to end.
+//!
+//! Whether any of it is wise, the member decides.
+
+use std::collections::BTreeMap;
+
+use openraft::ChangeMembers;
+use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use tokio::time::Instant;
+
+use super::raft::{Consensus, Metrics};
+use super::types::{Node, TypeConfig};
+use crate::error::{Error, Result};
+
+/// A change of the membership; numbers are IDs of members.
+pub(crate) enum ConfChange {
+    AddLearner(u64, Node),
+    Update(u64, Node),
+    Promote(u64),
+    RemoveLearner(u64),
+    RemoveVoter(u64),
+    /// Completes a change of voters that was left half done.
+    LeaveJoint,
+}
+
+impl Consensus {
+    /// Whether this member has a log or a vote.
+    pub(crate) async fn is_initialized(&self) -> Result<bool, String> {
+        let asked = self.raft.is_initialized().await;
+        asked.map_err(|error| error.to_string())
+    }
+
+    /// Begins the log with these voters, unless it has begun.
+    pub(crate) async fn initialize(&self, voters: BTreeMap<u64, Node>) -> Result<(), String> {
+        match self.raft.initialize(voters).await {
+            Ok(()) => Ok(()),
+            // A peer was faster: its log reached this member in between.
+            Err(_) if self.is_initialized().await == Ok(true) => Ok(()),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    /// Commits a change on the leader. One of voters has two steps: dropped between them, it is half done.
+    pub(crate) async fn change(&self, change: ConfChange, deadline: Instant) -> Result<()> {
+        let retain = !matches!(
+            change,
+            ConfChange::RemoveLearner(_) | ConfChange::RemoveVoter(_)
+        );
+        let change = match change {
+            ConfChange::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
+            ConfChange::Update(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
+            ConfChange::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
+            ConfChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
+            ConfChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
+            ConfChange::LeaveJoint => ChangeMembers::AddVoterIds([].into()),
+        };
+        let done = self.raft.change_membership(change, retain).await;
+        let done = done.map_err(change_error)?;
+        // The answer comes before Raft shows the membership that the next change starts from.
+        let shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(done.log_id);
+        let left = deadline.saturating_duration_since(Instant::now());
+        let wait = self.raft.wait(Some(left));
+        let _ = wait.metrics(shown, "the membership is shown").await;
+        Ok(())
+    }
+
+    /// Begins to hand leadership to a voter.
+    pub(crate) async fn transfer_leader(&self, target: u64) -> Result<()> {
+        let told = self.raft.trigger().transfer_leader(target).await;
+        told.map_err(|_| Error::Stopped)
+    }
+
+    /// Begins a checkpoint.
+    pub(crate) async fn checkpoint(&self) {
+        if self.raft.trigger().snapshot().await.is_err() {
+            tracing::debug!("raft has stopped: no checkpoint");
+        }
+    }
+
+    /// Begins to purge the log up to this index, which a checkpoint must cover.
+    pub(crate) async fn purge_log(&self, upto: u64) {
+        if self.raft.trigger().purge_log(upto).await.is_err() {
+            tracing::debug!("raft has stopped: nothing is purged");
+        }
+    }
+
+    /// Ends Raft, and waits for that.
+    pub(crate) async fn shutdown(&self) {
+        if let Err(error) = self.raft.shutdown().await {
+            tracing::warn!(%error, "raft did not end cleanly");
+        }
+    }
+}
+
+fn change_error(error: RaftError<TypeConfig, ClientWriteError<TypeConfig>>) -> Error {
+    match error {
+        RaftError::Fatal(_) => Error::Stopped,
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Error::LeaderChanged,
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Error::TimeoutLeaderFail,
+        RaftError::APIError(ClientWriteError::ChangeMembershipError(
+            ChangeMembershipError::InProgress(_),
+        )) => Error::Unhealthy,
+        RaftError::APIError(error) => Error::Internal(error.to_string()),
+    }
+}
