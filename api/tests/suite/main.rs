@@ -2,6 +2,8 @@
 
 mod conform;
 mod defaults;
+mod fuzz;
 mod golden;
+mod patches;
 mod properties;
 mod support;

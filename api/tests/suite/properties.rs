@@ -1,24 +1,13 @@
-//! What must hold for any object, and for any bytes: codecs agree, and nothing panics.
+//! What must hold for any object: codecs agree, and doing it again changes nothing.
 
-use api::apply::FieldManager;
-use api::codec::{Encoding, Incoming, json, protobuf, yaml};
+use api::codec::{Encoding, Incoming, protobuf, yaml};
 use api::conform::{Unknown, conform};
 use api::doc::{Doc, New};
 use api::patch;
-use api::schema::{Kind, Shape, Type, kinds};
+use api::schema::Type;
 
 use crate::support::generate::{Generator, Random};
-
-/// The kinds whose group and version are one.
-fn all() -> impl Iterator<Item = (&'static Kind, String)> {
-    kinds().iter().filter(|kind| kind.group != "*").map(|kind| {
-        let version = match kind.group {
-            "" => kind.version.to_string(),
-            group => format!("{group}/{}", kind.version),
-        };
-        (kind, version)
-    })
-}
+use crate::support::kinds::{all, conforming, with_fields};
 
 fn decoded(bytes: Vec<u8>, encoding: Encoding, schema: &Type) -> Doc {
     let incoming = Incoming::read(bytes, encoding).unwrap_or_else(|error| panic!("{error}"));
@@ -60,13 +49,6 @@ fn comparable(text: &str) -> String {
     text.replace(":[]", ":null").replace(":{}", ":null")
 }
 
-/// A made-up object that conforms to its type.
-fn conforming(kind: &Kind, version: &str, mut generator: Generator) -> Doc {
-    let mut doc = generator.object(kind.schema, version, kind.kind);
-    conform(&mut doc, kind.schema, Unknown::Drop).expect("objects are made up by the schema");
-    doc
-}
-
 #[test]
 fn maximal_objects_survive_every_codec() {
     for (kind, version) in all() {
@@ -101,47 +83,6 @@ fn conforming_twice_is_conforming_once() {
         let once = doc.to_string();
         conform(&mut doc, kind.schema, Unknown::Drop).unwrap();
         assert_eq!(doc.to_string(), once, "{}", kind.kind);
-    }
-}
-
-/// Bytes with a few of them changed, removed or doubled.
-fn mutated(bytes: &[u8], random: &mut Random) -> Vec<u8> {
-    let mut bytes = bytes.to_vec();
-    for _ in 0..1 + random.below(8) {
-        if bytes.is_empty() {
-            break;
-        }
-        let at = random.below(bytes.len());
-        match random.below(4) {
-            0 => bytes[at] = random.next().to_le_bytes()[0],
-            1 => drop(bytes.remove(at)),
-            2 => bytes.insert(at, b"\"\\{}[]:,-0n\xff"[random.below(12)]),
-            _ => {
-                let end = (at + 1 + random.below(20)).min(bytes.len());
-                let piece = bytes[at..end].to_vec();
-                let to = random.below(bytes.len());
-                bytes.splice(to..to, piece);
-            }
-        }
-    }
-    bytes
-}
-
-#[test]
-fn mutated_objects_are_answered() {
-    let mut random = Random(0x5eed);
-    for (kind, version) in all() {
-        let doc = conforming(kind, &version, Generator::new(3, kind.kind.len() % 2 == 0));
-        let text = doc.to_string().into_bytes();
-        let mut message = Vec::new();
-        protobuf::encode_enveloped(&doc, kind.schema, &mut message);
-        for _ in 0..20 {
-            for (bytes, encoding) in [(&text, Encoding::Json), (&message, Encoding::Protobuf)] {
-                if let Ok(incoming) = Incoming::read(mutated(bytes, &mut random), encoding) {
-                    let _ = incoming.decode(kind.schema, Unknown::Keep);
-                }
-            }
-        }
     }
 }
 
@@ -201,46 +142,6 @@ fn any_text_survives_yaml() {
     }
 }
 
-#[test]
-fn mutated_yaml_is_answered() {
-    let sample = b"a: &x {b: [1, 'two', \"3\\n\"], c: !!str 4}\n<<: *x\nd: |\n  text\n  more\n? e\n: f\n---\ng: >-\n folded\n";
-    let mut random = Random(0xbead);
-    for _ in 0..20_000 {
-        let _ = yaml::parse(&mutated(sample, &mut random));
-    }
-}
-
-#[test]
-fn mutated_patches_are_answered() {
-    let schema = api::schema::kind("", "v1", "Pod").unwrap();
-    let pod = include_str!("../../testdata/pod.json").trim();
-    let patches = [
-        r#"[{"op":"add","path":"/metadata/labels/a","value":{"b":[1]}},{"op":"move","from":"/spec/containers/0","path":"/spec/volumes/-"},{"op":"copy","from":"/spec","path":"/status/x"},{"op":"test","path":"/spec/nodeName","value":"worker-17"},{"op":"replace","path":"/spec/containers/-1/name","value":null},{"op":"remove","path":"/status"}]"#,
-        r#"{"metadata":{"labels":{"a":null},"finalizers":["x"]},"spec":{"$setElementOrder/containers":[{"name":"b"},{"name":"api"}],"containers":[{"name":"b"},{"name":"api","env":[{"name":"LOG_LEVEL","$patch":"delete"}],"ports":[{"$patch":"replace"},{"containerPort":1}]}],"volumes":[{"name":"config","$retainKeys":["name","emptyDir"],"emptyDir":{}}]},"$deleteFromPrimitiveList/x":[1]}"#,
-    ];
-    let mut random = Random(0xfeed);
-    for _ in 0..3_000 {
-        for text in patches {
-            let Ok((read, _)) = patch::read(mutated(text.as_bytes(), &mut random)) else {
-                continue;
-            };
-            let fresh = || json::parse(pod.as_bytes().to_vec()).unwrap();
-            let mut doc = fresh();
-            if patch::json::apply(&mut doc, read.root()).is_ok() {
-                let _ = conform(&mut doc, schema, Unknown::Drop);
-            }
-            let mut doc = fresh();
-            if patch::merge::apply(&mut doc, read.root()).is_ok() {
-                let _ = conform(&mut doc, schema, Unknown::Drop);
-            }
-            let mut doc = fresh();
-            if patch::strategic::apply(&mut doc, read.root(), schema).is_ok() {
-                let _ = conform(&mut doc, schema, Unknown::Drop);
-            }
-        }
-    }
-}
-
 /// A patch that changes nothing changes nothing; the whole object as a merge patch onto nothing is
 /// the object.
 #[test]
@@ -255,27 +156,6 @@ fn patches_that_say_what_is_there_change_nothing() {
         let whole = Doc::literal(&format!(r#"[{{"op":"replace","path":"","value":{doc}}}]"#));
         patch::json::apply(&mut copied, whole.root()).unwrap();
         assert_eq!(copied, doc, "{}", kind.kind);
-    }
-}
-
-/// The kinds that are stored, with a manager of their fields.
-fn with_fields(kind: &Kind, version: &str, work: impl FnOnce(&FieldManager<'_>)) {
-    let is_object = kind
-        .schema
-        .field("metadata")
-        .is_some_and(|field| match &field.shape {
-            Shape::Struct(schema) => schema.name == "ObjectMeta",
-            _ => false,
-        });
-    if is_object {
-        work(&FieldManager {
-            schema: kind.schema,
-            api_version: version,
-            kind: kind.kind,
-            subresource: "",
-            reset: None,
-            now: "2026-01-01T00:00:00Z",
-        });
     }
 }
 
@@ -318,30 +198,6 @@ fn applying_twice_is_applying_once_and_applying_nothing_takes_it_back() {
         }
     }
     assert!(applied > 100, "{applied}");
-}
-
-#[test]
-fn mutated_configurations_are_answered() {
-    let mut random = Random(0xabcd);
-    for (kind, version) in all() {
-        let mut generator = Generator::new(5, false);
-        let config = generator
-            .object(kind.schema, &version, kind.kind)
-            .to_string();
-        let live = conforming(kind, &version, Generator::new(6, false));
-        for _ in 0..10 {
-            let Ok((config, _)) = patch::read(mutated(config.as_bytes(), &mut random)) else {
-                continue;
-            };
-            with_fields(kind, &version, |fields| {
-                let _ = fields.apply(&live, &config, "one", true);
-                let mut new = config.clone();
-                if conform(&mut new, kind.schema, Unknown::Drop).is_ok() {
-                    fields.update(&live, &mut new, "two");
-                }
-            });
-        }
-    }
 }
 
 /// A patch of as many keys as fit in a request must not cost the square of them.

@@ -6,6 +6,7 @@
 )]
 
 pub(crate) mod generate;
+pub(crate) mod kinds;
 
 use std::collections::HashMap;
 use std::path::PathBuf;

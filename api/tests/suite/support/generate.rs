@@ -18,7 +18,7 @@ impl Random {
         usize::try_from(self.next() >> 11).unwrap_or_default() % limit
     }
 
-    fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
+    pub(crate) fn one_of<T: Copy>(&mut self, all: &[T]) -> T {
         all[self.below(all.len())]
     }
 }
