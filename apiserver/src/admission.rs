@@ -21,6 +21,8 @@ mod runtime_class;
 mod service_account;
 mod storage_protection;
 mod taint_nodes;
+#[cfg(test)]
+mod tests;
 mod tolerations;
 
 use std::fmt;

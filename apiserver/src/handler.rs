@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::selector::{FieldSelector, LabelSelector};
-use api::status::{Qualified, Status};
+use api::status::Status;
 use futures::FutureExt;
 use http::header::{
     ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, RETRY_AFTER,
@@ -459,13 +459,8 @@ async fn require(api: &Api, wanted: &Attributes<'_>, trail: &mut Trail) -> Outco
 /// A body of bounded size.
 async fn read(mut body: RequestBody, deadline: Instant) -> Outcome<Vec<u8>> {
     let collected = timeout_at(deadline, Limited::new(&mut body, BODY_MAX).collect()).await;
-    let collected = collected.map_err(|_| {
-        let of = Qualified {
-            group: "",
-            name: "request",
-        };
-        Status::server_timeout(of, "read", 1)
-    })?;
+    let late = "request did not complete within the allotted timeout";
+    let collected = collected.map_err(|_| Status::timeout(late, 0))?;
     match collected {
         Ok(collected) => Ok(collected.to_bytes().into()),
         Err(error) if error.is::<LengthLimitError>() => {

@@ -255,18 +255,22 @@ impl Api {
         uuid.into_uuid().to_string()
     }
 
-    /// What a write's log entry says of its author.
+    /// What a write's log entry says of its author: user, server and, after [`Self::fence`], the fence,
+    /// with a NUL between them.
     pub fn stamp(&self, user: &User) -> Bytes {
         format!("{}\0{}", user.name, self.name).into()
     }
 
-    /// Lets a write happen only while the fence that its request names holds.
+    /// Lets a write happen only while the fence that its request names holds, and adds that to its stamp.
     ///
     /// # Errors
     ///
     /// If the header cannot be read.
     pub fn fence(&self, headers: &HeaderMap, along: &mut Along) -> Outcome<()> {
         if let Some(fence) = self.fence_of(headers)? {
+            along.stamp = [&along.stamp, format!("\0{fence}").as_bytes()]
+                .concat()
+                .into();
             along.needs(fence.key, fence.revision);
         }
         Ok(())

@@ -127,6 +127,9 @@ metrics! {
         "Events sent to watchers.";
     watch_event_sizes: Histogram = "apiserver_watch_events_sizes", RESOURCE, EVENT_BYTES,
         "Bytes of events sent to watchers.";
+    watch_lists: Histogram = "apiserver_watch_list_duration_seconds",
+        &["group", "version", "resource", "scope"], SLI,
+        "How long watches took to send what was there when they began.";
     lists: Counter = "apiserver_cache_list_total", &["group", "resource", "index"], (),
         "Lists that the watch cache answered.";
     listed: Counter = "apiserver_cache_list_fetched_objects_total",
@@ -249,7 +252,7 @@ fn objects(api: &Api, out: &mut String) {
     let labels: Vec<String> = labels.collect();
     type Value<'a> = &'a dyn Fn(&Collection) -> u64;
     let as_number = |number: usize| number as u64;
-    let metrics: [(&str, &str, &str, Value<'_>); 7] = [
+    let metrics: [(&str, &str, &str, Value<'_>); 8] = [
         (
             "apiserver_resource_objects",
             "gauge",
@@ -273,6 +276,12 @@ fn objects(api: &Api, out: &mut String) {
             "gauge",
             "Events that watches can go on from.",
             &|one| as_number(one.history()),
+        ),
+        (
+            "apiserver_storage_events_received_total",
+            "counter",
+            "Events that came from the store.",
+            &Collection::received,
         ),
         (
             "apiserver_watch_cache_events_received_total",

@@ -174,13 +174,14 @@ fn builder(tasks: &Tasks) -> auto::Builder<Streams> {
 #[cfg(test)]
 mod tests {
     use http::{Request, Response};
-    use http_body_util::Empty;
+    use http_body_util::{BodyExt, Empty};
     use hyper::client::conn::http2::handshake;
     use hyper_util::rt::TokioExecutor;
     use seams::Seams;
 
     use super::*;
-    use crate::testing::{PATIENCE, Server};
+    use crate::instance::Parts;
+    use crate::testing::{PATIENCE, Server, until};
 
     #[tokio::test]
     async fn what_is_under_way_is_finished_while_the_server_ends() {
@@ -192,6 +193,39 @@ mod tests {
         // Who asks for the latest waits until the server has followed the store that far.
         let list = timeout(PATIENCE, server.ask("GET", MAPS, "")).await;
         assert!(list.unwrap().ok().to_string().contains(r#""name":"a""#));
+    }
+
+    #[tokio::test]
+    async fn by_chance_clients_are_sent_away_once_they_have_their_answer() {
+        let never = Server::start().await;
+        let certain = |parts: &mut Parts| parts.goaway_chance = 1.0;
+        let always = never.another_with("two", certain).await;
+        for (server, is_sent_away) in [(&never, false), (&always, true)] {
+            let (ours, theirs) = tokio::io::duplex(1 << 16);
+            let peer = Arc::new(Peer {
+                address: SocketAddr::from(([127, 0, 0, 1], 0)),
+                certificates: Vec::new(),
+                user: Some(crate::bootstrap::myself()),
+                leave: Notify::new(),
+            });
+            let served = requests(theirs, peer, server.api.clone());
+            server.tasks.spawn("server", served);
+            let shaken = handshake(TokioExecutor::new(), TokioIo::new(ours));
+            let (mut sender, connection) = shaken.await.unwrap();
+            server.tasks.spawn("client", async move {
+                let _ = connection.await;
+            });
+            for _ in 0..if is_sent_away { 1 } else { 20 } {
+                let request = Request::get("http://a.b/version");
+                let request = request.body(Empty::<bytes::Bytes>::new()).unwrap();
+                let response = sender.send_request(request).await.unwrap();
+                assert_eq!(response.status(), 200);
+                response.into_body().collect().await.unwrap();
+            }
+            // The client keeps its end open, so only the server can have closed it.
+            let is_so = || async { sender.is_closed() == is_sent_away };
+            until("the connection has ended, if it is to", is_so).await;
+        }
     }
 
     #[tokio::test]

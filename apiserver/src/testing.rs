@@ -133,6 +133,13 @@ impl Server {
         Self::through(store, self.shared.clone(), name, address).await
     }
 
+    /// Another server over the same store that is set up otherwise.
+    pub async fn another_with(&self, name: &str, change: impl FnOnce(&mut Parts)) -> Self {
+        let mut parts = parts(name, ADDRESS, &self.shared.key);
+        change(&mut parts);
+        Self::made_of(self.shared.store.clone(), self.shared.clone(), parts).await
+    }
+
     /// Another server, to which the answers of the store may be lost.
     pub async fn another_with_losses(&self, name: &str) -> (Self, Arc<Lossy>) {
         let lossy = Arc::new(Lossy::new(self.shared.store.clone()));
@@ -146,9 +153,14 @@ impl Server {
         name: &str,
         address: &str,
     ) -> Self {
+        let parts = parts(name, address, &shared.key);
+        Self::made_of(store, shared, parts).await
+    }
+
+    async fn made_of(store: Arc<dyn Store>, shared: Arc<Shared>, parts: Parts) -> Self {
         let seams = Seams::real();
         let tasks = seams.tasks();
-        let api = Api::start(store, parts(name, address, &shared.key), &seams, &tasks);
+        let api = Api::start(store, parts, &seams, &tasks);
         let server = Self { api, tasks, shared };
         until("the cluster's own objects are there", || async {
             server.api.is_bootstrapped.load(Ordering::Acquire)

@@ -2,12 +2,40 @@
 //! reaches more than they may.
 
 mod around;
+mod counted;
+mod encodings;
 mod every_kind;
 mod fences;
 mod garbage;
+mod limits;
 mod methods;
 mod mistakes;
 mod reach;
 mod reads;
 mod scales;
 mod versions;
+
+use bytes::Bytes;
+use http::Response;
+use http::request::Builder;
+use http_body_util::BodyExt;
+use tokio::time::timeout;
+use tower::Service;
+
+use crate::body::StreamError;
+use crate::metrics::request::Tracked;
+use crate::testing::{PATIENCE, Server};
+use crate::user::User;
+
+/// A request through the whole chain of filters.
+async fn call(server: &Server, user: User, request: Builder, body: &str) -> Response<Tracked> {
+    let request = request.body(body.to_string()).unwrap();
+    let Ok(answer) = server.service(user).call(request).await;
+    answer
+}
+
+/// All of a body, which has to end.
+async fn whole(body: impl http_body::Body<Data = Bytes, Error = StreamError>) -> Bytes {
+    let collected = timeout(PATIENCE, body.collect()).await;
+    collected.unwrap().unwrap().to_bytes()
+}

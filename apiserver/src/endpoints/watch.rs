@@ -25,6 +25,7 @@ use crate::body::Body;
 use crate::failure;
 use crate::instance::Api;
 use crate::metrics::family::{Counter, Histogram};
+use crate::metrics::request;
 use crate::registry::{Call, Outcome, Row};
 use crate::respond::{self, Form, Reply};
 use crate::storage::cache::Behind;
@@ -75,6 +76,8 @@ struct Watcher {
     is_over: bool,
     sent: Arc<Counter>,
     sizes: Arc<Histogram>,
+    /// When it was asked for and how far it reaches, for metrics.
+    asked: (Instant, &'static str),
 }
 
 /// Answers with a stream of changes.
@@ -89,6 +92,7 @@ pub async fn watch(
     shape: Shape,
     form: Form,
 ) -> Outcome<Reply> {
+    let asked = (Instant::now(), request::scope(call.info));
     let selection = Selection::read(call)?;
     // A server that is cut off has nothing new to tell.
     let scope = api.storage.quorum.regained(call.deadline).await;
@@ -127,6 +131,7 @@ pub async fn watch(
         is_over: false,
         sent: api.metrics.watch_events.of(&gvr),
         sizes: api.metrics.watch_event_sizes.of(&gvr),
+        asked,
     };
     watcher.set_alarm();
     if let Some(tree) = start.initial {
@@ -252,6 +257,10 @@ impl Watcher {
         {
             let bookmark = self.bookmark(revision, true);
             out.put_slice(&bookmark);
+            let ((began, scope), of) = (self.asked, self.row.resource);
+            let labels = [of.group, of.version, of.name, scope];
+            let took = began.elapsed().as_secs_f64();
+            self.api.metrics.watch_lists.of(&labels).observe(took);
         }
         if !out.is_empty() {
             return Some(out.freeze());

@@ -3,7 +3,7 @@
 
 use api::doc::{Doc, Id, New, Node};
 use api::field::FieldError;
-use api::name;
+use api::{gates, name};
 
 use crate::registry::Strategy;
 use crate::registry::strategy::{Cx, Dependents, dns_label, dns_subdomain, masked};
@@ -258,6 +258,32 @@ pub fn remove_path(doc: &mut Doc, path: &[&str]) {
         && let Some(parent) = doc.find_path(parents)
     {
         doc.remove(parent, last);
+    }
+}
+
+/// Drops the fields of a feature that is off from the structs that `holders` finds in an object,
+/// unless the old object uses any of them anywhere.
+pub(crate) fn drop_gated(
+    new: &mut Doc,
+    old: Option<&Doc>,
+    gate: &str,
+    holders: fn(At<'_>) -> Vec<At<'_>>,
+    fields: &[&'static str],
+) {
+    let users = |doc: &Doc| -> Vec<Id> {
+        let all = holders(At::root(doc)).into_iter();
+        all.filter(|at| fields.iter().any(|field| at.has(field)))
+            .filter_map(|at| at.node().map(Node::id))
+            .collect()
+    };
+    let found = users(new);
+    if found.is_empty() || gates::is_on(gate) || old.is_some_and(|old| !users(old).is_empty()) {
+        return;
+    }
+    for holder in found {
+        for field in fields {
+            new.remove(holder, field);
+        }
     }
 }
 

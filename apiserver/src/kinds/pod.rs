@@ -7,7 +7,7 @@ use api::doc::{Doc, Id, New};
 use api::field::FieldError;
 use api::{gates, name};
 
-use super::facts::{items_at, keep, remove_path};
+use super::facts::{drop_gated, items_at, keep, remove_path};
 use crate::registry::strategy::{Cx, Strategy};
 use crate::validation::pod::warnings as pod_warnings;
 use crate::validation::pod::{self, walk};
@@ -161,6 +161,32 @@ fn prepare_status(new: &mut Doc, old: &Doc) {
         keep(new, old, &["status", "observedGeneration"]);
     }
     keep_observed_generations(new, old);
+    drop_disabled_of_status(new, Some(old));
+}
+
+/// A container's `stopSignal` has a gate too, but upstream drops it from the spec only.
+fn drop_disabled_of_status(new: &mut Doc, old: Option<&Doc>) {
+    drop_gated(new, old, "ImageVolumeWithDigest", mounts, &["volumeStatus"]);
+    drop_gated(
+        new,
+        old,
+        "DRANodeAllocatableResources",
+        |pod| vec![pod.get("status")],
+        &["nodeAllocatableResourceClaimStatuses"],
+    );
+}
+
+/// The mounts that a pod's status tells of.
+fn mounts(pod: At<'_>) -> Vec<At<'_>> {
+    [
+        "initContainerStatuses",
+        "containerStatuses",
+        "ephemeralContainerStatuses",
+    ]
+    .into_iter()
+    .flat_map(|list| pod.get("status").get(list).items())
+    .flat_map(|container| container.get("volumeMounts").items())
+    .collect()
 }
 
 /// Conditions without an observed generation keep the one that they had. Types may repeat: the
@@ -267,8 +293,12 @@ fn drop_disabled_of(new: &mut Doc, path: &[&'static str], old: Option<&Doc>) {
     }
     let signals = |spec: At<'_>| walk::all_containers(spec).any(has_stop_signal);
     if is_off("ContainerStopSignals") && !has(&signals) {
-        for container in walk::all_containers(now) {
-            drop(container.get("lifecycle"), "stopSignal");
+        for container in walk::all_containers(now).filter(|at| has_stop_signal(*at)) {
+            // A lifecycle that holds nothing else goes too; one that came empty stays.
+            match container.get("lifecycle").len() {
+                1 => drop(container, "lifecycle"),
+                _ => drop(container.get("lifecycle"), "stopSignal"),
+            }
         }
     }
     for (gate, source) in [
@@ -284,7 +314,6 @@ fn drop_disabled_of(new: &mut Doc, path: &[&'static str], old: Option<&Doc>) {
     for (object, field) in gone {
         new.remove(object, field);
     }
-    drop_empty_lifecycles(new, path);
 }
 
 fn has_stop_signal(container: At<'_>) -> bool {
@@ -294,18 +323,6 @@ fn has_stop_signal(container: At<'_>) -> bool {
 fn projections<'d>(spec: At<'d>) -> impl Iterator<Item = At<'d>> {
     let volumes = spec.get("volumes").items();
     volumes.flat_map(|volume| volume.path(&["projected", "sources"]).items())
-}
-
-/// A lifecycle that held nothing but what was dropped goes too.
-fn drop_empty_lifecycles(new: &mut Doc, path: &[&'static str]) {
-    let spec = At::root(new).path(path);
-    let empty: Vec<Id> = walk::all_containers(spec)
-        .filter(|container| container.has("lifecycle") && container.get("lifecycle").is_empty())
-        .filter_map(|container| container.node().map(|node| node.id()))
-        .collect();
-    for container in empty {
-        new.remove(container, "lifecycle");
-    }
 }
 
 /// `matchLabelKeys` become expressions of the selector beside them, with the pod's own labels.

@@ -106,13 +106,14 @@ fn verb(parts: &Parts, info: &RequestInfo) -> &'static str {
         "update" | "put" => "PUT",
         "patch" if applies => "APPLY",
         "patch" => "PATCH",
-        "delete" => "DELETE",
-        "deletecollection" => "DELETECOLLECTION",
+        // Their scope tells them apart.
+        "delete" | "deletecollection" => "DELETE",
         _ => "other",
     }
 }
 
-fn scope(info: &RequestInfo) -> &'static str {
+/// How far a request reaches, as labels say it.
+pub(crate) fn scope(info: &RequestInfo) -> &'static str {
     match (info.is_resource, &*info.name, &*info.namespace) {
         (false, ..) => "",
         (true, "", "") if info.verb != "create" => "cluster",

@@ -241,6 +241,27 @@ async fn tokens_end_with_time_and_with_what_they_are_bound_to() {
 }
 
 #[tokio::test]
+async fn tokens_of_an_older_key_count_until_it_is_dropped() {
+    let (before, after, fake) = (issuer(RSA), issuer(P256), cluster());
+    let keys = [&after, &before].map(|one| one.signing.public().clone());
+    let between = Issuer::new(after.config.clone(), after.signing.clone(), keys.to_vec());
+    let old = token(&issue(&before, &fake, TO_POD).await.unwrap());
+    let new = token(&issue(&between, &fake, TO_POD).await.unwrap());
+    for (verifier, want, published) in [
+        (&before, [true, false], &keys[1..]),
+        (&between, [true, true], &keys[..]),
+        (&after, [false, true], &keys[..1]),
+    ] {
+        let old = show(verifier, &fake, &old, 0, &[]).await;
+        let new = show(verifier, &fake, &new, 0, &[]).await;
+        assert_eq!([old.is_ok(), new.is_ok()], want);
+        let jwks = KeySet::from_jwks(&Doc::literal(&verifier.jwks()));
+        let ids = published.iter().map(|key| &key.id);
+        assert!(jwks.all().iter().map(|key| &key.id).eq(ids), "{want:?}");
+    }
+}
+
+#[tokio::test]
 async fn forged_tokens_are_refused() {
     let (issuer, fake) = (issuer(RSA), cluster());
     let token = token(

@@ -6,6 +6,7 @@ use api::fence::{self, Fence};
 use tokio::time::timeout;
 
 use crate::bootstrap::myself;
+use crate::storage::Along;
 use crate::testing::Server;
 
 const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/default/leases";
@@ -148,4 +149,21 @@ async fn a_fence_is_no_way_to_look_at_other_keys() {
             "{fence}"
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_stamp_names_author_server_and_fence() {
+    let server = Server::start().await;
+    let (api, fence) = (&server.api, Fence::of_lease("default", "l", 7).to_string());
+    let mut along = Along {
+        stamp: api.stamp(&myself()),
+        ..Along::default()
+    };
+    let mut headers = http::HeaderMap::new();
+    headers.insert(fence::HEADER, fence.parse().unwrap());
+    api.fence(&headers, &mut along).unwrap();
+    assert_eq!(
+        along.stamp,
+        format!("system:apiserver\0{}\0{fence}", api.name)
+    );
 }

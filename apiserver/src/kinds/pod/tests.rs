@@ -194,3 +194,32 @@ fn oddities_are_told() {
         assert!(told.iter().any(|told| told == want), "{want}\n{told:#?}");
     }
 }
+
+#[test]
+fn a_lifecycle_goes_only_if_its_stop_signal_was_all() {
+    let pod = prepared_create(
+        &Pod,
+        r#"{"spec":{"containers":[{"lifecycle":{}},{"lifecycle":{"stopSignal":"SIGHUP"}},{"lifecycle":{"preStop":{},"stopSignal":"SIGHUP"}}]}}"#,
+    );
+    assert_eq!(
+        shown(&pod, &["spec", "containers"]),
+        r#"[{"lifecycle":{}},{},{"lifecycle":{"preStop":{}}}]"#
+    );
+}
+
+#[test]
+fn a_status_keeps_features_that_are_off_only_if_it_had_them() {
+    let list = r#"[{"stopSignal":"SIGHUP","volumeMounts":[{"name":"v","volumeStatus":{"image":{"imageRef":"i"}}}]}]"#;
+    let claims = r#""nodeAllocatableResourceClaimStatuses":[{"resourceClaimName":"c"}]"#;
+    let new = format!(
+        r#"{{"status":{{"initContainerStatuses":{list},"containerStatuses":{list},"ephemeralContainerStatuses":{list},{claims}}}}}"#
+    );
+    let left = |had: &str| {
+        let old = format!(r#"{{"status":{{{had}}}}}"#);
+        let pod = prepared_update(&Pod, "status", &new, &old).to_string();
+        ["volumeStatus", claims, "stopSignal"].map(|text| pod.matches(text).count())
+    };
+    assert_eq!(left(""), [0, 0, 3]);
+    assert_eq!(left(claims), [0, 1, 3]);
+    assert_eq!(left(&format!(r#""containerStatuses":{list}"#)), [3, 0, 3]);
+}

@@ -1,0 +1,135 @@
+//! What requests cost, and what their clients are told when seats, memory or time run out or the server ends.
+
+use std::time::Duration;
+
+use api::doc::Doc;
+use http::{Method, Request, Response};
+use tokio::time::{Instant, timeout};
+use tower::Service;
+
+use super::{call, whole};
+use crate::body::Body;
+use crate::bootstrap::myself;
+use crate::flow::estimate::estimate;
+use crate::metrics::request::Tracked;
+use crate::request::{Query, RequestInfo};
+use crate::testing::{PATIENCE, Server, until};
+use crate::user::User;
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+
+async fn get(server: &Server, path: &str) -> Response<Tracked> {
+    call(server, User::new("anna", &[]), Request::get(path), "").await
+}
+
+async fn assert_told_to_come_again(answer: Response<Tracked>) {
+    assert_eq!(answer.status(), 429);
+    assert_eq!(answer.headers()["retry-after"], "1");
+    let text = whole(answer.into_body()).await;
+    assert_eq!(text, "Too many requests, please try again later.\n");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn watches_that_take_bookmarks_get_a_last_one_when_the_server_ends() {
+    let server = Server::start().await;
+    let path = format!("{MAPS}?watch=1&labelSelector=wanted");
+    let without = server.watch(&path).await;
+    let with = server
+        .watch(&format!("{path}&allowWatchBookmarks=true"))
+        .await;
+    // Not for them, so only a bookmark can tell that they are past it.
+    let made = server
+        .create(MAPS, r#"{"metadata":{"name":"a"}}"#)
+        .await
+        .ok();
+    server.ask("GET", MAPS, "").await.ok();
+    server.api.tasks.cancel();
+
+    assert_eq!(whole(without).await, "");
+    let lines = whole(with).await;
+    let last = Doc::literal(String::from_utf8_lossy(&lines).lines().next_back().unwrap());
+    assert_eq!(last.root().text(&["type"]), "BOOKMARK");
+    let [made, told] = [made.root(), last.root().get("object").unwrap()].map(|object| {
+        let version = object.text(&["metadata", "resourceVersion"]);
+        version.parse::<u64>().unwrap()
+    });
+    let applied = server.api.storage.cache.applied();
+    assert!((made..=applied).contains(&told), "{made}: {last}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whoever_gets_no_seat_in_time_is_told_to_come_again() {
+    let first = Server::start().await;
+    let server = first.another_with("full", |parts| parts.seats = 0).await;
+    let rejected = &server.api.metrics.flow_rejected;
+    let late = rejected.of(&["global-default", "global-default", "time-out"]);
+    // Until the stored levels are in force there is no queue, and the answer is the same.
+    until("a request has waited in vain", || async {
+        // Without a timeout of its own it would wait for 15 s.
+        let answer = get(&server, "/version?timeout=100ms");
+        let answer = timeout(Duration::from_secs(10), answer).await.unwrap();
+        assert_told_to_come_again(answer).await;
+        late.get() > 0
+    })
+    .await;
+    let exempt = call(&server, myself(), Request::get("/version"), "").await;
+    assert_eq!(exempt.status(), 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn whoever_lists_while_memory_is_short_is_told_to_come_again() {
+    let first = Server::start().await;
+    let server = first
+        .another_with("short", |parts| parts.memory_limit = 1)
+        .await;
+    server.api.memory.look(&*server.api.seams.disk);
+    assert_told_to_come_again(get(&server, MAPS).await).await;
+    let master = call(&server, myself(), Request::get(MAPS), "").await;
+    assert_eq!(master.status(), 200);
+    let ended = &server.api.metrics.terminations;
+    assert_eq!(ended.sum(&[r#"code="429""#.to_string()]), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lists_cost_seats_by_the_bytes_that_they_read() {
+    let server = Server::start().await;
+    for (name, bytes) in [("a", 150_000), ("b", 300_000), ("c", 700_000)] {
+        let value = "x".repeat(bytes);
+        let body = format!(r#"{{"metadata":{{"name":"{name}"}},"data":{{"k":"{value}"}}}}"#);
+        server.create(MAPS, &body).await.ok();
+    }
+    // Now the cache has them.
+    server.ask("GET", &format!("{MAPS}?limit=1"), "").await.ok();
+    for (path, asked, seats_max, seats) in [
+        (MAPS, "limit=1", 100, 2),
+        (MAPS, "limit=2", 100, 5),
+        // What is streamed costs a megabyte.
+        (MAPS, "", 100, 10),
+        (MAPS, "", 3, 3),
+        (MAPS, "fieldSelector=metadata.name%3Dc", 100, 1),
+        (MAPS, "watch=1", 100, 10),
+        (MAPS, "watch=1&resourceVersion=7", 100, 1),
+        ("/api/v1/namespaces/empty/configmaps", "", 100, 1),
+    ] {
+        let query = Query::parse(asked);
+        let info = RequestInfo::new(&Method::GET, path, &query);
+        let work = estimate(&server.api, &info, &query, seats_max);
+        assert_eq!(work.seats, seats, "{path}?{asked}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_request_ends_when_its_timeout_is_over() {
+    let server = Server::start().await;
+    let never = Body::pieces(futures::stream::pending());
+    let request = Request::post(format!("{MAPS}?timeout=100ms"));
+    let began = Instant::now();
+    let answer = server.service(myself()).call(request.body(never).unwrap());
+    // Without a timeout of its own it would have a minute.
+    let Ok(answer) = timeout(PATIENCE, answer).await.unwrap();
+    assert!(began.elapsed() >= Duration::from_millis(100));
+    assert_eq!(answer.status(), 504);
+    let status = whole(answer.into_body()).await;
+    let status = Doc::literal(&String::from_utf8_lossy(&status));
+    assert_eq!(status.root().text(&["reason"]), "Timeout");
+}
