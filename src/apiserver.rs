@@ -77,7 +77,14 @@ fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<Remo
             identity,
             server_name: None,
         };
-        remote.tls = Some(ClientTls::load(files, &*seams.disk)?);
+        let tls = ClientTls::load(files, &*seams.disk)?;
+        // Nobody serves a store's metrics here: reloads show in the log.
+        tls.watch(
+            seams.disk.clone(),
+            raft_store::metrics::Metrics::new(),
+            tasks,
+        );
+        remote.tls = Some(tls);
     }
     Ok(RemoteStore::new(remote, seams, tasks)?)
 }

@@ -143,11 +143,15 @@ fn announce(answer: MemberAddResponse) -> Result<Member> {
 }
 
 async fn remove(client: &Client, member: &Member) -> Result<()> {
-    let left = client
-        .store
-        .member_remove(member.id)
-        .await
-        .with_context(|| format!("cannot remove {}", describe(member)))?;
+    let left = match client.store.member_remove(member.id).await {
+        // etcd's text, which clients match, does not say what is at stake.
+        Err(error @ Error::NotEnoughStartedMembers) => bail!(
+            "cannot remove {}: no majority of the other voters answers, so that the cluster would stop \
+             ({error}). Start or remove those that are down first: `trireme status` names them",
+            describe(member)
+        ),
+        left => left.with_context(|| format!("cannot remove {}", describe(member)))?,
+    };
     say(&format!(
         "{} was removed; {} members are left",
         describe(member),

@@ -6,5 +6,6 @@ mod ha;
 mod joining;
 mod load_balancers;
 mod metrics;
+mod standalone;
 mod upkeep;
 mod workloads;

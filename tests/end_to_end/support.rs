@@ -286,6 +286,12 @@ impl Dev {
     pub(crate) fn stop(self) {
         assert!(self.talk.end(Signal::SIGTERM).success(), "a graceful stop");
     }
+
+    /// Ends it as Ctrl-C would.
+    #[track_caller]
+    pub(crate) fn interrupt(self) {
+        assert!(self.talk.end(Signal::SIGINT).success(), "a graceful stop");
+    }
 }
 
 /// kubectl, aimed at a cluster.

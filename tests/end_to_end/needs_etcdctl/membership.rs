@@ -6,7 +6,7 @@ use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::support::{
-    Dev, Etcdctl, Members, Talk, must, port_base, refused, signal, trireme, until,
+    Dev, Etcdctl, Members, Talk, must, port_base, refused, signal, text, trireme, until,
 };
 
 /// Runs a member with the certificates of master-1, which hold for every loopback address.
@@ -228,6 +228,10 @@ fn etcdctl_adds_promotes_updates_and_removes() {
         let refusal = rest.refused(&["member", "remove", &format!("{follower:x}")]);
         refusal.contains("not enough started members")
     });
+    let remove = ["member", "remove", &format!("{follower:016x}"), "--data"];
+    let said = trireme(&remove).arg(cluster.data()).output().unwrap();
+    let said = text(&said.stderr);
+    assert!(said.contains("no majority of the other voters"), "{said}");
     let dead = member(&rest, "master-3").unwrap();
     rest.must(&["member", "remove", &id(&dead)]);
     rest.must(&["put", "a", "3"]);

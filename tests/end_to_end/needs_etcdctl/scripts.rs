@@ -38,7 +38,11 @@ fn a_dev_cluster_keeps_the_contract_for_scripts() {
     assert!(!pids.iter().any(|pid| alive(*pid)));
     let cluster = Dev::start(&dir, &options);
     assert_eq!(cluster.etcdctl().get("still"), "here");
-    cluster.stop();
+
+    // Ctrl-C stops everything, too.
+    let pids: Vec<u32> = (1..=3).map(|n| cluster.pid(n).unwrap()).collect();
+    cluster.interrupt();
+    assert!(!pids.iter().any(|pid| alive(*pid)));
 }
 
 /// The ports are the usual ones, which are free for sure in a network of the test's own.
