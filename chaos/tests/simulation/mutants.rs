@@ -161,14 +161,7 @@ fn simulation_mutants_are_caught_log_purged_before_the_database_is_flushed() {
         faults: &[Fault::CrashOne, Fault::CrashAll],
         between_ms: SELDOM,
         clients: FEW,
-        caught_by: &[
-            "invariant",
-            "start",
-            "liveness",
-            "panic",
-            "certificate",
-            "set",
-        ],
+        caught_by: &["start"],
     }
     .is_caught();
 }
@@ -194,7 +187,7 @@ fn simulation_mutants_are_caught_wiped_member_keeps_its_identity() {
         faults: &[Fault::Replace, Fault::CrashLeader, Fault::Split],
         between_ms: SELDOM,
         clients: FEW,
-        caught_by: &["invariant", "certificate", "set", "panic"],
+        caught_by: &["invariant"],
     }
     .is_caught();
 }

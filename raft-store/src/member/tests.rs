@@ -20,7 +20,6 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::Member;
 use crate::consensus::control::ConfChange;
-use crate::consensus::types::Node;
 use crate::error::Error;
 use crate::metrics::To;
 use crate::pb::etcdserverpb::maintenance_client::MaintenanceClient;
@@ -271,20 +270,20 @@ async fn a_change_that_was_carried_out_although_its_answer_was_lost_is_no_error(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_may_yet_be_taken_back_is_not_told() {
-    let mut cluster = Cluster::start(3).await;
-    let leader = cluster.leader().await;
-    for other in [(leader + 1) % 3, (leader + 2) % 3] {
-        cluster.stop(other).await;
-    }
-    let leader = cluster.member(leader);
-    let raft = leader.consensus().clone();
-    let newcomer = ConfChange::AddLearner(1, Node::default());
-    let change = tokio::spawn(async move { raft.change(newcomer, raft.deadline()).await });
+    let cluster = Cluster::start(1).await;
+    let leader = cluster.member(0);
+    let nowhere = vec!["http://127.0.0.1:1".to_owned()];
+    let (absent, _) = leader.member_add(nowhere, true).await.unwrap();
+    let _no_other_change = leader.0.membership_gate.lock().await;
+    // It needs the vote of the one that is absent.
+    let (raft, promotion) = (leader.consensus().clone(), ConfChange::Promote(absent.id));
+    let change = tokio::spawn(async move { raft.change(promotion, raft.deadline()).await });
     eventually("a change in the log", || async {
-        (leader.members_now().len() == 4).then_some(())
+        let now = leader.members_now();
+        now.iter().all(|member| !member.is_learner).then_some(())
     })
     .await;
-    assert_eq!(leader.members(false).await.unwrap().len(), 3);
+    assert!(leader.members(false).await.unwrap().contains(&absent));
     change.abort();
 }
 
