@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 
-use crate::slots::{FREE, trail};
+use crate::slots::slots;
 
 /// A type as it stands in the text.
 struct Type<'a> {
@@ -418,18 +418,4 @@ fn tags(field: &Field<'_>) -> Vec<u8> {
             .unwrap_or_else(|_| panic!("types.txt:{}: bad tag", field.line)),
     };
     field.tag.split('.').map(parse).collect()
-}
-
-/// A table of the positions of some names, which are different and fewer than 255.
-fn slots(names: &[&str]) -> Vec<u8> {
-    // Half of it stays free, so that most names are in their first slot.
-    let mut slots = vec![FREE; (names.len() * 2 + 1).next_power_of_two()];
-    for (position, name) in names.iter().enumerate() {
-        let taken = trail(&slots, name).take_while(|slot| slots[*slot] != FREE);
-        let place = trail(&slots, name).nth(taken.count());
-        if let (Some(place), Ok(position)) = (place, u8::try_from(position)) {
-            slots[place] = position;
-        }
-    }
-    slots
 }

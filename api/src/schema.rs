@@ -6,6 +6,7 @@
 //! serves both.
 
 mod builtin;
+mod custom;
 mod go_type;
 pub(crate) mod rule;
 mod slots;
@@ -290,14 +291,14 @@ pub struct Map {
 
 /// A reference to a part of a schema: static if built in, counted if made at run time.
 #[derive(Debug)]
-pub enum Link<T: 'static> {
+pub enum Link<T: ?Sized + 'static> {
     /// Built in.
     Static(&'static T),
     /// Made at run time.
     Shared(Arc<T>),
 }
 
-impl<T> Clone for Link<T> {
+impl<T: ?Sized> Clone for Link<T> {
     fn clone(&self) -> Self {
         match self {
             Self::Static(inner) => Self::Static(inner),
@@ -306,7 +307,7 @@ impl<T> Clone for Link<T> {
     }
 }
 
-impl<T> Deref for Link<T> {
+impl<T: ?Sized> Deref for Link<T> {
     type Target = T;
 
     fn deref(&self) -> &T {

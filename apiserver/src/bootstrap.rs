@@ -172,8 +172,8 @@ async fn keep_spec(api: &Arc<Api>, wanted: Wanted) -> Outcome<()> {
     let mut live = live.doc();
     let row = api.registry.get(group, "v1", resource);
     let row = row.ok_or_else(Status::no_such_resource)?;
-    crate::registry::object::canonical(&mut doc, row.schema)?;
-    api::defaults::apply(&mut doc, row.schema, "");
+    crate::registry::object::canonical(&mut doc, &row.schema)?;
+    api::defaults::apply(&mut doc, &row.schema, "");
     let spec = |doc: &Doc| doc.root().get("spec").map(|spec| spec.to_string());
     if spec(&doc) == spec(&live) || !flow_control::is_kept(resource, &name, &live) {
         return Ok(());
@@ -243,7 +243,7 @@ pub async fn write(
     let verb = if is_new { "create" } else { "update" };
     let own = Own::new(api, verb, (group, version, resource), place(&doc))?;
     let call = own.call(api)?;
-    call.finish(&mut doc, own.row().schema)?;
+    call.finish(&mut doc, &own.row().schema)?;
     let done = if is_new {
         call.create(doc, false).await.map(drop)
     } else {

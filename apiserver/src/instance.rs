@@ -21,14 +21,12 @@ use crate::authorization::node::NodeAuthorizer;
 use crate::authorization::rbac::Rbac;
 use crate::authorization::{Authorizer, Mode, Wanted};
 use crate::bootstrap;
-use crate::catalog::Catalog;
 use crate::discovery::{Addresses, Build};
 use crate::encryption::{Encrypted, Encryption};
 use crate::flow::Flow;
 use crate::flow::memory::Memory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
-use crate::openapi::OpenApi;
 use crate::registry::{Outcome, Registry};
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Along, Lookup, Objects, Storage};
@@ -63,10 +61,6 @@ pub struct Api {
     pub issuer: Option<Arc<Issuer>>,
     /// Finds objects that another server may have written a moment ago.
     pub lookup: Lookup,
-    /// What discovery tells.
-    pub catalog: Arc<Catalog>,
-    /// The documents of OpenAPI.
-    pub openapi: OpenApi,
     /// Where clients reach the server.
     pub addresses: Addresses,
     /// Whom requests are handed on to.
@@ -177,7 +171,6 @@ impl Api {
         let rbac = Arc::new(Rbac::new(storage.clone()));
         let authorizer = authorizer(parts.authorization, &storage, &rbac);
         let escalation = Escalation::new(authorizer.clone(), rbac);
-        let catalog = Arc::new(Catalog::builtin());
         let api = Arc::new(Self {
             registry,
             storage,
@@ -193,8 +186,6 @@ impl Api {
             authorizer,
             issuer: parts.issuer,
             lookup,
-            openapi: OpenApi::new(catalog.clone(), Vec::new()),
-            catalog,
             addresses: parts.addresses,
             backends: parts.backends,
             build: parts.build,

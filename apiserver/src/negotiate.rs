@@ -11,6 +11,8 @@ pub const MEDIA_TYPES: [(&str, Encoding); 3] = [
 
 /// Names of [`MEDIA_TYPES`], as errors list them.
 pub const MEDIA_TYPE_NAMES: [&str; 3] = [MEDIA_TYPES[0].0, MEDIA_TYPES[1].0, MEDIA_TYPES[2].0];
+/// Those of a kind without protobuf.
+pub const TEXT_TYPE_NAMES: [&str; 2] = [MEDIA_TYPES[0].0, MEDIA_TYPES[1].0];
 
 /// One of the things that an Accept header names.
 #[derive(Debug, Clone, PartialEq)]
@@ -136,6 +138,14 @@ pub fn negotiate<'a>(
     accept: &'a str,
     allows: impl Fn(Option<Target<'a>>) -> bool,
 ) -> Option<Accepted<'a>> {
+    negotiate_encoded(accept, |target, _| allows(target))
+}
+
+/// The same where not every target has every encoding.
+pub fn negotiate_encoded<'a>(
+    accept: &'a str,
+    allows: impl Fn(Option<Target<'a>>, Encoding) -> bool,
+) -> Option<Accepted<'a>> {
     if accept.is_empty() {
         return Some(Accepted::DEFAULT);
     }
@@ -147,7 +157,7 @@ pub fn negotiate<'a>(
             let stream = clause.parameter("stream");
             let known = matches!(stream, "" | "watch") && clause.parameter("sv").is_empty();
             let target = target(&clause);
-            if known && allows(target) {
+            if known && allows(target, encoding) {
                 return Some(Accepted {
                     encoding,
                     pretty: clause.parameter("pretty") == "1",

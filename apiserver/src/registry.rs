@@ -1,6 +1,6 @@
 //! The generic path of every kind: create, update, patch, delete; and what kinds add to it.
 //!
-//! - [`row`]: a resource, as it is served and stored
+//! - [`row`]: a resource, as it is served and stored; [`custom`]: one that is made at run time
 //! - [`strategy`]: what its kind adds
 //! - [`call`]: a request to it; [`own`]: one of the server's own
 //! - [`object`] and [`metadata`]: documents between request and store
@@ -8,6 +8,7 @@
 
 pub mod call;
 pub mod change;
+pub mod custom;
 pub mod delete;
 mod live;
 pub mod metadata;

@@ -33,7 +33,7 @@ use std::time::Duration;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-pub use cache::{Cache, Source};
+pub use cache::{Cache, Feed, Source};
 use collection::Pulled;
 pub use collection::{Change, Collection, Cursor};
 pub use lookup::{CatchUp, Lookup};
@@ -41,7 +41,7 @@ pub use object::Object;
 pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
 
-/// What authorization, admission and strategies read of the stored objects: the watch cache, as
+/// What authorization, admission and strategies read of the built-in kinds: the watch cache, as
 /// fresh as it is. Whoever needs more asks the storage.
 pub trait Objects: Send + Sync + 'static {
     /// One object; `namespace` is empty for those of the cluster.

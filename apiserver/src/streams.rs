@@ -95,7 +95,7 @@ pub async fn answer(
     user: &User,
     deadline: Instant,
 ) -> Outcome<Reply> {
-    let row = api.registry.route(info)?.clone();
+    let row = api.registry.route(info)?;
     let known = row.subresource(&info.subresource);
     let known = known.ok_or_else(Status::no_such_resource)?;
     let Arrival {

@@ -35,6 +35,8 @@ pub fn is_version_of(api_version: &str, schema: &Type) -> bool {
 pub fn from_upstream(doc: &mut Doc, schema: &Type) {
     let top = doc.top();
     match &*schema.name {
+        // A custom kind may have any name.
+        _ if schema.package.is_empty() => {}
         "StatefulSet" => {
             for claim in elements(doc, top, "spec.volumeClaimTemplates") {
                 doc.set(claim, "kind", "PersistentVolumeClaim");

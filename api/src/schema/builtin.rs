@@ -54,8 +54,8 @@ const fn type_meta(name: &'static str) -> Field {
     }
 }
 
-const TYPE_KIND: Field = type_meta("kind");
-const TYPE_API_VERSION: Field = type_meta("apiVersion");
+pub(super) const TYPE_KIND: Field = type_meta("kind");
+pub(super) const TYPE_API_VERSION: Field = type_meta("apiVersion");
 
 include!(concat!(env!("OUT_DIR"), "/types.rs"));
 

@@ -12,3 +12,17 @@ pub(crate) fn trail(slots: &[u8], name: &str) -> impl Iterator<Item = usize> + u
     let last = slots.len() - 1;
     (0..slots.len()).map(move |step| (hash + step) & last)
 }
+
+/// A table of the positions of some names, which are different and fewer than 255.
+pub(crate) fn slots(names: &[&str]) -> Vec<u8> {
+    // Half of it stays free, so that most names are in their first slot.
+    let mut slots = vec![FREE; (names.len() * 2 + 1).next_power_of_two()];
+    for (position, name) in names.iter().enumerate() {
+        let taken = trail(&slots, name).take_while(|slot| slots[*slot] != FREE);
+        let place = trail(&slots, name).nth(taken.count());
+        if let (Some(place), Ok(position)) = (place, u8::try_from(position)) {
+            slots[place] = position;
+        }
+    }
+    slots
+}

@@ -1,4 +1,4 @@
-//! An APIService for each version of a group that this server serves itself.
+//! An APIService for each built-in version of a group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const MANAGED: (&str, &str) = ("kube-aggregator.kubernetes.io/automanaged", "ons
 /// Makes what is missing or different. Those of versions that are served no more go when a server starts, and
 /// only then: while masters are upgraded, some serve what others do not know.
 pub(super) async fn keep(api: &Arc<Api>, is_start: bool) -> Outcome<()> {
-    let wanted = wanted(&api.catalog);
+    let wanted = wanted(&Catalog::builtin());
     let live = api.objects().list(GROUP, RESOURCE, "");
     let live = live.iter().map(|object| object.doc());
     let mut live: BTreeMap<String, Doc> = live

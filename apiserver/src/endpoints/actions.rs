@@ -56,7 +56,7 @@ pub async fn bind(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> 
 /// Writes a binding into its pod, whichever of the two endpoints it came to.
 async fn bind_pod(call: &Call<'_>, binding: Doc) -> Outcome<()> {
     let row = call.api.registry.get("", "v1", "pods");
-    let row = row.ok_or_else(Status::no_such_resource)?;
+    let row = &row.ok_or_else(Status::no_such_resource)?;
     let mut info = call.info.clone();
     if info.resource != "pods" {
         info.resource = "pods".to_string();

@@ -70,7 +70,7 @@ async fn look(call: &Call<'_>, (name, lease): (&str, &str)) -> Outcome<Object> {
     doc.set(condition, "type", "Healthy");
     doc.set(condition, "status", status);
     doc.set(condition, "message", message);
-    canonical(&mut doc, call.row.schema)?;
+    canonical(&mut doc, &call.row.schema)?;
     Ok(Object::new(0, doc.to_string()))
 }
 

@@ -291,24 +291,19 @@ pub fn list_metadata(doc: &mut Doc, page: &Page) {
 }
 
 fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
-    let (kind, api_version, schema) = match shape {
+    let (api_version, schema) = match shape {
         Shape::Metadata => (
-            "PartialObjectMetadataList".to_string(),
-            "meta.k8s.io/v1".to_string(),
+            "meta.k8s.io/v1",
             schema::kind("meta.k8s.io", "v1", "PartialObjectMetadataList"),
         ),
-        _ => {
-            let kind = format!("{}List", row.resource.kind);
-            let schema = schema::kind(row.resource.group, row.resource.version, &kind);
-            (kind, row.api_version.clone(), schema)
-        }
+        _ => (&*row.api_version, row.list.as_deref()),
     };
+    let schema = schema.ok_or_else(|| Status::internal("the list has no schema"))?;
     let mut head = Doc::new();
     let top = head.top();
-    head.set(top, "kind", &kind);
-    head.set(top, "apiVersion", &api_version);
+    head.set(top, "kind", &*schema.name);
+    head.set(top, "apiVersion", api_version);
     list_metadata(&mut head, &page);
-    let schema = schema.ok_or_else(|| Status::internal(format!("{kind} has no schema")))?;
     match form.encoding {
         Encoding::Json if !form.is_pretty => Ok(json(row, page, shape, &head, form)),
         Encoding::Protobuf => Ok(protobuf(row, &page, shape, &head, schema, form)),

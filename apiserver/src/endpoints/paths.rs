@@ -78,7 +78,7 @@ async fn find(
         pretty: is_pretty(&parts.headers, query),
         client: Some(peer.address.ip()),
     };
-    if let Some(document) = discovery::respond(&api.catalog, &api.addresses, &ask) {
+    if let Some(document) = discovery::respond(&api.registry.catalog(), &api.addresses, &ask) {
         return send(api, document);
     }
     if path.starts_with("/openapi/")
@@ -107,7 +107,7 @@ fn is_of_api(api: &Api, path: &str) -> bool {
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match parts[..] {
         ["api" | "version", ..] => true,
-        ["apis", group, ..] => !group.is_empty() && api.catalog.group(group).is_some(),
+        ["apis", group, ..] => !group.is_empty() && api.registry.catalog().group(group).is_some(),
         _ => false,
     }
 }
@@ -127,12 +127,13 @@ pub fn text_reply(code: u16, text: impl Into<Body>) -> Reply {
 
 /// A document of OpenAPI: built by whoever asks first, which takes a while.
 async fn openapi(api: &Arc<Api>, parts: &Parts, ask: &Ask<'_>) -> Option<Reply> {
-    let (building, uri, headers) = (api.clone(), parts.uri.clone(), parts.headers.clone());
+    let openapi = api.registry.openapi();
+    let (uri, headers) = (parts.uri.clone(), parts.headers.clone());
     let (pretty, client) = (ask.pretty, ask.client);
     let built = api.tasks.blocking(move || {
         let if_none_match = headers.get(http::header::IF_NONE_MATCH);
         let if_none_match = if_none_match.and_then(|value| value.to_str().ok());
-        building.openapi.respond(&Ask {
+        openapi.respond(&Ask {
             path: uri.path(),
             query: uri.query().unwrap_or_default(),
             accept: accept_of(&headers),
@@ -172,7 +173,7 @@ pub(super) fn all(api: &Api) -> BTreeSet<String> {
         "/version",
     ];
     let mut paths = BTreeSet::from(FIXED.map(str::to_string));
-    for group in api.catalog.groups() {
+    for group in api.registry.catalog().groups() {
         let versions = group.versions.iter().filter(|_| !group.name.is_empty());
         for version in versions {
             paths.insert(format!("/apis/{}", group.name));

@@ -13,7 +13,7 @@ use super::shape::{Include, Shape};
 use super::{deprecated, get, list, options, paths, subresource, watch, write};
 use crate::audit::event::Annotations;
 use crate::instance::Api;
-use crate::negotiate::{self, MEDIA_TYPE_NAMES, Target};
+use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
 use crate::registry::{Call, Outcome, Row};
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Form, Reply, takes_gzip};
@@ -76,9 +76,9 @@ pub fn is_pretty(headers: &HeaderMap, query: &Query) -> bool {
 async fn try_answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Outcome<Reply> {
     let info = incoming.info;
     let row = match api.registry.route(info) {
-        Ok(row) => row.clone(),
+        Ok(row) => row,
         // Clients make their own error out of the answer to a group that nobody has heard of.
-        Err(_) if api.catalog.group(&info.group).is_none() => {
+        Err(_) if api.registry.catalog().group(&info.group).is_none() => {
             return Ok(paths::not_found());
         }
         Err(status) => return Err(status),
@@ -97,6 +97,10 @@ async fn try_answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Outcome<Reply> {
         call.warn(warning);
     }
     let done = dispatch(api, &row, &call, incoming.body).await;
+    // What it read may be older than the revision that it waited for.
+    if row.is_removed() && matches!(&*info.verb, "get" | "list" | "watch" | "deletecollection") {
+        return Err(Status::no_such_resource().into());
+    }
     let warnings = std::mem::take(&mut *lock(&call.warnings));
     let mut reply =
         done.unwrap_or_else(|status| refusal(&status, incoming.headers, incoming.query));
@@ -149,18 +153,22 @@ async fn dispatch(
 pub fn settle(call: &Call<'_>, has_shapes: bool) -> Outcome<(Shape, Form)> {
     let accept = accept_of(call.headers);
     let is_watch = call.info.verb == "watch";
-    let allows = |target: Option<Target<'_>>| match target {
-        None => true,
+    let has_protobuf = call.row.schema.has_protobuf();
+    let allows = |target: Option<Target<'_>>, encoding| match target {
+        None => has_protobuf || encoding != Encoding::Protobuf,
         Some(target) => has_shapes && is_known(target),
     };
-    let accepted = negotiate::negotiate(accept, allows).filter(|accepted| {
+    let accepted = negotiate::negotiate_encoded(accept, allows).filter(|accepted| {
         // Tables have no protobuf, and YAML no stream.
         let is_table = accepted.target.is_some_and(|target| target.kind == "Table");
         let is_protobuf = accepted.encoding == Encoding::Protobuf;
         let is_yaml = accepted.encoding == Encoding::Yaml;
         !(is_table && is_protobuf || is_watch && is_yaml)
     });
-    let accepted = accepted.ok_or_else(|| Status::not_acceptable(&MEDIA_TYPE_NAMES))?;
+    let accepted = accepted.ok_or_else(|| match has_protobuf {
+        true => Status::not_acceptable(&MEDIA_TYPE_NAMES),
+        false => Status::not_acceptable(&TEXT_TYPE_NAMES),
+    })?;
     check_count(call, accepted.target)?;
     let shape = match accepted.target {
         None => Shape::Whole,

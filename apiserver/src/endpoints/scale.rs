@@ -144,7 +144,7 @@ impl Change for Rescale {
         let paths: ReplicasPaths<'_> = &paths(call);
         owners_from_scale(&mut doc, &scale, &call.row.api_version, paths)
             .map_err(Status::internal)?;
-        canonical(&mut doc, call.row.schema)?;
+        canonical(&mut doc, &call.row.schema)?;
         Ok(doc)
     }
 

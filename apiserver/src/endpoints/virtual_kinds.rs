@@ -29,8 +29,8 @@ pub async fn answer(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     let mut review = call.decode(body, encoding, &call.expected())?;
     call.check_namespace(&mut review)?;
     let mut answer = ask(call, review).await?;
-    crate::registry::object::canonical(&mut answer, call.row.schema)?;
-    Ok(respond::object(201, &answer, call.row.schema, form))
+    crate::registry::object::canonical(&mut answer, &call.row.schema)?;
+    Ok(respond::object(201, &answer, &call.row.schema, form))
 }
 
 async fn ask(call: &Call<'_>, review: Doc) -> Outcome<Doc> {

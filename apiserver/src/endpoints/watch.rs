@@ -309,12 +309,15 @@ impl Watcher {
         loop {
             self.bell.borrow_and_update();
             let before = self.api.storage.cache.applied();
+            // In this order: while it is open, it has all that was applied.
+            let is_closed = self.collection.is_closed();
             match self.collection.pull(&mut self.cursor, PULL) {
                 Pulled::Behind => {
                     self.is_over = true;
                     let message = format!("too old resource version: {} ({before})", self.after);
                     return Some(self.error(&Status::expired(message)));
                 }
+                Pulled::Changes(changes) if is_closed && changes.is_empty() => return None,
                 Pulled::Changes(changes) => {
                     if let Some(piece) = self.gather(&changes) {
                         return Some(piece);
@@ -435,7 +438,7 @@ impl Watcher {
             _ => (
                 self.row.resource.kind,
                 &*self.row.api_version,
-                Some(self.row.schema),
+                Some(&*self.row.schema),
             ),
         };
         doc.set(top, "kind", kind);

@@ -177,7 +177,7 @@ pub async fn delete(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     let code = if is_pending { 202 } else { 200 };
     let resource = call.row.resource;
     if !deleted.is_gone || returns_deleted(resource.group, resource.name) {
-        return send(call, code, &deleted.doc, call.row.schema, shape, form);
+        return send(call, code, &deleted.doc, &call.row.schema, shape, form);
     }
     let metadata = |key| deleted.doc.root().text(&["metadata", key]);
     let doc = respond::deleted(

@@ -48,7 +48,7 @@ pub fn estimate(api: &Api, info: &RequestInfo, query: &Query, seats_max: u32) ->
 /// The bytes that a list reads, up to what one is charged for.
 fn bytes(api: &Api, info: &RequestInfo, query: &Query) -> usize {
     let row = api.registry.get(&info.group, &info.version, &info.resource);
-    let Some(stored) = row.and_then(|row| row.stored.as_ref()) else {
+    let Some(stored) = row.as_ref().and_then(|row| row.stored.as_ref()) else {
         return 0;
     };
     let limit = match query.number("limit") {
@@ -68,7 +68,7 @@ fn bytes(api: &Api, info: &RequestInfo, query: &Query) -> usize {
 
 fn write(api: &Api, info: &RequestInfo, seats_max: u32) -> Work {
     let row = api.registry.get(&info.group, &info.version, &info.resource);
-    let stored = row.and_then(|row| row.stored.as_ref());
+    let stored = row.as_ref().and_then(|row| row.stored.as_ref());
     let is_token = (&*info.resource, &*info.subresource) == ("serviceaccounts", "token");
     let watchers = stored.map_or(0, |stored| stored.collection.watchers());
     of_watchers(if is_token { 0 } else { watchers }, seats_max)

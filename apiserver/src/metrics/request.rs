@@ -40,14 +40,16 @@ struct Labels {
 impl Labels {
     fn of(api: &Api, parts: &Parts, query: &Query, info: &RequestInfo) -> Self {
         let row = api.registry.get(&info.group, &info.version, &info.resource);
-        let subresource = row.and_then(|row| row.subresource(&info.subresource));
+        let subresource = row
+            .as_ref()
+            .and_then(|row| row.subresource(&info.subresource));
         Self {
             verb: verb(parts, info),
             dry_run: match query.text("dryRun") {
                 "All" => "All",
                 _ => "",
             },
-            row: row.cloned(),
+            row,
             subresource: subresource.map_or("", |subresource| subresource.name),
             scope: scope(info),
         }

@@ -3,6 +3,7 @@
 mod pen;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use api::schema::{self, SchemaOr, Shape, Type};
 
@@ -48,9 +49,9 @@ pub struct Custom {
     /// Name of the definition, such as `com.example.stable.v1.CronTab`.
     pub definition: String,
     /// The schema in OpenAPI 2.0.
-    pub v2: String,
+    pub v2: Arc<str>,
     /// The schema in OpenAPI 3.0.
-    pub v3: String,
+    pub v3: Arc<str>,
     /// Built-in types that both refer to.
     pub refers: Vec<&'static Type>,
 }

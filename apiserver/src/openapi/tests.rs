@@ -230,8 +230,8 @@ fn custom_kinds_are_described_in_their_own_words() {
         version: "v1".into(),
         kind: kind.to_string().into(),
         definition: format!("com.example.stable.v1.{kind}"),
-        v2: r#"{"type":"object"}"#.to_string(),
-        v3: r#"{"type":"object","description":"ours"}"#.to_string(),
+        v2: r#"{"type":"object"}"#.into(),
+        v3: r#"{"type":"object","description":"ours"}"#.into(),
         refers: vec![api::schema::type_named("meta/v1.ObjectMeta").unwrap()],
     };
     let catalog = Arc::new(Catalog::new([row]));

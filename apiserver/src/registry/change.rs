@@ -151,8 +151,8 @@ impl Change for Patch {
         let Some(live) = live else {
             return Err(Status::not_found(call.of(), &call.info.name).into());
         };
-        let mut doc = self.apply(call, live, call.row.schema)?;
-        defaults::apply(&mut doc, call.row.schema, &call.now);
+        let mut doc = self.apply(call, live, &call.row.schema)?;
+        defaults::apply(&mut doc, &call.row.schema, &call.now);
         Ok(doc)
     }
 
@@ -237,7 +237,7 @@ impl Change for Apply {
             owners.apply(live, &self.config, &call.manager, self.force)
         });
         let mut doc = applied.map_err(Status::apply)?;
-        call.finish(&mut doc, call.row.schema)?;
+        call.finish(&mut doc, &call.row.schema)?;
         Ok(doc)
     }
 

@@ -303,7 +303,7 @@ impl Call<'_> {
 
     /// What the deletion does now.
     fn step(&self, old: &Doc, options: &DeleteOptions) -> Outcome<Step> {
-        let strategy = self.row.strategy;
+        let strategy = &self.row.strategy;
         let is_marked = !text(old, "deletionTimestamp").is_empty();
         let finalizers = options.finalizers(old, strategy.dependents());
         let is_held = !finalizers.is_empty() || strategy.holds(old);

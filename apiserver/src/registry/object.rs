@@ -10,6 +10,7 @@ use api::schema::Type;
 use api::status::Status;
 
 use super::call::{Call, FieldValidation, Outcome};
+use crate::negotiate::TEXT_TYPE_NAMES;
 
 /// How many bytes are shown of a body that nobody understands.
 const SHOWN: usize = 30;
@@ -33,7 +34,7 @@ impl Call<'_> {
         Expected {
             api_version: &self.row.api_version,
             kind: self.row.resource.kind,
-            schema: self.row.schema,
+            schema: &self.row.schema,
         }
     }
 
@@ -48,6 +49,9 @@ impl Call<'_> {
         encoding: Encoding,
         expected: &Expected<'_>,
     ) -> Outcome<Doc> {
+        if encoding == Encoding::Protobuf && !expected.schema.has_protobuf() {
+            return Err(Status::unsupported_media_type(&TEXT_TYPE_NAMES).into());
+        }
         let head = body[..body.len().min(SHOWN + 1)].to_vec();
         let incoming = Incoming::read(body, encoding).map_err(|error| {
             let (kind, head) = (expected.kind, summary(&head));
@@ -103,14 +107,12 @@ impl Call<'_> {
     }
 
     /// The type that a document names, or why that is no version of the wanted kind.
-    pub(super) fn type_of(
-        &self,
-        version: &str,
-        kind: &str,
-        wanted: &str,
-    ) -> Result<&'static Type, String> {
+    pub(super) fn type_of(&self, version: &str, kind: &str, wanted: &str) -> Result<&Type, String> {
         let (group, short) = version.split_once('/').unwrap_or(("", version));
-        let found = api::schema::kind(group, short, kind);
+        let found = match (version, kind) == (&self.row.api_version, self.row.resource.kind) {
+            true => Some(&*self.row.schema),
+            false => api::schema::kind(group, short, kind),
+        };
         let found = found.ok_or_else(|| not_registered(kind, version))?;
         if kind != wanted {
             let package = internal_package(self.row.resource.group);
@@ -187,9 +189,9 @@ impl Call<'_> {
     }
 
     /// The type of stored documents.
-    pub fn stored_schema(&self) -> &'static Type {
+    pub fn stored_schema(&self) -> &Type {
         let stored = self.row.stored.as_ref();
-        stored.map_or(self.row.schema, |stored| stored.schema)
+        stored.map_or(&self.row.schema, |stored| &stored.schema)
     }
 
     /// Runs `act` with who notes the ownership of fields.
@@ -197,7 +199,7 @@ impl Call<'_> {
         let subresource = &self.info.subresource;
         let reset = Set::of_fields(self.row.strategy.reset_fields(subresource));
         act(&FieldManager {
-            schema: self.row.schema,
+            schema: &self.row.schema,
             api_version: &self.row.api_version,
             kind: self.row.resource.kind,
             subresource,
@@ -220,7 +222,7 @@ impl Call<'_> {
         doc.set(top, "kind", self.row.resource.kind);
         doc.set(top, "apiVersion", &self.row.api_version);
         // An empty object has nothing of a wrong type.
-        let _ = conform(&mut doc, self.row.schema, Unknown::Keep);
+        let _ = conform(&mut doc, &self.row.schema, Unknown::Keep);
         doc
     }
 }

@@ -47,7 +47,7 @@ impl Own {
         (namespace, name): (&str, &str),
     ) -> Outcome<Self> {
         let row = api.registry.get(group, version, resource);
-        let row = row.ok_or_else(Status::no_such_resource)?.clone();
+        let row = row.ok_or_else(Status::no_such_resource)?;
         let info = RequestInfo {
             is_resource: true,
             verb: verb.to_string(),

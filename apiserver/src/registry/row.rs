@@ -1,14 +1,19 @@
 //! A resource as the generic path sees it: how it is served, how it is stored, what its kind adds.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use api::resources::{self, Label, Resource, Subresource, resources};
-use api::schema::{self, Type};
+use api::schema::{self, Link, Type};
 use api::status::{Qualified, Status};
+use arc_swap::ArcSwap;
+use seams::lock;
 
+use super::custom::Added;
 use super::{Outcome, Strategy};
+use crate::catalog::{self, Catalog};
 use crate::kinds;
+use crate::openapi::OpenApi;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};
 
@@ -17,13 +22,15 @@ pub struct Row {
     /// Its facts.
     pub resource: &'static Resource,
     /// The type of its objects in this version.
-    pub schema: &'static Type,
+    pub schema: Link<Type>,
+    /// The type of their lists, if they have any.
+    pub list: Option<Link<Type>>,
     /// `group/version`, as objects say it.
     pub api_version: String,
     /// How its objects are stored; none for those that are not.
     pub stored: Option<Stored>,
     /// What its kind adds.
-    pub strategy: &'static dyn Strategy,
+    pub strategy: Link<dyn Strategy>,
 }
 
 /// How the objects of a resource are stored, whatever version they are served in.
@@ -31,13 +38,24 @@ pub struct Stored {
     /// `group/version` of what is stored.
     pub api_version: String,
     /// The type of what is stored.
-    pub schema: &'static Type,
+    pub schema: Link<Type>,
     /// The fields that selectors find in what is stored.
     pub labels: &'static [Label],
     /// What their keys start with.
     pub prefix: String,
     /// Where they are in memory.
     pub collection: Arc<Collection>,
+}
+
+impl Stored {
+    /// What the cache has to know of it.
+    pub(super) fn source(&self) -> Source {
+        Source {
+            prefix: self.prefix.clone(),
+            schema: self.schema.clone(),
+            collection: self.collection.clone(),
+        }
+    }
 }
 
 impl Row {
@@ -69,6 +87,21 @@ impl Row {
     pub fn is_stored_version(&self) -> bool {
         let stored = self.stored.as_ref();
         stored.is_none_or(|stored| stored.api_version == self.api_version)
+    }
+
+    /// Whether it has left the registry since it was found there.
+    pub fn is_removed(&self) -> bool {
+        let stored = self.stored.as_ref();
+        stored.is_some_and(|stored| stored.collection.is_closed())
+    }
+
+    /// What discovery tells of it.
+    fn listed(&self) -> catalog::Row {
+        let mut listed = catalog::Row::from(self.resource);
+        if let Some(list) = &self.list {
+            listed.resource.list_kind = list.name.clone();
+        }
+        listed
     }
 
     /// One of its subresources.
@@ -119,23 +152,53 @@ impl Row {
 
 /// All resources that are served.
 pub struct Registry {
-    rows: HashMap<(String, String), HashMap<String, Arc<Row>>>,
+    built_in: Vec<Arc<Row>>,
+    added: Mutex<Vec<Added>>,
+    /// Made of both; requests take no lock.
+    served: ArcSwap<Served>,
+}
+
+/// What is served at one time, and what says so.
+struct Served {
+    /// By group, version and name.
+    rows: HashMap<[&'static str; 3], Arc<Row>>,
+    catalog: Arc<Catalog>,
+    openapi: Arc<OpenApi>,
+}
+
+impl Served {
+    fn of(built_in: &[Arc<Row>], added: &[Added]) -> Arc<Self> {
+        let rows = built_in.iter().chain(added.iter().map(|one| &one.row));
+        let catalog = Arc::new(Catalog::new(rows.clone().map(|row| row.listed())));
+        let custom = added.iter().flat_map(|one| one.openapi.clone());
+        let key = |of: &Resource| [of.group, of.version, of.name];
+        Arc::new(Self {
+            rows: rows.map(|row| (key(row.resource), row.clone())).collect(),
+            openapi: Arc::new(OpenApi::new(catalog.clone(), custom.collect())),
+            catalog,
+        })
+    }
 }
 
 impl Registry {
     /// The built-in resources.
     pub fn built_in() -> Self {
-        let mut collections: HashMap<String, Arc<Collection>> = HashMap::new();
-        let mut rows: HashMap<(String, String), HashMap<String, Arc<Row>>> = HashMap::new();
-        for resource in resources() {
-            let Some(row) = Self::row(resource, &mut collections) else {
-                continue;
-            };
-            let group = (resource.group.to_string(), resource.version.to_string());
-            let group = rows.entry(group).or_default();
-            group.insert(resource.name.to_string(), Arc::new(row));
+        let mut collections = HashMap::new();
+        let row = |resource| Self::row(resource, &mut collections).map(Arc::new);
+        let built_in: Vec<_> = resources().iter().filter_map(row).collect();
+        Self {
+            served: ArcSwap::new(Served::of(&built_in, &[])),
+            added: Mutex::default(),
+            built_in,
         }
-        Self { rows }
+    }
+
+    /// Changes what is served besides the built-in resources.
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Vec<Added>) -> T) -> T {
+        let mut added = lock(&self.added);
+        let outcome = change(&mut added);
+        self.served.store(Served::of(&self.built_in, &added));
+        outcome
     }
 
     fn row(
@@ -156,27 +219,28 @@ impl Registry {
                 let collection = collections.entry(prefix.clone()).or_default().clone();
                 Some(Stored {
                     api_version: self::api_version(group, version),
-                    schema,
+                    schema: Link::Static(schema),
                     labels,
                     prefix,
                     collection,
                 })
             }
         };
+        let list = format!("{}List", resource.kind);
         Some(Row {
             resource,
-            schema,
+            schema: Link::Static(schema),
+            list: schema::kind(resource.group, resource.version, &list).map(Link::Static),
             api_version: api_version(resource.group, resource.version),
             stored,
-            strategy: kinds::strategy(resource.group, resource.name),
+            strategy: Link::Static(kinds::strategy(resource.group, resource.name)),
         })
     }
 
     /// A resource in a version.
-    pub fn get(&self, group: &str, version: &str, resource: &str) -> Option<&Arc<Row>> {
-        // The key is two owned strings; requests are few compared with what one costs.
-        let group = (group.to_string(), version.to_string());
-        self.rows.get(&group)?.get(resource)
+    pub fn get(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Row>> {
+        let served = self.served.load();
+        served.rows.get(&[group, version, resource]).cloned()
     }
 
     /// The resource that a request reaches.
@@ -184,7 +248,7 @@ impl Registry {
     /// # Errors
     ///
     /// If there is no such path, or it does not take the verb.
-    pub fn route(&self, info: &RequestInfo) -> Outcome<&Arc<Row>> {
+    pub fn route(&self, info: &RequestInfo) -> Outcome<Arc<Row>> {
         let row = self.get(&info.group, &info.version, &info.resource);
         let row = row.filter(|row| row.is_at(info));
         let row = row.ok_or_else(Status::no_such_resource)?;
@@ -195,24 +259,29 @@ impl Registry {
     }
 
     /// All rows.
-    pub fn rows(&self) -> impl Iterator<Item = &Arc<Row>> {
-        self.rows.values().flat_map(HashMap::values)
+    pub fn rows(&self) -> Vec<Arc<Row>> {
+        self.served.load().rows.values().cloned().collect()
     }
 
-    /// What storage has to keep: each resource once, under the names of all its versions.
+    /// What discovery tells.
+    pub fn catalog(&self) -> Arc<Catalog> {
+        self.served.load().catalog.clone()
+    }
+
+    /// The documents of OpenAPI.
+    pub fn openapi(&self) -> Arc<OpenApi> {
+        self.served.load().openapi.clone()
+    }
+
+    /// What storage has to keep from the start: each resource once, under the names of all its versions.
     pub fn sources(&self) -> Vec<((String, String), Source)> {
-        let sources = self.rows().filter_map(|row| {
+        let sources = self.built_in.iter().filter_map(|row| {
             let stored = row.stored.as_ref()?;
             let name = (
                 row.resource.group.to_string(),
                 row.resource.name.to_string(),
             );
-            let source = Source {
-                prefix: stored.prefix.clone(),
-                schema: stored.schema,
-                collection: stored.collection.clone(),
-            };
-            Some((name, source))
+            Some((name, stored.source()))
         });
         sources.collect()
     }

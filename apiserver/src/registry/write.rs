@@ -163,7 +163,7 @@ impl Call<'_> {
         self.allocate(&mut doc, None, &mut along).await?;
         // What was prepared may ask for further defaults; upstream sets them whenever it reads.
         self.finish(&mut doc, self.stored_schema())?;
-        let mut errors = meta::validate_create(&doc, self.scope(), self.row.strategy);
+        let mut errors = meta::validate_create(&doc, self.scope(), &*self.row.strategy);
         errors.extend(self.row.strategy.validate_create(&cx, &doc));
         self.refuse(&doc, &errors)?;
         for warning in self.row.strategy.warnings(&cx, &doc, None) {
@@ -427,7 +427,7 @@ impl Call<'_> {
             ..Along::default()
         };
         self.api.fence(self.headers, &mut along)?;
-        if self.row.resource.name == "events" && !self.dry_run {
+        if (self.of().group, self.of().name) == ("", "events") && !self.dry_run {
             along.lease = self.api.leases.lease(EVENT_TTL_SECONDS).await?;
         }
         Ok(along)

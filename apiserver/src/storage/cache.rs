@@ -4,12 +4,15 @@
 //! them. A reader that must not be behind asks the store which revision is the latest and waits until
 //! the stream has come that far: no read ever scans the store.
 
+mod feed;
+
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use arc_swap::ArcSwap;
 use raft_store::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use raft_store::pb::mvccpb::{Event, KeyValue, event::EventType};
 use raft_store::{Error, Store, WatchItem};
@@ -21,7 +24,8 @@ use super::collection::{Change, Pulled, Update};
 use super::compaction::Horizon;
 use super::keys::{self, ROOT};
 use super::{Collection, Object};
-use api::schema::Type;
+use api::schema::{Link, Type};
+pub use feed::Feed;
 
 /// Objects that are read at once while the cache fills.
 const PAGE: i64 = 10_000;
@@ -44,20 +48,22 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// An object under its key.
 type Entry = (Arc<str>, Arc<Object>);
+/// Resources by the prefixes of their keys.
+type Sources = BTreeMap<String, Arc<Source>>;
 
 /// What the cache knows about a resource.
 pub struct Source {
     /// Prefix of its keys in the store.
     pub prefix: String,
     /// The type of its objects as they are stored.
-    pub schema: &'static Type,
+    pub schema: Link<Type>,
     /// Where its objects are held.
     pub collection: Arc<Collection>,
 }
 
 /// All objects, by the prefixes of their keys.
 pub struct Cache {
-    sources: BTreeMap<String, Source>,
+    sources: ArcSwap<Sources>,
     store: Arc<dyn Store>,
     /// The revision up to which everything has been taken in; 0 until the cache is filled.
     applied: watch::Sender<u64>,
@@ -87,9 +93,9 @@ impl Cache {
     pub fn new(store: Arc<dyn Store>, sources: Vec<Source>, past: Duration) -> Arc<Self> {
         let sources = sources
             .into_iter()
-            .map(|source| (source.prefix.clone(), source));
+            .map(|source| (source.prefix.clone(), Arc::new(source)));
         Arc::new(Self {
-            sources: sources.collect(),
+            sources: ArcSwap::from_pointee(sources.collect()),
             store,
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
@@ -269,33 +275,47 @@ impl Cache {
         });
     }
 
-    async fn read_all(&self, revision: i64) -> Result<(), Error> {
-        let mut found: BTreeMap<&str, Vec<Entry>> = BTreeMap::new();
-        let mut start = ROOT.as_bytes().to_vec();
+    /// Reads all that is below a prefix at a revision. Each value is given up at once, and the next object takes
+    /// its memory.
+    async fn scan(
+        &self,
+        prefix: &str,
+        revision: i64,
+        serializable: bool,
+        mut take: impl FnMut(KeyValue),
+    ) -> Result<(), Error> {
+        let mut start = prefix.as_bytes().to_vec();
         loop {
             let request = RangeRequest {
                 key: start.into(),
-                range_end: keys::end(ROOT.as_bytes()).into(),
+                range_end: keys::end(prefix.as_bytes()).into(),
                 revision,
-                serializable: true,
+                serializable,
                 limit: PAGE,
                 ..RangeRequest::default()
             };
             let page = self.store.range(request).await?;
             let last = page.kvs.last().filter(|_| page.more);
             let next = last.map(|last| [&last.key[..], &[0]].concat());
-            // Each value is given up at once, and the next object takes its memory.
-            for pair in page.kvs {
-                if let Some((source, local)) = self.source_of(&pair.key)
-                    && let Some(object) = read(source, &pair)
-                {
-                    let objects = found.entry(&source.prefix).or_default();
-                    objects.push((local.into(), object));
-                }
-            }
-            let Some(next) = next else { break };
+            page.kvs.into_iter().for_each(&mut take);
+            let Some(next) = next else { return Ok(()) };
             start = next;
         }
+    }
+
+    async fn read_all(&self, revision: i64) -> Result<(), Error> {
+        // Those that come from now on read for themselves, at no earlier revision.
+        let sources = self.sources.load_full();
+        let mut found: BTreeMap<&str, Vec<Entry>> = BTreeMap::new();
+        let take = |pair: KeyValue| {
+            if let Some((source, local)) = source_of(&sources, &pair.key)
+                && let Some(object) = read(source, &pair)
+            {
+                let objects = found.entry(&source.prefix).or_default();
+                objects.push((local.into(), object));
+            }
+        };
+        self.scan(ROOT, revision, true, take).await?;
         let request = RangeRequest {
             key: keys::POLICIES.into(),
             revision,
@@ -305,7 +325,7 @@ impl Cache {
         let policies = self.store.range(request).await?;
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
         let revision = u64::try_from(revision).unwrap_or_default();
-        for source in self.sources.values() {
+        for source in sources.values() {
             let objects = found.remove(&*source.prefix).unwrap_or_default();
             source.collection.reset(objects, revision);
         }
@@ -348,7 +368,7 @@ impl Cache {
                     due = self.ring_due(now);
                     if now >= unused {
                         unused = now + UNUSED;
-                        self.collections().for_each(Collection::forget_unused);
+                        collections(&self.sources.load()).for_each(Collection::forget_unused);
                     }
                     continue;
                 }
@@ -365,20 +385,17 @@ impl Cache {
         }
     }
 
-    fn collections(&self) -> impl Iterator<Item = &Collection> {
-        self.sources.values().map(|source| &*source.collection)
-    }
-
     /// Wakes watchers whose time has come; says when the next ones are to be woken.
     fn ring_due(&self, now: Instant) -> Option<Instant> {
-        self.collections()
+        collections(&self.sources.load())
             .filter_map(|collection| collection.ring_if_due(now))
             .min()
     }
 
     /// Takes the oldest history from the longest rings until all fit together.
     fn trim(&self) {
-        let sizes = || self.collections().map(|one| (one.ring_bytes(), one));
+        let sources = self.sources.load();
+        let sizes = || collections(&sources).map(|one| (one.ring_bytes(), one));
         let total: usize = sizes().map(|(bytes, _)| bytes).sum();
         let excess = total.saturating_sub(RINGS_BYTES_MAX);
         if excess > 0
@@ -390,11 +407,12 @@ impl Cache {
 
     /// Takes in whole revisions; says when the watchers are to be woken that were not yet.
     fn take_in(&self, events: &[Event]) -> Option<Instant> {
+        let sources = self.sources.load();
         let mut updates: BTreeMap<&str, Vec<Update<'_>>> = BTreeMap::new();
         let mut policies = None;
         for event in events {
             let Some(pair) = &event.kv else { continue };
-            let Some((source, key)) = self.source_of(&pair.key) else {
+            let Some((source, key)) = source_of(&sources, &pair.key) else {
                 if pair.key == keys::POLICIES {
                     policies = Some(pair.mod_revision.unsigned_abs());
                 }
@@ -413,7 +431,7 @@ impl Cache {
         }
         let updates = updates.into_iter();
         let due = updates
-            .filter_map(|(prefix, updates)| self.sources[prefix].collection.apply(updates))
+            .filter_map(|(prefix, updates)| sources[prefix].collection.apply(updates))
             .min();
         if let Some(policies) = policies {
             self.policies.store(policies, Ordering::Release);
@@ -424,12 +442,13 @@ impl Cache {
 
     /// Whether a key is that of an object which the cache holds, if it is there.
     pub(super) fn holds(&self, key: &str) -> bool {
-        self.source_of(key.as_bytes()).is_some()
+        source_of(&self.sources.load(), key.as_bytes()).is_some()
     }
 
     /// What happened to a key after a revision; none if that is forgotten.
     pub(super) fn past(&self, key: &str, after: u64) -> Option<Vec<Arc<Change>>> {
-        let (source, local) = self.source_of(key.as_bytes())?;
+        let sources = self.sources.load();
+        let (source, local) = source_of(&sources, key.as_bytes())?;
         let mut place = source.collection.cursor_after(after)?;
         let Pulled::Changes(mut changes) = source.collection.pull(&mut place, usize::MAX) else {
             return None;
@@ -437,18 +456,21 @@ impl Cache {
         changes.retain(|change| &*change.key == local);
         Some(changes)
     }
+}
 
-    /// The resource that a key belongs to, and the key below its prefix.
-    fn source_of<'k>(&self, key: &'k [u8]) -> Option<(&Source, &'k str)> {
-        let key = std::str::from_utf8(key).ok()?;
-        // The longest prefix that is not above the key in order is the only candidate.
-        let (prefix, source) = self
-            .sources
-            .range::<str, _>((Bound::Unbounded, Bound::Included(key)))
-            .next_back()?;
-        let local = key.strip_prefix(prefix.as_str())?;
-        (!local.is_empty()).then_some((source, local))
-    }
+fn collections(sources: &Sources) -> impl Iterator<Item = &Collection> {
+    sources.values().map(|source| &*source.collection)
+}
+
+/// The resource that a key belongs to, and the key below its prefix.
+fn source_of<'s, 'k>(sources: &'s Sources, key: &'k [u8]) -> Option<(&'s Source, &'k str)> {
+    let key = std::str::from_utf8(key).ok()?;
+    // The longest prefix that is not above the key in order is the only candidate.
+    let (prefix, source) = sources
+        .range::<str, _>((Bound::Unbounded, Bound::Included(key)))
+        .next_back()?;
+    let local = key.strip_prefix(prefix.as_str())?;
+    (!local.is_empty()).then_some((source, local))
 }
 
 /// The stream has ended: nobody is left waiting for what it brought.
@@ -463,7 +485,7 @@ impl Drop for Rest<'_> {
 
 fn read(source: &Source, pair: &KeyValue) -> Option<Arc<Object>> {
     let revision = u64::try_from(pair.mod_revision).unwrap_or_default();
-    match Object::from_stored(revision, &pair.value, source.schema) {
+    match Object::from_stored(revision, &pair.value, &source.schema) {
         Ok(object) => Some(Arc::new(object)),
         Err(error) => {
             let key = String::from_utf8_lossy(&pair.key);

@@ -9,7 +9,7 @@
 
 use std::collections::VecDeque;
 use std::ops::Bound;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -126,6 +126,7 @@ pub struct Collection {
     ring_bytes: AtomicUsize,
     received: AtomicU64,
     fillings: AtomicU64,
+    is_closed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -141,7 +142,14 @@ struct Inner {
     /// The revision of the last change.
     latest: u64,
     pins: VecDeque<Pin>,
+    /// What is held back until [`Collection::fill`].
+    early: Option<Vec<Early>>,
+    /// That brought everything up to this revision.
+    filled_at: u64,
 }
+
+/// An [`Update`] that waits.
+type Early = (u64, String, Option<Arc<Object>>);
 
 struct Pin {
     revision: u64,
@@ -172,6 +180,7 @@ impl Default for Collection {
             ring_bytes: AtomicUsize::new(0),
             received: AtomicU64::new(0),
             fillings: AtomicU64::new(0),
+            is_closed: AtomicBool::new(false),
         }
     }
 }
@@ -195,6 +204,48 @@ impl Collection {
         drop(inner);
         self.ring_bytes.store(0, Ordering::Relaxed);
         self.fillings.fetch_add(1, Ordering::Relaxed);
+        self.wake_all();
+    }
+
+    /// Makes a new collection hold back what happens, until it is filled or reset.
+    pub(super) fn hold_back(&self) {
+        self.write().early = Some(Vec::new());
+    }
+
+    /// Takes in all objects at a revision, then what was held back of later ones. Nothing, if it was reset meanwhile.
+    pub(super) fn fill(&self, tree: Tree, revision: u64) {
+        let bytes = tree.values().map(|object| object.size()).sum();
+        let mut inner = self.write();
+        let Some(early) = inner.early.take() else {
+            return;
+        };
+        *inner = Inner {
+            tree,
+            bytes,
+            complete_above: revision,
+            latest: revision,
+            filled_at: revision,
+            ..Inner::default()
+        };
+        for (revision, ref key, now) in early {
+            inner.take_in(Update { revision, key, now });
+        }
+        self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
+        self.fillings.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Tells its readers that it will not hear of changes any more.
+    pub(super) fn close(&self) {
+        self.is_closed.store(true, Ordering::SeqCst);
+        self.wake_all();
+    }
+
+    /// Whether it may lack what the cache has applied.
+    pub fn is_closed(&self) -> bool {
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    fn wake_all(&self) {
         let version = self.version.fetch_add(1, Ordering::Release) + 1;
         self.bells.ring_all(version);
         self.ring_bell(Instant::now());
@@ -381,6 +432,12 @@ impl Collection {
 impl Inner {
     fn take_in(&mut self, update: Update<'_>) {
         let Update { revision, key, now } = update;
+        if let Some(early) = &mut self.early {
+            return early.push((revision, key.to_string(), now));
+        }
+        if revision <= self.filled_at {
+            return;
+        }
         let known = self.tree.get_key_value(key).map(|(key, _)| key.clone());
         let key = known.unwrap_or_else(|| key.into());
         let before = match &now {

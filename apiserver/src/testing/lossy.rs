@@ -9,7 +9,7 @@ use raft_store::pb::etcdserverpb::request_op::Request as Op;
 use raft_store::pb::etcdserverpb::*;
 use raft_store::{Error, Result, Store, WatchItem, WatchStream};
 use seams::lock;
-use tokio::sync::watch;
+use tokio::sync::{Barrier, watch};
 use tokio::time::{sleep, timeout};
 
 /// How long a member that is cut off waits for a leader.
@@ -25,6 +25,8 @@ pub struct Lossy {
     is_silent: watch::Sender<bool>,
     /// Nothing is committed any more, and nothing new is heard of.
     is_cut_off: watch::Sender<bool>,
+    /// The key of a read that is to be held, and where.
+    held: Mutex<Option<(String, Arc<Barrier>)>>,
     lie: Option<Lie>,
 }
 
@@ -75,6 +77,7 @@ impl Lossy {
         Self {
             store,
             plan: Mutex::default(),
+            held: Mutex::default(),
             is_silent: watch::Sender::new(false),
             is_cut_off: watch::Sender::new(false),
             lie,
@@ -106,6 +109,13 @@ impl Lossy {
     /// Cuts the member that is asked off from all others, until it is called with `false`.
     pub fn cut_off(&self, is_cut_off: bool) {
         self.is_cut_off.send_replace(is_cut_off);
+    }
+
+    /// Holds the next read from a key on. It meets the caller twice: when it has come, and to go on.
+    pub fn hold_read(&self, key: &str) -> Arc<Barrier> {
+        let barrier = Arc::new(Barrier::new(2));
+        *lock(&self.held) = Some((key.to_string(), barrier.clone()));
+        barrier
     }
 
     /// Waits for a leader, as a member does.
@@ -223,6 +233,11 @@ impl Store for Lossy {
     }
 
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+        let held = lock(&self.held).take_if(|(key, _)| request.key == *key);
+        if let Some((_, barrier)) = held {
+            barrier.wait().await;
+            barrier.wait().await;
+        }
         if !request.serializable {
             self.reach().await?;
         }

@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use api::doc::Node;
 use api::field::{FieldError, FieldErrorKind, Shown};
 use api::name;
+use api::schema::{Link, Type};
 
 use super::place::{Place, Places};
 use super::{At, same};
@@ -24,9 +25,19 @@ pub struct Errors {
     found: Vec<FieldError>,
     /// Made with the first error of a document.
     places: Vec<Places>,
+    /// The type of the documents, unless they name a built-in one.
+    schema: Option<Link<Type>>,
 }
 
 impl Errors {
+    /// None yet, of documents of a type that was made at run time.
+    pub fn of_type(schema: Link<Type>) -> Self {
+        Self {
+            schema: Some(schema),
+            ..Self::default()
+        }
+    }
+
     /// All of them.
     pub fn into_vec(self) -> Vec<FieldError> {
         self.found
@@ -56,7 +67,7 @@ impl Errors {
         let doc = at.doc();
         let known = self.places.iter().position(|places| places.knows(doc));
         let index = known.unwrap_or_else(|| {
-            self.places.push(Places::of(doc));
+            self.places.push(Places::of(doc, self.schema.clone()));
             self.places.len() - 1
         });
         self.places[index].find(at)

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use api::at::shown;
 use api::doc::{Doc, Id, Kind};
-use api::schema::{self, Field, Presence, Shape, Type};
+use api::schema::{self, Field, Link, Presence, Shape, Type};
 
 use super::At;
 
@@ -13,7 +13,7 @@ pub(super) struct Places {
     /// Told apart by where it is in memory, which holds as long as validation does.
     document: *const Doc,
     parents: HashMap<Id, (Id, usize)>,
-    schema: Option<&'static Type>,
+    schema: Option<Link<Type>>,
 }
 
 /// A field as errors tell it.
@@ -25,7 +25,7 @@ pub(super) struct Place {
 }
 
 impl Places {
-    pub(super) fn of(doc: &Doc) -> Self {
+    pub(super) fn of(doc: &Doc, schema: Option<Link<Type>>) -> Self {
         let mut parents = HashMap::new();
         let mut todo = vec![doc.root()];
         while let Some(node) = todo.pop() {
@@ -40,7 +40,7 @@ impl Places {
         Self {
             document: doc,
             parents,
-            schema: type_of(doc),
+            schema: schema.or_else(|| type_of(doc).map(Link::Static)),
         }
     }
 
@@ -53,7 +53,7 @@ impl Places {
         let doc = nearest.doc();
         let mut walk = Walk {
             path: String::new(),
-            structure: self.schema,
+            structure: self.schema.as_deref(),
             shape: None,
             presence: None,
         };
@@ -82,33 +82,35 @@ fn type_of(doc: &Doc) -> Option<&'static Type> {
     let root = doc.root();
     let api_version = root.text(&["apiVersion"]);
     let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
-    schema::kind(group, version, root.text(&["kind"]))
+    let known = schema::kind(group, version, root.text(&["kind"]));
+    // Custom kinds have the metadata of all others.
+    known.or_else(|| schema::kind("meta.k8s.io", "v1", "PartialObjectMetadata"))
 }
 
 /// The way down from the root, along the type.
-struct Walk {
+struct Walk<'t> {
     path: String,
     /// The struct that the last step led into.
-    structure: Option<&'static Type>,
+    structure: Option<&'t Type>,
     /// Else the list, map or scalar.
-    shape: Option<&'static Shape>,
+    shape: Option<&'t Shape>,
     presence: Option<Presence>,
 }
 
-impl Walk {
+impl<'t> Walk<'t> {
     fn step(&mut self, parent: Kind, index: usize, key: &str) {
         let (structure, shape) = (self.structure.take(), self.shape.take());
         self.presence = None;
         if parent == Kind::List {
             self.path.push_str(&format!("[{index}]"));
             if let Some(Shape::List(list)) = shape {
-                self.enter(&static_of(list).item);
+                self.enter(&list.item);
             }
             return;
         }
         if let Some(Shape::Map(map)) = shape {
             self.path.push_str(&format!("[{key}]"));
-            self.enter(&static_of(map).item);
+            self.enter(&map.item);
             return;
         }
         if !self.path.is_empty() {
@@ -120,14 +122,14 @@ impl Walk {
         }
     }
 
-    fn field(&mut self, field: &'static Field) {
+    fn field(&mut self, field: &'t Field) {
         self.presence = Some(field.presence);
         self.enter(&field.shape);
     }
 
-    fn enter(&mut self, shape: &'static Shape) {
+    fn enter(&mut self, shape: &'t Shape) {
         match shape {
-            Shape::Struct(schema) => self.structure = Some(static_of(schema)),
+            Shape::Struct(schema) => self.structure = Some(schema),
             // Steps into a list there, which is forbidden, are lost in the path.
             Shape::SchemaOr(_, schema) => self.structure = Some(schema),
             shape => self.shape = Some(shape),
@@ -151,9 +153,4 @@ impl Walk {
             _ => "\"\"",
         }
     }
-}
-
-/// Built-in types are static all the way down.
-fn static_of<T>(link: &'static schema::Link<T>) -> &'static T {
-    link
 }
