@@ -8,12 +8,15 @@ mod every_kind;
 mod fences;
 mod garbage;
 mod limits;
+mod maximal;
 mod methods;
 mod mistakes;
 mod reach;
 mod reads;
 mod scales;
+mod smallest;
 mod versions;
+mod wrong_fields;
 
 use bytes::Bytes;
 use http::Response;

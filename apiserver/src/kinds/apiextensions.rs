@@ -1,6 +1,7 @@
 //! apiextensions.k8s.io: definitions of custom resources. What all versions have in common upstream
 //! judges, and tells, as if it stood in the spec itself.
 
+mod paths;
 mod schema;
 mod structural;
 
@@ -79,7 +80,7 @@ fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
         let object_name = new.path(&["metadata", "name"]).str();
         let plural = spec_at.path(&["names", "plural"]).str();
         let wanted = format!("{plural}.{}", spec_at.get("group").str());
-        if object_name != wanted {
+        if !object_name.is_empty() && object_name != wanted {
             let detail = r#"must be spec.names.plural+"."+spec.group"#;
             errors.push(FieldError::invalid("metadata.name", object_name, detail));
         }
@@ -136,6 +137,11 @@ fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, leave: schema::L
         let detail = "must have exactly one version marked as storage version";
         errors.invalid(versions, detail);
     }
+    // Upstream has the first name once more, in a field from before v1.
+    let first = versions.items().next().map(|version| version.get("name"));
+    if let Some(first) = first.filter(|first| !first.is_empty()) {
+        errors.renamed("versions[0].name", "version", |errors| label(errors, first));
+    }
     for field in ["plural", "singular", "kind", "listKind"] {
         errors.need(spec.get("names").get(field), "");
     }
@@ -157,10 +163,11 @@ fn group(errors: &mut Errors, at: At<'_>) {
 }
 
 /// A part of versions, and where it is told if all versions have the same.
-const PARTS: [(&str, &str); 3] = [
+const PARTS: [(&str, &str); 4] = [
     ("schema", "validation"),
     ("subresources", "subresources"),
     ("additionalPrinterColumns", "additionalPrinterColumns"),
+    ("selectableFields", "selectableFields"),
 ];
 
 fn is_common(spec: At<'_>, part: &'static str) -> bool {
@@ -175,11 +182,7 @@ fn is_common(spec: At<'_>, part: &'static str) -> bool {
 
 fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
     for version in spec.get("versions").items() {
-        let version_name = version.get("name");
-        let complaints = dns_1035_label(version_name.str(), false);
-        if !complaints.is_empty() {
-            errors.invalid(version_name, complaints.join(","));
-        }
+        label(errors, version.get("name"));
         deprecation(errors, version);
         let has_status = version.path(&["subresources", "status"]).is_set();
         for (part, _) in PARTS {
@@ -222,6 +225,7 @@ fn judge_part(
                 schema::validate(errors, at, has_status, leave);
             }
         }
+        "selectableFields" => paths::selectable(errors, version),
         "subresources" => scale(errors, version.path(&["subresources", "scale"])),
         _ => {
             for column in version.get("additionalPrinterColumns").items() {
@@ -259,7 +263,9 @@ fn deprecation(errors: &mut Errors, version: At<'_>) {
 
 fn names(errors: &mut Errors, at: At<'_>) {
     for field in ["plural", "singular"] {
-        label(errors, at.get(field));
+        if !at.get(field).is_empty() {
+            label(errors, at.get(field));
+        }
     }
     for field in ["kind", "listKind"] {
         let complaints = dns_1035_label(&at.get(field).str().to_lowercase(), false);
@@ -284,7 +290,7 @@ fn names(errors: &mut Errors, at: At<'_>) {
 
 fn label(errors: &mut Errors, at: At<'_>) {
     let complaints = dns_1035_label(at.str(), false);
-    if !at.is_empty() && !complaints.is_empty() {
+    if !complaints.is_empty() {
         errors.invalid(at, complaints.join(","));
     }
 }

@@ -49,7 +49,10 @@ fn api_service(errors: &mut Errors, new: At<'_>) {
     let (group, version) = (spec.get("group"), spec.get("version"));
     let object_name = new.path(&["metadata", "name"]).str();
     let wanted = format!("{}.{}", version.str(), group.str());
-    if object_name != wanted && name::path_segment(object_name).is_empty() {
+    if !object_name.is_empty()
+        && object_name != wanted
+        && name::path_segment(object_name).is_empty()
+    {
         let detail = format!("must be `spec.version+\".\"+spec.group`: {wanted:?}");
         errors.push(FieldError::invalid("metadata.name", object_name, detail));
     }

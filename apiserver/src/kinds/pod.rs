@@ -33,7 +33,7 @@ impl Strategy for Pod {
         unify(new);
     }
 
-    fn prepare_create(&self, _cx: &Cx<'_>, new: &mut Doc) {
+    fn prepare_create(&self, cx: &Cx<'_>, new: &mut Doc) {
         new.set_path(&["metadata", "generation"], 1);
         unify(new);
         drop_disabled(new, None);
@@ -48,7 +48,7 @@ impl Strategy for Pod {
             new.set(condition, "type", "PodScheduled");
             new.set(condition, "status", "False");
             new.set(condition, "lastProbeTime", New::Null);
-            new.set(condition, "lastTransitionTime", New::Null);
+            new.set(condition, "lastTransitionTime", cx.now);
             new.set(condition, "reason", "SchedulingGated");
             let message = "Scheduling is blocked due to non-empty scheduling gates";
             new.set(condition, "message", message);

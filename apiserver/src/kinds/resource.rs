@@ -168,6 +168,22 @@ fn binding_conditions(errors: &mut Errors, at: At<'_>) {
     for list in lists {
         errors.unique(at.get(list), "");
     }
+    let [good, bad] = lists;
+    for condition in at.get(bad).items() {
+        if at
+            .get(good)
+            .items()
+            .take(CONDITIONS_MAX)
+            .any(|other| other.str() == condition.str())
+        {
+            errors.invalid(condition, format!("{bad} must not overlap with {good}"));
+        }
+    }
+    for (one, other) in [(good, bad), (bad, good)] {
+        if at.get(one).is_empty() && !at.get(other).is_empty() {
+            errors.invalid(at.get(one), format!("{one} are required to use {other}"));
+        }
+    }
 }
 
 const EFFECTS: [&str; 3] = ["NoExecute", "NoSchedule", "None"];

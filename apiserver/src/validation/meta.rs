@@ -58,6 +58,10 @@ pub fn validate_create(doc: &Doc, scope: Scope, strategy: &dyn Strategy) -> Vec<
     if errors.need(meta.get("name"), "name or generateName is required") {
         errors.names(meta.get("name"), |text| strategy.name_errors(text, false));
     }
+    // Whatever a kind allows, a name is a part of paths and keys.
+    if errors.is_empty() {
+        errors.names(meta.get("name"), name::path_segment);
+    }
     common(&mut errors, meta, scope);
     errors.into_vec()
 }

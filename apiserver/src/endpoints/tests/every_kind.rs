@@ -3,95 +3,35 @@
 use api::codec::{Encoding, Incoming};
 use api::conform::Unknown;
 use api::doc::Doc;
-use api::resources::{Resource, resources};
-use api::schema;
+use api::resources::Resource;
+use serde_json::Value;
 
+use super::maximal::{NAMESPACE, Object, PARTS, objects, remove, write_part};
 use crate::bootstrap::myself;
+use crate::registry::row::api_version;
 use crate::testing::Server;
 
-const TEMPLATE: &str =
-    r#"{"metadata":{"labels":{"a":"b"}},"spec":{"containers":[{"name":"c","image":"i"}]}}"#;
-
-/// What makes a smallest object of a kind, besides its metadata.
-pub(super) fn body(resource: &Resource) -> String {
-    let selector = r#""selector":{"matchLabels":{"a":"b"}}"#;
-    match (resource.group, resource.name) {
-        ("", "endpoints") => r#""subsets":[]"#.into(),
-        ("", "events") => r#""involvedObject":{"namespace":"n","name":"x"},"reason":"r""#.into(),
-        ("events.k8s.io", "events") => r#""regarding":{"namespace":"n","name":"x"},"reason":"r","action":"a","type":"Normal","reportingController":"c.io/c","reportingInstance":"i","eventTime":"2026-01-01T00:00:00.000000Z""#.into(),
-        ("", "limitranges") => r#""spec":{"limits":[{"type":"Pod","max":{"cpu":"1"}}]}"#.into(),
-        ("", "persistentvolumeclaims") => r#""spec":{"accessModes":["ReadWriteOnce"],"resources":{"requests":{"storage":"1Gi"}}}"#.into(),
-        ("", "persistentvolumes") => r#""spec":{"accessModes":["ReadWriteOnce"],"capacity":{"storage":"1Gi"},"hostPath":{"path":"/a"}}"#.into(),
-        ("", "pods") => r#""spec":{"containers":[{"name":"c","image":"i"}]}"#.into(),
-        ("", "podtemplates") => format!(r#""template":{TEMPLATE}"#),
-        ("", "replicationcontrollers") => format!(r#""spec":{{"selector":{{"a":"b"}},"template":{TEMPLATE}}}"#),
-        ("", "resourcequotas") => r#""spec":{"hard":{"services":"9"}}"#.into(),
-        ("", "services") => r#""spec":{"ports":[{"port":80}]}"#.into(),
-        ("apps", "controllerrevisions") => r#""data":{"a":1},"revision":1"#.into(),
-        ("apps", "statefulsets") => format!(r#""spec":{{"serviceName":"s",{selector},"template":{TEMPLATE}}}"#),
-        ("apps", _) => format!(r#""spec":{{{selector},"template":{TEMPLATE}}}"#),
-        ("batch", "jobs") => r#""spec":{"template":{"spec":{"restartPolicy":"Never","containers":[{"name":"c","image":"i"}]}}}"#.into(),
-        ("batch", "cronjobs") => r#""spec":{"schedule":"* * * * *","jobTemplate":{"spec":{"template":{"spec":{"restartPolicy":"Never","containers":[{"name":"c","image":"i"}]}}}}}"#.into(),
-        ("autoscaling", _) => r#""spec":{"maxReplicas":3,"scaleTargetRef":{"kind":"Deployment","name":"d","apiVersion":"apps/v1"}}"#.into(),
-        ("policy", _) => format!(r#""spec":{{"minAvailable":1,{selector}}}"#),
-        ("networking.k8s.io", "ingresses") => r#""spec":{"defaultBackend":{"service":{"name":"s","port":{"number":80}}}}"#.into(),
-        ("networking.k8s.io", "ingressclasses") => r#""spec":{"controller":"a.io/b"}"#.into(),
-        ("networking.k8s.io", "ipaddresses") => r#""spec":{"parentRef":{"resource":"services","namespace":"n","name":"s"}}"#.into(),
-        ("networking.k8s.io", "networkpolicies") => r#""spec":{"podSelector":{}}"#.into(),
-        ("networking.k8s.io", "servicecidrs") => r#""spec":{"cidrs":["10.10.0.0/24"]}"#.into(),
-        ("discovery.k8s.io", _) => r#""addressType":"IPv4","endpoints":[{"addresses":["10.0.0.1"]}]"#.into(),
-        ("rbac.authorization.k8s.io", "roles" | "clusterroles") => r#""rules":[{"apiGroups":[""],"resources":["pods"],"verbs":["get"]}]"#.into(),
-        ("rbac.authorization.k8s.io", _) => r#""roleRef":{"apiGroup":"rbac.authorization.k8s.io","kind":"ClusterRole","name":"view"}"#.into(),
-        ("coordination.k8s.io", _) => r#""spec":{"holderIdentity":"a","leaseDurationSeconds":10}"#.into(),
-        ("scheduling.k8s.io", _) => r#""value":5"#.into(),
-        ("node.k8s.io", _) => r#""handler":"h""#.into(),
-        ("storage.k8s.io", "csidrivers") => r#""spec":{}"#.into(),
-        ("storage.k8s.io", "csinodes") => r#""spec":{"drivers":[{"name":"d.io","nodeID":"n"}]}"#.into(),
-        ("storage.k8s.io", "csistoragecapacities") => r#""storageClassName":"s""#.into(),
-        ("storage.k8s.io", "storageclasses") => r#""provisioner":"a.io/b""#.into(),
-        ("storage.k8s.io", "volumeattachments") => r#""spec":{"attacher":"a","nodeName":"n","source":{"persistentVolumeName":"p"}}"#.into(),
-        ("storage.k8s.io", "volumeattributesclasses") => r#""driverName":"d.io","parameters":{"a":"b"}"#.into(),
-        ("resource.k8s.io", "deviceclasses") => r#""spec":{"selectors":[{"cel":{"expression":"true"}}]}"#.into(),
-        ("resource.k8s.io", "resourceclaims") => r#""spec":{"devices":{"requests":[{"name":"r","exactly":{"deviceClassName":"c.io"}}]}}"#.into(),
-        ("resource.k8s.io", "resourceclaimtemplates") => r#""spec":{"spec":{"devices":{"requests":[{"name":"r","exactly":{"deviceClassName":"c.io"}}]}}}"#.into(),
-        ("resource.k8s.io", "resourceslices") => r#""spec":{"driver":"d.io","nodeName":"n","pool":{"name":"p","generation":1,"resourceSliceCount":1},"devices":[]}"#.into(),
-        ("admissionregistration.k8s.io", "mutatingwebhookconfigurations" | "validatingwebhookconfigurations") => r#""webhooks":[{"name":"a.b.io","sideEffects":"None","admissionReviewVersions":["v1"],"clientConfig":{"url":"https://a.b/c"}}]"#.into(),
-        ("admissionregistration.k8s.io", "validatingadmissionpolicies") => r#""spec":{"matchConstraints":{"resourceRules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]},"validations":[{"expression":"true"}]}"#.into(),
-        ("admissionregistration.k8s.io", "mutatingadmissionpolicies") => r#""spec":{"reinvocationPolicy":"Never","matchConstraints":{"resourceRules":[{"apiGroups":[""],"apiVersions":["v1"],"operations":["CREATE"],"resources":["pods"]}]},"mutations":[{"patchType":"JSONPatch","jsonPatch":{"expression":"[]"}}]}"#.into(),
-        ("admissionregistration.k8s.io", "validatingadmissionpolicybindings") => r#""spec":{"policyName":"p","validationActions":["Deny"]}"#.into(),
-        ("admissionregistration.k8s.io", _) => r#""spec":{"policyName":"p"}"#.into(),
-        ("flowcontrol.apiserver.k8s.io", "flowschemas") => r#""spec":{"priorityLevelConfiguration":{"name":"p"},"rules":[{"subjects":[{"kind":"User","user":{"name":"u"}}],"nonResourceRules":[{"verbs":["get"],"nonResourceURLs":["/a"]}]}]}"#.into(),
-        ("flowcontrol.apiserver.k8s.io", _) => r#""spec":{"type":"Limited","limited":{"nominalConcurrencyShares":1,"limitResponse":{"type":"Reject"}}}"#.into(),
-        ("apiregistration.k8s.io", _) => r#""spec":{"group":"things.io","version":"v1","groupPriorityMinimum":100,"versionPriority":10,"insecureSkipTLSVerify":true,"service":{"namespace":"n","name":"s"}}"#.into(),
-        ("apiextensions.k8s.io", _) => r#""spec":{"group":"things.io","scope":"Namespaced","names":{"plural":"things","singular":"thing","kind":"Thing","listKind":"ThingList"},"versions":[{"name":"v1","served":true,"storage":true,"schema":{"openAPIV3Schema":{"type":"object"}}}]}"#.into(),
-        ("certificates.k8s.io", _) => format!(r#""spec":{{"signerName":"a.io/b","usages":["client auth"],"request":"{REQUEST}"}}"#),
-        _ => String::new(),
-    }
-}
-
-/// A certificate signing request in PEM, in base64.
-const REQUEST: &str = include_str!("request.b64");
-
-/// Names that some kinds insist on.
-pub(super) fn name(resource: &Resource) -> &'static str {
-    match resource.name {
-        "ipaddresses" => "10.96.7.7",
-        "apiservices" => "v1.things.io",
-        "customresourcedefinitions" => "things.things.io",
-        _ => "x",
-    }
-}
-
-/// What the paths of its version begin with.
-pub(super) fn root(resource: &Resource) -> String {
-    match resource.group {
-        "" => format!("/api/{}", resource.version),
-        group => format!("/apis/{group}/{}", resource.version),
+/// All that was sent is in what was kept.
+fn assert_kept(sent: &Value, kept: &Value, place: &str) {
+    match sent {
+        Value::Object(fields) => {
+            // A secret's `stringData` is only written.
+            for (name, field) in fields.iter().filter(|(name, _)| *name != "stringData") {
+                assert_kept(field, &kept[name], &format!("{place}.{name}"));
+            }
+        }
+        Value::Array(items) => {
+            for (index, item) in items.iter().enumerate() {
+                assert_kept(item, &kept[index], &format!("{place}[{index}]"));
+            }
+        }
+        _ => assert_eq!(sent, kept, "{place}"),
     }
 }
 
 struct Life<'s> {
     server: &'s Server,
+    object: &'s Object,
     resource: &'static Resource,
     collection: String,
     one: String,
@@ -118,8 +58,7 @@ impl Life<'_> {
             .send(&myself(), "GET", &self.one, &headers, b"")
             .await;
         assert_eq!(parts.status, 200);
-        let resource = self.resource;
-        let schema = schema::kind(resource.group, resource.version, resource.kind).unwrap();
+        let schema = self.object.schema();
         let read = Incoming::read(bytes.to_vec(), Encoding::Protobuf).unwrap();
         read.decode(schema, Unknown::Drop).unwrap().0
     }
@@ -127,7 +66,7 @@ impl Life<'_> {
     /// The same object as protobuf is the same object.
     async fn rewrite_as_protobuf(&self, doc: &Doc) -> Doc {
         let resource = self.resource;
-        let schema = schema::kind(resource.group, resource.version, resource.kind).unwrap();
+        let schema = self.object.schema();
         let mut bytes = Vec::new();
         api::codec::protobuf::encode_enveloped(doc, schema, &mut bytes);
         let headers = [("content-type", "application/vnd.kubernetes.protobuf")];
@@ -146,12 +85,17 @@ impl Life<'_> {
 
     async fn apply(&self) {
         let resource = self.resource;
-        let version = crate::registry::row::api_version(resource.group, resource.version);
-        let config = format!(
-            r#"{{"apiVersion":"{version}","kind":"{}","metadata":{{"name":"{}","labels":{{"applied":"yes"}}}}}}"#,
-            resource.kind,
-            name(resource)
-        );
+        let mut config = self.object.to_create();
+        config["apiVersion"] = api_version(resource.group, resource.version).into();
+        config["kind"] = resource.kind.into();
+        config["metadata"]["labels"]["applied"] = "yes".into();
+        // Creation has added to these, which are replaced as a whole and may not change.
+        if resource.kind == "Pod" {
+            for merged in ["affinity", "tolerations", "topologySpreadConstraints"] {
+                remove(&mut config, &format!("/spec/{merged}"));
+            }
+        }
+        let config = config.to_string();
         let headers = [("content-type", "application/apply-patch+yaml")];
         let path = format!("{}?fieldManager=tester&force=true", self.one);
         let (parts, body) = self
@@ -174,18 +118,66 @@ impl Life<'_> {
         text.lines().map(kind).collect()
     }
 
+    /// Creates it, and writes what only subresources write.
+    async fn create(&self) -> Doc {
+        let Object { title, value, .. } = self.object;
+        let sent = self.object.to_create().to_string();
+        let mut made = self.ask("POST", &self.collection, &sent).await;
+        for (part, subresource) in PARTS {
+            if value.pointer(part).is_some() {
+                let path = format!("{}/{subresource}", self.one);
+                let (code, body) = write_part(self.server, &path, part, value).await;
+                made = api::codec::json::parse(body.to_vec()).unwrap();
+                assert_eq!(code, 200, "{title}: {made}");
+            }
+        }
+        assert_kept(
+            value,
+            &serde_json::from_str(&made.to_string()).unwrap(),
+            title,
+        );
+        made
+    }
+
+    async fn update(&self, doc: &Doc) {
+        let mut sent: Value = serde_json::from_str(&doc.to_string()).unwrap();
+        sent["metadata"]["labels"]["updated"] = "yes".into();
+        let updated = self.ask("PUT", &self.one, &sent.to_string()).await;
+        assert_eq!(
+            updated.root().text(&["metadata", "labels", "updated"]),
+            "yes"
+        );
+    }
+
+    /// What finalizers hold goes once they are gone.
+    async fn delete(&self) {
+        let deleted = self
+            .ask("DELETE", &self.one, r#"{"gracePeriodSeconds":0}"#)
+            .await;
+        if self.resource.name == "namespaces" {
+            let mut sent: Value = serde_json::from_str(&deleted.to_string()).unwrap();
+            remove(&mut sent, "/spec/finalizers");
+            self.ask("PUT", &format!("{}/finalize", self.one), &sent.to_string())
+                .await;
+        } else if self.server.ask("GET", &self.one, "").await.code == 200 {
+            self.ask("PATCH", &self.one, r#"{"metadata":{"finalizers":null}}"#)
+                .await;
+        }
+    }
+
     async fn live(&self) {
-        let resource = self.resource;
-        let (name, body) = (name(resource), body(resource));
-        let comma = if body.is_empty() { "" } else { "," };
-        let text = format!(r#"{{"metadata":{{"name":"{name}"}}{comma}{body}}}"#);
-        let made = self.ask("POST", &self.collection, &text).await;
+        let (resource, name) = (self.resource, &self.object.name);
+        let made = self.create().await;
         let text_of = |doc: &Doc, key| doc.root().text(&["metadata", key]).to_string();
         let version = text_of(&made, "resourceVersion");
         assert!(!text_of(&made, "uid").is_empty() && !version.is_empty());
         let read = self.ask("GET", &self.one, "").await;
         assert_eq!(read, made, "{}", resource.name);
-        assert_eq!(self.read_as_protobuf().await, made, "{}", resource.name);
+        // Protobuf has no place for the kind of a StatefulSet's claims.
+        let claim = r#"[{"kind":"PersistentVolumeClaim","apiVersion":"v1","#;
+        let carried = made.to_string().replace(claim, "[{");
+        let carried = api::codec::json::parse(carried.into_bytes()).unwrap();
+        assert_eq!(self.read_as_protobuf().await, carried, "{}", resource.name);
         // Writing back what was read changes nothing, in either encoding.
         let same = self.rewrite_as_protobuf(&made).await;
         assert_eq!(
@@ -207,18 +199,13 @@ impl Life<'_> {
             .children()
             .any(|item| item.text(&["metadata", "name"]) == name);
         assert!(is_listed, "{}", resource.name);
+        self.update(&made).await;
         let changed = self
             .ask("PATCH", &self.one, r#"{"metadata":{"labels":{"l":"v"}}}"#)
             .await;
         assert_eq!(changed.root().text(&["metadata", "labels", "l"]), "v");
         self.apply().await;
-        self.ask("DELETE", &self.one, r#"{"gracePeriodSeconds":0}"#)
-            .await;
-        // What finalizers hold goes once they are gone.
-        if self.server.ask("GET", &self.one, "").await.code == 200 {
-            self.ask("PATCH", &self.one, r#"{"metadata":{"finalizers":null}}"#)
-                .await;
-        }
+        self.delete().await;
         assert_eq!(
             self.server.ask("GET", &self.one, "").await.code,
             404,
@@ -244,27 +231,15 @@ impl Life<'_> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_kind_lives_and_dies() {
     let server = Server::start().await;
-    server.namespace("n").await;
-    let stored = resources()
-        .iter()
-        .filter(|resource| !resource.storage_version.is_empty() && resource.name != "namespaces");
-    let mut count = 0;
-    for resource in stored {
-        let root = root(resource);
-        let namespace = if resource.namespaced {
-            "/namespaces/n"
-        } else {
-            ""
-        };
-        let collection = format!("{root}{namespace}/{}", resource.name);
+    server.namespace(NAMESPACE).await;
+    for object in &objects() {
         let life = Life {
             server: &server,
-            resource,
-            one: format!("{collection}/{}", name(resource)),
-            collection,
+            object,
+            resource: object.resource,
+            collection: object.collection(),
+            one: object.path(),
         };
         life.live().await;
-        count += 1;
     }
-    assert!(count > 55, "{count}");
 }

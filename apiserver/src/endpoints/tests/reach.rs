@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full};
 use tokio::time::timeout;
 use tower::Service;
 
-use super::every_kind::{body, name, root};
+use super::smallest::{body, name, root};
 use crate::registry::row::api_version;
 use crate::testing::{PATIENCE, Server, until};
 use crate::user::User;

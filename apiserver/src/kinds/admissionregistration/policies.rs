@@ -162,8 +162,12 @@ fn validating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
     for annotation in annotations.items() {
         let (key, value) = (annotation.get("key"), annotation.get("valueExpression"));
         let qualified = format!("{policy}/{}", key.str());
-        for complaint in name::label_key(&qualified) {
-            errors.invalid_value(key, qualified.as_str(), complaint);
+        if policy.is_empty() {
+            errors.invalid(key, "requires metadata.name be non-empty");
+        } else {
+            for complaint in name::label_key(&qualified) {
+                errors.invalid_value(key, qualified.as_str(), complaint);
+            }
         }
         match value.str().trim().len() {
             0 => errors.required(value, "valueExpression is not specified"),

@@ -405,5 +405,8 @@ fn rules(errors: &mut Errors, at: At<'_>) {
             let detail = "must not contain line breaks";
             errors.push(FieldError::invalid(place, path.str(), detail));
         }
+        if super::paths::follow(at, path.str(), true).is_err() {
+            errors.invalid(path, "must be a valid path");
+        }
     }
 }

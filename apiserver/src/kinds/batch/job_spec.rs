@@ -48,7 +48,7 @@ pub(super) fn validate(errors: &mut Errors, spec: At<'_>, options: &PodOptions) 
     }
     if is_indexed(spec) {
         indexed(errors, spec);
-    } else if ["", "NonIndexed"].contains(&spec.get("completionMode").str()) {
+    } else if !spec.has("completionMode") || spec.get("completionMode").str() == "NonIndexed" {
         for field in ["backoffLimitPerIndex", "maxFailedIndexes"] {
             if spec.has(field) {
                 errors.invalid(spec.get(field), "requires indexed completion mode");

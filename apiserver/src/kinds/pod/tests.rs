@@ -40,6 +40,7 @@ fn gated_pods_say_so() {
         .item(0)
         .unwrap();
     assert_eq!(condition.text(&["reason"]), "SchedulingGated");
+    assert_ne!(condition.text(&["lastTransitionTime"]), "");
 }
 
 #[test]

@@ -29,9 +29,9 @@ const NAME_DETAIL: &str = "must be the name of a request in the claim or the nam
 pub const CLAIM: Facts = Facts {
     status: Status::Own("{}"),
     status_keeps_metadata: true,
-    prepare_update: |cx, new, _| {
+    prepare_update: |cx, new, old| {
         if cx.subresource == "status" {
-            drop_released(new);
+            drop_released(new, At::root(old));
         }
     },
     create: |cx, new, errors| {
@@ -39,7 +39,10 @@ pub const CLAIM: Facts = Facts {
         devices(errors, new.path(&["spec", "devices"]));
     },
     update: |_, new, old, errors| errors.immutable(new.get("spec"), old.get("spec")),
-    sub_update: |_, new, old, errors| status(errors, new, old),
+    sub_update: |cx, new, old, errors| {
+        admin_allocation(cx, new, old, errors);
+        status(errors, new, old);
+    },
     ..Facts::PLAIN
 };
 
@@ -56,16 +59,30 @@ pub const TEMPLATE: Facts = Facts {
     ..Facts::PLAIN
 };
 
-/// Devices in use by others may be looked at only from namespaces that administrators chose.
 fn admin_access(cx: &Cx<'_>, new: At<'_>, spec: At<'_>, errors: &mut Errors) {
     let requests = spec.path(&["devices", "requests"]);
     let path = ["exactly", "adminAccess"];
     let asked = requests
         .items()
         .position(|request| request.path(&path).flag());
-    let Some(index) = asked else {
-        return;
-    };
+    if let Some(index) = asked {
+        let path = format!("spec.devices.requests[{index}].adminAccess");
+        admin_namespace(cx, new, path, errors);
+    }
+}
+
+fn admin_allocation(cx: &Cx<'_>, new: At<'_>, old: At<'_>, errors: &mut Errors) {
+    let [now, before] = [new, old].map(|claim| {
+        let mut granted = results(claim).map(|result| result.get("adminAccess"));
+        granted.find(|access| access.flag())
+    });
+    if let (Some(access), None) = (now, before) {
+        admin_namespace(cx, new, errors.path(access), errors);
+    }
+}
+
+/// Devices in use by others may be looked at only from namespaces that administrators chose.
+fn admin_namespace(cx: &Cx<'_>, new: At<'_>, path: String, errors: &mut Errors) {
     let namespace = new.path(&["metadata", "namespace"]).str();
     let found = cx.objects.get("", "namespaces", "", namespace);
     let is_chosen = found.is_some_and(|found| {
@@ -76,7 +93,6 @@ fn admin_access(cx: &Cx<'_>, new: At<'_>, spec: At<'_>, errors: &mut Errors) {
             .is_some_and(|chosen| chosen.str() == "true")
     });
     if !is_chosen {
-        let path = format!("spec.devices.requests[{index}].adminAccess");
         let detail = format!(
             "admin access to devices requires the `{ADMIN_LABEL}: true` label on the containing \
              namespace"
@@ -224,29 +240,47 @@ fn reference(errors: &mut Errors, at: At<'_>, names: &Names<'_>) {
 fn device_id(at: At<'_>) -> String {
     let part = |field: &'static str| at.get(field).str();
     let id = format!("{}/{}/{}", part("driver"), part("pool"), part("device"));
-    match at.get("shareID").str() {
-        "" => id,
-        share => format!("{id}/{share}"),
+    match at.get("shareID") {
+        share if share.is_set() => format!("{id}/{}", share.str()),
+        _ => id,
     }
 }
 
-fn allocated(claim: At<'_>) -> HashSet<String> {
-    let results = claim.path(&["status", "allocation", "devices", "results"]);
-    results.items().map(device_id).collect()
+/// A UUID, in its one normal form.
+fn share_id(errors: &mut Errors, at: At<'_>) {
+    let is_hex = at
+        .str()
+        .bytes()
+        .all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f' | b'-'));
+    let is_grouped = at.str().split('-').map(str::len).eq([8, 4, 4, 4, 12]);
+    if at.is_set() && !(is_hex && is_grouped) {
+        let detail = "uid must be in RFC 4122 normalized form, \
+                      `xxxxxxxx-xxxx-xxxx-xxxx-xxxxxxxxxxxx` with lowercase hexadecimal characters";
+        errors.invalid(at, detail);
+    }
 }
 
-/// Devices that are no longer allocated have no status.
-fn drop_released(new: &mut Doc) {
-    let known = allocated(At::root(new));
+fn results(claim: At<'_>) -> impl Iterator<Item = At<'_>> {
+    claim
+        .path(&["status", "allocation", "devices", "results"])
+        .items()
+}
+
+fn allocated(claim: At<'_>) -> HashSet<String> {
+    results(claim).map(device_id).collect()
+}
+
+/// Devices that are no longer allocated have no status. That of those that never were is a mistake.
+fn drop_released(new: &mut Doc, old: At<'_>) {
+    let released = &allocated(old) - &allocated(At::root(new));
     let path = ["status", "devices"];
     let devices = At::root(new).path(&path);
     let gone: Vec<_> = devices
         .items()
-        .filter(|device| !known.contains(&device_id(*device)))
+        .filter(|device| released.contains(&device_id(*device)))
         .filter_map(|device| device.node().map(|node| node.id()))
         .collect();
-    let is_released = !At::root(new).path(&["status", "allocation"]).is_set();
-    if is_released {
+    if gone.len() == devices.len() {
         remove_path(new, &path);
     } else if let Some(list) = new.find_path(&path) {
         for device in gone {
@@ -299,6 +333,7 @@ fn judge_allocation(errors: &mut Errors, at: At<'_>, names: &Names<'_>) {
             pool_name(errors, result.get("pool"));
             device_name(errors, result.get("device"));
             binding_conditions(errors, result);
+            share_id(errors, result.get("shareID"));
         }
     }
     if at_most(errors, devices.get("config"), 2 * ENTRIES_MAX) {
@@ -317,6 +352,7 @@ fn device_status(errors: &mut Errors, at: At<'_>, known: &HashSet<String>) {
     csi_driver(errors, at.get("driver"));
     pool_name(errors, at.get("pool"));
     device_name(errors, at.get("device"));
+    share_id(errors, at.get("shareID"));
     let id = device_id(at);
     if !known.contains(&id) {
         let detail = "must be an allocated device in the claim";
@@ -348,6 +384,17 @@ fn device_status(errors: &mut Errors, at: At<'_>, known: &HashSet<String>) {
 mod tests {
     use super::*;
     use crate::kinds::testing::{Case, cases};
+
+    #[test]
+    fn only_released_devices_lose_their_status() {
+        let old = r#"{"status":{"allocation":{"devices":{"results":[{"device":"a"}]}}}}"#;
+        let mut new = Doc::literal(r#"{"status":{"devices":[{"device":"a"},{"device":"b"}]}}"#);
+        drop_released(&mut new, At::root(&Doc::literal(old)));
+        assert_eq!(
+            new.to_string(),
+            r#"{"status":{"devices":[{"device":"b"}]}}"#
+        );
+    }
 
     #[test]
     fn wrong_claims_are_told() {

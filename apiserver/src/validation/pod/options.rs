@@ -32,6 +32,8 @@ pub struct Options {
     pub device_users: bool,
     /// Init containers may be restarted by a resize.
     pub restarting_init: bool,
+    /// Volumes may get their SELinux label by a mount option, although that feature is off.
+    pub any_selinux_policy: bool,
 }
 
 impl Options {
@@ -77,6 +79,7 @@ impl Options {
                 .get("initContainers")
                 .items()
                 .any(|at| !walk::is_sidecar(at) && restarts_on_resize(at)),
+            any_selinux_policy: spec.get("securityContext").has("seLinuxChangePolicy"),
         }
     }
 }

@@ -36,10 +36,14 @@ pub(crate) fn of_pod(errors: &mut Errors, spec: At<'_>, options: &Options) {
     if !options.any_host_sysctl {
         host_sysctls(errors, spec);
     }
+    let selinux: &[&str] = match options.any_selinux_policy || api::gates::is_on("SELinuxMount") {
+        true => &["MountOption", "Recursive"],
+        false => &["Recursive"],
+    };
     for (field, known) in [
-        ("fsGroupChangePolicy", &["Always", "OnRootMismatch"]),
+        ("fsGroupChangePolicy", &["Always", "OnRootMismatch"][..]),
         ("supplementalGroupsPolicy", &["Merge", "Strict"]),
-        ("seLinuxChangePolicy", &["MountOption", "Recursive"]),
+        ("seLinuxChangePolicy", selinux),
     ] {
         if at.has(field) {
             errors.one_of(at.get(field), known);

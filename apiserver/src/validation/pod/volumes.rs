@@ -279,8 +279,9 @@ fn iscsi(errors: &mut Errors, at: At<'_>, _options: &Options) {
         errors.invalid(at.get("iqn"), complaint);
     }
     errors.in_range(at.get("lun"), 0, 255);
-    if at.get("chapAuthDiscovery").flag() || at.get("chapAuthSession").flag() {
-        errors.need(at.get("secretRef"), "");
+    let has_chap = at.get("chapAuthDiscovery").flag() || at.get("chapAuthSession").flag();
+    if has_chap && !at.has("secretRef") {
+        errors.required(at.get("secretRef"), "");
     }
     if at.has("initiatorName") {
         let name = at.get("initiatorName").str();

@@ -106,7 +106,7 @@ async fn a_pod_waits_until_its_device_is_ready() {
 async fn devices_have_so_much_time_to_get_ready() {
     let mut config = Config::default();
     config.profiles[0].device_timeout = Duration::from_millis(300);
-    let awaits = json!({"name": "gpu-0", "bindingConditions": ["Attached"]});
+    let awaits = json!({"name": "gpu-0", "bindingConditions": ["Attached"], "bindingFailureConditions": ["Broken"]});
     let cluster = start_with(config, awaits).await;
     let late = "running PreBind plugin \"DynamicResources\": device binding timeout: claim=";
     cluster
