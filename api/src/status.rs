@@ -276,17 +276,6 @@ impl Status {
         Self::new(413, "RequestEntityTooLarge", message)
     }
 
-    /// 500: try again.
-    pub fn server_timeout(of: Qualified<'_>, operation: &str, retry_after_seconds: u32) -> Self {
-        let message = format!(
-            "The {operation} operation against {of} could not be completed at this time, please try \
-             again."
-        );
-        Self::new(500, "ServerTimeout", message)
-            .about(of, operation)
-            .retry_after(retry_after_seconds)
-    }
-
     /// 500: something that should not happen.
     pub fn internal(error: impl fmt::Display) -> Self {
         let mut status = Self::new(

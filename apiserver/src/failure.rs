@@ -68,3 +68,8 @@ pub fn of_read(error: &Behind) -> Box<Status> {
         )),
     }
 }
+
+/// The time of a request is over.
+pub fn of_deadline() -> Box<Status> {
+    Status::timeout("request did not complete within the allotted timeout", 0).into()
+}

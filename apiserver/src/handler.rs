@@ -24,6 +24,7 @@ use crate::authentication::{Credentials, Identity, bearer, impersonation};
 use crate::authorization::{Attributes, Decision};
 use crate::body::{Body, RequestBody};
 use crate::endpoints::{paths, resource};
+use crate::failure;
 use crate::flow::{Class, Permit, estimate::estimate};
 use crate::instance::Api;
 use crate::metrics::request::{Running, Tracked, is_mutating};
@@ -283,7 +284,7 @@ impl Asked<'_> {
         require(api, &wanted, trail).await?;
         let user = wanted.user;
         if info.is_handed_on() {
-            return streams::answer(api, arrival, query, info, user, deadline).await;
+            return Box::pin(streams::answer(api, arrival, query, info, user, deadline)).await;
         }
         if info.is_resource && parts.method == Method::HEAD {
             return Err(Status::method_not_allowed().into());
@@ -296,7 +297,7 @@ impl Asked<'_> {
             event.sends(&parts.headers, &body);
         }
         if !info.is_resource {
-            return Ok(paths::answer(api, self.peer, parts, query, info).await);
+            return Ok(Box::pin(paths::answer(api, self.peer, parts, query, info)).await);
         }
         let incoming = resource::Incoming {
             info,
@@ -459,8 +460,7 @@ async fn require(api: &Api, wanted: &Attributes<'_>, trail: &mut Trail) -> Outco
 /// A body of bounded size.
 async fn read(mut body: RequestBody, deadline: Instant) -> Outcome<Vec<u8>> {
     let collected = timeout_at(deadline, Limited::new(&mut body, BODY_MAX).collect()).await;
-    let late = "request did not complete within the allotted timeout";
-    let collected = collected.map_err(|_| Status::timeout(late, 0))?;
+    let collected = collected.map_err(|_| failure::of_deadline())?;
     match collected {
         Ok(collected) => Ok(collected.to_bytes().into()),
         Err(error) if error.is::<LengthLimitError>() => {

@@ -172,7 +172,7 @@ impl NodeIpam {
         let Some(error) = last else { return Ok(()) };
         self.tell(node, "CIDRAssignmentFailed");
         // If nobody knows whether it was written, the block stays taken until the node shows it.
-        if errors::status(&error).is_some_and(|status| status.reason != "ServerTimeout") {
+        if errors::status(&error).is_some_and(|status| !status.reason.ends_with("Timeout")) {
             let texts: Vec<_> = texts.iter().map(String::as_str).collect();
             let _ = plan::release(&mut self.pools(), node.name(), &texts);
         }

@@ -215,7 +215,7 @@ impl Call<'_> {
                 }
             }
             if tokio::time::Instant::now() >= self.deadline {
-                return Err(Status::server_timeout(self.of(), "delete", 1).into());
+                return Err(failure::of_deadline());
             }
         }
     }

@@ -1,5 +1,6 @@
 //! Create and update: the one path that every kind takes, whatever the request changes and how.
 
+use std::borrow::Cow;
 use std::time::Duration;
 
 use api::doc::Doc;
@@ -177,6 +178,8 @@ impl Call<'_> {
         let name = text(&doc, "name").to_string();
         let key = self.key(&name)?;
         let value = Bytes::from(object::to_stored(&mut doc));
+        // Before the wait, so that the next request gets this memory while the processor has it at hand.
+        drop(doc);
         let revision = if self.dry_run {
             let found = self.api.storage.writer.read(&key, self.deadline).await;
             let found = found.map_err(|error| failure::of_store(&error))?;
@@ -229,7 +232,7 @@ impl Call<'_> {
                 }
             }
             if Instant::now() >= self.deadline {
-                return Err(Status::server_timeout(self.of(), &self.info.verb, 1).into());
+                return Err(failure::of_deadline());
             }
         }
     }
@@ -263,18 +266,26 @@ impl Call<'_> {
         })
     }
 
-    async fn update_once(&self, change: &dyn Change, live: &Live) -> Result<Object, Refusal> {
-        let old = live.object.doc();
-        let old_in_request = self.to_request(old.clone())?;
+    /// What a change makes of an object, before anybody has judged it. Both are of the version that is stored.
+    fn changed(&self, change: &dyn Change, old: &Doc) -> Outcome<Doc> {
+        let old_in_request = match self.row.is_stored_version() {
+            true => Cow::Borrowed(old),
+            false => Cow::Owned(self.to_request(old.clone())?),
+        };
         let mut doc = change.next(self, Some(&old_in_request))?;
         self.row.strategy.decoded(&mut doc);
         self.check_identity(&mut doc)?;
         self.drop_repeated_owners(&mut doc);
-        self.check_preconditions(change, &mut doc, &old)?;
+        self.check_preconditions(change, &mut doc, old)?;
         if !change.tracks_itself() {
             doc = self.tracked(&old_in_request, doc)?;
         }
-        let mut new = self.to_stored(doc)?;
+        self.to_stored(doc)
+    }
+
+    async fn update_once(&self, change: &dyn Change, live: &Live) -> Result<Object, Refusal> {
+        let old = live.object.doc();
+        let mut new = self.changed(change, &old)?;
         let mut along = self.along().await?;
         let mut attempt = Attempt::new(self, Operation::Update);
         let admission = &self.api.admission;
@@ -296,7 +307,7 @@ impl Call<'_> {
         admission
             .validate(&mut attempt, Some(&new), Some(&old), &mut along)
             .await?;
-        let object = self.commit(&mut new, &old, live, along).await?;
+        let object = self.commit(new, old, live, along).await?;
         attempt.finish(object.revision);
         Ok(object)
     }
@@ -313,8 +324,8 @@ impl Call<'_> {
     /// Writes a changed object, unless nothing changed or it is to go.
     async fn commit(
         &self,
-        new: &mut Doc,
-        old: &Doc,
+        mut new: Doc,
+        old: Doc,
         live: &Live,
         mut along: Along,
     ) -> Result<Object, Refusal> {
@@ -322,13 +333,14 @@ impl Call<'_> {
         let key = self.key(name)?;
         let writer = &self.api.storage.writer;
         let expected = live.object.revision;
-        let is_ending = self.ends_by_update(new, old);
+        let is_ending = self.ends_by_update(&new, &old);
         if is_ending {
-            self.release(new, &mut along);
+            self.release(&new, &mut along);
         }
-        let left = (!is_ending).then_some(&*new);
-        self.accompany(left, Some(old), &mut along);
-        let value = Bytes::from(object::to_stored(new));
+        let left = (!is_ending).then_some(&new);
+        self.accompany(left, Some(&old), &mut along);
+        let value = Bytes::from(object::to_stored(&mut new));
+        drop((new, old));
         let mut is_same = !is_ending && live.object.is_stored_as(&value);
         if is_same && let Some(encrypted) = &self.api.encrypted {
             // Whoever writes what is there already has it encrypted anew.
@@ -370,7 +382,7 @@ impl Call<'_> {
         let jitter = u32::try_from(self.api.seams.rng.next_u64() % 1000).unwrap_or_default();
         let next = Instant::now() + *pause * jitter / 1000;
         if next >= self.deadline {
-            return Err(Status::server_timeout(self.of(), &self.info.verb, 1).into());
+            return Err(failure::of_deadline());
         }
         sleep_until(next).await;
         *pause = (*pause * 2).min(SETTLE_MAX);
