@@ -135,9 +135,7 @@ impl FieldManager<'_> {
             // Somebody switched tracking off for this object.
             return;
         }
-        let mut old = live.clone();
-        drop_managed_fields(&mut old);
-        self.track(&mut managed, &old, new, manager);
+        self.track(&mut managed, live, new, manager);
         managed.cap(MAX_UPDATERS);
         managed.write(new);
     }
@@ -344,6 +342,7 @@ impl FieldManager<'_> {
         let found = walk::compare(old, new, self.schema);
         let (mut changed, mut removed) = (found.modified, found.removed);
         changed.unite(found.added);
+        removed.drop_fields(&[&["metadata", "managedFields"]]);
         if let Some(reset) = self.reset {
             changed.subtract_with_below(reset);
             removed.subtract_with_below(reset);

@@ -30,14 +30,18 @@ impl<'d> At<'d> {
     }
 
     /// The field of a struct.
-    pub fn get(mut self, key: &'static str) -> Self {
-        if let Some(child) = self.node().and_then(|node| node.get(key)) {
-            return Self::of(child);
-        }
-        if let Some(free) = self.missing.iter_mut().find(|name| name.is_empty()) {
-            *free = key;
-        }
-        self
+    pub fn get(self, key: &'static str) -> Self {
+        let missing = match self.missing {
+            ["", ..] => match self.node.get(key) {
+                Some(child) => return Self::of(child),
+                None => [key, "", "", ""],
+            },
+            [one, "", ..] => [one, key, "", ""],
+            [one, two, "", _] => [one, two, key, ""],
+            [one, two, three, ""] => [one, two, three, key],
+            full => full,
+        };
+        Self { missing, ..self }
     }
 
     /// The field that a path of keys leads to.
@@ -73,7 +77,8 @@ impl<'d> At<'d> {
 
     /// Whether a field of it is there.
     pub fn has(self, key: &'static str) -> bool {
-        self.get(key).is_set()
+        let found = self.node().and_then(|node| node.get(key));
+        found.is_some_and(|node| !node.is_null())
     }
 
     /// Nothing, an empty text, list or object.
@@ -117,7 +122,9 @@ impl<'d> At<'d> {
 
     /// The elements of a list or the entries of a map; [`Self::key`] tells their keys.
     pub fn items(self) -> impl Iterator<Item = At<'d>> + Clone {
-        self.node().into_iter().flat_map(Node::children).map(At::of)
+        let is_there = self.missing[0].is_empty();
+        let children = self.node.children();
+        children.take_while(move |_| is_there).map(At::of)
     }
 
     /// The number of elements or entries.

@@ -36,27 +36,14 @@ pub enum Unknown {
 /// If a value is not what the type says, in Go's words.
 pub fn conform(doc: &mut Doc, schema: &Type, unknown: Unknown) -> Result<Vec<Strict>, TypeError> {
     let top = doc.top();
-    let mut pass = Pass {
-        doc,
-        unknown,
-        path: Path::default(),
-        strict: Vec::new(),
-        slots: Vec::new(),
-    };
+    let mut pass = Pass::new(doc, unknown);
     pass.structure(top, schema, None)?;
     Ok(pass.strict)
 }
 
 /// Adds what Go always writes to an object of the program's own making.
 pub(crate) fn complete(doc: &mut Doc, object: Id, schema: &Type) {
-    let mut pass = Pass {
-        doc,
-        unknown: Unknown::Keep,
-        path: Path::default(),
-        strict: Vec::new(),
-        slots: Vec::new(),
-    };
-    let done = pass.structure(object, schema, None);
+    let done = Pass::new(doc, Unknown::Keep).structure(object, schema, None);
     debug_assert!(done.is_ok(), "{:?} in {}", done, schema.name);
 }
 
@@ -78,7 +65,17 @@ struct Place<'s> {
 
 type Maybe<'s> = Option<Place<'s>>;
 
-impl Pass<'_> {
+impl<'d> Pass<'d> {
+    fn new(doc: &'d mut Doc, unknown: Unknown) -> Self {
+        Self {
+            doc,
+            unknown,
+            path: Path::with_capacity(16),
+            strict: Vec::new(),
+            slots: Vec::with_capacity(192),
+        }
+    }
+
     fn structure(&mut self, id: Id, schema: &Type, at: Maybe<'_>) -> Result<(), TypeError> {
         if self.doc.cell(id).kind != Kind::Object {
             return Err(self.mismatch(id, at, &schema.go_name()));
@@ -86,7 +83,8 @@ impl Pass<'_> {
         let frame = self.slots.len();
         self.slots.resize(frame + schema.fields.len(), Id::NONE);
         let mut unknown = Vec::new();
-        let mut hint = 0;
+        // Whether the fields may stay linked as they are, as those of most documents may.
+        let (mut hint, mut stays) = (0, true);
         let mut next = self.doc.cell(id).first();
         while let Some(child) = next.some() {
             next = self.doc.cell(child).next;
@@ -96,25 +94,25 @@ impl Pass<'_> {
                     Unknown::Drop => self.report_unknown(child),
                     Unknown::Keep => unknown.push(child),
                 }
+                stays = false;
                 continue;
             };
+            stays &= position >= hint;
             hint = position + 1;
             if self.slots[frame + position] != Id::NONE {
                 self.report_duplicate(child);
             }
-            let field = &schema.fields[position];
-            self.path.push(Segment::Field(key));
-            let is_there = self.field(
-                child,
-                Place {
-                    owner: schema,
-                    field,
-                },
-            )?;
-            self.path.pop();
+            let (owner, field) = (schema, &schema.fields[position]);
+            let is_there = self.field(child, Place { owner, field })?;
+            stays &= is_there;
             self.slots[frame + position] = if is_there { child } else { Id::NONE };
         }
-        self.relink(id, schema, frame)?;
+        let lacks = |at: &u8| self.slots[frame + usize::from(*at)] == Id::NONE;
+        if !stays || schema.always.iter().any(lacks) {
+            self.relink(id, schema, frame)?;
+        }
+        self.slots.truncate(frame);
+        self.doc.cells[id.index()].keys.mark_distinct();
         for child in unknown {
             self.doc.cells[child.index()].next = Id::NONE;
             self.doc.link_last(id, child);
@@ -134,6 +132,7 @@ impl Pass<'_> {
                 _ => self.zero_field(field)?,
             };
             self.doc.cells[child.index()].key = self.doc.add_text(&field.name);
+            self.doc.add_key(id, child);
             self.slots[frame + position] = child;
         }
         let (mut first, mut last) = (Id::NONE, Id::NONE);
@@ -147,7 +146,6 @@ impl Pass<'_> {
             }
             last = child;
         }
-        self.slots.truncate(frame);
         if let Some(last) = last.some() {
             self.doc.cells[last.index()].next = Id::NONE;
         }
@@ -166,7 +164,12 @@ impl Pass<'_> {
                 Presence::Always => self.zero(id, shape)?,
             }
         }
-        self.value(id, shape, Some(at))?;
+        let Cell { key, kind, .. } = *self.doc.cell(id);
+        if !matches!((shape, kind), (Shape::String, Kind::String)) {
+            self.path.push(Segment::Field(key));
+            self.value(id, shape, Some(at))?;
+            self.path.pop();
+        }
         Ok(presence != Presence::NonZero || !self.doc.is_zero(id))
     }
 

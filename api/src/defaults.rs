@@ -28,7 +28,7 @@ struct Pass<'d> {
 }
 
 /// What a rule is about: the object of its type, then the elements that surround the place.
-type Bound<'s> = Vec<(Id, &'s Type)>;
+type Bound<'s> = [(Id, &'s Type)];
 
 impl Pass<'_> {
     fn structure(&mut self, id: Id, schema: &Type) {
@@ -42,7 +42,7 @@ impl Pass<'_> {
         let count = own.clone().count();
         for rule in own {
             if let Rule::Set(setter) = rule {
-                self.each(setter, &mut vec![(id, schema)]);
+                self.each(setter, &[(id, schema)]);
             }
         }
         self.fields(id, schema, &schema.rules[count..]);
@@ -103,21 +103,23 @@ impl Pass<'_> {
     }
 
     /// Applies a rule for every element that it ranges over.
-    fn each(&mut self, setter: &Setter, bound: &mut Bound<'_>) {
+    fn each(&mut self, setter: &Setter, bound: &Bound<'_>) {
         let Some(path) = setter.each.get(bound.len() - 1) else {
             return self.for_keys(setter, bound);
         };
         let (owner, schema) = bound[bound.len() - 1];
         let list = self.doc.node(owner).path(path);
-        let elements: Vec<Id> =
-            list.map_or(Vec::new(), |list| list.children().map(Node::id).collect());
+        let Some(mut next) = list.and_then(|list| list.cell().first().some()) else {
+            return;
+        };
         let Some(item) = place::element_type(schema, path) else {
             return;
         };
-        for element in elements {
-            bound.push((element, item));
-            self.each(setter, bound);
-            bound.pop();
+        let mut inner = [bound, &[(next, item)]].concat();
+        while let Some(element) = next.some() {
+            next = self.doc.cell(element).next;
+            inner[bound.len()].0 = element;
+            self.each(setter, &inner);
         }
     }
 

@@ -12,10 +12,12 @@
 mod compare;
 mod edit;
 mod entries;
+mod keys;
 mod literal;
 
 pub use edit::New;
 pub(crate) use entries::Entries;
+use keys::Keys;
 
 /// A tree of JSON values.
 pub struct Doc {
@@ -54,6 +56,8 @@ pub(crate) struct Cell {
     pub(crate) key: Span,
     pub(crate) next: Id,
     pub(crate) kind: Kind,
+    /// Of an object: whoever links a child adds its key.
+    pub(crate) keys: Keys,
     /// Payload: first and last child, a span, or both halves of an integer.
     pub(crate) a: u32,
     pub(crate) b: u32,
@@ -100,6 +104,7 @@ impl Cell {
             key: Span::default(),
             next: Id::NONE,
             kind,
+            keys: Keys::default(),
             a: Id::NONE.0,
             b: Id::NONE.0,
         }
@@ -110,6 +115,7 @@ impl Cell {
             key: Span::default(),
             next: Id::NONE,
             kind,
+            keys: Keys::default(),
             a: 0,
             b: 0,
         }
@@ -195,6 +201,11 @@ impl Doc {
             .try_fold(self.root, |at, key| self.find(at, key))
     }
 
+    /// About how many bytes it takes as JSON; what edits left behind counts too.
+    pub fn size_hint(&self) -> usize {
+        self.text.len() + 4 * self.cells.len()
+    }
+
     /// Whether a value is what Go calls zero, or empty.
     pub(crate) fn is_zero(&self, id: Id) -> bool {
         let cell = self.cell(id);
@@ -207,8 +218,15 @@ impl Doc {
         }
     }
 
+    #[inline]
     pub(crate) fn cell(&self, id: Id) -> &Cell {
         &self.cells[id.index()]
+    }
+
+    /// Cheaper than [`Self::slice`], which looks for the boundaries of characters.
+    #[inline]
+    pub(crate) fn bytes(&self, span: Span) -> &[u8] {
+        &self.text.as_bytes()[span.at as usize..][..span.len as usize]
     }
 
     pub(crate) fn slice(&self, span: Span) -> &str {
@@ -221,7 +239,7 @@ impl Clone for Doc {
     fn clone(&self) -> Self {
         let mut cells = Vec::with_capacity(self.cells.len() * 5 / 4 + 16);
         cells.extend_from_slice(&self.cells);
-        let mut text = String::with_capacity(self.text.len() * 5 / 4 + 64);
+        let mut text = String::with_capacity(self.text.len() * 3 / 2 + 64);
         text.push_str(&self.text);
         Self {
             cells,
@@ -271,13 +289,23 @@ impl<'d> Node<'d> {
 
     /// The value of a key; none if this is no object. Of equal keys the last counts.
     pub fn get(self, key: &str) -> Option<Self> {
-        if self.kind() != Kind::Object {
+        let Cell { kind, keys, .. } = *self.cell();
+        if kind != Kind::Object {
             return None;
         }
+        let key = key.as_bytes();
         // Lengths stand in the cells: mostly no text but the right one is looked at.
-        let may_be = |child: &Self| child.cell().key.len as usize == key.len();
-        let found = self.children().filter(may_be);
-        found.filter(|child| child.key() == key).last()
+        let mut found = self.children().filter(|child| {
+            let span = child.cell().key;
+            span.len as usize == key.len() && self.doc.bytes(span) == key
+        });
+        let last = match (keys.may_have(key), keys.may_repeat()) {
+            (true, true) => return found.last(),
+            (true, false) => found.next(),
+            (false, _) => None,
+        };
+        debug_assert!(found.next().is_none(), "a key was linked and not added");
+        last
     }
 
     /// The value that a path of keys leads to.
@@ -383,6 +411,7 @@ pub struct Children<'d> {
 impl<'d> Iterator for Children<'d> {
     type Item = Node<'d>;
 
+    #[inline]
     fn next(&mut self) -> Option<Node<'d>> {
         let id = self.next.some()?;
         self.next = self.doc.cell(id).next;

@@ -262,14 +262,15 @@ impl Set {
         if self.0.is_sorted_by(|one, other| one.step < other.step) {
             return;
         }
-        let mut entries = std::mem::take(&mut self.0);
-        entries.sort_by(|one, other| one.step.cmp(&other.step));
-        for entry in entries {
-            match self.0.last_mut() {
-                Some(last) if last.step == entry.step => last.unite(entry),
-                _ => self.0.push(entry),
+        self.0.sort_by(|one, other| one.step.cmp(&other.step));
+        self.0.dedup_by(|entry, kept| {
+            let is_same = entry.step == kept.step;
+            if is_same {
+                kept.is_member |= entry.is_member;
+                kept.below.unite(std::mem::take(&mut entry.below));
             }
-        }
+            is_same
+        });
     }
 
     /// Whether a path is a member.

@@ -2,6 +2,7 @@
 //! gives, what is left when some are removed.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::iter;
 
 use super::atom::{Atom, Place, element};
 use super::set::{Set, Step};
@@ -158,13 +159,14 @@ fn fields(node: Node<'_>, place: Place<'_>) -> (bool, Set) {
 fn elements(node: Node<'_>, list: &List, below: impl Fn(Node<'_>, Place<'_>) -> Set) -> Set {
     let items = by_step(Some(node), list);
     let mut set = Set::with_capacity(items.len());
-    for same in items.chunk_by(|one, other| one.0 == other.0) {
+    let mut items = items.into_iter().peekable();
+    while let Some((step, item)) = items.next() {
         // A duplicate has no one value.
-        let below = match same {
-            [(_, item)] => below(*item, Place::Shaped(&list.item, Topology::Natural)),
+        let below = match iter::from_fn(|| items.next_if(|next| next.0 == step)).count() {
+            0 => below(item, Place::Shaped(&list.item, Topology::Natural)),
             _ => Set::default(),
         };
-        set.push(same[0].0.clone(), true, below);
+        set.push(step, true, below);
     }
     set
 }
@@ -270,6 +272,7 @@ fn differ(
             };
         }
         Atom::Leaf => {}
+        _ if let Some(new) = new.filter(|_| is_void(old)) => found.added = additions(new, place),
         Atom::List(list) => differ_lists(old, new, list, found),
         atom => {
             let mut hint = 0;
@@ -291,6 +294,9 @@ fn differ(
 
 /// What is in a value that was not there before.
 fn additions(new: Node<'_>, place: Place<'_>) -> Set {
+    if new.is_empty() {
+        return Set::default();
+    }
     match common(None, Some(new), place) {
         Atom::Leaf => Set::default(),
         Atom::List(list) => elements(new, list, additions),

@@ -43,7 +43,6 @@ impl fmt::Display for Strict {
 }
 
 /// The way from the root to the value at hand.
-#[derive(Default)]
 pub(super) struct Path(Vec<Segment>);
 
 #[derive(Clone, Copy)]
@@ -57,6 +56,10 @@ pub(super) enum Segment {
 }
 
 impl Path {
+    pub(super) fn with_capacity(depth: usize) -> Self {
+        Self(Vec::with_capacity(depth))
+    }
+
     pub(super) fn push(&mut self, segment: Segment) {
         self.0.push(segment);
     }

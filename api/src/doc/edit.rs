@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Cell, Doc, Id, Kind, Node, Span};
+use super::{Cell, Doc, Id, Keys, Kind, Node, Span};
 
 /// A value to be written.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -125,6 +125,7 @@ impl Doc {
     }
 
     fn insert_child(&mut self, parent: Id, index: usize, child: Id) {
+        self.add_key(parent, child);
         let before = index
             .checked_sub(1)
             .and_then(|at| self.node(parent).children().nth(at))
@@ -216,6 +217,7 @@ impl Doc {
     pub fn clear(&mut self, id: Id, kind: Kind) {
         let cell = &mut self.cells[id.index()];
         (cell.kind, cell.a, cell.b) = (kind, Id::NONE.0, Id::NONE.0);
+        cell.keys = Keys::default();
     }
 
     /// Overwrites the value at a place, whatever it is part of.
@@ -393,8 +395,17 @@ impl Doc {
         }
     }
 
-    /// Appends a child; its own `next` must be unset.
+    /// Lets a parent know of the key of a new child.
+    #[inline]
+    pub(crate) fn add_key(&mut self, parent: Id, child: Id) {
+        let mut keys = self.cell(parent).keys;
+        keys.add(self.bytes(self.cell(child).key));
+        self.cells[parent.index()].keys = keys;
+    }
+
+    /// Appends a child; its key must be set, and its own `next` unset.
     pub(crate) fn link_last(&mut self, parent: Id, child: Id) {
+        self.add_key(parent, child);
         let cell = &mut self.cells[parent.index()];
         let last = Id(cell.b);
         cell.b = child.0;

@@ -3,7 +3,7 @@
 
 use std::collections::HashMap;
 
-use super::{Doc, Id, Kind, Node};
+use super::{Doc, Id, Kind};
 
 /// The entries of one object. Nobody else may change which entries it has until [`Self::finish`].
 pub(crate) struct Entries {
@@ -16,9 +16,10 @@ impl Entries {
     /// The entries of an object; of equal keys the last counts.
     pub(crate) fn of(doc: &Doc, object: Id) -> Self {
         let children = doc.node(object).children();
+        let room = children.clone().count() + 1;
         let mut entries = Self {
-            order: Vec::new(),
-            places: HashMap::new(),
+            order: Vec::with_capacity(room),
+            places: HashMap::with_capacity(room),
         };
         for child in children {
             entries.add(child.key(), child.id());
@@ -73,12 +74,4 @@ impl Entries {
             doc.link_last(object, child);
         }
     }
-}
-
-/// The values of an object by key, where one lookup after the other would cost too much.
-pub(super) fn by_key<'d>(object: Node<'d>) -> HashMap<&'d str, Node<'d>> {
-    object
-        .children()
-        .map(|child| (child.key(), child))
-        .collect()
 }

@@ -272,9 +272,9 @@ impl<'a> Parts<'a> {
             }
             Scale::Ten(exponent) => {
                 let exponent = i64::from(*exponent) - self.fraction.len() as i64;
-                let shifted = format!("{}{}", self.whole, self.fraction);
+                let shifted = self.whole.bytes().chain(self.fraction.bytes());
                 let kept = digits <= 18 && exponent >= -9 && exponent % 3 == 0;
-                kept && !shifted.ends_with("000")
+                kept && shifted.rev().take(3).ne(*b"000")
                     && !self.whole.starts_with('0')
                     && !last.is_empty()
             }

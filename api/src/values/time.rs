@@ -142,11 +142,10 @@ impl Reader<'_> {
     }
 
     fn digits(&mut self, count: usize, name: &'static str) -> Result<i64, ParseError> {
-        let digits = self
-            .rest
-            .get(..count)
-            .filter(|d| d.bytes().all(|b| b.is_ascii_digit()));
-        let value = digits.and_then(|digits| digits.parse().ok());
+        let append =
+            |value, byte: &u8| Some(value * 10 + i64::from(char::from(*byte).to_digit(10)?));
+        let digits = self.rest.as_bytes().get(..count);
+        let value = digits.and_then(|digits| digits.iter().try_fold(0, append));
         let value = value.ok_or_else(|| self.error(name))?;
         self.rest = &self.rest[count..];
         Ok(value)

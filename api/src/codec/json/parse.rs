@@ -76,7 +76,7 @@ pub fn parse(input: Vec<u8>) -> Result<Doc, SyntaxError> {
         unescaped: String::new(),
         cells,
         at: 0,
-        open: Vec::new(),
+        open: Vec::with_capacity(16),
     };
     parser.document()?;
     let mut text = parser.input;
@@ -192,6 +192,12 @@ impl Parser {
                 None => self.cells[open.id.index()].a = id.0,
             }
             open.last = id;
+            let (at, len) = (key.at as usize, key.len as usize);
+            let text = match at.checked_sub(self.input.len()) {
+                None => &self.input.as_bytes()[at..],
+                Some(at) => &self.unescaped.as_bytes()[at..],
+            };
+            self.cells[open.id.index()].keys.add(&text[..len]);
         }
         if matches!(kind, Kind::Object | Kind::List) {
             self.at += 1;

@@ -1,6 +1,6 @@
 //! The writer: compact, with Go's escapes (which include `<`, `>` and `&`).
 
-use crate::doc::{Kind, Node};
+use crate::doc::{Doc, Kind, Node, Span};
 
 /// Appends a value as compact JSON.
 pub fn write(node: Node<'_>, out: &mut Vec<u8>) {
@@ -10,7 +10,7 @@ pub fn write(node: Node<'_>, out: &mut Vec<u8>) {
         Kind::True => out.extend_from_slice(b"true"),
         Kind::Int => write_int(node.cell().as_int(), out),
         Kind::Number => out.extend_from_slice(node.as_number().unwrap_or("0").as_bytes()),
-        Kind::String => write_string(node.as_str().unwrap_or_default(), out),
+        Kind::String => write_span(node.doc(), node.cell().span(), out),
         Kind::List => {
             out.push(b'[');
             for (at, child) in node.children().enumerate() {
@@ -27,7 +27,7 @@ pub fn write(node: Node<'_>, out: &mut Vec<u8>) {
                 if at > 0 {
                     out.push(b',');
                 }
-                write_string(child.key(), out);
+                write_span(child.doc(), child.cell().key, out);
                 out.push(b':');
                 write(child, out);
             }
@@ -71,22 +71,41 @@ const SPECIAL: [bool; 256] = {
     table
 };
 
-/// How many bytes at the start need no attention, in whole words.
-fn plain_words(bytes: &[u8]) -> usize {
+/// How many bytes at the start of a word need no attention.
+fn plain_bytes(word: [u8; 8]) -> usize {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = 0x8080_8080_8080_8080;
-    // The classic test for a zero byte; it may err on the side of finding one.
-    let zero = |x: u64| x.wrapping_sub(ONES) & !x & HIGH;
-    let is_plain = |bytes: &[u8; 8]| {
-        let word = u64::from_le_bytes(*bytes);
-        let is = |byte: u8| zero(word ^ (ONES * u64::from(byte)));
-        // `<` and `>` differ in one bit.
-        let angles = zero((word & (ONES * 0xfd)) ^ (ONES * u64::from(b'<')));
-        let controls = word.wrapping_sub(ONES * 0x20) & !word & HIGH;
-        is(b'"') | is(b'\\') | is(b'&') | is(0xe2) | angles | controls == 0
+    // The classic test for a byte below a bound; it errs only behind one that is.
+    let below = |x: u64, bound: u64| x.wrapping_sub(ONES * bound) & !x & HIGH;
+    let word = u64::from_le_bytes(word);
+    let is = |byte: u8, ignored: u8| {
+        let [byte, ignored] = [byte | ignored, ignored].map(|one| ONES * u64::from(one));
+        below((word | ignored) ^ byte, 1)
     };
-    let (words, _) = bytes.as_chunks::<8>();
-    words.iter().take_while(|word| is_plain(word)).count() * 8
+    // `<` and `>` differ in one bit, as do `"` and `&`.
+    let found = is(b'<', 2) | is(b'"', 4) | is(b'\\', 0) | is(0xe2, 0) | below(word, 0x20);
+    found.trailing_zeros() as usize / 8
+}
+
+/// Appends a string of a document. Most are short and plain: they are copied in whole words, with whatever follows
+/// them in the document, and cut to length.
+fn write_span(doc: &Doc, span: Span, out: &mut Vec<u8>) {
+    let (start, len) = (out.len(), span.len as usize);
+    out.push(b'"');
+    let (words, _) = doc.text.as_bytes()[span.at as usize..].as_chunks::<8>();
+    for (at, word) in words.iter().enumerate() {
+        out.extend_from_slice(word);
+        let plain = plain_bytes(*word);
+        if at * 8 + plain >= len {
+            out.truncate(start + 1 + len);
+            return out.push(b'"');
+        }
+        if plain < 8 {
+            break;
+        }
+    }
+    out.truncate(start);
+    write_string(doc.slice(span), out);
 }
 
 /// Appends a JSON string.
@@ -96,7 +115,8 @@ pub fn write_string(text: &str, out: &mut Vec<u8>) {
     out.push(b'"');
     let mut start = 0;
     // Most texts need nothing, which is found out eight bytes at a time.
-    let plain = plain_words(bytes);
+    let words = bytes.as_chunks::<8>().0.iter();
+    let plain = words.take_while(|word| plain_bytes(**word) == 8).count() * 8;
     for (at, byte) in bytes.iter().enumerate().skip(plain) {
         if !SPECIAL[usize::from(*byte)] {
             continue;
@@ -151,4 +171,23 @@ pub(crate) fn float(value: f64) -> String {
         };
     }
     format!("{value}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_character_is_written_alike_wherever_it_stands_in_a_word() {
+        for character in ('\0'..='\u{ff}').chain(['\u{2028}', '€']) {
+            let mut alone = Vec::new();
+            write_string(&character.to_string(), &mut alone);
+            let alone = str::from_utf8(&alone[1..alone.len() - 1]).unwrap();
+            for before in (0..18).map(|count| "a".repeat(count)) {
+                let mut doc = Doc::new();
+                let id = doc.set_path(&["a key that follows"], &format!("{before}{character}"));
+                assert_eq!(doc.node(id).to_string(), format!("\"{before}{alone}\""));
+            }
+        }
+    }
 }

@@ -1,11 +1,13 @@
 //! Messages to documents.
 
+use std::borrow::Cow;
+
 use super::wire::{Reader, Value};
 use super::{Envelope, ProtobufError};
 use crate::codec::json;
 use crate::conform;
 use crate::doc::{Cell, Doc, Id, Kind, New};
-use crate::schema::{Field, SchemaOr, Shape, Type, kind};
+use crate::schema::{Field, Presence, SchemaOr, Shape, Type, kind};
 use crate::values::time::{self, Moment, Precision};
 use crate::values::{base64, duration};
 
@@ -13,7 +15,7 @@ use crate::values::{base64, duration};
 const MAX_DEPTH: usize = json::MAX_DEPTH / 4;
 
 /// Decodes a message of a type. The document still has to be made to conform: it has fields in the
-/// order of the wire, and zero values that JSON leaves out. Unknown tags are skipped.
+/// order of the wire, and some zero values that JSON leaves out. Unknown tags are skipped.
 ///
 /// # Errors
 ///
@@ -27,7 +29,7 @@ pub fn decode(bytes: &[u8], schema: &Type) -> Result<Doc, ProtobufError> {
         doc: &mut doc,
         depth: 0,
     }
-    .message(bytes, schema, [0; 3], 0, top)?;
+    .message(bytes, schema, 0, 0, top)?;
     Ok(doc)
 }
 
@@ -74,7 +76,7 @@ impl Decoder<'_> {
         &mut self,
         bytes: &[u8],
         schema: &Type,
-        prefix: [u8; 3],
+        prefix: u32,
         level: usize,
         object: Id,
     ) -> Outcome {
@@ -84,27 +86,39 @@ impl Decoder<'_> {
         }
         // Elements of a list follow one another: the list is looked up once.
         let mut open = (usize::MAX, Id::NONE);
+        let shift = 16 - 8 * level;
+        // Tags mostly ascend: the search goes on from the last one.
+        let (mut place, mut last, mut ascends) = (0, prefix, level == 0);
         let mut fields = Reader(bytes);
         while let Some((tag, value)) = fields.next()? {
             let Ok(tag) = u8::try_from(tag) else {
                 continue;
             };
-            let mut path = prefix;
-            path[level] = tag;
-            let at = |place: &u8| schema.fields[usize::from(*place)].wire_path();
-            let place = schema.by_tag.partition_point(|place| at(place) < path);
+            let path = prefix | u32::from(tag) << shift;
+            let is_first = ascends && path > last;
+            if path < last {
+                (place, ascends) = (0, false);
+            }
+            last = path;
+            let at = |place: &u8| path_of(&schema.fields[usize::from(*place)]);
+            let rest = schema.by_tag[place..].iter();
+            place += rest.take_while(|place| at(place) < path).count();
             let Some(position) = schema.by_tag.get(place).map(|place| usize::from(*place)) else {
                 continue;
             };
             let field = &schema.fields[position];
-            let found = field.wire_path();
+            let found = path_of(field);
             if found == path {
+                // Go writes what is zero. It matters only where it overwrites something.
+                if is_first && is_left_out(field, &value) {
+                    continue;
+                }
                 if open.0 != position {
                     open = (position, self.start(object, field));
                 }
                 self.field(value, field, schema, object, open.1)?;
             } else if level < 2
-                && found[..=level] == path[..=level]
+                && found >> shift == path >> shift
                 && let Value::Bytes(inner) = value
             {
                 self.message(inner, schema, path, level + 1, object)?;
@@ -168,18 +182,18 @@ impl Decoder<'_> {
     }
 
     fn entry(&mut self, bytes: &[u8], item: &Shape, map: Id) -> Outcome {
-        let mut key = String::new();
+        let mut key = &[][..];
         let mut made = None;
         let mut fields = Reader(bytes);
         while let Some((tag, value)) = fields.next()? {
             match (tag, value) {
-                (1, Value::Bytes(text)) => key = String::from_utf8_lossy(text).into_owned(),
+                (1, Value::Bytes(text)) => key = text,
                 (2, value) => made = self.value(value, item)?,
                 _ => {}
             }
         }
         let made = made.unwrap_or_else(|| self.doc.make(New::Null));
-        self.link(map, &key, made);
+        self.link(map, &lossy(key), made);
         Ok(())
     }
 
@@ -208,7 +222,7 @@ impl Decoder<'_> {
             }
             (Shape::Struct(schema), Value::Bytes(bytes)) => {
                 let id = self.doc.make(New::Object);
-                self.message(bytes, schema, [0; 3], 0, id)?;
+                self.message(bytes, schema, 0, 0, id)?;
                 id
             }
             (Shape::List(list), Value::Bytes(bytes)) => self.wrapped(bytes, &list.item)?,
@@ -233,7 +247,7 @@ impl Decoder<'_> {
 
     fn string(&mut self, bytes: &[u8]) -> Id {
         let at = self.doc.text.len();
-        self.doc.text.push_str(&String::from_utf8_lossy(bytes));
+        self.doc.text.push_str(&lossy(bytes));
         self.text_from(at)
     }
 
@@ -316,7 +330,7 @@ impl Decoder<'_> {
             match (tag, value) {
                 (tag, Value::Bytes(inner)) if tag == schema_tag => {
                     id = self.doc.make(New::Object);
-                    self.message(inner, schema, [0; 3], 0, id)?;
+                    self.message(inner, schema, 0, 0, id)?;
                 }
                 (1, Value::Varint(allows)) if self.doc.cell(id).kind != Kind::Object => {
                     self.doc.assign(id, allows != 0);
@@ -326,7 +340,7 @@ impl Decoder<'_> {
                         SchemaOr::Strings => self.string(inner),
                         _ => {
                             let item = self.doc.make(New::Object);
-                            self.message(inner, schema, [0; 3], 0, item)?;
+                            self.message(inner, schema, 0, 0, item)?;
                             item
                         }
                     };
@@ -358,9 +372,30 @@ impl Decoder<'_> {
         let id = self.doc.make(New::Object);
         self.doc.set(id, "kind", envelope.kind);
         self.doc.set(id, "apiVersion", envelope.api_version);
-        self.message(envelope.raw, schema, [0; 3], 0, id)?;
+        self.message(envelope.raw, schema, 0, 0, id)?;
         Ok(id)
     }
+}
+
+/// The tags that lead to a field as one number, which sorts as they do.
+fn path_of(field: &Field) -> u32 {
+    let [outer, middle, inner] = field.wire_path();
+    u32::from_be_bytes([0, outer, middle, inner])
+}
+
+/// Whether a value is a zero that JSON leaves out.
+fn is_left_out(field: &Field, value: &Value<'_>) -> bool {
+    let is_zero = matches!(
+        (&field.shape, value),
+        (Shape::String, Value::Bytes([]))
+            | (Shape::Bool | Shape::Int32 | Shape::Int64, Value::Varint(0))
+    );
+    is_zero && field.presence == Presence::NonZero
+}
+
+/// Bytes as text. Checking them is several times faster than mending them.
+fn lossy(bytes: &[u8]) -> Cow<'_, str> {
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 /// The bytes under tag 1.
@@ -385,4 +420,25 @@ fn numbers(bytes: &[u8]) -> Result<[i64; 3], ProtobufError> {
         }
     }
     Ok(found)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::conform::Unknown;
+    use crate::schema::type_named;
+
+    #[test]
+    fn tags_come_in_any_order_and_the_last_value_counts_though_it_is_zero() {
+        let schema = type_named("core/v1.EnvVar").unwrap();
+        for (message, want) in [
+            (&b"\x12\x01v\x0a\x01n"[..], r#"{"name":"n","value":"v"}"#),
+            (b"\x0a\x01n\x12\x01v\x12\x00", r#"{"name":"n"}"#),
+            (b"\x12\x01v\x0a\x01n\x12\x00", r#"{"name":"n"}"#),
+        ] {
+            let mut doc = decode(message, schema).unwrap();
+            conform::conform(&mut doc, schema, Unknown::Drop).unwrap();
+            assert_eq!(doc.to_string(), want);
+        }
+    }
 }

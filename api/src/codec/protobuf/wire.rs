@@ -27,6 +27,7 @@ pub(super) struct Reader<'a>(pub(super) &'a [u8]);
 
 impl<'a> Reader<'a> {
     /// The next tag and value; none at the end.
+    #[inline(always)]
     pub(super) fn next(&mut self) -> Result<Option<(u32, Value<'a>)>, ProtobufError> {
         if self.0.is_empty() {
             return Ok(None);
@@ -52,10 +53,9 @@ impl<'a> Reader<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], ProtobufError> {
-        let (head, rest) = self
-            .0
-            .split_at_checked(len)
-            .ok_or(ProtobufError::Truncated)?;
+        let Some((head, rest)) = self.0.split_at_checked(len) else {
+            return Err(ProtobufError::Truncated);
+        };
         self.0 = rest;
         Ok(head)
     }
@@ -66,7 +66,17 @@ impl<'a> Reader<'a> {
             .map_err(|_| ProtobufError::Truncated)
     }
 
+    #[inline]
     pub(super) fn varint(&mut self) -> Result<u64, ProtobufError> {
+        let [byte @ ..0x80, rest @ ..] = self.0 else {
+            return self.long_varint();
+        };
+        self.0 = rest;
+        Ok(u64::from(*byte))
+    }
+
+    #[cold]
+    fn long_varint(&mut self) -> Result<u64, ProtobufError> {
         let mut value = 0;
         for shift in (0..64).step_by(7) {
             let [byte] = self.array()?;
