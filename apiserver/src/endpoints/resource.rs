@@ -112,6 +112,7 @@ async fn try_answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Outcome<Reply> {
     Ok(reply)
 }
 
+/// All but a get goes on in a box: each request would else carry, and copy, the room that the largest needs.
 async fn dispatch(
     api: &Arc<Api>,
     row: &Arc<Row>,
@@ -120,7 +121,7 @@ async fn dispatch(
 ) -> Outcome<Reply> {
     let info = call.info;
     if !info.subresource.is_empty() {
-        return subresource::answer(api, call, body).await;
+        return Box::pin(subresource::answer(api, call, body)).await;
     }
     let verb = &*info.verb;
     if !row.resource.verbs.contains(&verb) {
@@ -130,17 +131,17 @@ async fn dispatch(
     let has_shapes = row.stored.is_some() || verb != "create";
     let (shape, form) = settle(call, has_shapes)?;
     if row.stored.is_none() {
-        return super::virtual_kinds::answer(call, body, shape, form).await;
+        return Box::pin(super::virtual_kinds::answer(call, body, shape, form)).await;
     }
     match verb {
         "get" => get::get(call, shape, form).await,
-        "list" => list::list(call, shape, form).await,
-        "watch" => watch::watch(api, row, call, shape, form).await,
-        "create" => write::create(call, body, shape, form).await,
-        "update" => write::update(call, body, shape, form).await,
-        "patch" => write::patch(call, body, shape, form).await,
-        "delete" => write::delete(call, body, shape, form).await,
-        "deletecollection" => write::delete_collection(call, body, shape, form).await,
+        "list" => Box::pin(list::list(call, shape, form)).await,
+        "watch" => Box::pin(watch::watch(api, row, call, shape, form)).await,
+        "create" => Box::pin(write::create(call, body, shape, form)).await,
+        "update" => Box::pin(write::update(call, body, shape, form)).await,
+        "patch" => Box::pin(write::patch(call, body, shape, form)).await,
+        "delete" => Box::pin(write::delete(call, body, shape, form)).await,
+        "deletecollection" => Box::pin(write::delete_collection(call, body, shape, form)).await,
         other => Err(Status::method_not_supported(call.of(), other).into()),
     }
 }

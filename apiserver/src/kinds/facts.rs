@@ -267,7 +267,7 @@ pub(crate) fn drop_gated(
     new: &mut Doc,
     old: Option<&Doc>,
     gate: &str,
-    holders: fn(At<'_>) -> Vec<At<'_>>,
+    holders: impl Fn(At<'_>) -> Vec<At<'_>>,
     fields: &[&'static str],
 ) {
     let users = |doc: &Doc| -> Vec<Id> {

@@ -278,46 +278,39 @@ pub(crate) fn prepare_template(new: &mut Doc, path: &[&'static str], old: Option
 
 /// The same for the spec at a path.
 fn drop_disabled_of(new: &mut Doc, path: &[&'static str], old: Option<&Doc>) {
-    let before = old.map(|old| At::root(old).path(path));
-    let has = |check: &dyn Fn(At<'_>) -> bool| before.is_some_and(check);
-    let mut gone: Vec<(Id, &'static str)> = Vec::new();
-    let now = At::root(new).path(path);
-    let mut drop = |at: At<'_>, field: &'static str| {
-        if at.has(field) {
-            gone.extend(at.node().map(|node| (node.id(), field)));
-        }
-    };
-    let is_off = |gate| !gates::is_on(gate);
-    if is_off("GenericWorkload") && !has(&|spec| spec.has("schedulingGroup")) {
-        drop(now, "schedulingGroup");
-    }
-    let signals = |spec: At<'_>| walk::all_containers(spec).any(has_stop_signal);
-    if is_off("ContainerStopSignals") && !has(&signals) {
-        for container in walk::all_containers(now).filter(|at| has_stop_signal(*at)) {
-            // A lifecycle that holds nothing else goes too; one that came empty stays.
-            match container.get("lifecycle").len() {
-                1 => drop(container, "lifecycle"),
-                _ => drop(container.get("lifecycle"), "stopSignal"),
-            }
-        }
-    }
+    let (gate, fields) = ("GenericWorkload", ["schedulingGroup"]);
+    drop_gated(new, old, gate, |top| vec![top.path(path)], &fields);
     for (gate, source) in [
         ("ClusterTrustBundleProjection", "clusterTrustBundle"),
         ("PodCertificateRequest", "podCertificate"),
     ] {
-        if is_off(gate) && !has(&|spec| projections(spec).any(|at| at.has(source))) {
-            for projection in projections(now) {
-                drop(projection, source);
-            }
-        }
+        drop_gated(
+            new,
+            old,
+            gate,
+            |top| projections(top.path(path)).collect(),
+            &[source],
+        );
     }
-    for (object, field) in gone {
-        new.remove(object, field);
+    let signals = stop_signals(At::root(new).path(path));
+    let had_any = |old: &Doc| !stop_signals(At::root(old).path(path)).is_empty();
+    if !signals.is_empty() && !gates::is_on("ContainerStopSignals") && !old.is_some_and(had_any) {
+        for (object, field) in signals {
+            new.remove(object, field);
+        }
     }
 }
 
-fn has_stop_signal(container: At<'_>) -> bool {
-    container.get("lifecycle").has("stopSignal")
+/// Where a spec names signals. A lifecycle that holds nothing else counts as a whole.
+fn stop_signals(spec: At<'_>) -> Vec<(Id, &'static str)> {
+    let found = walk::all_containers(spec).filter_map(|container| {
+        let lifecycle = Some(container.get("lifecycle")).filter(|at| at.has("stopSignal"))?;
+        Some(match lifecycle.len() {
+            1 => (container.node()?.id(), "lifecycle"),
+            _ => (lifecycle.node()?.id(), "stopSignal"),
+        })
+    });
+    found.collect()
 }
 
 fn projections<'d>(spec: At<'d>) -> impl Iterator<Item = At<'d>> {

@@ -230,7 +230,7 @@ fn step<'d>(at: Node<'d>, key: &str) -> Option<Node<'d>> {
 
 /// A document as canonical JSON.
 pub fn write(doc: &Doc) -> Vec<u8> {
-    let mut out = Vec::with_capacity(1024);
+    let mut out = Vec::with_capacity(doc.size_hint());
     json::write(doc.root(), &mut out);
     out
 }

@@ -35,10 +35,20 @@ enum Node<V> {
     Inner(Inner<V>),
 }
 
-#[derive(Debug, Clone)]
+#[derive(Debug)]
 struct Leaf<V> {
     keys: Keys,
     values: Vec<V>,
+}
+
+/// A leaf is copied only to be changed: with room for one more entry it need not be copied again.
+impl<V: Clone> Clone for Leaf<V> {
+    fn clone(&self) -> Self {
+        Leaf {
+            keys: self.keys.with_room(),
+            values: with_room(&self.values, 1),
+        }
+    }
 }
 
 /// `separators[i]` is above every key of `children[i]` and at most the first of `children[i + 1]`.
@@ -372,7 +382,14 @@ impl<V: Clone> Inner<V> {
     }
 }
 
-/// Makes room for one more without doubling: nodes are copied at their exact size all the time,
+/// A copy that has room for some more.
+fn with_room<T: Clone>(values: &[T], more: usize) -> Vec<T> {
+    let mut copy = Vec::with_capacity(values.len() + more);
+    copy.extend_from_slice(values);
+    copy
+}
+
+/// Makes room for one more without doubling: nodes are copied at about their size all the time,
 /// so that spare room would mostly be waste.
 fn grow<T>(values: &mut Vec<T>) {
     if values.len() == values.capacity() {

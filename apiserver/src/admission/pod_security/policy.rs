@@ -70,10 +70,10 @@ impl Policy {
         let (audit, _) = labels.rule("audit", Level::Privileged);
         let (mut warn, _) = labels.rule("warn", Level::Privileged);
         // Nobody says what to warn of: of what is forbidden.
-        let has = |key: &str| labels.labels.entry(&format!("{PREFIX}{key}")).is_some();
-        if has_enforced && !has("warn") && enforce.level > warn.level {
+        let has = |suffix| labels.find("warn", suffix).is_some();
+        if has_enforced && !has("") && enforce.level > warn.level {
             warn.level = enforce.level;
-            if !has("warn-version") {
+            if !has("-version") {
                 warn.version = enforce.version;
             }
         }
@@ -97,14 +97,20 @@ struct Labels<'d> {
     errors: Vec<FieldError>,
 }
 
-impl Labels<'_> {
+impl<'d> Labels<'d> {
+    fn find(&self, mode: &str, suffix: &str) -> Option<At<'d>> {
+        let rest = |key: &'d str| key.strip_prefix(PREFIX)?.strip_prefix(mode);
+        self.labels
+            .items()
+            .find(|at| rest(at.key()) == Some(suffix))
+    }
+
     /// The rule of a mode, and whether its level is told; `failed` is the level of a label that cannot
     /// be read.
     fn rule(&mut self, mode: &str, failed: Level) -> (Rule, bool) {
         let mut rule = Rule::NONE;
         let mut is_told = false;
-        let key = format!("{PREFIX}{mode}");
-        if let Some(label) = self.labels.entry(&key) {
+        if let Some(label) = self.find(mode, "") {
             let level = match label.str() {
                 "privileged" => Some(Level::Privileged),
                 "baseline" => Some(Level::Baseline),
@@ -114,25 +120,20 @@ impl Labels<'_> {
             is_told = level.is_some();
             rule.level = level.unwrap_or(failed);
             if !is_told {
-                self.complain(
-                    &key,
-                    label,
-                    "must be one of privileged, baseline, restricted",
-                );
+                self.complain(label, "must be one of privileged, baseline, restricted");
             }
         }
-        let key = format!("{key}-version");
-        if let Some(label) = self.labels.entry(&key) {
+        if let Some(label) = self.find(mode, "-version") {
             match version(label.str()) {
                 Some(version) => rule.version = version,
-                None => self.complain(&key, label, r#"must be "latest" or "v1.x""#),
+                None => self.complain(label, r#"must be "latest" or "v1.x""#),
             }
         }
         (rule, is_told)
     }
 
-    fn complain(&mut self, key: &str, label: At<'_>, why: &str) {
-        let field = format!("metadata.labels[{key}]");
+    fn complain(&mut self, label: At<'_>, why: &str) {
+        let field = format!("metadata.labels[{}]", label.key());
         self.errors
             .push(FieldError::invalid(field, label.str(), why));
     }

@@ -1,8 +1,7 @@
 //! Fields that old clients and nodes call something else: both names say the same.
 
-use api::doc::{Doc, New};
+use api::doc::{Doc, New, Node};
 
-use crate::kinds::facts::remove_path;
 use crate::validation::At;
 
 const INIT_CONTAINER_ANNOTATIONS: [&str; 4] = [
@@ -14,18 +13,20 @@ const INIT_CONTAINER_ANNOTATIONS: [&str; 4] = [
 
 /// Of whatever has the `metadata` and `spec` of a pod, at a path.
 pub(crate) fn unify(doc: &mut Doc, path: &[&'static str]) {
-    let at = |below: &[&'static str]| -> Vec<&'static str> { [path, below].concat() };
-    for key in INIT_CONTAINER_ANNOTATIONS {
-        remove_path(doc, &at(&["metadata", "annotations", key]));
+    let annotations = At::root(doc).path(path).path(&["metadata", "annotations"]);
+    if let Some(annotations) = annotations.node().map(Node::id) {
+        for key in INIT_CONTAINER_ANNOTATIONS {
+            doc.remove(annotations, key);
+        }
     }
-    let spec = At::root(doc).path(&at(&["spec"]));
+    let spec = At::root(doc).path(path).get("spec");
     let (name, alias) = (spec.get("serviceAccountName"), spec.get("serviceAccount"));
     if name.str() == alias.str() {
         return;
     }
     let name = if name.is_empty() { alias } else { name }.str().to_string();
     for field in ["serviceAccountName", "serviceAccount"] {
-        doc.set_path(&at(&["spec", field]), &name);
+        doc.set_path(&[path, &["spec", field]].concat(), &name);
     }
 }
 

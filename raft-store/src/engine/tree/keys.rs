@@ -33,6 +33,15 @@ impl Keys {
         Err(low)
     }
 
+    /// A copy that has room for one more of the usual length.
+    pub(super) fn with_room(&self) -> Keys {
+        let usual = self.bytes.len().div_ceil(self.len().max(1));
+        Keys {
+            bytes: super::with_room(&self.bytes, usual),
+            ends: super::with_room(&self.ends, 1),
+        }
+    }
+
     /// Appends one.
     pub(crate) fn push(&mut self, key: &[u8]) {
         self.bytes.extend_from_slice(key);

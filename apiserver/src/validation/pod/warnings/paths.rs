@@ -29,6 +29,9 @@ pub(super) fn overlaps(volumes: At<'_>) -> Vec<String> {
             ("downwardAPI", "", "DownwardAPI"),
         ] {
             let at = volume.get(source);
+            if !at.has("items") {
+                continue;
+            }
             let told = match field {
                 "" => what.to_string(),
                 field => format!("{what} {:?}", at.get(field).str()),
@@ -112,9 +115,10 @@ fn tell(volume: &str, what: &str, files: Vec<File>, warnings: &mut Vec<String>) 
 }
 
 fn overlap(one: &File, other: &File) -> bool {
-    let below = |path: &str| format!("{path}/");
+    let is_within = |path: &str, above: &str| {
+        let rest = path.strip_prefix(above);
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
     let (path, known) = (&one.path, &other.path);
-    !path.is_empty()
-        && !known.is_empty()
-        && (below(known).starts_with(&below(path)) || below(path).starts_with(&below(known)))
+    !path.is_empty() && !known.is_empty() && (is_within(known, path) || is_within(path, known))
 }
