@@ -158,9 +158,9 @@ impl FieldManager<'_> {
 
     /// What `manager` comes to own by an update, and what others lose.
     fn track(&self, managed: &mut Managed, old: &Doc, new: &Doc, manager: &str) {
-        let changes = self.dispossess(managed, None, [old, new], |_, _, _| {});
-        let mut mine = changes.changed;
-        mine.subtract(&changes.removed);
+        let mut mine = self
+            .dispossess(managed, None, [old, new], |_, _, _| {})
+            .changed;
         mine.drop_fields(&UNOWNED);
         if !mine.is_empty() {
             let owned = managed
@@ -213,9 +213,10 @@ impl FieldManager<'_> {
         conform(&mut new, self.schema, Unknown::Keep).map_err(|error| {
             ApplyError::Invalid(format!(
                 "failed to convert new object ({}) to proper version: unable to convert \
-                 unstructured object to {}: {error}",
-                self.named(new.root()),
+                 unstructured object to {}: {}",
+                self.named(config.root()),
                 go_kind(self.api_version, self.kind),
+                error.unstructured,
             ))
         })?;
         if manager == "kubectl" {

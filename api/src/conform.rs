@@ -41,6 +41,19 @@ pub fn conform(doc: &mut Doc, schema: &Type, unknown: Unknown) -> Result<Vec<Str
     Ok(pass.strict)
 }
 
+/// Makes a document what upstream would read back from its store. That holds protobuf, which cannot tell an
+/// empty list or map from none: both are `null` where they are always written. Unknown fields are kept.
+///
+/// # Errors
+///
+/// As [`conform`].
+pub fn conform_stored(doc: &mut Doc, schema: &Type) -> Result<(), TypeError> {
+    let top = doc.top();
+    let mut pass = Pass::new(doc, Unknown::Keep);
+    pass.forgets_empty = true;
+    pass.structure(top, schema, None)
+}
+
 /// Adds what Go always writes to an object of the program's own making.
 pub(crate) fn complete(doc: &mut Doc, object: Id, schema: &Type) {
     let done = Pass::new(doc, Unknown::Keep).structure(object, schema, None);
@@ -50,6 +63,8 @@ pub(crate) fn complete(doc: &mut Doc, object: Id, schema: &Type) {
 struct Pass<'d> {
     doc: &'d mut Doc,
     unknown: Unknown,
+    /// Empty lists and maps become `null`.
+    forgets_empty: bool,
     path: Path,
     strict: Vec<Strict>,
     /// A stack of frames: for each open struct where its fields are, for each open map its entries.
@@ -70,6 +85,7 @@ impl<'d> Pass<'d> {
         Self {
             doc,
             unknown,
+            forgets_empty: false,
             path: Path::with_capacity(16),
             strict: Vec::new(),
             slots: Vec::with_capacity(192),
@@ -78,7 +94,7 @@ impl<'d> Pass<'d> {
 
     fn structure(&mut self, id: Id, schema: &Type, at: Maybe<'_>) -> Result<(), TypeError> {
         if self.doc.cell(id).kind != Kind::Object {
-            return Err(self.mismatch(id, at, &schema.go_name()));
+            return Err(self.no_struct(id, at, schema));
         }
         let frame = self.slots.len();
         self.slots.resize(frame + schema.fields.len(), Id::NONE);
@@ -170,6 +186,13 @@ impl<'d> Pass<'d> {
             self.value(id, shape, Some(at))?;
             self.path.pop();
         }
+        if self.forgets_empty
+            && presence == Presence::Always
+            && matches!(shape, Shape::List(_) | Shape::Map(_))
+            && self.doc.node(id).is_empty()
+        {
+            self.doc.assign(id, New::Null);
+        }
         Ok(presence != Presence::NonZero || !self.doc.is_zero(id))
     }
 
@@ -195,7 +218,7 @@ impl<'d> Pass<'d> {
         match self.doc.cell(id).kind {
             Kind::List => {}
             Kind::Null => return Ok(()),
-            _ => return Err(self.mismatch_shape(id, at, shape)),
+            _ => return Err(self.mismatch(id, at, shape)),
         }
         let mut next = self.doc.cell(id).first();
         let mut index = 0;
@@ -231,7 +254,7 @@ impl<'d> Pass<'d> {
         match self.doc.cell(id).kind {
             Kind::Object => {}
             Kind::Null => return Ok(()),
-            _ => return Err(self.mismatch_shape(id, at, shape)),
+            _ => return Err(self.mismatch(id, at, shape)),
         }
         let frame = self.slots.len();
         let children = self.doc.node(id).children();
@@ -267,7 +290,7 @@ impl<'d> Pass<'d> {
         match (self.doc.cell(id).kind, or) {
             (Kind::Object, _) => self.structure(id, schema, at),
             (Kind::True | Kind::False, SchemaOr::Bool) => Ok(()),
-            (_, SchemaOr::Bool) => Err(TypeError("boolean or JSON schema expected".to_string())),
+            (_, SchemaOr::Bool) => Err(TypeError::own("boolean or JSON schema expected")),
             (Kind::List, _) if self.doc.node(id).is_empty() => {
                 self.doc.assign(id, New::Null);
                 Ok(())

@@ -78,7 +78,7 @@ pub fn encode(doc: &Doc, schema: &Type, encoding: Encoding) -> Vec<u8> {
 pub fn finish_json(json: &mut Vec<u8>, is_pretty: bool) {
     if is_pretty {
         let compact = std::mem::take(json);
-        json::indent(&compact, json);
+        json::indent(&compact, 2, json);
     }
     json.push(b'\n');
 }

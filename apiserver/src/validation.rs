@@ -23,11 +23,14 @@
 //! ```
 //!
 //! - [`At`], [`errors`] and [`mod@place`]: the vocabulary
+//! - `internal`, `diff`: values, and what differs between them, as errors show them
 //! - [`labels`]: labels, annotations and selectors; [`meta`]: `metadata` of every object
 //! - [`pod`]: pods, templates of pods and their parts; [`claim`]: what claims a volume
 
 pub mod claim;
+pub(crate) mod diff;
 pub mod errors;
+pub(crate) mod internal;
 pub mod labels;
 pub mod meta;
 mod place;

@@ -350,8 +350,7 @@ fn every_value_is_judged_by_its_type() {
             r#"{"metadata":{"name":"j"},"spec":{"parallelism":1.5}}"#
         ),
         "failed to convert new object (/j; batch/v1, Kind=Job) to proper version: unable to convert \
-         unstructured object to batch/v1, Kind=Job: json: cannot unmarshal number 1.5 into Go struct \
-         field JobSpec.spec.parallelism of type int32"
+         unstructured object to batch/v1, Kind=Job: cannot convert float64 to int32"
     );
 }
 

@@ -3,21 +3,36 @@
 use std::fmt;
 
 use super::{Maybe, Pass};
-use crate::doc::{Id, Span};
-use crate::schema::{GoType, Shape};
+use crate::doc::{Id, Kind, Node, Span};
+use crate::schema::{GoType, Shape, Type};
+use crate::values::go;
 
 /// More are not collected.
 pub(crate) const MOST: usize = 100;
 
-/// A value that is not what the type says; its text is Go's.
+/// A value that is not what the type says; it displays as Go's JSON decoder tells it.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct TypeError(pub String);
+pub struct TypeError {
+    pub(super) json: String,
+    /// As upstream's `FromUnstructured` tells it, which reads the results of strategic merge patches and of apply.
+    pub unstructured: String,
+}
+
+impl TypeError {
+    /// The complaint of a type that decodes itself, which is the same whoever asks it to.
+    pub(super) fn own(why: impl fmt::Display) -> Self {
+        Self {
+            json: why.to_string(),
+            unstructured: why.to_string(),
+        }
+    }
+}
 
 impl std::error::Error for TypeError {}
 
 impl fmt::Display for TypeError {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        out.write_str(&self.0)
+        out.write_str(&self.json)
     }
 }
 
@@ -99,34 +114,72 @@ impl Pass<'_> {
         path
     }
 
-    pub(super) fn mismatch_shape(&self, id: Id, at: Maybe<'_>, shape: &Shape) -> TypeError {
-        let go_type = GoType {
-            shape,
-            field: at.map(|place| place.field),
+    /// The error about a value of the wrong kind, or a number that the shape cannot hold.
+    pub(super) fn mismatch(&self, id: Id, at: Maybe<'_>, shape: &Shape) -> TypeError {
+        let node = self.doc.node(id);
+        let field = at.map(|place| place.field);
+        let go_type = match shape {
+            Shape::IntOrString => "int32".to_string(),
+            Shape::Time | Shape::MicroTime | Shape::Duration => "string".to_string(),
+            _ => GoType { shape, field }.to_string(),
         };
-        self.mismatch(id, at, &go_type.to_string())
+        let value = match (node.kind(), shape) {
+            (
+                Kind::Int | Kind::Number,
+                Shape::Int32 | Shape::Int64 | Shape::Float | Shape::IntOrString,
+            ) => format!("number {node}"),
+            (kind, _) => kind.go_name().to_string(),
+        };
+        let found = reflected(node);
+        let unstructured = match (shape, node.kind()) {
+            (Shape::List(_) | Shape::Bytes, _) => format!("cannot restore slice from {found}"),
+            (Shape::Map(_), _) => format!("cannot restore map from {found}"),
+            (Shape::String, Kind::Int)
+            | (Shape::Int32 | Shape::Int64 | Shape::Float, Kind::Int | Kind::Number) => {
+                format!("cannot convert {found} to {go_type}")
+            }
+            (Shape::String, _) => "unrecognized type: string".to_string(),
+            (Shape::Bool | Shape::Int32 | Shape::Int64 | Shape::Float, _) => {
+                format!("unrecognized type: {go_type}")
+            }
+            _ => self.cannot_unmarshal(&value, None, &go_type),
+        };
+        let json = self.cannot_unmarshal(&value, at, &go_type);
+        TypeError { json, unstructured }
     }
 
-    /// The error about a value of the wrong kind.
-    pub(super) fn mismatch(&self, id: Id, at: Maybe<'_>, go_type: &str) -> TypeError {
-        let value = self.doc.cell(id).kind.go_name();
-        self.cannot_unmarshal(value, at, go_type)
+    /// The error about what is no object where a struct is wanted.
+    pub(super) fn no_struct(&self, id: Id, at: Maybe<'_>, schema: &Type) -> TypeError {
+        let node = self.doc.node(id);
+        TypeError {
+            json: self.cannot_unmarshal(node.kind().go_name(), at, &schema.go_name()),
+            unstructured: format!("cannot restore struct from: {}", reflected(node)),
+        }
     }
 
-    pub(super) fn cannot_unmarshal(&self, value: &str, at: Maybe<'_>, go_type: &str) -> TypeError {
+    fn cannot_unmarshal(&self, value: &str, at: Maybe<'_>, go_type: &str) -> String {
         let mut path = String::new();
         for segment in &self.path.0 {
             if let Segment::Field(key) = segment {
                 dotted(&mut path, self.key_text(*key));
             }
         }
-        TypeError(match at {
+        match at {
             None => format!("json: cannot unmarshal {value} into Go value of type {go_type}"),
             Some(place) => format!(
                 "json: cannot unmarshal {value} into Go struct field {}.{path} of type {go_type}",
                 place.owner.name,
             ),
-        })
+        }
+    }
+}
+
+/// The kind of a value as Go's reflection names it.
+fn reflected(node: Node<'_>) -> &'static str {
+    match node.kind() {
+        Kind::List => "slice",
+        Kind::Object => "map",
+        _ => go::type_name(node),
     }
 }
 

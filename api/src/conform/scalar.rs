@@ -16,32 +16,23 @@ impl Pass<'_> {
             (Shape::Float, Kind::Int) => Ok(()),
             (Shape::Float, Kind::Number) => self.float(id, shape, at),
             (Shape::Bytes, Kind::String) => self.bytes(id),
+            (Shape::Bytes, Kind::List) => self.listed_bytes(id, shape, at),
             // What sets no time is null wherever it stands.
             (Shape::Bytes | Shape::Time | Shape::MicroTime, Kind::Null) => Ok(()),
             (Shape::Time, Kind::String) => self.time(id, Precision::Seconds),
             (Shape::MicroTime, Kind::String) => self.time(id, Precision::Micros),
             (Shape::Duration, Kind::String) => self.duration(id),
-            (Shape::Time | Shape::MicroTime | Shape::Duration, _) => {
-                Err(self.mismatch(id, at, "string"))
-            }
             (Shape::Quantity, _) => self.quantity(id),
             (Shape::IntOrString, Kind::String) => Ok(()),
-            (Shape::IntOrString, Kind::Int | Kind::Number) => {
-                let node = self.doc.node(id);
-                match node.as_i64().map(i32::try_from) {
-                    Some(Ok(_)) => Ok(()),
-                    _ => Err(self.cannot_unmarshal(&format!("number {node}"), at, "int32")),
-                }
-            }
-            (Shape::IntOrString, _) => Err(self.mismatch(id, at, "int32")),
-            _ => Err(self.mismatch_shape(id, at, shape)),
+            (Shape::IntOrString, Kind::Int | Kind::Number) => self.integer(id, shape, at),
+            _ => Err(self.mismatch(id, at, shape)),
         }
     }
 
     fn integer(&mut self, id: Id, shape: &Shape, at: Maybe<'_>) -> Result<(), TypeError> {
         let node = self.doc.node(id);
         let fits = node.as_i64().is_some_and(|value| match shape {
-            Shape::Int32 => i32::try_from(value).is_ok(),
+            Shape::Int32 | Shape::IntOrString => i32::try_from(value).is_ok(),
             _ => true,
         });
         if fits {
@@ -51,21 +42,13 @@ impl Pass<'_> {
             self.doc.assign(id, New::Int(0));
             return Ok(());
         }
-        let go_type = crate::schema::GoType {
-            shape,
-            field: at.map(|place| place.field),
-        };
-        Err(self.cannot_unmarshal(&format!("number {node}"), at, &go_type.to_string()))
+        Err(self.mismatch(id, at, shape))
     }
 
     fn float(&mut self, id: Id, shape: &Shape, at: Maybe<'_>) -> Result<(), TypeError> {
         let node = self.doc.node(id);
         let Some(value) = node.as_f64().filter(|value| value.is_finite()) else {
-            let go_type = crate::schema::GoType {
-                shape,
-                field: at.map(|place| place.field),
-            };
-            return Err(self.cannot_unmarshal(&format!("number {node}"), at, &go_type.to_string()));
+            return Err(self.mismatch(id, at, shape));
         };
         set_float(self.doc, id, value);
         Ok(())
@@ -73,7 +56,10 @@ impl Pass<'_> {
 
     fn bytes(&mut self, id: Id) -> Result<(), TypeError> {
         let text = self.doc.node(id).as_str().unwrap_or_default();
-        let bytes = base64::decode(text).map_err(|error| TypeError(error.to_string()))?;
+        let bytes = base64::decode(text).map_err(|error| TypeError {
+            json: error.to_string(),
+            unstructured: format!("error decoding from json: {error}"),
+        })?;
         if text.len() != bytes.len().div_ceil(3) * 4 {
             let mut canonical = String::new();
             base64::encode(&bytes, &mut canonical);
@@ -82,9 +68,21 @@ impl Pass<'_> {
         Ok(())
     }
 
+    /// Go takes a list of numbers for bytes, too.
+    fn listed_bytes(&mut self, id: Id, shape: &Shape, at: Maybe<'_>) -> Result<(), TypeError> {
+        let items = self.doc.node(id).children();
+        let bytes = items.map(|item| u8::try_from(item.as_i64()?).ok());
+        let bytes: Option<Vec<u8>> = bytes.collect();
+        let bytes = bytes.ok_or_else(|| self.mismatch(id, at, shape))?;
+        let mut text = String::new();
+        base64::encode(&bytes, &mut text);
+        self.doc.assign(id, New::Str(&text));
+        Ok(())
+    }
+
     fn time(&mut self, id: Id, precision: Precision) -> Result<(), TypeError> {
         let text = self.doc.node(id).as_str().unwrap_or_default();
-        let moment = time::parse(text, precision).map_err(|error| TypeError(error.to_string()))?;
+        let moment = time::parse(text, precision).map_err(TypeError::own)?;
         if moment == time::UNSET {
             self.doc.assign(id, New::Null);
             return Ok(());
@@ -104,7 +102,7 @@ impl Pass<'_> {
 
     fn duration(&mut self, id: Id) -> Result<(), TypeError> {
         let text = self.doc.node(id).as_str().unwrap_or_default();
-        let nanos = duration::parse(text).map_err(|error| TypeError(error.to_string()))?;
+        let nanos = duration::parse(text).map_err(TypeError::own)?;
         let canonical = duration::format(nanos);
         if canonical != text {
             self.overwrite(id, Kind::String, &canonical);
@@ -123,7 +121,7 @@ impl Pass<'_> {
             }
         };
         // Most are a few digits and a suffix that is kept as it is.
-        let parsed = Quantity::parse(text.trim()).map_err(|error| TypeError(error.to_string()))?;
+        let parsed = Quantity::parse(text.trim()).map_err(TypeError::own)?;
         if node.kind() == Kind::String && parsed.is_written_as(text) {
             return Ok(());
         }

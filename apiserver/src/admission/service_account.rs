@@ -157,7 +157,11 @@ async fn account_of(attempt: &Attempt<'_>, pod: At<'_>) -> Outcome<Arc<Object>> 
         group: "",
         name: "serviceaccount",
     };
-    let lost = Status::not_found(of, name).message;
+    // Upstream's client does not even ask for a name that is no segment of a path.
+    let lost = match api::name::path_segment(name).join(" ").as_str() {
+        "" => Status::not_found(of, name).message,
+        why => format!("invalid resource name {name:?}: [{why}]"),
+    };
     Err(attempt.forbidden(format!(
         "error looking up service account {namespace}/{name}: {lost}"
     )))

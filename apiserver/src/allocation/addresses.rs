@@ -64,7 +64,8 @@ pub(super) fn give(
                 let address = free(call, new, family)?;
                 set(new, at, &address);
                 hold(call, new, &address, along)?;
-            } else if !before.contains(&asked) {
+            } else if at >= before.len() {
+                // Validation refuses another address in the place of one that it has.
                 judge(call, new, &asked)?;
                 hold(call, new, &asked, along)?;
             }

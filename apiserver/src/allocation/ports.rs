@@ -124,7 +124,7 @@ pub(super) fn give(
         now: Vec::new(),
     };
     if needs_ports {
-        giving.each_port(new)?;
+        giving.each_port(new, old)?;
     }
     giving.health_check(new, old)?;
     for port in giving
@@ -147,7 +147,7 @@ pub(super) fn give(
 }
 
 impl Giving<'_, '_> {
-    fn each_port(&mut self, new: &mut Doc) -> Outcome<()> {
+    fn each_port(&mut self, new: &mut Doc, old: Option<&Doc>) -> Outcome<()> {
         let allocates = spec(new).get("type").str() == "NodePort"
             || spec(new).get("allocateLoadBalancerNodePorts").opt_flag() != Some(false);
         // What the same port gets for another protocol.
@@ -169,6 +169,13 @@ impl Giving<'_, '_> {
                 0 => self.next().map_err(|why| {
                     Status::internal(format!("failed to allocate a nodePort: {why}"))
                 })?,
+                // Only an update may give one port of nodes to different ports of the service.
+                asked if given.get(&number) == Some(&asked) => asked,
+                asked
+                    if old.is_some_and(|old| self.now.contains(&asked) || leads_to(old, asked)) =>
+                {
+                    asked
+                }
                 asked => {
                     let judged = self.take(asked);
                     judged.or_else(|why| {
@@ -217,9 +224,6 @@ impl Giving<'_, '_> {
 
     /// Takes a port that is asked for.
     fn take(&mut self, port: i64) -> Result<(), String> {
-        if self.before.contains(&port) || self.now.contains(&port) {
-            return Ok(());
-        }
         if !self.range.contains(&port) {
             return Err(format!(
                 "provided port is not in the valid range. The range of valid ports is {}-{}",
@@ -227,7 +231,7 @@ impl Giving<'_, '_> {
                 self.range.end()
             ));
         }
-        if self.taken.contains(&port) {
+        if !self.is_free(port) {
             return Err("provided port is already allocated".to_string());
         }
         self.now.push(port);
@@ -245,17 +249,24 @@ impl Giving<'_, '_> {
             };
             let start = self.call.api.seams.rng.next_u64().checked_rem(size);
             let start = from + i64::try_from(start.unwrap_or_default()).unwrap_or_default();
-            let is_free = |port: &i64| {
-                let held = [&self.before, &self.now];
-                !self.taken.contains(port) && held.iter().all(|held| !held.contains(port))
-            };
-            if let Some(port) = (start..=to).chain(from..start).find(is_free) {
+            let mut all = (start..=to).chain(from..start);
+            if let Some(port) = all.find(|port| self.is_free(*port)) {
                 self.now.push(port);
                 return Ok(port);
             }
         }
         Err("range is full")
     }
+
+    fn is_free(&self, port: i64) -> bool {
+        !(self.taken.contains(&port) || self.before.contains(&port) || self.now.contains(&port))
+    }
+}
+
+/// Whether a port of nodes leads to one of a service's own, which that of its health check does not.
+fn leads_to(service: &Doc, node_port: i64) -> bool {
+    let mut ports = spec(service).get("ports").items();
+    ports.any(|port| port.get("nodePort").int() == node_port)
 }
 
 fn set_port(new: &mut Doc, port: Id, number: i64) {

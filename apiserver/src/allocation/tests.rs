@@ -231,3 +231,41 @@ async fn what_others_did_to_allocations_is_put_right() {
         "nothing was left to do"
     );
 }
+
+#[tokio::test]
+async fn a_service_has_a_port_of_nodes_for_one_purpose_and_keeps_its_address() {
+    let server = Server::start().await;
+    server.namespace("a").await;
+    let with = |udp: u16, health: u16| {
+        format!(
+            r#"{{"metadata":{{"name":"s"}},"spec":{{"type":"LoadBalancer","externalTrafficPolicy":"Local","healthCheckNodePort":{health},
+            "ports":[{{"name":"a","port":1,"nodePort":30001}},{{"name":"b","port":{udp},"protocol":"UDP","nodePort":30001}}]}}}}"#
+        )
+    };
+    let want = "Service \"s\" is invalid: spec.ports[1].nodePort: Invalid value: 30001: provided port is already allocated";
+    assert_eq!(
+        server.create(SERVICES, &with(2, 30002)).await.refusal(),
+        (422, want)
+    );
+    let want = "Internal error occurred: failed to allocate requested HealthCheck NodePort 30001: provided port is already allocated";
+    assert_eq!(
+        server.create(SERVICES, &with(1, 30001)).await.refusal(),
+        (500, want)
+    );
+    server.create(SERVICES, &with(1, 30002)).await.ok();
+
+    let one = format!("{SERVICES}/s");
+    server.ask("PATCH", &one, &with(2, 30002)).await.ok();
+    let onto_health = r#"{"spec":{"ports":[{"port":1,"nodePort":30002}]}}"#;
+    let want = "Service \"s\" is invalid: spec.ports[0].nodePort: Invalid value: 30002: provided port is already allocated";
+    assert_eq!(
+        server.ask("PATCH", &one, onto_health).await.refusal(),
+        (422, want)
+    );
+    let moved = r#"{"spec":{"clusterIP":"192.0.2.1"}}"#;
+    let want = "Service \"s\" is invalid: spec.clusterIPs[0]: Invalid value: [\"192.0.2.1\"]: may not change once set";
+    assert_eq!(
+        server.ask("PATCH", &one, moved).await.refusal(),
+        (422, want)
+    );
+}

@@ -99,7 +99,7 @@ impl Build {
         }
         let (mut compact, mut body) = (Vec::new(), Vec::new());
         json::write(doc.root(), &mut compact);
-        json::indent(&compact, &mut body);
+        json::indent(&compact, 2, &mut body);
         Document::ok("application/json", body)
     }
 }

@@ -15,6 +15,7 @@ mod reach;
 mod reads;
 mod scales;
 mod smallest;
+mod updates;
 mod versions;
 mod wrong_fields;
 

@@ -1,6 +1,7 @@
 //! apiextensions.k8s.io: definitions of custom resources. What all versions have in common upstream
 //! judges, and tells, as if it stood in the spec itself.
 
+mod formats;
 mod paths;
 mod schema;
 mod structural;
@@ -11,9 +12,9 @@ use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::name;
 
-use super::facts::{Facts, Generation, Status, dns_1035_label};
+use super::facts::{Facts, Generation, Raw, Status, dns_1035_label};
 use super::webhook;
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, internal, same};
 
 const APPROVED: &str = "api-approved.kubernetes.io";
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
@@ -44,6 +45,11 @@ pub const DEFINITION: Facts = Facts {
     create: |_, new, errors| definition(errors, new, None),
     update: |_, new, old, errors| definition(errors, new, Some(old)),
     sub_update: |_, new, _, errors| names(errors, new.path(&["status", "acceptedNames"])),
+    warnings: |cx, new, old, told| {
+        if cx.subresource.is_empty() {
+            formats::warn(new, old, told);
+        }
+    },
     ..Facts::PLAIN
 };
 
@@ -128,14 +134,14 @@ fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, leave: schema::L
         .items()
         .all(|version| seen.insert(version.get("name").str()))
     {
-        errors.invalid(versions, "must contain unique version names");
+        invalid_versions(errors, spec, "must contain unique version names");
     }
     let storage = versions
         .items()
         .filter(|version| version.get("storage").flag());
     if storage.count() != 1 {
         let detail = "must have exactly one version marked as storage version";
-        errors.invalid(versions, detail);
+        invalid_versions(errors, spec, detail);
     }
     // Upstream has the first name once more, in a field from before v1.
     let first = versions.items().next().map(|version| version.get("name"));
@@ -178,6 +184,27 @@ fn is_common(spec: At<'_>, part: &'static str) -> bool {
     parts
         .next()
         .is_none_or(|first| parts.all(|other| same(first, other)))
+}
+
+/// The versions are shown without what they have in common.
+fn invalid_versions(errors: &mut Errors, spec: At<'_>, detail: &str) {
+    const TYPE: &str = "apiextensions/v1.CustomResourceDefinitionVersion";
+    let versions = spec.get("versions");
+    if versions.is_empty() {
+        return errors.invalid(versions, detail);
+    }
+    let mut common = PARTS.to_vec();
+    common.retain(|(part, _)| is_common(spec, part));
+    let mut shown = Vec::new();
+    for version in versions.items().filter_map(At::node) {
+        let mut doc = Doc::new();
+        let own = doc.graft(version);
+        for (part, _) in &common {
+            doc.remove(own, part);
+        }
+        shown.push(internal::of_type(TYPE, At::of(doc.node(own))).0);
+    }
+    errors.invalid_value(versions, Raw(format!("[{}]", shown.join(","))), detail);
 }
 
 fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
@@ -416,22 +443,18 @@ fn stored_versions(errors: &mut Errors, new: At<'_>) {
         return errors.invalid(stored, "must have at least one stored version");
     }
     let versions = new.path(&["spec", "versions"]);
-    for version in versions
-        .items()
-        .filter(|version| version.get("storage").flag())
-    {
-        let version = version.get("name").str();
-        if !stored.contains(version) {
-            errors.invalid(stored, format!("must have the storage version {version}"));
+    let mut known = HashSet::new();
+    for version in versions.items() {
+        let name = version.get("name").str();
+        // A stored version answers for the first of its name only.
+        let is_stored = known.insert(name) && stored.contains(name);
+        if version.get("storage").flag() && !is_stored {
+            errors.invalid(stored, format!("must have the storage version {name}"));
         }
     }
-    let known: Vec<&str> = versions
-        .items()
-        .map(|version| version.get("name").str())
-        .collect();
     for version in stored
         .items()
-        .filter(|version| !known.contains(&version.str()))
+        .filter(|version| !known.contains(version.str()))
     {
         let v = version.str();
         errors.invalid(
@@ -494,7 +517,7 @@ fn is_url(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{Case, cases, prepared_create};
+    use crate::kinds::testing::{Case, cases, prepared_create, warnings};
 
     const GOOD: &str = r#"{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"foos.a.b"},"spec":{
         "group":"a.b","scope":"Namespaced","names":{"plural":"foos","singular":"foo","kind":"Foo","listKind":"FooList","shortNames":["f"]},
@@ -539,7 +562,9 @@ mod tests {
                 Case::create(
                     "spec versions 0 storage",
                     "false",
-                    &["spec.versions: Invalid value: …"],
+                    &[
+                        r#"spec.versions: Invalid value: [{"Name":"v1","Served":true,"Storage":false,"Deprecated":false,"DeprecationWarning":null,"Schema":null,"Subresources":null,"AdditionalPrinterColumns":null,"SelectableFields":null}]: must have exactly one version marked as storage version"#,
+                    ],
                 ),
                 Case::create(
                     "spec versions 0 schema",
@@ -652,6 +677,17 @@ mod tests {
                 ),
             ],
         );
+    }
+
+    #[test]
+    fn new_unknown_formats_are_warned_of() {
+        let with = |name: &str| GOOD.replace(r#""k":{"#, &format!(r#""k":{{"format":"{name}","#));
+        let odd = with("int32");
+        let want = [r#"unrecognized format "int32""#];
+        assert_eq!(warnings(&DEFINITION, &odd, None), want);
+        assert_eq!(warnings(&DEFINITION, &odd, Some(GOOD)), want);
+        assert!(warnings(&DEFINITION, &odd, Some(&odd)).is_empty());
+        assert!(warnings(&DEFINITION, &with("date-time"), None).is_empty());
     }
 
     #[test]

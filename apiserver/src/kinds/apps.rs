@@ -9,7 +9,7 @@ use api::field::FieldError;
 use api::name;
 
 use super::facts::{Facts, Generation, Status};
-use super::pod::prepare_template;
+use super::pod::{aliases, prepare_template};
 use crate::registry::strategy::{Cx, Dependents};
 use crate::validation::errors::NOT_NEGATIVE;
 use crate::validation::pod::{PodOptions, validate_template, warnings as pod_warnings};
@@ -39,6 +39,7 @@ const NO_MATCH: &str = "`selector` does not match template `labels`";
 /// What these kinds have in common.
 const WORKLOAD: Facts = Facts {
     generation: Generation::Of(&["spec"]),
+    decoded: |new| aliases::unify(new, &TEMPLATE),
     prepare_create: |_, new| prepare_template(new, &TEMPLATE, None),
     prepare_update: |_, new, old| prepare_template(new, &TEMPLATE, Some(old)),
     warnings: |cx, new, old, told| {
@@ -78,6 +79,7 @@ static REPLICATION_CONTROLLER: Facts = Facts {
 /// PodTemplates.
 static POD_TEMPLATE: Facts = Facts {
     generation: Generation::Of(&["template"]),
+    decoded: |new| aliases::unify(new, &["template"]),
     prepare_create: |_, new| prepare_template(new, &["template"], None),
     prepare_update: |_, new, old| prepare_template(new, &["template"], Some(old)),
     create: |_, new, errors| {

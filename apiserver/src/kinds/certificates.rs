@@ -3,17 +3,17 @@
 
 use std::collections::HashSet;
 
-use api::doc::{Doc, Kind, New};
+use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::values::base64;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::facts::{Facts, items_at, keep, remove_path};
+use super::facts::{Facts, Raw, items_at, keep, remove_path};
 use super::pem::{self, Block};
 use crate::registry::strategy::Cx;
-use crate::validation::pod::{projected::signer_name, unified_diff};
-use crate::validation::{At, Errors, same};
+use crate::validation::pod::projected::signer_name;
+use crate::validation::{At, Errors, diff, internal, same};
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 const EXPIRATION_MIN: i64 = 600;
@@ -281,7 +281,7 @@ fn update(cx: &Cx<'_>, new: At<'_>, old: At<'_>, errors: &mut Errors) {
                 .zip(&before)
                 .all(|(now, before)| same(*now, *before))
         {
-            let diff = unified_diff::diff(At::root(&listed(&before)), At::root(&listed(&now)));
+            let diff = diff::unified(&listed(&before), &listed(&now));
             let detail = format!("updates may not modify a condition of type {kind:?}\n{diff}");
             forbid(errors, "conditions", detail);
         }
@@ -306,14 +306,10 @@ fn of_kind<'d>(csr: At<'d>, kind: &str) -> Vec<At<'d>> {
         .collect()
 }
 
-fn listed(conditions: &[At<'_>]) -> Doc {
-    let mut doc = Doc::new();
-    doc.clear(doc.top(), Kind::List);
-    for node in conditions.iter().filter_map(|condition| condition.node()) {
-        let copy = doc.graft(node);
-        doc.push_id(doc.top(), copy);
-    }
-    doc
+fn listed(conditions: &[At<'_>]) -> Raw {
+    const TYPE: &str = "certificates/v1.CertificateSigningRequestCondition";
+    let shown = conditions.iter().map(|at| internal::of_type(TYPE, *at).0);
+    Raw(format!("[{}]", Vec::from_iter(shown).join(",")))
 }
 
 fn request_complaint(encoded: &str) -> Option<String> {

@@ -25,7 +25,6 @@ const HINTS_MAX: usize = 8;
 /// What is particular about endpoint slices.
 pub const ENDPOINT_SLICE: Facts = Facts {
     generation: Generation::Of(&["addressType", "endpoints", "ports"]),
-    null_if_empty: &[&["endpoints"], &["ports"]],
     prepare_create: |_, new| drop_topology(new, None),
     prepare_update: |_, new, old| {
         drop_topology(new, Some(old));
@@ -223,7 +222,7 @@ fn warn(new: At<'_>, old: Option<At<'_>>, warnings: &mut Vec<String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::kinds::testing::{Case, cases, prepared_create, prepared_update};
+    use crate::kinds::testing::{Case, cases, prepared_update};
 
     const GOOD: &str = r#"{"apiVersion":"discovery.k8s.io/v1","kind":"EndpointSlice","metadata":{"name":"a","generation":1},
         "addressType":"IPv4","endpoints":[{"addresses":["10.0.0.1"],"hostname":"h","nodeName":"n",
@@ -296,9 +295,6 @@ mod tests {
         assert_eq!(endpoint.get("nodeName").str(), "n");
         assert!(!endpoint.has("deprecatedTopology"));
         assert_eq!(At::root(&made).path(&["metadata", "generation"]).int(), 2);
-        let empty = r#"{"addressType":"IPv4","endpoints":[],"ports":[]}"#;
-        let made = prepared_create(&ENDPOINT_SLICE, empty).to_string();
-        assert!(made.contains(r#""endpoints":null,"ports":null"#), "{made}");
         let labelled = GOOD.replace(r#""generation":1"#, r#""generation":1,"labels":{"a":"b"}"#);
         let made = prepared_update(&ENDPOINT_SLICE, "", &labelled, GOOD);
         assert_eq!(At::root(&made).path(&["metadata", "generation"]).int(), 2);

@@ -1,7 +1,7 @@
 //! A strategy that is mostly facts: what a kind resets, what counts its generation, which functions
 //! judge it.
 
-use api::doc::{Doc, Id, New, Node};
+use api::doc::{Doc, Id, Node};
 use api::field::FieldError;
 use api::{gates, name};
 
@@ -58,8 +58,6 @@ pub struct Facts {
     pub status: Status,
     /// The status endpoint may not change metadata.
     pub status_keeps_metadata: bool,
-    /// Lists that are `null` when they are empty: upstream's store keeps no others, and they are always shown.
-    pub null_if_empty: Paths,
     /// What a decoder of the kind does beyond its type.
     pub decoded: fn(&mut Doc),
     /// What it does to a new object besides.
@@ -95,7 +93,6 @@ impl Facts {
         generation: Generation::None,
         status: Status::Plain,
         status_keeps_metadata: false,
-        null_if_empty: &[],
         decoded: |_| {},
         prepare_create: |_, _| {},
         prepare_update: |_, _, _| {},
@@ -109,15 +106,6 @@ impl Facts {
         accompany: |_, _, _| {},
         reset_fields: None,
     };
-
-    fn forget_empty_lists(&self, new: &mut Doc) {
-        for path in self.null_if_empty {
-            let list = new.root().path(path);
-            if list.is_some_and(|list| list.is_empty()) {
-                new.set_path(path, New::Null);
-            }
-        }
-    }
 
     fn restore_status_or_spec(&self, cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
         if matches!(self.status, Status::Plain) {
@@ -161,13 +149,11 @@ impl Strategy for Facts {
         if matches!(self.generation, Generation::Of(_) | Generation::First) {
             new.set_path(&["metadata", "generation"], 1);
         }
-        self.forget_empty_lists(new);
         (self.prepare_create)(cx, new);
     }
 
     fn prepare_update(&self, cx: &Cx<'_>, new: &mut Doc, old: &Doc) {
         self.restore_status_or_spec(cx, new, old);
-        self.forget_empty_lists(new);
         (self.prepare_update)(cx, new, old);
         if let Generation::Of(fields) | Generation::Later(fields) = self.generation {
             let (now, before) = (At::root(new), At::root(old));

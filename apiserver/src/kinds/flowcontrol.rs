@@ -9,7 +9,7 @@ use api::name;
 
 use super::facts::{Facts, Generation, Status, label, subdomain};
 use super::lists::texts;
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, internal, same};
 
 const EXEMPT: &str = "exempt";
 const PRECEDENCE_MAX: i64 = 10_000;
@@ -120,11 +120,10 @@ fn schema(errors: &mut Errors, new: At<'_>) {
     }
     let method = spec.get("distinguisherMethod");
     let known = ["ByNamespace", "ByUser"];
-    if let Some(node) = method.node()
-        && !known.contains(&method.get("type").str())
-    {
+    if method.is_set() && !known.contains(&method.get("type").str()) {
         let path = errors.path(method.get("type"));
-        errors.push(FieldError::not_supported(path, node, &known));
+        let shown = internal::of_type("flowcontrol/v1.FlowDistinguisherMethod", method);
+        errors.push(FieldError::not_supported(path, shown, &known));
     }
     let level = spec.path(&["priorityLevelConfiguration", "name"]);
     if errors.need(level, "must reference a priority level") {

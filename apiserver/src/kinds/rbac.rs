@@ -16,7 +16,6 @@ const NAMED: Facts = Facts {
 
 /// What is particular about roles.
 pub const ROLE: Facts = Facts {
-    null_if_empty: &[&["rules"]],
     create: |_, new, errors| rules(errors, new, true),
     update: |_, new, _, errors| rules(errors, new, true),
     ..NAMED
@@ -24,7 +23,6 @@ pub const ROLE: Facts = Facts {
 
 /// What is particular about cluster roles.
 pub const CLUSTER_ROLE: Facts = Facts {
-    null_if_empty: &[&["rules"]],
     create: |_, new, errors| cluster_role(errors, new, None),
     update: |_, new, old, errors| cluster_role(errors, new, Some(old)),
     ..NAMED

@@ -135,7 +135,10 @@ impl Patch {
             doc.set(top, "apiVersion", named_version);
         }
         let found = conform(&mut doc, schema, Unknown::Drop);
-        let found = found.map_err(|error| invalid(error.to_string()))?;
+        let found = found.map_err(|error| match self.kind {
+            PatchKind::Strategic => invalid(error.unstructured),
+            _ => invalid(error.to_string()),
+        })?;
         let strict: Vec<Strict> = self.strict.iter().cloned().chain(found).collect();
         call.judge_strict(&strict, invalid)?;
         if named_version != version {

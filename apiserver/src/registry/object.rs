@@ -2,7 +2,7 @@
 
 use api::apply::{FieldManager, Set};
 use api::codec::{Encoding, Incoming, strict_decoding_error};
-use api::conform::{Strict, Unknown, conform};
+use api::conform::{Strict, Unknown, conform, conform_stored};
 use api::convert::convert;
 use api::defaults;
 use api::doc::Doc;
@@ -151,13 +151,13 @@ impl Call<'_> {
         }
     }
 
-    /// Makes a document canonical and sets defaults.
+    /// Makes a document what is stored of it, defaults included.
     ///
     /// # Errors
     ///
     /// If the document is not of the type.
     pub fn finish(&self, doc: &mut Doc, schema: &Type) -> Outcome<()> {
-        canonical(doc, schema)?;
+        conform_stored(doc, schema).map_err(|error| Status::bad_request(error.to_string()))?;
         defaults::apply(doc, schema, &self.now);
         Ok(())
     }

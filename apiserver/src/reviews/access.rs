@@ -8,7 +8,7 @@ use super::selectors::{self, Selectors};
 use super::{new_status, texts};
 use crate::authorization::{Attributes, Authorizer, Decision};
 use crate::user::User;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, internal};
 
 /// As upstream's errors name the kind: not at all.
 const KIND: Qualified<'static> = Qualified {
@@ -111,7 +111,7 @@ fn spec_errors(review: &Doc, has_subject: bool) -> Vec<FieldError> {
     match (resource, path) {
         (Some(_), Some(path)) => errors.push(FieldError::invalid(
             "spec.nonResourceAttributes",
-            path,
+            internal::of_type("authorization/v1.NonResourceAttributes", At::of(path)),
             "cannot be specified in combination with resourceAttributes",
         )),
         (None, None) => errors.push(FieldError::invalid(

@@ -87,7 +87,7 @@ async fn questions_that_make_no_sense() {
             .await
             .unwrap_err()
             .message,
-        ".authorization.k8s.io \"\" is invalid: [spec.nonResourceAttributes: Invalid value: {\"path\":\"/\"}: cannot be specified in combination with resourceAttributes, spec.resourceAttributes.fieldSelector.requirements: Required value: when spec.resourceAttributes.fieldSelector is specified, requirements or rawSelector is required]"
+        ".authorization.k8s.io \"\" is invalid: [spec.nonResourceAttributes: Invalid value: {\"Path\":\"/\",\"Verb\":\"\"}: cannot be specified in combination with resourceAttributes, spec.resourceAttributes.fieldSelector.requirements: Required value: when spec.resourceAttributes.fieldSelector is specified, requirements or rawSelector is required]"
     );
     let mut local = question(r#"{"resourceAttributes":{"namespace":"b","verb":"get"},"user":"x"}"#);
     local.set_path(&["metadata", "namespace"], "a");

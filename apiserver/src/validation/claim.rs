@@ -6,6 +6,7 @@ use api::name;
 
 use super::errors::NOT_POSITIVE;
 use super::{At, Errors, labels};
+use crate::kinds::facts::Raw;
 use crate::registry::strategy::{dns_label, dns_subdomain};
 use crate::validation::pod::walk::quantity;
 
@@ -91,15 +92,16 @@ fn data_sources(errors: &mut Errors, at: At<'_>, options: Options) {
     if !source.is_set() || !reference.is_set() {
         return;
     }
-    let path = format!("{}.dataSource", errors.path(at));
+    // Upstream shows a path here, which has no field that JSON sees.
+    let shown = Raw("{}".to_string());
     let differs = ["apiGroup", "kind", "name"]
         .iter()
         .any(|field| source.get(field).str() != reference.get(field).str());
     if !reference.get("namespace").is_empty() {
         let detail = "may not be specified when dataSourceRef.namespace is specified";
-        errors.invalid_value(at, path.as_str(), detail);
+        errors.invalid_value(at, shown, detail);
     } else if differs {
-        errors.invalid_value(at, path.as_str(), "must match dataSourceRef");
+        errors.invalid_value(at, shown, "must match dataSourceRef");
     }
 }
 

@@ -8,7 +8,7 @@ use api::field::{FieldError, FieldErrorKind, Shown};
 use api::name;
 use api::schema::{Link, Type};
 
-use super::place::{Place, Places};
+use super::place::Places;
 use super::{At, same};
 
 /// What upstream says of fields that may not change.
@@ -60,25 +60,26 @@ impl Errors {
 
     /// The path of a field.
     pub fn path(&mut self, at: At<'_>) -> String {
-        self.place(at).path
+        self.places_of(at).path(at)
     }
 
-    fn place(&mut self, at: At<'_>) -> Place {
+    fn places_of(&mut self, at: At<'_>) -> &Places {
         let doc = at.doc();
         let known = self.places.iter().position(|places| places.knows(doc));
         let index = known.unwrap_or_else(|| {
             self.places.push(Places::of(doc, self.schema.clone()));
             self.places.len() - 1
         });
-        self.places[index].find(at)
+        &self.places[index]
     }
 
     fn add(&mut self, kind: FieldErrorKind, at: At<'_>, detail: impl Into<String>) {
-        let place = self.place(at);
+        let places = self.places_of(at);
+        let (field, value) = (places.path(at), Some(places.shown(at)));
         self.found.push(FieldError {
             kind,
-            field: place.path,
-            value: Some(place.shown),
+            field,
+            value,
             detail: detail.into(),
         });
     }
@@ -136,6 +137,17 @@ impl Errors {
         }
     }
 
+    /// A field over which a check itself fails.
+    pub fn internal(&mut self, at: At<'_>, detail: impl Into<String>) {
+        let field = self.path(at);
+        self.found.push(FieldError {
+            kind: FieldErrorKind::Internal,
+            field,
+            value: None,
+            detail: detail.into(),
+        });
+    }
+
     /// A field that must be set.
     pub fn required(&mut self, at: At<'_>, detail: impl Into<String>) {
         let path = self.path(at);
@@ -162,7 +174,7 @@ impl Errors {
     pub fn not_supported(&mut self, at: At<'_>, known: &[&str]) {
         let path = self.path(at);
         let mut error = FieldError::not_supported(path, "", known);
-        error.value = Some(self.place(at).shown);
+        error.value = Some(self.places_of(at).shown(at));
         self.found.push(error);
     }
 

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use api::at::shown;
-use api::doc::{Doc, Id, Kind};
+use api::doc::{Doc, Id, Kind, Node};
 use api::schema::{self, Field, Link, Presence, Shape, Type};
 
-use super::At;
+use super::{At, internal};
 
 /// The places of a document's values: for each what it is part of, and its index there.
 pub(super) struct Places {
@@ -14,14 +14,6 @@ pub(super) struct Places {
     document: *const Doc,
     parents: HashMap<Id, (Id, usize)>,
     schema: Option<Link<Type>>,
-}
-
-/// A field as errors tell it.
-pub(super) struct Place {
-    /// Such as `spec.containers[0].name`.
-    pub(super) path: String,
-    /// Its value, or its zero value.
-    pub(super) shown: String,
 }
 
 impl Places {
@@ -48,7 +40,17 @@ impl Places {
         std::ptr::eq(self.document, doc)
     }
 
-    pub(super) fn find(&self, at: At<'_>) -> Place {
+    /// Such as `spec.containers[0].name`.
+    pub(super) fn path(&self, at: At<'_>) -> String {
+        self.walk(at).path
+    }
+
+    /// A field's value, or its zero value.
+    pub(super) fn shown(&self, at: At<'_>) -> String {
+        self.walk(at).shown(at.node())
+    }
+
+    fn walk(&self, at: At<'_>) -> Walk<'_> {
         let (nearest, missing) = at.nearest();
         let doc = nearest.doc();
         let mut walk = Walk {
@@ -68,13 +70,7 @@ impl Places {
         for name in missing {
             walk.step(Kind::Object, 0, name);
         }
-        Place {
-            shown: match at.node() {
-                Some(node) => shown(node),
-                None => walk.zero().to_string(),
-            },
-            path: walk.path,
-        }
+        walk
     }
 }
 
@@ -136,21 +132,15 @@ impl<'t> Walk<'t> {
         }
     }
 
-    /// Go's zero value as JSON.
-    fn zero(&self) -> &'static str {
-        if matches!(
-            self.presence,
-            Some(Presence::Pointer | Presence::PointerNull)
-        ) {
-            return "null";
-        }
-        match self.shape {
-            None if self.structure.is_some() => "{}",
-            Some(Shape::Bool) => "false",
-            Some(Shape::Int32 | Shape::Int64 | Shape::Float | Shape::IntOrString) => "0",
-            Some(Shape::List(_) | Shape::Map(_) | Shape::Time | Shape::MicroTime) => "null",
-            Some(Shape::Quantity) => "\"0\"",
-            _ => "\"\"",
+    fn shown(&self, node: Option<Node<'_>>) -> String {
+        match (node, self.structure, self.shape) {
+            (None, ..) if self.presence.is_some_and(internal::is_pointer) => "null".to_string(),
+            (_, Some(of), _) => internal::structure(of, node),
+            (None, None, shape) => internal::zero(shape.unwrap_or(&Shape::String)),
+            (Some(node), None, Some(shape)) if node.kind() != Kind::String => {
+                internal::value(shape, node)
+            }
+            (Some(node), None, _) => shown(node),
         }
     }
 }

@@ -18,7 +18,6 @@ pub(crate) mod security;
 pub(crate) mod spec;
 pub(crate) mod status;
 pub(crate) mod template;
-pub(crate) mod unified_diff;
 pub(crate) mod update;
 pub(crate) mod volumes;
 pub(crate) mod walk;

@@ -1,8 +1,8 @@
 //! JSON for people: an indented form of what the writer wrote.
 
-/// Appends compact JSON with a line for every member, indented by two blanks a level. What is no
+/// Appends compact JSON with a line for every member, indented by `width` blanks a level. What is no
 /// JSON comes out as some text.
-pub fn indent(compact: &[u8], out: &mut Vec<u8>) {
+pub fn indent(compact: &[u8], width: usize, out: &mut Vec<u8>) {
     let mut depth = 0;
     let mut in_string = false;
     let mut bytes = compact.iter().copied().peekable();
@@ -22,12 +22,12 @@ pub fn indent(compact: &[u8], out: &mut Vec<u8>) {
                 if let Some(end) = bytes.next_if(|next| matches!(next, b'}' | b']')) {
                     out.push(end);
                 } else {
-                    depth += 1;
+                    depth += width;
                     new_line(depth, out);
                 }
             }
             b'}' | b']' => {
-                depth = usize::saturating_sub(depth, 1);
+                depth = usize::saturating_sub(depth, width);
                 new_line(depth, out);
                 out.push(byte);
             }
@@ -47,7 +47,7 @@ pub fn indent(compact: &[u8], out: &mut Vec<u8>) {
 
 fn new_line(depth: usize, out: &mut Vec<u8>) {
     out.push(b'\n');
-    out.resize(out.len() + 2 * depth, b' ');
+    out.resize(out.len() + depth, b' ');
 }
 
 #[cfg(test)]
@@ -59,6 +59,7 @@ mod tests {
         let mut out = Vec::new();
         indent(
             br#"{"a":[1,{"b":"x, \"{y}: z"}],"c":{},"d":[],"e":null}"#,
+            2,
             &mut out,
         );
         let want = r#"{

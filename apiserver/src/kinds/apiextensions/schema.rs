@@ -106,10 +106,34 @@ pub(super) fn validate(errors: &mut Errors, at: At<'_>, has_status: bool, leave:
     if at.get("nullable").flag() {
         errors.forbidden(at.get("nullable"), "nullable cannot be true at the root");
     }
-    if !leave.not_structural {
+    // Upstream cannot make out a structure then, and leaves it at what the walk says.
+    let denies =
+        |at: At<'_>| at.get("x-kubernetes-preserve-unknown-fields").opt_flag() == Some(false);
+    if !leave.not_structural && !all(at).into_iter().any(denies) {
         structural::validate(errors, at);
     }
     walk(errors, at, Inside::default());
+}
+
+/// A schema and those in it, each before its parts.
+pub(super) fn all(root: At<'_>) -> Vec<At<'_>> {
+    let (mut found, mut todo) = (Vec::new(), vec![root]);
+    while let Some(at) = todo.pop() {
+        if at.is_empty() || is_list(at) || at.opt_flag().is_some() {
+            continue;
+        }
+        found.push(at);
+        let start = todo.len();
+        todo.push(at.get("items"));
+        for junctor in ["allOf", "anyOf", "oneOf"] {
+            todo.extend(at.get(junctor).items());
+        }
+        todo.push(at.get("not"));
+        todo.extend(at.get("properties").items());
+        todo.push(at.get("additionalProperties"));
+        todo[start..].reverse();
+    }
+    found
 }
 
 /// Where a schema stands.

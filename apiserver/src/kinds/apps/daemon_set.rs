@@ -7,7 +7,7 @@ use super::{
     matches, options, template_warnings, value_of,
 };
 use crate::kinds::facts::{Facts, Status};
-use crate::kinds::pod::prepare_template;
+use crate::kinds::pod::{aliases, prepare_template};
 use crate::registry::strategy::Cx;
 use crate::validation::pod::validate_template;
 use crate::validation::{At, Errors, labels, same};
@@ -24,6 +24,10 @@ pub(super) static DAEMON_SET: Facts = Facts {
     status: Status::Own(
         r#"{"currentNumberScheduled":0,"numberMisscheduled":0,"desiredNumberScheduled":0,"numberReady":0}"#,
     ),
+    decoded: |new| {
+        aliases::unify(new, &TEMPLATE);
+        new.set_path(&TEMPLATE_GENERATION, &template_generation(new).to_string());
+    },
     prepare_create: |_, new| {
         prepare_template(new, &TEMPLATE, None);
         let asked = template_generation(new);

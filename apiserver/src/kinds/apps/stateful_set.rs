@@ -8,7 +8,7 @@ use super::{
     is_empty, keeps_running, matches, options, strict_selector, template_warnings, value_of,
 };
 use crate::kinds::facts::{Facts, Status, items_at, keep, remove_path};
-use crate::kinds::pod::prepare_template;
+use crate::kinds::pod::{aliases, prepare_template};
 use crate::registry::strategy::{Cx, dns_label};
 use crate::validation::pod::options::fails;
 use crate::validation::pod::template::metadata;
@@ -32,6 +32,10 @@ const MUTABLE: [&str; 7] = [
 pub(super) static STATEFUL_SET: Facts = Facts {
     name: dns_label,
     status: Status::Own(r#"{"replicas":0,"availableReplicas":0}"#),
+    decoded: |new| {
+        aliases::unify(new, &TEMPLATE);
+        type_claims(new);
+    },
     prepare_create: |_, new| prepare(new, None),
     prepare_update: |cx, new, old| {
         if cx.subresource != "status" {
@@ -57,8 +61,12 @@ fn prepare(new: &mut Doc, old: Option<&Doc>) {
     if !gates::is_on("MaxUnavailableStatefulSet") && !old.is_some_and(has_it) {
         remove_path(new, &MAX_UNAVAILABLE);
     }
-    let claims: Vec<Id> = items_at(new, &CLAIMS);
-    for claim in claims {
+    type_claims(new);
+}
+
+/// Templates of claims say what they are, whether or not the client did.
+fn type_claims(new: &mut Doc) {
+    for claim in items_at(new, &CLAIMS) {
         new.set(claim, "kind", "PersistentVolumeClaim");
         new.set(claim, "apiVersion", "v1");
     }

@@ -112,7 +112,7 @@ fn deployments() {
                 "spec strategy",
                 r#"{"type":"x"}"#,
                 &[
-                    r#"spec.strategy: Unsupported value: {"type":"x"}: supported values: "Recreate", "RollingUpdate""#,
+                    r#"spec.strategy: Unsupported value: {"Type":"x","RollingUpdate":null}: supported values: "Recreate", "RollingUpdate""#,
                 ],
             ),
             Case::create(
@@ -344,14 +344,14 @@ fn stateful_sets() {
                 "spec updateStrategy type",
                 r#""x""#,
                 &[
-                    r#"spec.updateStrategy: Invalid value: {"type":"x","rollingUpdate":{"partition":0}}: must be 'RollingUpdate' or 'OnDelete'"#,
+                    r#"spec.updateStrategy: Invalid value: {"Type":"x","RollingUpdate":{"Partition":0,"MaxUnavailable":null}}: must be 'RollingUpdate' or 'OnDelete'"#,
                 ],
             ),
             Case::create(
                 "spec updateStrategy type",
                 r#""OnDelete""#,
                 &[
-                    r#"spec.updateStrategy.rollingUpdate: Invalid value: {"partition":0}: only allowed for updateStrategy 'RollingUpdate'"#,
+                    r#"spec.updateStrategy.rollingUpdate: Invalid value: {"Partition":0,"MaxUnavailable":null}: only allowed for updateStrategy 'RollingUpdate'"#,
                 ],
             ),
             Case::create(

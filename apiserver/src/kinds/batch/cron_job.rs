@@ -7,7 +7,7 @@ use api::values::schedule::Schedule;
 use super::job_spec;
 use crate::kinds::apps::named_pods;
 use crate::kinds::facts::{Facts, Generation, Status};
-use crate::kinds::pod::prepare_template;
+use crate::kinds::pod::{aliases, prepare_template};
 use crate::validation::pod::PodOptions;
 use crate::validation::{At, Errors, same};
 
@@ -19,6 +19,7 @@ const NAME_BYTES_MAX: usize = 52;
 pub(super) static CRON_JOB: Facts = Facts {
     generation: Generation::Of(&["spec"]),
     status: Status::Own("{}"),
+    decoded: |new| aliases::unify(new, &TEMPLATE),
     prepare_create: |_, new| prepare_template(new, &TEMPLATE, None),
     prepare_update: |_, new, old| prepare_template(new, &TEMPLATE, Some(old)),
     create: |_, new, errors| {

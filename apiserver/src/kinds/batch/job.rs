@@ -8,7 +8,7 @@ use super::job_spec::{self, is_indexed};
 use super::job_status;
 use crate::kinds::apps::named_pods;
 use crate::kinds::facts::{Facts, Generation, Status, items_at, keep, remove_path};
-use crate::kinds::pod::prepare_template;
+use crate::kinds::pod::{aliases, prepare_template};
 use crate::registry::strategy::{Cx, Dependents};
 use crate::validation::errors::IMMUTABLE;
 use crate::validation::pod::PodOptions;
@@ -30,6 +30,7 @@ pub(super) static JOB: Facts = Facts {
         "child pods are preserved by default when jobs are deleted; set propagationPolicy=Background to \
          remove them or set propagationPolicy=Orphan to suppress this warning",
     )),
+    decoded: |new| aliases::unify(new, &TEMPLATE),
     prepare_create: |_, new| {
         generate_selector(new);
         prepare_template(new, &TEMPLATE, None);
@@ -58,6 +59,7 @@ fn generate_selector(job: &mut Doc) {
     }
     let name = root.path(&["metadata", "name"]).str().to_string();
     let uid = root.path(&["metadata", "uid"]).str().to_string();
+    let is_shared = shares_labels(root);
     for (key, value) in [
         (OLD_JOB_NAME, &name),
         (JOB_NAME, &name),
@@ -65,6 +67,9 @@ fn generate_selector(job: &mut Doc) {
         (CONTROLLER_UID, &uid),
     ] {
         add(job, &LABELS, key, value);
+        if is_shared {
+            add(job, &["metadata", "labels"], key, value);
+        }
     }
     add(
         job,
@@ -72,6 +77,14 @@ fn generate_selector(job: &mut Doc) {
         CONTROLLER_UID,
         &uid,
     );
+}
+
+/// Whether the Job has its template's labels by default. Upstream then has one map for both, so that
+/// both get what is generated. Equal labels that were sent do not count: only a copy shares its texts.
+fn shares_labels(job: At<'_>) -> bool {
+    let own = job.path(&["metadata", "labels"]).items();
+    let mut pairs = own.zip(job.path(&LABELS).items());
+    pairs.any(|(own, other)| std::ptr::eq(own.key(), other.key()))
 }
 
 /// What is there already stays: if it contradicts, validation tells.

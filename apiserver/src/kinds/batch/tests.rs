@@ -46,7 +46,7 @@ fn jobs() {
                 "spec completionMode",
                 r#""NonIndexed""#,
                 &[
-                    r#"spec.successPolicy: Invalid value: {"rules":[{"succeededIndexes":"0-1","succeededCount":1}]}: requires indexed completion mode"#,
+                    r#"spec.successPolicy: Invalid value: {"Rules":[{"SucceededIndexes":"0-1","SucceededCount":1}]}: requires indexed completion mode"#,
                 ],
             ),
             Case::create(
@@ -197,6 +197,22 @@ fn selectors_are_generated() {
         manual.root().path(&["spec"]).unwrap().to_string(),
         r#"{"manualSelector":true}"#
     );
+}
+
+#[tokio::test]
+async fn only_labels_taken_from_the_template_get_the_generated_ones() {
+    let server = crate::testing::Server::start().await;
+    server.namespace("n").await;
+    let spec = r#"{"template":{"metadata":{"labels":{"name":"b"}},"spec":{"restartPolicy":"Never","containers":[{"name":"c","image":"i"}]}}}"#;
+    for (metadata, want) in [
+        (r#"{"name":"taken"}"#, "taken"),
+        (r#"{"name":"sent","labels":{"name":"b"}}"#, ""),
+    ] {
+        let sent = format!(r#"{{"metadata":{metadata},"spec":{spec}}}"#);
+        let jobs = "/apis/batch/v1/namespaces/n/jobs";
+        let made = server.create(jobs, &sent).await.ok();
+        assert_eq!(made.root().text(&["metadata", "labels", "job-name"]), want);
+    }
 }
 
 #[test]

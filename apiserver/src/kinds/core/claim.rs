@@ -7,9 +7,8 @@ use api::name;
 
 use crate::kinds::facts::{Facts, Raw, Status, keep, put_path, remove_path};
 use crate::validation::pod::resources::is_native;
-use crate::validation::pod::unified_diff;
 use crate::validation::pod::walk::quantity;
-use crate::validation::{At, Errors, claim, same};
+use crate::validation::{At, Errors, claim, diff, same};
 
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const REQUEST: [&str; 4] = ["spec", "resources", "requests", "storage"];
@@ -99,7 +98,7 @@ fn changes(errors: &mut Errors, new: At<'_>, old: At<'_>) {
     let (now, was) = comparable(errors, new, old);
     let specs = (At::root(&now).get("spec"), At::root(&was).get("spec"));
     if !same(specs.0, specs.1) {
-        let diff = unified_diff::diff(specs.1, specs.0);
+        let diff = diff::of_type("core/v1.PersistentVolumeClaimSpec", specs.1, specs.0);
         let detail = format!(
             "spec is immutable after creation except resources.requests and \
              volumeAttributesClassName for bound claims\n{diff}"

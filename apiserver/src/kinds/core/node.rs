@@ -6,12 +6,13 @@ use api::codec::json;
 use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::name;
+use api::values::ip::Cidr;
 
-use crate::kinds::facts::{Facts, Raw, Rule, Status, label, remove_path, subdomain};
+use crate::kinds::facts::{Facts, Rule, Status, label, remove_path, subdomain};
 use crate::kinds::ip::{cidr_warnings, legacy_cidr};
 use crate::kinds::lists::{same_texts, texts};
 use crate::validation::pod::resources;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, internal};
 
 const ONE_SOURCE: &str = "exactly one reference subfield must be non-nil";
 const AVOID_PODS: &str = "scheduler.alpha.kubernetes.io/preferAvoidPods";
@@ -86,10 +87,24 @@ fn node(errors: &mut Errors, new: At<'_>) {
     for block in blocks.items() {
         legacy_cidr(errors, block, &[]);
     }
-    let v6 = texts(blocks)
-        .into_iter()
-        .filter(|block| block.contains(':'));
-    if blocks.len() > 1 && (v6.count() != 1 || blocks.len() > 2) {
+    if blocks.len() > 1 {
+        dual_stack(errors, blocks);
+    }
+}
+
+fn dual_stack(errors: &mut Errors, blocks: At<'_>) {
+    let all = texts(blocks);
+    let bad = all.iter().position(|block| Cidr::parse(block).is_none());
+    if let Some(index) = bad {
+        let detail = format!(
+            "invalid PodCIDRs. failed to check with dual stack with error:invalid CIDR[{index}]: \
+             <nil> (invalid CIDR address: {})",
+            all[index]
+        );
+        errors.internal(blocks, detail);
+    }
+    let v6 = all.iter().filter(|block| block.contains(':'));
+    if bad.is_some() || v6.count() != 1 || all.len() > 2 {
         let detail = "may specify no more than one CIDR for each IP family";
         errors.invalid(blocks, detail);
     }
@@ -154,14 +169,9 @@ fn each_taint(errors: &mut Errors, list: At<'_>) {
         }
         errors.need_one_of(effect, &EFFECTS);
         if !seen.insert((effect.str(), key.str())) {
-            let shown = format!(
-                r#"{{"Key":{:?},"Value":{:?},"Effect":{:?},"TimeAdded":null}}"#,
-                key.str(),
-                value.str(),
-                effect.str()
-            );
+            let shown = internal::of_type("core/v1.Taint", taint);
             let path = errors.path(taint);
-            let mut error = FieldError::duplicate(path, Raw(shown));
+            let mut error = FieldError::duplicate(path, shown);
             error.detail = "taints must be unique by key and effect pair".to_string();
             errors.push(error);
         }
@@ -268,9 +278,7 @@ fn addresses(errors: &mut Errors, list: At<'_>) {
     for address in list.items() {
         let (kind, text) = (address.get("type").str(), address.get("address").str());
         if !seen.insert((kind, text)) {
-            let path = errors.path(address);
-            let shown = Raw(format!(r#"{{"Type":{kind:?},"Address":{text:?}}}"#));
-            errors.push(FieldError::duplicate(path, shown));
+            errors.duplicate(address);
         }
     }
 }
@@ -413,7 +421,7 @@ mod tests {
                     "spec configSource",
                     "{}",
                     &[
-                        "spec.configSource: Invalid value: {}: exactly one reference subfield must be non-nil",
+                        r#"spec.configSource: Invalid value: {"ConfigMap":null}: exactly one reference subfield must be non-nil"#,
                     ],
                 ),
             ],

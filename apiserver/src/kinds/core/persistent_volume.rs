@@ -7,8 +7,8 @@ use crate::kinds::facts::{Facts, Status, keep, label, subdomain};
 use crate::registry::strategy::Cx;
 use crate::validation::errors::NOT_POSITIVE;
 use crate::validation::pod::walk::quantity;
-use crate::validation::pod::{scheduling, unified_diff, volumes, warnings::deprecated_label};
-use crate::validation::{At, Errors, labels, same};
+use crate::validation::pod::{scheduling, volumes, warnings::deprecated_label};
+use crate::validation::{At, Errors, diff, internal, labels, same};
 
 const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
 const INLINE: &str = "may not be specified in the context of inline volumes";
@@ -334,7 +334,10 @@ fn changes(errors: &mut Errors, new: At<'_>, old: At<'_>) {
     let (spec, before) = (new.get("spec"), old.get("spec"));
     let (now, was) = (sources(spec, Some(before)), sources(before, None));
     if now.root() != was.root() {
-        let diff = unified_diff::diff(At::root(&was), At::root(&now));
+        let is_source = |name: &str| source_names().any(|source| source == name);
+        let shown =
+            |doc| internal::of_part("core/v1.PersistentVolumeSpec", At::root(doc), is_source);
+        let diff = diff::unified(&shown(&was), &shown(&now));
         let detail = format!("spec.persistentvolumesource is immutable after creation\n{diff}");
         errors.push(FieldError::forbidden("spec.persistentvolumesource", detail));
     }

@@ -17,7 +17,6 @@ use crate::validation::{At, Errors};
 /// What is particular about limit ranges.
 pub const LIMIT_RANGE: Facts = Facts {
     creates_on_update: true,
-    null_if_empty: &[&["spec", "limits"]],
     prepare_create: |_, new| name_if_none(new),
     create: |_, new, errors| limit_range(errors, new),
     update: |_, new, _, errors| limit_range(errors, new),

@@ -9,7 +9,7 @@ use api::name;
 use crate::kinds::facts::{Facts, Generation, remove_path};
 use crate::validation::errors::IMMUTABLE;
 use crate::validation::pod::volumes::csi_driver;
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, internal, same};
 
 const TOKENS: &str = "spec.serviceAccountTokenInSecrets is unset; if supported by this CSI driver, set \
                       to true to prevent possible logging of tokens in volume attributes";
@@ -46,7 +46,6 @@ pub const CSI_DRIVER: Facts = Facts {
 /// What is particular about the drivers of a node.
 pub const CSI_NODE: Facts = Facts {
     unconditional: false,
-    null_if_empty: &[&["spec", "drivers"]],
     create: |_, new, errors| node_drivers(errors, new.path(&["spec", "drivers"])),
     update: |_, new, old, errors| {
         let list = new.path(&["spec", "drivers"]);
@@ -167,8 +166,11 @@ fn same_driver(errors: &mut Errors, list: At<'_>, driver: At<'_>, before: At<'_>
     if let Some(node) = driver.node()
         && !is_same
     {
-        let path = errors.path(list);
-        errors.push(FieldError::invalid(path, node, IMMUTABLE));
+        let mut copy = Doc::new();
+        let own = copy.graft(node);
+        copy.remove(own, "allocatable");
+        let shown = internal::of_type("storage/v1.CSINodeDriver", At::of(copy.node(own)));
+        errors.invalid_value(list, shown, IMMUTABLE);
     }
 }
 

@@ -6,7 +6,7 @@ use api::name;
 
 use super::options::Options;
 use super::volumes;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, internal};
 
 const ID_MAX: i64 = i32::MAX as i64;
 const SYSCTL_BYTES_MAX: usize = 253;
@@ -193,7 +193,7 @@ fn seccomp_profile(errors: &mut Errors, at: At<'_>) {
     }
     if at.get("type").str() != "Localhost" {
         if profile.is_set() {
-            let shown = at.nearest().0;
+            let shown = internal::of_type("core/v1.SeccompProfile", at);
             let detail = "can only be set when seccomp type is Localhost";
             errors.invalid_value(profile, shown, detail);
         }

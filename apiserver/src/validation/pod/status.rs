@@ -1,7 +1,6 @@
 //! What a pod's status may become.
 
 use std::collections::HashSet;
-use std::net::IpAddr;
 
 use api::name;
 use api::values::ip as values;
@@ -267,10 +266,17 @@ fn addresses(errors: &mut Errors, list: At<'_>, old: At<'_>) {
             ip::legacy_ip(errors, at.get("ip"), &before)
         });
     }
-    let parsed = |text: &str| values::parse(text).map(|address: IpAddr| address.is_ipv4());
-    let families: HashSet<Option<bool>> =
-        list.items().map(|at| parsed(at.get("ip").str())).collect();
-    if list.len() > 1 && (list.len() > 2 || families.len() < 2) {
+    if list.len() < 2 {
+        return;
+    }
+    let all: Vec<&str> = list.items().map(|at| at.get("ip").str()).collect();
+    let bad = all.iter().position(|text| values::parse(text).is_none());
+    if let Some(index) = bad {
+        let why = format!("invalid IP[{index}]: {}", all[index]);
+        let detail = format!("failed to check for dual stack with error:{why}");
+        errors.internal(list, detail);
+    }
+    if bad.is_some() || all.len() > 2 || values::is_v4(all[0]) == values::is_v4(all[1]) {
         let detail = "may specify no more than one IP for each IP family";
         errors.invalid(list, detail);
     }

@@ -4,9 +4,9 @@ use api::doc::{Doc, Id};
 use api::field::FieldError;
 
 use super::options::Options;
-use super::{annotations, scheduling, unified_diff};
+use super::{annotations, scheduling};
 use crate::kinds::facts::{items_at, keep};
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, diff, same};
 
 const INT32_MAX: i64 = i32::MAX as i64;
 const UPDATABLE: &str = "`spec.containers[*].image`,`spec.initContainers[*].image`,\
@@ -139,7 +139,7 @@ fn rest(errors: &mut Errors, new: At<'_>, old: At<'_>) {
     }
     let munged = At::root(&copy).get("spec");
     if !same(munged, old_spec) {
-        let diff = unified_diff::diff(old_spec, munged);
+        let diff = diff::of_type("core/v1.PodSpec", old_spec, munged);
         let detail = format!("pod updates may not change fields other than {UPDATABLE}\n{diff}");
         errors.forbidden(new.get("spec"), detail);
     }
@@ -233,7 +233,7 @@ pub(crate) fn ephemeral_containers(new: At<'_>, old: At<'_>) -> Errors {
                 errors.forbidden(list, detail);
             }
             Some(now) if !same(now, before) => {
-                let diff = unified_diff::diff(before, now);
+                let diff = diff::of_type("core/v1.EphemeralContainer", before, now);
                 let detail =
                     format!("existing ephemeral containers {name:?} may not be changed\n{diff}");
                 errors.forbidden(list, detail);

@@ -56,13 +56,13 @@ fn the_difference_is_shown() {
     let old = conformed(GOOD);
     let new = changed(&old, "spec restartPolicy", r#""Never""#);
     let errors = with_cx("", |cx| Pod.validate_update(cx, &new, &old));
-    assert!(
-        errors[0].detail.ends_with(
-            "\n@@ -225,7 +225,7 @@\n    }\n   }\n  ],\n- \"restartPolicy\": \"Always\",\n+ \"restartPolicy\": \"Never\",\n  \"terminationGracePeriodSeconds\": 30,\n  \"dnsPolicy\": \"ClusterFirst\",\n  \"nodeSelector\": {\n"
-        ) || errors[0].detail.contains("- \"restartPolicy\": \"Always\",\n+ \"restartPolicy\": \"Never\",\n"),
-        "{}",
-        errors[0].detail
-    );
+    let want = r#"
+  "EphemeralContainers": null,
+- "RestartPolicy": "Always",
++ "RestartPolicy": "Never",
+  "TerminationGracePeriodSeconds": 30,
+"#;
+    assert!(errors[0].detail.contains(want), "{}", errors[0].detail);
 }
 
 #[test]
@@ -97,7 +97,7 @@ fn of_gated_pods() {
                 &format!("{terms} 0 matchExpressions 0 key"),
                 r#""l""#,
                 &[&format!(
-                    r#"{path}[0]: Invalid value: {{"matchExpressions":[{{"key":"l","operator":"In","values":["v"]}}]}}: only additions are allowed (no mutations or deletions)"#
+                    r#"{path}[0]: Invalid value: {{"MatchExpressions":[{{"Key":"l","Operator":"In","Values":["v"]}}],"MatchFields":null}}: only additions are allowed (no mutations or deletions)"#
                 )],
             ),
             Case::create(
@@ -153,7 +153,7 @@ fn of_the_status() {
                 "status podIPs",
                 r#"[{"ip":"1.2.3.4"},{"ip":"1.2.3.5"}]"#,
                 &[
-                    r#"status.podIPs: Invalid value: [{"ip":"1.2.3.4"},{"ip":"1.2.3.5"}]: may specify no more than one IP for each IP family"#,
+                    r#"status.podIPs: Invalid value: [{"IP":"1.2.3.4"},{"IP":"1.2.3.5"}]: may specify no more than one IP for each IP family"#,
                 ],
             ),
             Case::sub(
