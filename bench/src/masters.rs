@@ -152,12 +152,17 @@ impl Cluster {
     /// # Errors
     /// If certificates cannot be read.
     pub fn targets(&self) -> Result<Vec<Target>> {
-        let tls = administrator(&self.dir.path().join("pki"))?;
+        let tls = client(&self.pki(), "api-admin")?;
         let target = |master| Target {
             address: self.address(master),
             tls: tls.clone(),
         };
         Ok(self.masters().map(target).collect())
+    }
+
+    /// Where certificates and keys are.
+    pub fn pki(&self) -> PathBuf {
+        self.dir.path().join("pki")
     }
 
     fn pid(&self, master: u16) -> Option<i32> {
@@ -236,15 +241,12 @@ impl Drop for Cluster {
     }
 }
 
-/// TLS as the administrator whose certificate, key and authority are in a directory, as `api-admin` and `api-ca`.
-///
-/// # Errors
-/// If one of the files cannot be read.
-pub fn administrator(pki: &Path) -> Result<Arc<ClientConfig>> {
+/// TLS as the client whose certificate and key are in a directory under a name, beside the authority `api-ca`.
+pub fn client(pki: &Path, name: &str) -> Result<Arc<ClientConfig>> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(pki.join("api-ca.crt"))?)?;
-    let certificate = CertificateDer::from_pem_file(pki.join("api-admin.crt"))?;
-    let key = PrivateKeyDer::from_pem_file(pki.join("api-admin.key"))?;
+    let certificate = CertificateDer::from_pem_file(pki.join(format!("{name}.crt")))?;
+    let key = PrivateKeyDer::from_pem_file(pki.join(format!("{name}.key")))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let tls = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

@@ -53,6 +53,9 @@ struct Options {
     /// The etcd binary for upstream's server.
     #[arg(long, default_value = "etcd")]
     etcd: PathBuf,
+    /// As a user whom RBAC has to allow and who waits for seats, not as one of system:masters.
+    #[arg(long)]
+    as_user: bool,
     /// Only these: memory, start, create-configmaps, create-pods, get, patch, list, pages, watch.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
@@ -98,7 +101,10 @@ async fn run(options: &Options) -> Result<()> {
 }
 
 async fn measure(options: &Options, mut subject: Subject) -> Result<Report> {
-    let targets = subject.targets()?;
+    let targets = match options.as_user {
+        true => subject.targets_of_user().await?,
+        false => subject.targets()?,
+    };
     accounts(&targets).await?;
     let mut report = Report::new(subject.name());
     fill(options, &targets).await?;

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
 use bench::masters::{self, Cluster, Target};
+use deploy::pki::{self, Authority};
 use nix::sys::signal::Signal;
 
 use crate::connection::{Connection, Request};
@@ -36,7 +37,7 @@ impl Subject {
     /// A server of upstream's that is ready.
     pub(crate) async fn upstream(program: &Path, etcd: &Path) -> Result<Self> {
         let upstream = Upstream::start(program, etcd)?;
-        ready(&upstream.target()?).await?;
+        answers(&upstream.target()?, "/readyz").await?;
         Ok(Self::Upstream(upstream))
     }
 
@@ -53,6 +54,28 @@ impl Subject {
             Self::Trireme(cluster) => cluster.targets(),
             Self::Upstream(upstream) => Ok(vec![upstream.target()?]),
         }
+    }
+
+    /// The same for a user who may do everything by a role, and waits for seats as all users do.
+    pub(crate) async fn targets_of_user(&self) -> Result<Vec<Target>> {
+        const BINDINGS: &str = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+        const BINDING: &str = r#"{"metadata":{"name":"load"},"roleRef":{"kind":"ClusterRole","name":"cluster-admin"},"subjects":[{"kind":"Group","name":"load"}]}"#;
+        let mut targets = self.targets()?;
+        load::each(&targets, 1, 1, &|_, _| {
+            Request::post(BINDINGS, BINDING.into())
+        })
+        .await?;
+        let pki = match self {
+            Self::Trireme(cluster) => cluster.pki(),
+            Self::Upstream(upstream) => upstream.pki().to_path_buf(),
+        };
+        let authority = Authority::open_or_create(&pki, "api-ca", "kubernetes")?;
+        authority.ensure(&pki, "load", &pki::Request::client("load", "load"))?;
+        for target in &mut targets {
+            target.tls = masters::client(&pki, "load")?;
+            answers(target, BINDINGS).await?;
+        }
+        Ok(targets)
     }
 
     /// Processor time of all processes so far.
@@ -91,14 +114,14 @@ impl Subject {
                 started
             }
         };
-        ready(&targets[0]).await?;
+        answers(&targets[0], "/readyz").await?;
         Ok(started.elapsed())
     }
 }
 
-/// Waits until a server says that it is ready.
-async fn ready(target: &Target) -> Result<()> {
-    let (began, question) = (Instant::now(), Request::get("/readyz", "text/plain"));
+/// Waits until a server answers at a path with success.
+async fn answers(target: &Target, path: &str) -> Result<()> {
+    let (began, question) = (Instant::now(), Request::get(path, "*/*"));
     loop {
         if let Ok(mut connection) = Connection::open(target).await
             && let Ok(answer) = connection.call(&question).await
@@ -108,7 +131,7 @@ async fn ready(target: &Target) -> Result<()> {
         }
         ensure!(
             began.elapsed() < READY_TIME,
-            "{} is not ready",
+            "{} does not answer at {path}",
             target.address
         );
         tokio::time::sleep(Duration::from_millis(10)).await;

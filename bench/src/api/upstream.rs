@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use bench::etcd;
-use bench::masters::{Target, administrator, free_ports, memory, processor_time};
+use bench::masters::{Target, client, free_ports, memory, processor_time};
 use deploy::pki::{Authority, LEAF_LIFE, Request, Usage, ensure_key};
 use tempfile::TempDir;
 
@@ -46,8 +46,13 @@ impl Upstream {
     pub(crate) fn target(&self) -> Result<Target> {
         Ok(Target {
             address: format!("127.0.0.1:{}", api_port(self.base)),
-            tls: administrator(self.dir.path())?,
+            tls: client(self.pki(), "api-admin")?,
         })
+    }
+
+    /// Where certificates and keys are.
+    pub(crate) fn pki(&self) -> &Path {
+        self.dir.path()
     }
 
     /// Kills the server and starts it again.
