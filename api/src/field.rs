@@ -1,5 +1,6 @@
 //! Errors about fields, as validation reports them: where, what kind, which value, why.
 
+use std::collections::HashSet;
 use std::fmt;
 
 use crate::values::go;
@@ -176,17 +177,16 @@ impl fmt::Display for FieldError {
 }
 
 /// Several errors in one line: `a`, or `[a, b]`, each once.
-pub fn aggregate(errors: &[FieldError]) -> String {
-    let mut texts: Vec<String> = Vec::new();
-    for error in errors {
-        let text = error.to_string();
-        if !texts.contains(&text) {
-            texts.push(text);
-        }
-    }
-    match texts.len() {
-        1 => texts.remove(0),
-        _ => format!("[{}]", texts.join(", ")),
+pub fn aggregate(errors: &[impl fmt::Display]) -> String {
+    let texts: Vec<String> = errors.iter().map(ToString::to_string).collect();
+    let mut seen = HashSet::new();
+    let once = texts
+        .iter()
+        .map(String::as_str)
+        .filter(|text| seen.insert(*text));
+    match &Vec::from_iter(once)[..] {
+        [one] => (*one).to_string(),
+        all => format!("[{}]", all.join(", ")),
     }
 }
 

@@ -24,6 +24,7 @@ pub mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::field::aggregate;
 use async_trait::async_trait;
 use http::HeaderMap;
 use rustls_pki_types::CertificateDer;
@@ -329,20 +330,6 @@ fn with_authenticated(mut identity: Identity) -> Identity {
 pub(crate) fn common(these: &[String], those: &[String]) -> Vec<String> {
     let both = these.iter().filter(|one| those.contains(one));
     both.cloned().collect()
-}
-
-/// Errors as one, each once.
-pub(crate) fn aggregate(errors: &[String]) -> String {
-    let mut once: Vec<&str> = Vec::new();
-    for error in errors {
-        if !once.contains(&error.as_str()) {
-            once.push(error);
-        }
-    }
-    match &once[..] {
-        [one] => (*one).to_string(),
-        all => format!("[{}]", all.join(", ")),
-    }
 }
 
 /// Compares secrets in a time that does not depend on where they differ.

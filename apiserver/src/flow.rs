@@ -5,12 +5,13 @@
 //!
 //! - [`schema`]: which requests belong where; [`estimate`]: what they cost
 //! - [`queues`]: whose turn it is; [`allocation`]: how levels share the server
-//! - [`memory`]: who is refused while memory is short
+//! - [`memory`]: who is refused while memory is short; [`long`]: who gets a thread to itself
 //! - [`status`]: tells what schemas refer to; [`dump`]: tells people how it is
 
 pub mod allocation;
 mod dump;
 pub mod estimate;
+pub mod long;
 pub mod memory;
 pub mod queues;
 pub mod schema;

@@ -54,6 +54,14 @@ impl Query {
         self.get(key)?.parse().ok()
     }
 
+    /// The most objects of a page. As upstream, a list at resourceVersion 0 comes in one piece.
+    pub fn limit(&self) -> usize {
+        match self.number("limit").map(usize::try_from) {
+            Some(Ok(limit @ 1..)) if self.text("resourceVersion") != "0" => limit,
+            _ => usize::MAX,
+        }
+    }
+
     /// A number, where one is given.
     ///
     /// # Errors

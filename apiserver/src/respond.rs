@@ -196,7 +196,19 @@ pub fn deleted(group: &str, resource: &str, name: &str, uid: &str) -> Doc {
 /// Adds warnings as upstream's clients read them.
 pub fn warn(reply: &mut Reply, warnings: &[String]) {
     const WARNING: HeaderName = http::header::WARNING;
+    // As upstream: beyond so many letters each is cut to so many, and the last ones are left out.
+    const ALL_MAX: usize = 4096;
+    const EACH_MAX: usize = 256;
+    let letters: usize = warnings.iter().map(|text| text.chars().count()).sum();
+    let is_cut = letters > ALL_MAX;
+    let mut written = 0;
     for text in warnings {
+        if written >= ALL_MAX {
+            break;
+        }
+        let end = text.char_indices().nth(EACH_MAX).filter(|_| is_cut);
+        let text = end.map_or(&**text, |(end, _)| &text[..end]);
+        written += text.chars().count();
         let quoted = text.replace('\\', "\\\\").replace('"', "\\\"");
         let clean: String = quoted.chars().filter(|c| !c.is_control()).collect();
         if let Ok(value) = HeaderValue::from_str(&format!("299 - \"{clean}\"")) {

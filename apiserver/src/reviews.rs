@@ -142,7 +142,7 @@ pub fn self_subject_rules(
     }
     answer.set(status, "incomplete", known.is_incomplete);
     if !known.errors.is_empty() {
-        let error = crate::authentication::aggregate(&known.errors);
+        let error = api::field::aggregate(&known.errors);
         answer.set(status, "evaluationError", &error);
     }
     Ok(answer)

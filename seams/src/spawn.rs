@@ -3,7 +3,7 @@
 #![allow(clippy::disallowed_methods, reason = "the one place that may spawn")]
 
 use std::collections::BTreeMap;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -12,7 +12,7 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use futures::FutureExt;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
 use tokio_util::task::TaskTracker;
@@ -174,6 +174,28 @@ impl Tasks {
                 },
             }
         }
+    }
+
+    /// Awaits a future that may compute for long between two waits. If it `is_long`, the runtime's other tasks go
+    /// on with another thread meanwhile, at the price of some tens of microseconds for each poll.
+    ///
+    /// Unlike the work of [`blocking`](Tasks::blocking), it may borrow.
+    pub fn computing<F>(
+        &self,
+        is_long: bool,
+        mut future: F,
+    ) -> impl Future<Output = F::Output> + use<F>
+    where
+        F: Future + Unpin,
+    {
+        let has_threads = |runtime: Handle| runtime.runtime_flavor() == RuntimeFlavor::MultiThread;
+        let steps_aside = is_long
+            && self.inner.threads == Threads::Real
+            && Handle::try_current().is_ok_and(has_threads);
+        poll_fn(move |context| match steps_aside {
+            true => tokio::task::block_in_place(|| future.poll_unpin(context)),
+            false => future.poll_unpin(context),
+        })
     }
 
     /// Resolves when the tasks have been told to end.
@@ -446,6 +468,20 @@ mod tests {
         });
         let name = tasks.blocking(move || receive.recv()).await;
         assert_eq!(name, Ok(Some("named".to_owned())));
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn others_go_on_beside_a_long_computation() {
+        let tasks = Tasks::new(Threads::Real);
+        let (tell, told) = tokio::sync::oneshot::channel();
+        let owner = tasks.clone();
+        tasks.spawn("long", async move {
+            let (send, receive) = mpsc::channel();
+            owner.spawn("other", async move { send.send(()).unwrap() });
+            let long = pin!(async move { receive.recv_timeout(SHUTDOWN_GRACE) });
+            let _ = tell.send(owner.computing(true, long).await);
+        });
+        assert_eq!(told.await, Ok(Ok(())));
     }
 
     #[tokio::test]

@@ -1,6 +1,7 @@
 //! LimitRanger: what containers need if they do not say, and how much it may be.
 
 use api::doc::{Doc, Id};
+use api::field::aggregate;
 use async_trait::async_trait;
 
 use super::lookups::Lookups;
@@ -61,11 +62,8 @@ impl Plugin for LimitRanger {
                     &mut complaints,
                 );
             }
-            complaints.dedup();
-            match &*complaints {
-                [] => {}
-                [one] => return Err(attempt.forbidden(one)),
-                many => return Err(attempt.forbidden(format!("[{}]", many.join(", ")))),
+            if !complaints.is_empty() {
+                return Err(attempt.forbidden(aggregate(&complaints)));
             }
         }
         Ok(())

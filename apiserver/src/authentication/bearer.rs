@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::field::aggregate;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,7 +15,7 @@ use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 use super::front_proxy::values;
-use super::{Config, Found, TokenCheck, aggregate, common};
+use super::{Config, Found, TokenCheck, common};
 
 /// What a WebSocket subprotocol that carries a token starts with.
 const SUBPROTOCOL: &str = "base64url.bearer.authorization.k8s.io.";

@@ -7,6 +7,7 @@ mod tests;
 use std::sync::Arc;
 
 use api::doc::Doc;
+use api::field::aggregate;
 use api::status::{Qualified, Status};
 use async_trait::async_trait;
 
@@ -14,7 +15,6 @@ use super::rbac::{GROUP, Rbac};
 use super::rules::{self, Rule, full_authority};
 use super::{Attributes, Authorizer};
 use crate::admission::{Attempt, Operation, Plugin};
-use crate::authentication::aggregate;
 use crate::authentication::service_account::go_list;
 use crate::registry::Outcome;
 use crate::user::{MASTERS, User};

@@ -6,12 +6,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 
 use api::doc::{Doc, Node};
+use api::field::aggregate;
 use arc_swap::ArcSwap;
 use seams::lock;
 
 use super::rules::Rule;
 use super::{Attributes, Decision, Rules};
-use crate::authentication::aggregate;
 use crate::storage::{Object, Objects};
 use crate::user::{SERVICE_ACCOUNT_PREFIX, User};
 

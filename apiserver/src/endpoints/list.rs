@@ -172,10 +172,7 @@ impl Options {
         let options = Self {
             resource_version: query.text("resourceVersion").to_string(),
             matches: query.text("resourceVersionMatch").to_string(),
-            limit: match query.integer("limit")? {
-                Some(limit) if limit > 0 => usize::try_from(limit).unwrap_or(usize::MAX),
-                _ => usize::MAX,
-            },
+            limit: query.limit(),
             token,
         };
         let is_set = !matches!(&*options.resource_version, "" | "0");

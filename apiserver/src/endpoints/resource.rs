@@ -1,5 +1,6 @@
 //! A request to a resource: finds the row, settles the encoding, and hands on to the verb.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use api::codec::Encoding;
@@ -12,6 +13,7 @@ use tokio::time::Instant;
 use super::shape::{Include, Shape};
 use super::{deprecated, get, list, options, paths, subresource, watch, write};
 use crate::audit::event::Annotations;
+use crate::flow::long::{is_long_read, is_long_write};
 use crate::instance::Api;
 use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
 use crate::registry::{Call, Outcome, Row};
@@ -96,7 +98,9 @@ async fn try_answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Outcome<Reply> {
     if let Some(warning) = deprecated::warning(row.resource) {
         call.warn(warning);
     }
-    let done = dispatch(api, &row, &call, incoming.body).await;
+    let is_long = is_long_write(incoming.body.len()) || is_long_read(&call);
+    let done = pin!(dispatch(api, &row, &call, incoming.body));
+    let done = api.tasks.computing(is_long, done).await;
     // What it read may be older than the revision that it waited for.
     if row.is_removed() && matches!(&*info.verb, "get" | "list" | "watch" | "deletecollection") {
         return Err(Status::no_such_resource().into());

@@ -51,13 +51,9 @@ fn bytes(api: &Api, info: &RequestInfo, query: &Query) -> usize {
     let Some(stored) = row.as_ref().and_then(|row| row.stored.as_ref()) else {
         return 0;
     };
-    let limit = match query.number("limit") {
-        Some(limit) if limit > 0 => usize::try_from(limit).unwrap_or(usize::MAX),
-        _ => usize::MAX,
-    };
     let tree = stored.collection.tree();
     let mut total = 0;
-    for (_, object) in collection::within(&tree, &info.namespace).take(limit) {
+    for (_, object) in collection::within(&tree, &info.namespace).take(query.limit()) {
         total += object.json.len();
         if total >= STREAMED_BYTES {
             return STREAMED_BYTES;

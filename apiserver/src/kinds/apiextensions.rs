@@ -208,14 +208,14 @@ fn invalid_versions(errors: &mut Errors, spec: At<'_>, detail: &str) {
 }
 
 fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
+    let mut own = PARTS.to_vec();
+    own.retain(|(part, _)| !is_common(spec, part));
     for version in spec.get("versions").items() {
         label(errors, version.get("name"));
         deprecation(errors, version);
         let has_status = version.path(&["subresources", "status"]).is_set();
-        for (part, _) in PARTS {
-            if !is_common(spec, part) {
-                judge_part(errors, version, part, has_status, leave);
-            }
+        for (part, _) in &own {
+            judge_part(errors, version, part, has_status, leave);
         }
     }
 }

@@ -17,6 +17,9 @@ use crate::request::{Query, RequestInfo};
 use crate::user::User;
 use crate::validation::meta;
 
+/// No more would fit into the headers of an answer.
+const WARNINGS_MAX: usize = 512;
+
 /// What comes of a request, or the error that the client gets.
 pub type Outcome<T> = Result<T, Box<Status>>;
 
@@ -174,7 +177,7 @@ impl<'a> Call<'a> {
     pub fn warn(&self, text: impl Into<String>) {
         let mut warnings = lock(&self.warnings);
         let text = text.into();
-        if !warnings.contains(&text) {
+        if warnings.len() < WARNINGS_MAX && !warnings.contains(&text) {
             warnings.push(text);
         }
     }

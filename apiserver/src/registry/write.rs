@@ -1,6 +1,7 @@
 //! Create and update: the one path that every kind takes, whatever the request changes and how.
 
 use std::borrow::Cow;
+use std::pin::pin;
 use std::time::Duration;
 
 use api::doc::Doc;
@@ -16,6 +17,7 @@ use super::metadata::{clear, text};
 use super::row::Stored;
 use crate::admission::{Attempt, Operation};
 use crate::failure;
+use crate::flow::long::is_long_write;
 use crate::storage::{Along, Object, WriteError, keys, object};
 use crate::validation::meta;
 
@@ -129,7 +131,10 @@ impl Call<'_> {
     async fn create_settled(&self, doc: Doc) -> Outcome<Object> {
         let mut pause = SETTLE_MIN;
         loop {
-            match self.create_once(doc.clone()).await {
+            // Aliases of YAML make much of a small body.
+            let is_long = is_long_write(doc.size_hint());
+            let once = pin!(self.create_once(doc.clone()));
+            match self.api.tasks.computing(is_long, once).await {
                 Ok(object) => return Ok(object),
                 Err(Refusal::Needs) => self.settle(&mut pause).await?,
                 Err(Refusal::Final(status) | Refusal::Failed(status)) => return Err(status),
@@ -285,7 +290,15 @@ impl Call<'_> {
 
     async fn update_once(&self, change: &dyn Change, live: &Live) -> Result<Object, Refusal> {
         let old = live.object.doc();
-        let mut new = self.changed(change, &old)?;
+        let new = self.changed(change, &old)?;
+        // A small patch may be about a large object, or make one.
+        let is_long = is_long_write(new.size_hint());
+        let replaced = pin!(self.replace(new, old, live));
+        self.api.tasks.computing(is_long, replaced).await
+    }
+
+    /// Judges a changed object, and writes it.
+    async fn replace(&self, mut new: Doc, old: Doc, live: &Live) -> Result<Object, Refusal> {
         let mut along = self.along().await?;
         let mut attempt = Attempt::new(self, Operation::Update);
         let admission = &self.api.admission;

@@ -19,10 +19,16 @@ pub const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 /// What upstream says of numbers and quantities that are not above 0.
 pub const NOT_POSITIVE: &str = "must be greater than zero";
 
-/// What is wrong, in the order in which it was found.
+/// So many bytes of errors are told, and one more error. Upstream tells all, but an error about each
+/// element may show the whole list: gigabytes for one request.
+const BYTES_MAX: usize = 256 * 1024;
+
+/// What is wrong, in the order in which it was found, up to a bound that only abuse reaches.
 #[derive(Default)]
 pub struct Errors {
     found: Vec<FieldError>,
+    /// Of their texts.
+    bytes: usize,
     /// Made with the first error of a document.
     places: Vec<Places>,
     /// The type of the documents, unless they name a built-in one.
@@ -55,7 +61,16 @@ impl Errors {
 
     /// Adds an error whose path is not where the value stands.
     pub fn push(&mut self, error: FieldError) {
-        self.found.push(error);
+        if !self.is_full() {
+            let value = error.value.as_ref().map_or(0, String::len);
+            self.bytes += error.field.len() + value + error.detail.len();
+            self.found.push(error);
+        }
+    }
+
+    /// Whether further errors are dropped, so that values need not be shown for them.
+    fn is_full(&self) -> bool {
+        self.bytes >= BYTES_MAX
     }
 
     /// The path of a field.
@@ -74,12 +89,26 @@ impl Errors {
     }
 
     fn add(&mut self, kind: FieldErrorKind, at: At<'_>, detail: impl Into<String>) {
+        if self.is_full() {
+            return;
+        }
         let places = self.places_of(at);
         let (field, value) = (places.path(at), Some(places.shown(at)));
-        self.found.push(FieldError {
+        self.push(FieldError {
             kind,
             field,
             value,
+            detail: detail.into(),
+        });
+    }
+
+    /// The same without the value.
+    fn add_plain(&mut self, kind: FieldErrorKind, at: At<'_>, detail: impl Into<String>) {
+        let field = self.path(at);
+        self.push(FieldError {
+            kind,
+            field,
+            value: None,
             detail: detail.into(),
         });
     }
@@ -91,16 +120,12 @@ impl Errors {
 
     /// A field that is wrong for what it is told to be.
     pub fn invalid_value(&mut self, at: At<'_>, value: impl Shown, detail: impl Into<String>) {
-        let path = self.path(at);
-        self.found.push(FieldError::invalid(path, value, detail));
+        self.invalid_below(at, "", value, detail);
     }
 
     /// A field that is wrong in a way that its value does not show.
     pub fn invalid_omitted(&mut self, at: At<'_>, detail: impl Into<String>) {
-        self.add(FieldErrorKind::Invalid, at, detail);
-        if let Some(error) = self.found.last_mut() {
-            error.value = None;
-        }
+        self.add_plain(FieldErrorKind::Invalid, at, detail);
     }
 
     /// Like [`Self::invalid_value`], told of something relative to where the value stands: upstream
@@ -112,8 +137,11 @@ impl Errors {
         value: impl Shown,
         detail: impl Into<String>,
     ) {
+        if self.is_full() {
+            return;
+        }
         let path = format!("{}{below}", self.path(at));
-        self.found.push(FieldError::invalid(path, value, detail));
+        self.push(FieldError::invalid(path, value, detail));
     }
 
     /// Runs checks whose errors are told of another path: what `from` names in it becomes `to`.
@@ -139,25 +167,19 @@ impl Errors {
 
     /// A field over which a check itself fails.
     pub fn internal(&mut self, at: At<'_>, detail: impl Into<String>) {
-        let field = self.path(at);
-        self.found.push(FieldError {
-            kind: FieldErrorKind::Internal,
-            field,
-            value: None,
-            detail: detail.into(),
-        });
+        self.add_plain(FieldErrorKind::Internal, at, detail);
     }
 
     /// A field that must be set.
     pub fn required(&mut self, at: At<'_>, detail: impl Into<String>) {
         let path = self.path(at);
-        self.found.push(FieldError::required(path, detail));
+        self.push(FieldError::required(path, detail));
     }
 
     /// A field that may not be set here.
     pub fn forbidden(&mut self, at: At<'_>, detail: impl Into<String>) {
         let path = self.path(at);
-        self.found.push(FieldError::forbidden(path, detail));
+        self.push(FieldError::forbidden(path, detail));
     }
 
     /// A value that is there already.
@@ -172,22 +194,20 @@ impl Errors {
 
     /// A value that is none of those known, which upstream mostly sorts.
     pub fn not_supported(&mut self, at: At<'_>, known: &[&str]) {
-        let path = self.path(at);
-        let mut error = FieldError::not_supported(path, "", known);
-        error.value = Some(self.places_of(at).shown(at));
-        self.found.push(error);
+        let error = FieldError::not_supported("", "", known);
+        self.add(error.kind, at, error.detail);
     }
 
     /// More than this many bytes.
     pub fn too_long(&mut self, at: At<'_>, most: usize) {
         let path = self.path(at);
-        self.found.push(FieldError::too_long(path, most));
+        self.push(FieldError::too_long(path, most));
     }
 
     /// More than this many elements.
     pub fn too_many(&mut self, at: At<'_>, most: usize) {
         let path = self.path(at);
-        self.found.push(FieldError::too_many(path, at.len(), most));
+        self.push(FieldError::too_many(path, at.len(), most));
     }
 
     /// Checks that there is something; says whether.

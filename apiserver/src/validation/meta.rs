@@ -223,10 +223,11 @@ fn managed_fields(errors: &mut Errors, at: At<'_>) {
 /// What is wrong with a manager's name, in a field of this name: also that of a request's
 /// `fieldManager`.
 pub fn field_manager(field: &str, manager: &str) -> Vec<FieldError> {
-    let mut errors = Vec::new();
+    // Each bad letter shows all of it.
     if manager.len() > MANAGER_BYTES_MAX {
-        errors.push(FieldError::too_long(field, MANAGER_BYTES_MAX));
+        return vec![FieldError::too_long(field, MANAGER_BYTES_MAX)];
     }
+    let mut errors = Vec::new();
     for (at, letter) in manager.char_indices() {
         if letter.is_control() || (letter.is_whitespace() && letter != ' ') {
             let code = u32::from(letter);

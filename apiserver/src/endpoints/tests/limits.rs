@@ -133,3 +133,28 @@ async fn a_request_ends_when_its_timeout_is_over() {
     let status = Doc::literal(&String::from_utf8_lossy(&status));
     assert_eq!(status.root().text(&["reason"]), "Timeout");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn errors_and_warnings_have_a_bound() {
+    let server = Server::start().await;
+    let many = |count, each: fn(usize) -> String| Vec::from_iter((0..count).map(each)).join(",");
+    // Each error shows all owners.
+    let owners = many(500, |at| {
+        format!(r#"{{"apiVersion":"v1","kind":"Pod","name":"p","uid":"{at}","controller":true}}"#)
+    });
+    let body = format!(r#"{{"metadata":{{"name":"a","ownerReferences":[{owners}]}}}}"#);
+    let refused = server.create(MAPS, &body).await;
+    assert_eq!(refused.code, 422);
+    assert!(refused.doc.to_string().len() < 1 << 20);
+
+    let unknown = many(50, |at| format!(r#""{at:0300}":1"#));
+    let body = format!(r#"{{"metadata":{{"name":"a"}},{unknown}}}"#);
+    let lengths: Vec<_> = server
+        .create(MAPS, &body)
+        .await
+        .warnings
+        .iter()
+        .map(String::len)
+        .collect();
+    assert_eq!(lengths, [256; 16]);
+}

@@ -99,3 +99,16 @@ async fn parameters_that_make_no_sense_are_refused() {
         "{message}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_list_of_any_version_has_no_pages() {
+    let server = Server::start().await;
+    for name in ["a", "b"] {
+        let body = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
+        server.create(MAPS, &body).await.ok();
+    }
+    for (query, want) in [("", &["a"][..]), ("0", &["a", "b"])] {
+        let path = format!("{MAPS}?limit=1&resourceVersion={query}");
+        assert_eq!(names(&server.ask("GET", &path, "").await.ok()), want);
+    }
+}
