@@ -3,7 +3,7 @@
 
 use crate::registry::Call;
 
-/// Documents of this size are judged in a few milliseconds, however they are made.
+/// Above what most objects have, so that ordinary writes do not pay for a change of threads.
 const BYTES_MAX: usize = 32 * 1024;
 /// So many objects are encoded in some tens of milliseconds, in whatever form.
 const OBJECTS_MAX: usize = 1000;
