@@ -30,7 +30,8 @@ use crate::fresh;
 use crate::note;
 use crate::pod::Pod;
 
-/// How often what is not bound is looked at again.
+/// How often volumes, and claims that are not bound, are looked at again: upstream's
+/// `--pvclaimbinder-sync-period`.
 const INTERVAL: Duration = Duration::from_secs(15);
 
 /// What is to be looked at.
@@ -71,7 +72,7 @@ impl Controller for Binder {
             recorder: context.recorder("persistentvolume-controller"),
             queue: queue.clone(),
             _subscriptions: [
-                wake_by_claims(&claims, queue),
+                wake_by_claims(&claims, &volumes, queue),
                 wake_by_volumes(&volumes, queue),
                 wake_by_classes(&classes, &claims, queue),
                 wake_by_pods(&pods, queue),
@@ -93,13 +94,21 @@ impl Controller for Binder {
     }
 }
 
-fn wake_by_claims(claims: &Informer<Claim>, queue: &Queue<Wake>) -> Subscription {
-    claims.wake(queue, |old, new| match (old, new) {
-        (_, Some(claim)) => Some(Wake::Claim(Key::of(&**claim))),
-        (Some(claim), None) if !claim.spec.volume_name.is_empty() => {
-            Some(Wake::Volume(claim.spec.volume_name.as_str().into()))
+/// A binding begins at the volume: it may refer to a claim that does not name it yet, and never will.
+fn wake_by_claims(
+    claims: &Informer<Claim>,
+    volumes: &Informer<Volume>,
+    queue: &Queue<Wake>,
+) -> Subscription {
+    let referring = volumes.index("claim", |volume| Vec::from_iter(volume.claim_key()));
+    let queue = queue.clone();
+    claims.on_change(move |old, new| {
+        if let Some(claim) = new {
+            queue.add(Wake::Claim(Key::of(&**claim)));
         }
-        _ => None,
+        for volume in old.into_iter().flat_map(|old| referring.get(&old.key())) {
+            queue.add(Wake::Volume(volume.name().into()));
+        }
     })
 }
 
@@ -253,7 +262,8 @@ impl Binder {
             volume: Some(volume),
         };
         self.apply(plan::volume(&world), &judged).await?;
-        Ok(Again::Done)
+        // Not all that a volume waits for wakes it, such as the end of the pods that still use it.
+        Ok(Again::After(INTERVAL))
     }
 
     /// The claim of the name that a volume refers to. Where there is none, or another one, and that

@@ -66,6 +66,18 @@ fn csi_volume(name: &str) -> Value {
     })
 }
 
+fn recycled_volume(name: &str) -> Value {
+    json!({
+        "metadata": {"name": name},
+        "spec": {
+            "accessModes": ["ReadWriteOnce"],
+            "capacity": {"storage": "3Gi"},
+            "persistentVolumeReclaimPolicy": "Recycle",
+            "hostPath": {"path": format!("/data/{name}")},
+        },
+    })
+}
+
 fn pod(name: &str, node: &str, volume: Value) -> Value {
     json!({
         "metadata": {"name": name},
@@ -183,6 +195,27 @@ async fn a_claim_is_bound_and_its_volume_released() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_is_released_by_a_claim_that_never_named_it() {
+    let cluster = start(&[
+        "persistentvolume-binder-controller",
+        "persistentvolumeclaim-protection-controller",
+    ])
+    .await;
+    let apis = Apis::of(&cluster);
+    create(&cluster, CLAIMS, claim("c", Some(""))).await;
+    let uid = apis.claim_is("c", "Pending").await.metadata.uid;
+    // Every binding is half done for a moment; with modes that differ it stays so.
+    let mut volume = csi_volume("v");
+    volume["spec"]["claimRef"] = json!({"namespace": "default", "name": "c", "uid": uid});
+    volume["spec"]["volumeMode"] = "Block".into();
+    create(&cluster, VOLUMES, volume).await;
+    apis.event("VolumeMismatch").await;
+    let now = DeleteParams::default();
+    apis.claims.delete("c", &now).await.unwrap();
+    apis.volume_is("v", "Released").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn pods_are_told_that_their_labels_keep_them_from_a_volume() {
     let cluster = start(&[
         "persistentvolume-binder-controller",
@@ -252,20 +285,12 @@ async fn a_volume_is_emptied_for_the_next_claim() {
     ])
     .await;
     let apis = Apis::of(&cluster);
-    let volume = json!({
-        "metadata": {"name": "v"},
-        "spec": {
-            "accessModes": ["ReadWriteOnce"],
-            "capacity": {"storage": "3Gi"},
-            "persistentVolumeReclaimPolicy": "Recycle",
-            "hostPath": {"path": "/data/v"},
-        },
-    });
     // Whoever has the name of the pod before it says nothing about the volume.
     let directory = json!({"name": "v", "hostPath": {"path": "/"}});
     create(&cluster, PODS, pod("recycler-for-v", "n", directory)).await;
     apis.ends("recycler-for-v", "Succeeded").await;
-    create(&cluster, VOLUMES, volume).await;
+    create(&cluster, VOLUMES, recycled_volume("v")).await;
+    apis.volume_is("v", "Available").await;
     create(&cluster, CLAIMS, claim("c", Some(""))).await;
     apis.volume_is("v", "Bound").await;
     let now = DeleteParams::default();
@@ -286,6 +311,24 @@ async fn a_volume_is_emptied_for_the_next_claim() {
     apis.event("VolumeRecycled").await;
     create(&cluster, CLAIMS, claim("next", Some(""))).await;
     apis.volume_is("v", "Bound").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_volume_is_emptied_once_no_pod_uses_it() {
+    let cluster = start(&["persistentvolume-binder-controller"]).await;
+    let apis = Apis::of(&cluster);
+    let claimed = json!({"name": "v", "persistentVolumeClaim": {"claimName": "c"}});
+    create(&cluster, PODS, pod("p", "n", claimed)).await;
+    let mut volume = recycled_volume("v");
+    volume["spec"]["claimRef"] = json!({"namespace": "default", "name": "c", "uid": "gone"});
+    create(&cluster, VOLUMES, volume).await;
+    let message = apis.event("VolumeFailedRecycle").await;
+    assert_eq!(message, "Volume is used by pods: default/p");
+    apis.ends("p", "Succeeded").await;
+    eventually("a pod empties the volume", async || {
+        apis.pods.get_opt("recycler-for-v").await.unwrap()
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
