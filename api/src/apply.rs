@@ -15,6 +15,7 @@ mod walk;
 use std::collections::BTreeMap;
 use std::fmt;
 
+use crate::bounded::{Bounded, Told};
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Kind, Node};
 use crate::schema::Type;
@@ -75,6 +76,19 @@ pub struct Conflict {
     pub manager: String,
     /// Which field.
     pub path: String,
+}
+
+impl Told for Conflict {
+    fn bytes(&self) -> usize {
+        self.manager.len() + self.path.len()
+    }
+}
+
+/// What an apply may take from other owners.
+#[derive(Clone, Copy)]
+enum Takes<'a> {
+    All,
+    Only(&'a Set),
 }
 
 /// Why a configuration cannot be applied.
@@ -198,10 +212,16 @@ impl FieldManager<'_> {
             conform_or_keep(&mut empty, self.schema);
             self.track(&mut managed, &empty, &old, "before-first-apply");
         }
-        let first = self.merge(&old, config, &managed, manager, force);
+        let merge = |takes: Takes<'_>| self.merge(&old, config, &managed, manager, takes);
+        let nothing = Set::default();
+        let first = merge(if force {
+            Takes::All
+        } else {
+            Takes::Only(&nothing)
+        });
         let (mut new, mut managed) = match first {
-            Err(ApplyError::Conflict(conflicts)) if manager == "kubectl" => {
-                self.migrate(&old, config, &managed, conflicts)?
+            Err(ApplyError::Conflict(_)) if manager == "kubectl" => {
+                merge(Takes::Only(&self.last_applied(&old)))?
             }
             other => other?,
         };
@@ -268,7 +288,7 @@ impl FieldManager<'_> {
         config: &Doc,
         managed: &Managed,
         manager: &str,
-        force: bool,
+        takes: Takes<'_>,
     ) -> Result<(Doc, Managed), ApplyError> {
         let mut managed = managed.clone();
         let id = self.id(manager, managed::APPLY);
@@ -285,20 +305,22 @@ impl FieldManager<'_> {
         let last = managed.owners.insert(id.clone(), owned);
         let pruned = last.and_then(|last| self.prune(&merged, &managed, &last));
         let new = pruned.unwrap_or(merged);
-        let mut conflicts = Vec::new();
+        let mut conflicts = Bounded::default();
         self.dispossess(
             &mut managed,
             Some(&id),
             [live, &new],
             |other, owned, lost| {
-                conflicts.extend(lost.paths().iter().map(|path| Conflict {
-                    manager: other.describe(owned),
-                    path: path_text(path),
-                }));
+                if let Takes::Only(allowed) = takes {
+                    conflicts.extend(lost.difference(allowed).paths().map(|path| Conflict {
+                        manager: other.describe(owned),
+                        path,
+                    }));
+                }
             },
         );
-        if !force && !conflicts.is_empty() {
-            return Err(ApplyError::Conflict(conflicts));
+        if !conflicts.is_empty() {
+            return Err(ApplyError::Conflict(conflicts.into_vec()));
         }
         if let Some(mine) = managed.owners.get_mut(&id) {
             mine.fields.drop_fields(&UNOWNED);
@@ -309,34 +331,18 @@ impl FieldManager<'_> {
 
     /// Client-side apply left the last configuration in an annotation: `kubectl` may change what
     /// that says, if the object still is so.
-    fn migrate(
-        &self,
-        live: &Doc,
-        config: &Doc,
-        managed: &Managed,
-        conflicts: Vec<Conflict>,
-    ) -> Result<(Doc, Managed), ApplyError> {
+    fn last_applied(&self, live: &Doc) -> Set {
         let text = live.root().text(&["metadata", "annotations", LAST_APPLIED]);
         let last = crate::codec::json::parse(text.as_bytes().to_vec()).ok();
         let last = last.filter(|last| last.root().text(&["apiVersion"]) == self.api_version);
-        let allowed = last
-            .filter(|last| walk::validate(last.root(), self.schema).is_ok())
+        last.filter(|last| walk::validate(last.root(), self.schema).is_ok())
             .map(|last| {
                 let changes = self.compare(last.root(), live.root());
                 let set = walk::field_set(last.root(), self.schema);
                 set.difference(&changes.changed)
                     .difference(&changes.removed)
-            });
-        let Some(allowed) = allowed else {
-            return Err(ApplyError::Conflict(conflicts));
-        };
-        let allowed: Vec<String> = allowed.paths().iter().map(|path| path_text(path)).collect();
-        let is_allowed = |conflict: &Conflict| allowed.contains(&conflict.path);
-        let left: Vec<Conflict> = conflicts.into_iter().filter(|c| !is_allowed(c)).collect();
-        if !left.is_empty() {
-            return Err(ApplyError::Conflict(left));
-        }
-        self.merge(live, config, managed, "kubectl", true)
+            })
+            .unwrap_or_default()
     }
 
     fn compare(&self, old: Node<'_>, new: Node<'_>) -> Changes {

@@ -8,9 +8,10 @@ mod resources;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-use crate::doc::{Doc, Id, Kind, Node};
+use crate::doc::{Doc, Entries, Id, Kind, Node};
 use crate::schema::rule::{Condition, Key, Keys, Literal, Place, Rule, Setter, Value};
 use crate::schema::{Shape, Type};
 use crate::values::Quantity;
@@ -19,12 +20,15 @@ use crate::values::Quantity;
 /// the time as metav1.Time writes it.
 pub fn apply(doc: &mut Doc, schema: &Type, now: &str) {
     let top = doc.top();
-    Pass { doc, now }.structure(top, schema);
+    let maps = RefCell::default();
+    Pass { doc, now, maps }.structure(top, schema);
 }
 
 struct Pass<'d> {
     doc: &'d mut Doc,
     now: &'d str,
+    /// The maps that the rule at hand has looked into: for n keys it takes n steps, not n².
+    maps: RefCell<BTreeMap<Id, Entries>>,
 }
 
 /// What a rule is about: the object of its type, then the elements that surround the place.
@@ -105,7 +109,7 @@ impl Pass<'_> {
     /// Applies a rule for every element that it ranges over.
     fn each(&mut self, setter: &Setter, bound: &Bound<'_>) {
         let Some(path) = setter.each.get(bound.len() - 1) else {
-            return self.for_keys(setter, bound);
+            return self.set(setter, bound);
         };
         let (owner, schema) = bound[bound.len() - 1];
         let list = self.doc.node(owner).path(path);
@@ -123,22 +127,40 @@ impl Pass<'_> {
         }
     }
 
-    fn for_keys(&mut self, setter: &Setter, bound: &Bound<'_>) {
-        match setter.keys {
-            Keys::None => self.set(setter, bound, "", None),
+    /// Applies a rule, once or for each of its keys.
+    fn set(&mut self, setter: &Setter, bound: &Bound<'_>) {
+        let (owner, path) = (bound[usize::from(setter.target.depth)], setter.target.path);
+        if !setter.target.keyed {
+            if let Some(value) = self.made(setter, bound, "", None) {
+                place::put(self.doc, owner, path, value);
+            }
+            return;
+        }
+        let mut entries = Vec::new();
+        for (key, total) in self.keys(setter.keys, bound) {
+            let value = self.made(setter, bound, &key, total.as_ref());
+            entries.extend(value.map(|value| (key, value)));
+        }
+        self.maps.get_mut().clear();
+        place::put_all(self.doc, owner, path, &entries);
+    }
+
+    /// The keys that a rule is applied for, with what the containers need of each where that is asked.
+    fn keys(&self, keys: Keys, bound: &Bound<'_>) -> Vec<(String, Option<Quantity>)> {
+        match keys {
+            Keys::None => Vec::new(),
             Keys::Of(map) => {
                 let map = Place {
                     keyed: false,
                     ..map
                 };
-                let keys = self.find(map, bound, "").map_or(Vec::new(), |map| {
-                    map.children()
-                        .map(|child| child.key().to_string())
-                        .collect()
-                });
-                for key in keys {
-                    self.set(setter, bound, &key, None);
-                }
+                let entries = self
+                    .find(map, bound, "")
+                    .into_iter()
+                    .flat_map(Node::children);
+                entries
+                    .map(|entry| (entry.key().to_string(), None))
+                    .collect()
             }
             Keys::Aggregate(kind) => {
                 // Only pods that say something as a whole get more of it.
@@ -146,43 +168,30 @@ impl Pass<'_> {
                 let total = spec
                     .filter(|spec| spec.get("resources").is_some())
                     .map_or(BTreeMap::new(), |spec| resources::aggregate(spec, kind));
-                for (key, quantity) in total {
-                    self.set(setter, bound, &key, Some(&quantity));
-                }
+                total
+                    .into_iter()
+                    .map(|(key, sum)| (key, Some(sum)))
+                    .collect()
             }
         }
-    }
-
-    fn set(&mut self, setter: &Setter, bound: &Bound<'_>, key: &str, total: Option<&Quantity>) {
-        if !setter.when.iter().all(|one| self.holds(one, bound, key)) {
-            return;
-        }
-        let Some(value) = self.made(&setter.value, bound, key, total) else {
-            return;
-        };
-        let (owner, schema) = bound[usize::from(setter.target.depth)];
-        place::put(
-            self.doc,
-            (owner, schema),
-            setter.target.path,
-            key_of(setter.target, key),
-            value,
-        );
     }
 
     /// A rule's value; none if there is nothing to set.
     fn made(
         &mut self,
-        value: &Value,
+        setter: &Setter,
         bound: &Bound<'_>,
         key: &str,
         total: Option<&Quantity>,
     ) -> Option<Id> {
+        if !setter.when.iter().all(|one| self.holds(one, bound, key)) {
+            return None;
+        }
         let text = |pass: &Self, place: Place| {
             let found = pass.find(place, bound, key).and_then(Node::as_str);
             found.unwrap_or_default().to_string()
         };
-        let text = match *value {
+        let text = match setter.value {
             Value::Is(Literal::Json(json)) => {
                 let value = Doc::literal(json);
                 return Some(self.doc.absorb(value));
@@ -213,11 +222,13 @@ impl Pass<'_> {
     fn find(&self, place: Place, bound: &Bound<'_>, key: &str) -> Option<Node<'_>> {
         let (owner, _) = bound[usize::from(place.depth)];
         let found = self.doc.node(owner).path(place.path)?;
-        if place.keyed {
-            found.get(key)
-        } else {
-            Some(found)
+        if !place.keyed {
+            return Some(found);
         }
+        let mut maps = self.maps.borrow_mut();
+        let entries = maps.entry(found.id());
+        let entries = entries.or_insert_with(|| Entries::of(self.doc, found.id()));
+        entries.find(key).map(|id| self.doc.node(id))
     }
 
     fn holds(&self, condition: &Condition, bound: &Bound<'_>, key: &str) -> bool {
@@ -260,10 +271,6 @@ fn concerns(rule: &Rule) -> usize {
         Rule::Set(_) => 0,
         Rule::Round(position) | Rule::Visit(position) => usize::from(*position),
     }
-}
-
-fn key_of(place: Place, key: &str) -> Option<&str> {
-    place.keyed.then_some(key)
 }
 
 fn equals(node: Option<Node<'_>>, value: &Literal) -> bool {

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::fmt;
 
+use crate::bounded::Told;
 use crate::values::go;
 
 /// What is wrong with a field.
@@ -77,6 +78,12 @@ pub struct FieldError {
     pub value: Option<String>,
     /// Why.
     pub detail: String,
+}
+
+impl Told for FieldError {
+    fn bytes(&self) -> usize {
+        self.field.len() + self.value.as_ref().map_or(0, String::len) + self.detail.len()
+    }
 }
 
 impl FieldError {

@@ -12,7 +12,7 @@
 //! - [`codec`]: JSON, YAML and protobuf
 //! - [`patch`]: JSON patch, merge patch, strategic merge patch
 //! - [`selector`]: label and field selectors; [`name`]: what things may be called
-//! - [`field`]: errors about fields; [`status`]: errors as clients see them
+//! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
 //! - [`page`]: resource versions and continue tokens; [`fence`]: what keeps deposed leaders from writing
 //! - [`quota`]: what quotas count; [`in_tree`]: which drivers took over which old plugins;
 //!   [`legacy_token`]: where the use of old tokens is noted
@@ -20,6 +20,7 @@
 
 pub mod apply;
 pub mod at;
+pub mod bounded;
 pub mod codec;
 pub mod conform;
 pub mod convert;

@@ -118,9 +118,12 @@ pub fn label_key(name: &str) -> Vec<String> {
     errors
 }
 
+/// How many bytes the value of a label may have.
+pub const LABEL_VALUE_MAX: usize = 63;
+
 /// The value of a label.
 pub fn label_value(value: &str) -> Vec<String> {
-    let mut errors = too_long(value, 63, "bytes");
+    let mut errors = too_long(value, LABEL_VALUE_MAX, "bytes");
     if !value.is_empty() && !is_qualified(value) {
         errors.push(mismatch(
             "a valid label must be an empty string or consist of alphanumeric characters, '-', '_' or \

@@ -37,4 +37,4 @@ mod place;
 pub mod pod;
 
 pub use api::at::{At, same};
-pub use errors::Errors;
+pub use errors::{Errors, Raw};

@@ -450,23 +450,21 @@ impl Set {
         }
     }
 
-    /// Every path, in order; a path comes before what is below it.
-    pub fn paths(&self) -> Vec<Vec<Step>> {
-        let mut paths = Vec::new();
-        self.collect(&mut Vec::new(), &mut paths);
-        paths
+    /// Every path as [`path_text`] has it, in order; a path comes before what is below it. Each is made when
+    /// it is asked for: all together may be far larger than the set.
+    pub fn paths(&self) -> impl Iterator<Item = String> {
+        self.paths_below(String::new())
     }
 
-    fn collect(&self, above: &mut Vec<Step>, paths: &mut Vec<Vec<Step>>) {
+    fn paths_below(&self, above: String) -> Box<dyn Iterator<Item = String> + '_> {
+        let path = move |entry: &Entry| format!("{above}{}", entry.step);
         let members = self.0.iter().filter(|entry| entry.is_member);
-        for Entry { step, .. } in members {
-            paths.push([&above[..], std::slice::from_ref(step)].concat());
-        }
-        for Entry { step, below, .. } in &self.0 {
-            above.push(step.clone());
-            below.collect(above, paths);
-            above.pop();
-        }
+        let members = members.map(path.clone());
+        let below = self
+            .0
+            .iter()
+            .flat_map(move |entry| entry.below.paths_below(path(entry)));
+        Box::new(members.chain(below))
     }
 
     /// Reads FieldsV1; steps of kinds that are not known are skipped.
@@ -535,11 +533,7 @@ mod tests {
     #[test]
     fn fields_v1_comes_back() {
         assert_eq!(written(&set(FIELDS)), FIELDS);
-        let paths: Vec<String> = set(FIELDS)
-            .paths()
-            .iter()
-            .map(|path| path_text(path))
-            .collect();
+        let paths: Vec<String> = set(FIELDS).paths().collect();
         assert_eq!(
             paths,
             [

@@ -114,8 +114,7 @@ impl Story {
             .owners
             .iter()
             .map(|(manager, owned)| {
-                let paths: Vec<String> =
-                    owned.fields.paths().iter().map(|p| path_text(p)).collect();
+                let paths: Vec<String> = owned.fields.paths().collect();
                 format!("{} {} {}", manager.name, manager.operation, paths.join(" "))
             })
             .collect();
@@ -308,6 +307,23 @@ fn configurations_that_do_not_fit_are_refused() {
         pod.refused("one", r#"{"spec":{"volumes":[1]}}"#)
             .ends_with("associative list with keys may not have non-map elements")
     );
+}
+
+#[test]
+fn complaints_and_conflicts_have_a_bound() {
+    // Each shows the name: all of them would be ten megabytes.
+    let name = "n".repeat(10_000);
+    let config = |value: &str| {
+        let env = (0..1000).map(|at| format!(r#"{{"name":"{at}","value":{value}}}"#));
+        let env = Vec::from_iter(env).join(",");
+        format!(r#"{{"spec":{{"containers":[{{"name":"{name}","env":[{env}]}}]}}}}"#)
+    };
+    let mut pod = Story::of("v1", "Pod");
+    pod.apply("one", &config(r#""a""#));
+    for (value, told) in [("1", "expected string"), (r#""b""#, "conflicts with")] {
+        let refusal = pod.refused("two", &config(value));
+        assert!(refusal.contains(told) && refusal.len() < 300_000, "{told}");
+    }
 }
 
 #[test]

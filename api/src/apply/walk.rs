@@ -6,6 +6,7 @@ use std::iter;
 
 use super::atom::{Atom, Place, element};
 use super::set::{Set, Step};
+use crate::bounded::Bounded;
 use crate::doc::{Doc, Id, Kind, New, Node};
 use crate::schema::{List, ListTopology, Shape, Topology, Type};
 use crate::values::go;
@@ -23,17 +24,17 @@ pub(super) struct Comparison {
 
 /// Complaints about a document, each with its path, in upstream's words.
 pub(super) fn validate(node: Node<'_>, schema: &Type) -> Result<(), String> {
-    let mut errors = Vec::new();
+    let mut errors = Bounded::default();
     check(node, Place::Root(schema), &mut Vec::new(), &mut errors);
-    match errors.len() {
-        0 => Ok(()),
-        1 => Err(errors.remove(0)),
+    match &errors[..] {
+        [] => Ok(()),
+        [one] => Err(one.clone()),
         _ => Err(format!("errors:\n  {}", errors.join("\n  "))),
     }
 }
 
 /// Judges a value and all that is in it, also where it is owned as a whole.
-fn check(node: Node<'_>, place: Place<'_>, path: &mut Vec<Step>, errors: &mut Vec<String>) {
+fn check(node: Node<'_>, place: Place<'_>, path: &mut Vec<Step>, errors: &mut Bounded<String>) {
     if node.is_null() {
         return;
     }
@@ -44,28 +45,28 @@ fn check(node: Node<'_>, place: Place<'_>, path: &mut Vec<Step>, errors: &mut Ve
         Place::Shaped(Shape::Map(map), _) => Atom::Map(map),
         Place::Shaped(Shape::List(list), _) => return check_items(node, list, path, errors),
         Place::Shaped(shape, _) => {
-            errors.extend(unlike(node, shape).map(|text| complaint(path, &text)));
-            return;
+            let wrong = unlike(node, shape).into_iter();
+            return errors.extend(wrong.map(|text| complaint(path, &text)));
         }
     };
     if node.kind() != Kind::Object {
         let text = format!("expected map, got &{{{}}}", go::plain(node));
-        return errors.push(complaint(path, &text));
+        return errors.add(|| complaint(path, &text));
     }
     for child in node.children() {
         path.push(Step::Field(child.key().to_string().into()));
         match atom.child(child.key()) {
             Some(place) => check(child, place, path, errors),
-            None => errors.push(complaint(path, "field not declared in schema")),
+            None => errors.add(|| complaint(path, "field not declared in schema")),
         }
         path.pop();
     }
 }
 
-fn check_items(node: Node<'_>, list: &List, path: &mut Vec<Step>, errors: &mut Vec<String>) {
+fn check_items(node: Node<'_>, list: &List, path: &mut Vec<Step>, errors: &mut Bounded<String>) {
     if node.kind() != Kind::List {
         let text = format!("expected list, got &{{{}}}", go::plain(node));
-        return errors.push(complaint(path, &text));
+        return errors.add(|| complaint(path, &text));
     }
     let is_atomic = list.topology == ListTopology::Atomic;
     let mut seen = HashSet::new();
@@ -77,13 +78,13 @@ fn check_items(node: Node<'_>, list: &List, path: &mut Vec<Step>, errors: &mut V
         let step = match step {
             Ok(step) => step,
             Err(error) => {
-                errors.push(complaint(path, &format!("element {at}: {error}")));
+                errors.add(|| complaint(path, &format!("element {at}: {error}")));
                 continue;
             }
         };
         if !is_atomic && !seen.insert(step.to_string()) {
             let text = format!("duplicate entries for key {step}");
-            errors.push(complaint(path, &text));
+            errors.add(|| complaint(path, &text));
         }
         path.push(step);
         let place = Place::Shaped(&list.item, Topology::Natural);

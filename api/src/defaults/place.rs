@@ -38,24 +38,33 @@ pub(super) fn element_type<'s>(schema: &'s Type, path: &[&str]) -> Option<&'s Ty
     }
 }
 
-/// Sets what a path, and at its end a key of a map, leads to. Objects on the way are made.
-pub(super) fn put(
+/// Sets the field that a path leads to.
+pub(super) fn put(doc: &mut Doc, owner: (Id, &Type), path: &[&str], value: Id) {
+    if let Some((name, parents)) = path.split_last() {
+        let (parent, schema) = reach(doc, owner, parents);
+        put_value(doc, parent, name, schema, value);
+    }
+}
+
+/// Sets keys of the map that a path leads to.
+pub(super) fn put_all(doc: &mut Doc, owner: (Id, &Type), path: &[&str], entries: &[(String, Id)]) {
+    if !entries.is_empty() {
+        let (map, _) = reach(doc, owner, path);
+        doc.put_all(map, entries);
+    }
+}
+
+/// The object that a path leads to, with its type if it is a struct. Those on the way are made.
+fn reach<'s>(
     doc: &mut Doc,
-    (owner, schema): (Id, &Type),
+    (owner, schema): (Id, &'s Type),
     path: &[&str],
-    key: Option<&str>,
-    value: Id,
-) {
-    let keys = || path.iter().copied().chain(key);
+) -> (Id, Option<&'s Type>) {
     let mut at = owner;
     let mut within = Some(schema);
-    for (depth, name) in keys().enumerate() {
-        let field = within.and_then(|schema| Some((schema, schema.field(name)?)));
-        let is_last = depth + 1 == keys().count();
-        if is_last {
-            return put_value(doc, at, name, field.map(|field| field.0), value);
-        }
-        let inner = match field.map(|field| &field.1.shape) {
+    for name in path {
+        let field = within.and_then(|schema| schema.field(name));
+        let inner = match field.map(|field| &field.shape) {
             Some(Shape::Struct(inner)) => Some(&**inner),
             _ => None,
         };
@@ -66,12 +75,13 @@ pub(super) fn put(
                 if let Some(inner) = inner {
                     conform::complete(doc, made, inner);
                 }
-                insert(doc, at, name, field.map(|field| field.0), made);
+                insert(doc, at, name, within, made);
                 made
             }
         };
         within = inner;
     }
+    (at, within)
 }
 
 fn put_value(doc: &mut Doc, owner: Id, name: &str, schema: Option<&Type>, value: Id) {

@@ -175,6 +175,16 @@ impl Doc {
         }
     }
 
+    /// Sets keys of a map, each to a value that stands nowhere, and sorts it. Unlike [`Self::put`] for
+    /// each, it does not search the map once a key.
+    pub fn put_all(&mut self, map: Id, entries: &[(String, Id)]) {
+        for (key, child) in entries {
+            self.cells[child.index()].key = self.add_text(key);
+            self.link_last(map, *child);
+        }
+        self.sort_keys(map);
+    }
+
     /// Overwrites a value where it stands: `value` takes its place and key.
     pub fn replace_in(&mut self, parent: Id, old: Id, value: Id) {
         let (key, next) = (self.cell(old).key, self.cell(old).next);

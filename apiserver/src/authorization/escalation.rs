@@ -138,6 +138,14 @@ impl Escalation {
     fn confirm(&self, writer: &Writer<'_>, new: &Doc, wanted: &[Rule]) -> Result<(), Status> {
         let user = writer.user;
         let owned = self.rbac.rules_for(user, writer.namespace);
+        if !rules::are_comparable(&owned.rules, wanted) {
+            let why = format!(
+                "user {:?} is attempting to grant too many combinations of RBAC permissions to \
+                 compare them with those currently held",
+                user.name
+            );
+            return Err(forbidden(writer, new, &why));
+        }
         let missing = rules::missing(&owned.rules, wanted);
         if missing.is_empty() {
             return Ok(());

@@ -9,6 +9,8 @@ use crate::authentication::jwt::texts;
 use crate::authentication::service_account::go_list;
 
 const ALL: &str = "*";
+/// The bytes of atoms that a client's rules may be broken into: some 50 000 of ordinary names.
+const ATOMS_BYTES_MAX: usize = 8 << 20;
 
 /// Verbs on resources or on paths.
 #[derive(Debug, Clone, PartialEq, Eq, Default, PartialOrd, Ord)]
@@ -151,8 +153,23 @@ impl Rule {
         atoms
     }
 
-    /// Whether it covers a rule that is one of [`Self::atoms`].
-    fn covers(&self, atom: &Self) -> bool {
+    /// No less than the bytes of its [`Self::atoms`].
+    fn atoms_bytes(&self) -> usize {
+        let lists = [
+            &self.groups,
+            &self.resources,
+            &self.paths,
+            &self.names,
+            &self.verbs,
+        ];
+        let longest = lists.map(|list| list.iter().map(String::len).max().unwrap_or_default());
+        let each = size_of::<Self>() + longest.iter().sum::<usize>();
+        let counts = lists.iter().map(|list| list.len().max(1));
+        counts.fold(each, usize::saturating_mul)
+    }
+
+    /// Whether it alone covers all that another rule grants.
+    fn covers(&self, other: &Self) -> bool {
         let all = |set: &[String], wanted: &[String]| {
             has(set, ALL) || wanted.iter().all(|one| has(set, one))
         };
@@ -162,12 +179,12 @@ impl Rule {
         };
         let covers_path = |wanted: &String| self.paths.iter().any(|path| covers_path(path, wanted));
         let covers_names = self.names.is_empty()
-            || !atom.names.is_empty() && atom.names.iter().all(|one| has(&self.names, one));
-        all(&self.verbs, &atom.verbs)
-            && all(&self.groups, &atom.groups)
-            && atom.resources.iter().all(covers_resource)
+            || !other.names.is_empty() && other.names.iter().all(|one| has(&self.names, one));
+        all(&self.verbs, &other.verbs)
+            && all(&self.groups, &other.groups)
+            && other.resources.iter().all(covers_resource)
             && covers_names
-            && atom.paths.iter().all(covers_path)
+            && other.paths.iter().all(covers_path)
     }
 
     /// As errors show it.
@@ -187,12 +204,26 @@ impl Rule {
     }
 }
 
+/// Those of some rules that no single one of others covers.
+fn uncovered<'r>(owned: &[Rule], wanted: &'r [Rule]) -> impl Iterator<Item = &'r Rule> {
+    wanted.iter().filter(|rule| !is_covered(owned, rule))
+}
+
+fn is_covered(owned: &[Rule], wanted: &Rule) -> bool {
+    owned.iter().any(|rule| rule.covers(wanted))
+}
+
+/// Whether [`missing`] may be asked about rules that a client wrote. A rule has as many atoms as the product
+/// of its lists: millions for a kilobyte.
+pub fn are_comparable(owned: &[Rule], wanted: &[Rule]) -> bool {
+    let bytes = uncovered(owned, wanted).map(Rule::atoms_bytes);
+    bytes.fold(0, usize::saturating_add) <= ATOMS_BYTES_MAX
+}
+
 /// What of some rules others do not cover, in atoms.
 pub fn missing(owned: &[Rule], wanted: &[Rule]) -> Vec<Rule> {
-    let atoms = wanted.iter().flat_map(Rule::atoms);
-    atoms
-        .filter(|atom| !owned.iter().any(|rule| rule.covers(atom)))
-        .collect()
+    let atoms = uncovered(owned, wanted).flat_map(Rule::atoms);
+    atoms.filter(|atom| !is_covered(owned, atom)).collect()
 }
 
 /// Missing atoms for people: a line for each resource, sorted.
@@ -265,6 +296,9 @@ mod tests {
             ("get path /a", "get path /a/*", false),
             ("get path /a", "post path /a", false),
             ("* * *", "get path /a", false),
+            ("get apps pods x", "get apps pods,secrets x", false),
+            ("get apps pods", "get apps,batch pods", false),
+            ("get path /a", "get path /a,/b", false),
         ] {
             let missing = missing(&[rule(owned)], &[rule(wanted)]);
             assert_eq!(missing.is_empty(), is_covered, "{owned} : {wanted}");

@@ -12,7 +12,7 @@ use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::name;
 
-use super::facts::{Facts, Generation, Raw, Status, dns_1035_label};
+use super::facts::{Facts, Generation, Status, dns_1035_label};
 use super::webhook;
 use crate::validation::{At, Errors, internal, same};
 
@@ -193,18 +193,14 @@ fn invalid_versions(errors: &mut Errors, spec: At<'_>, detail: &str) {
     if versions.is_empty() {
         return errors.invalid(versions, detail);
     }
-    let mut common = PARTS.to_vec();
-    common.retain(|(part, _)| is_common(spec, part));
-    let mut shown = Vec::new();
-    for version in versions.items().filter_map(At::node) {
-        let mut doc = Doc::new();
-        let own = doc.graft(version);
-        for (part, _) in &common {
-            doc.remove(own, part);
-        }
-        shown.push(internal::of_type(TYPE, At::of(doc.node(own))).0);
-    }
-    errors.invalid_value(versions, Raw(format!("[{}]", shown.join(","))), detail);
+    let mut common = PARTS.map(|(part, _)| part).to_vec();
+    common.retain(|part| is_common(spec, part));
+    let shown = |version| internal::without(TYPE, version, &common);
+    errors.invalid_value(
+        versions,
+        internal::list(versions.items().map(shown)),
+        detail,
+    );
 }
 
 fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {

@@ -9,11 +9,11 @@ use api::values::base64;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::facts::{Facts, Raw, items_at, keep, remove_path};
+use super::facts::{Facts, items_at, keep, remove_path};
 use super::pem::{self, Block};
 use crate::registry::strategy::Cx;
 use crate::validation::pod::projected::signer_name;
-use crate::validation::{At, Errors, diff, internal, same};
+use crate::validation::{At, Errors, Raw, diff, internal, same};
 
 const LEGACY_SIGNER: &str = "kubernetes.io/legacy-unknown";
 const EXPIRATION_MIN: i64 = 600;
@@ -308,8 +308,7 @@ fn of_kind<'d>(csr: At<'d>, kind: &str) -> Vec<At<'d>> {
 
 fn listed(conditions: &[At<'_>]) -> Raw {
     const TYPE: &str = "certificates/v1.CertificateSigningRequestCondition";
-    let shown = conditions.iter().map(|at| internal::of_type(TYPE, *at).0);
-    Raw(format!("[{}]", Vec::from_iter(shown).join(",")))
+    internal::list(conditions.iter().map(|at| internal::of_type(TYPE, *at)))
 }
 
 fn request_complaint(encoded: &str) -> Option<String> {

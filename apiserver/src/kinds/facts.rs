@@ -302,15 +302,6 @@ pub fn label(value: &str) -> Vec<String> {
     dns_label(value, false)
 }
 
-/// A value as Go would show it, where that is not its JSON.
-pub struct Raw(pub String);
-
-impl api::field::Shown for Raw {
-    fn shown(&self) -> String {
-        self.0.clone()
-    }
-}
-
 /// A port's number or the name of one.
 pub fn port_number_or_name(errors: &mut Errors, at: At<'_>) {
     match at.opt_int() {

@@ -14,7 +14,7 @@ pub use policy::NETWORK_POLICY;
 use super::facts::{Facts, Status};
 use super::ip::{canonical_ip_complaints, strict_cidr};
 use crate::validation::errors::IMMUTABLE;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, Raw};
 
 /// What is particular about IP addresses: an object's name is the address.
 pub const IP_ADDRESS: Facts = Facts {
@@ -61,7 +61,7 @@ fn blocks(errors: &mut Errors, list: At<'_>) {
     }
     if list.len() > 2 {
         let detail = "may only hold up to 2 values";
-        let shown = super::facts::Raw(format!(
+        let shown = Raw(format!(
             r#"{{"CIDRs":{}}}"#,
             list.node().map(|node| node.to_string()).unwrap_or_default()
         ));

@@ -329,7 +329,10 @@ fn merge_label_keys(new: &mut Doc) {
             return;
         };
         for key in term.get(keys).items() {
-            if let Some(value) = labels.entry(key.str()) {
+            // Validation comes later and refuses longer ones: a copy for each key could be gigabytes.
+            if let Some(value) = labels.entry(key.str())
+                && value.str().len() <= name::LABEL_VALUE_MAX
+            {
                 let (key, value) = (key.str().to_string(), value.str().to_string());
                 added.push((selector.id(), key, operator, value));
             }

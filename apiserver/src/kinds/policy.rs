@@ -2,9 +2,9 @@
 
 use api::name;
 
-use super::facts::{Facts, Generation, Raw, Status, path_segment};
+use super::facts::{Facts, Generation, Status, path_segment};
 use crate::validation::errors::NOT_NEGATIVE;
-use crate::validation::{At, Errors, labels};
+use crate::validation::{At, Errors, Raw, labels};
 
 /// What is particular about pod disruption budgets.
 pub const BUDGET: Facts = Facts {

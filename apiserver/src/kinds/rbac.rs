@@ -3,8 +3,8 @@
 use api::field::FieldError;
 use api::name;
 
-use super::facts::{Facts, Raw, path_segment, subdomain};
-use crate::validation::{At, Errors, labels};
+use super::facts::{Facts, path_segment, subdomain};
+use crate::validation::{At, Errors, Raw, labels};
 
 const GROUP: &str = "rbac.authorization.k8s.io";
 

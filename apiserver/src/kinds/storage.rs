@@ -141,8 +141,11 @@ fn parameters(errors: &mut Errors, map: At<'_>) {
 
 fn topologies(errors: &mut Errors, list: At<'_>) {
     // A term without expressions is refused as one that came before.
-    let mut seen: Vec<BTreeMap<&str, BTreeSet<&str>>> = vec![BTreeMap::new()];
+    let mut seen = BTreeMap::from([(BTreeMap::new(), 1)]);
     for term in list.items() {
+        if errors.is_full() {
+            return;
+        }
         let expressions = term.get("matchLabelExpressions");
         let mut keys = BTreeMap::new();
         for expression in expressions.items() {
@@ -158,11 +161,12 @@ fn topologies(errors: &mut Errors, list: At<'_>) {
                 errors.duplicate(key);
             }
         }
-        for _ in seen.iter().filter(|before| **before == keys) {
+        let before = seen.entry(keys).or_default();
+        for _ in 0..*before {
             let path = errors.path(expressions);
             errors.push(FieldError::duplicate(path, ""));
         }
-        seen.push(keys);
+        *before += 1;
     }
 }
 

@@ -5,8 +5,7 @@ use api::field::FieldError;
 use api::name;
 
 use super::errors::NOT_POSITIVE;
-use super::{At, Errors, labels};
-use crate::kinds::facts::Raw;
+use super::{At, Errors, Raw, labels};
 use crate::registry::strategy::{dns_label, dns_subdomain};
 use crate::validation::pod::walk::quantity;
 

@@ -5,8 +5,7 @@ use std::time::Duration;
 use api::codec::json;
 use similar::TextDiff;
 
-use super::{At, internal};
-use crate::kinds::facts::Raw;
+use super::{At, Raw, internal};
 
 /// After so long a diff settles for more lines than it must have: clients choose what is compared.
 const EFFORT: Duration = Duration::from_millis(50);

@@ -1,8 +1,9 @@
 //! The collector of errors, with the checks that read like rules.
 
-use api::at::shown;
 use std::collections::HashSet;
 
+use api::at::shown;
+use api::bounded::Bounded;
 use api::doc::Node;
 use api::field::{FieldError, FieldErrorKind, Shown};
 use api::name;
@@ -19,16 +20,19 @@ pub const NOT_NEGATIVE: &str = "must be greater than or equal to 0";
 /// What upstream says of numbers and quantities that are not above 0.
 pub const NOT_POSITIVE: &str = "must be greater than zero";
 
-/// So many bytes of errors are told, and one more error. Upstream tells all, but an error about each
-/// element may show the whole list: gigabytes for one request.
-const BYTES_MAX: usize = 256 * 1024;
+/// A value as Go would show it, where that is not its JSON.
+pub struct Raw(pub String);
+
+impl Shown for Raw {
+    fn shown(&self) -> String {
+        self.0.clone()
+    }
+}
 
 /// What is wrong, in the order in which it was found, up to a bound that only abuse reaches.
 #[derive(Default)]
 pub struct Errors {
-    found: Vec<FieldError>,
-    /// Of their texts.
-    bytes: usize,
+    found: Bounded<FieldError>,
     /// Made with the first error of a document.
     places: Vec<Places>,
     /// The type of the documents, unless they name a built-in one.
@@ -46,7 +50,7 @@ impl Errors {
 
     /// All of them.
     pub fn into_vec(self) -> Vec<FieldError> {
-        self.found
+        self.found.into_vec()
     }
 
     /// Whether nothing is wrong so far.
@@ -61,16 +65,12 @@ impl Errors {
 
     /// Adds an error whose path is not where the value stands.
     pub fn push(&mut self, error: FieldError) {
-        if !self.is_full() {
-            let value = error.value.as_ref().map_or(0, String::len);
-            self.bytes += error.field.len() + value + error.detail.len();
-            self.found.push(error);
-        }
+        self.found.extend([error]);
     }
 
     /// Whether further errors are dropped, so that values need not be shown for them.
-    fn is_full(&self) -> bool {
-        self.bytes >= BYTES_MAX
+    pub fn is_full(&self) -> bool {
+        self.found.is_full()
     }
 
     /// The path of a field.

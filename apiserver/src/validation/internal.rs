@@ -3,11 +3,10 @@
 //!
 //! They follow the served types but for the tables here, which cover the types that errors show.
 
-use api::doc::{Kind, Node};
+use api::doc::{Doc, Kind, Node};
 use api::schema::{self, Field, Presence, Shape, Type};
 
-use super::At;
-use crate::kinds::facts::Raw;
+use super::{At, Raw};
 
 /// First words of names that Go spells with more than one capital.
 const WORDS: &str = "API AWS CA CEL CIDR CIDRs CSI CephFS DNS FC FS GCE GID GMSA GRPC HTTP ID IP IPs \
@@ -50,6 +49,25 @@ const OF_SECURITY: [&str; 5] = [
 pub(crate) fn of_type(name: &str, at: At<'_>) -> Raw {
     let known = schema::type_named(name);
     Raw(known.map_or_else(|| as_sent(at.node()), |of| structure(of, at.node())))
+}
+
+/// Such a struct as if some of its fields were not set.
+pub(crate) fn without(name: &str, at: At<'_>, unset: &[&str]) -> Raw {
+    let Some(node) = at.node() else {
+        return of_type(name, at);
+    };
+    let mut doc = Doc::new();
+    let copy = doc.graft(node);
+    for field in unset {
+        doc.remove(copy, field);
+    }
+    of_type(name, At::of(doc.node(copy)))
+}
+
+/// A list of such values.
+pub(crate) fn list(items: impl Iterator<Item = Raw>) -> Raw {
+    let items: Vec<_> = items.map(|item| item.0).collect();
+    Raw(format!("[{}]", items.join(",")))
 }
 
 /// Those fields of such a struct that `is_wanted` names: a part that Go embeds.
@@ -138,9 +156,8 @@ fn inside(object: &str) -> &str {
 pub(super) fn value(shape: &Shape, node: Node<'_>) -> String {
     match (shape, node.kind()) {
         (Shape::Struct(of), Kind::Object) => structure(of, Some(node)),
-        (Shape::List(list), Kind::List) => {
-            let items = node.children().map(|item| value(&list.item, item));
-            format!("[{}]", Vec::from_iter(items).join(","))
+        (Shape::List(of), Kind::List) => {
+            list(node.children().map(|item| Raw(value(&of.item, item)))).0
         }
         (Shape::Map(map), Kind::Object) if matches!(map.item, Shape::Struct(_)) => {
             let entry = |item: Node<'_>| format!("{:?}:{}", item.key(), value(&map.item, item));

@@ -153,3 +153,28 @@ async fn aggregation_needs_everything() {
     );
     escalation.check(&at, &doc, None).await.unwrap();
 }
+
+#[tokio::test]
+async fn rules_are_broken_into_atoms_only_within_a_bound() {
+    let fake = Fake::with_bootstrap_policy();
+    let many = Vec::from_iter((0..20).map(|at| format!(r#""{at}""#))).join(",");
+    let rule = |verbs: &str| {
+        format!(
+            r#"[{{"verbs":[{verbs}],"apiGroups":[{many}],"resources":[{many}],"resourceNames":[{many}]}}]"#
+        )
+    };
+    fake.literal(GROUP, "roles", &role(&rule(&many)));
+    fake.literal(GROUP, "rolebindings", &binding("Role", "r", ALICE));
+    let (escalation, alice) = (escalation(&fake), User::new("alice", &[]));
+    let check = async |verbs: &str| {
+        let role = Doc::literal(&role(&rule(verbs)));
+        escalation
+            .check(&writer(&alice, "roles"), &role, None)
+            .await
+    };
+    // What one rule covers whole need not be broken up.
+    check(&many).await.unwrap();
+    let status = check(&format!(r#"{many},"get""#)).await.unwrap_err();
+    assert_eq!(status.code, 403);
+    assert!(status.message.contains("too many combinations"));
+}

@@ -5,8 +5,7 @@ use std::collections::HashSet;
 use api::field::FieldError;
 
 use super::structural;
-use crate::kinds::facts::Raw;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, Raw};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 /// Fields that a schema may have at its root if there is a status endpoint.

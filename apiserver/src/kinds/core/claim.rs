@@ -5,10 +5,10 @@ use api::doc::Doc;
 use api::field::FieldError;
 use api::name;
 
-use crate::kinds::facts::{Facts, Raw, Status, keep, put_path, remove_path};
+use crate::kinds::facts::{Facts, Status, keep, put_path, remove_path};
 use crate::validation::pod::resources::is_native;
 use crate::validation::pod::walk::quantity;
-use crate::validation::{At, Errors, claim, diff, same};
+use crate::validation::{At, Errors, Raw, claim, diff, same};
 
 const CLASS_ANNOTATION: &str = "volume.beta.kubernetes.io/storage-class";
 const REQUEST: [&str; 4] = ["spec", "resources", "requests", "storage"];

@@ -176,12 +176,13 @@ pub fn merge_string_data(secret: &mut Doc) {
         return;
     }
     let data = secret.object(secret.top(), "data");
+    let mut entries = Vec::new();
     for (key, text) in texts {
         let mut encoded = String::new();
         base64::encode(text.as_bytes(), &mut encoded);
-        secret.set(data, &key, &encoded);
+        entries.push((key, secret.make(encoded.as_str().into())));
     }
-    secret.sort_keys(data);
+    secret.put_all(data, &entries);
 }
 
 fn secret_warnings(_: &Cx<'_>, new: At<'_>, _: Option<At<'_>>, warnings: &mut Vec<String>) {

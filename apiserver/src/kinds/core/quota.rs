@@ -12,7 +12,7 @@ use crate::kinds::lists::texts;
 use crate::registry::strategy::Cx;
 use crate::validation::pod::resources::{self, is_overcommitted};
 use crate::validation::pod::walk::quantity;
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, Raw};
 
 /// What is particular about limit ranges.
 pub const LIMIT_RANGE: Facts = Facts {
@@ -303,7 +303,7 @@ fn conflicts(errors: &mut Errors, at: At<'_>, shown: At<'_>, scopes: &[&str]) {
             let error = match shown.node() {
                 Some(node) => FieldError::invalid(path, node, "conflicting scopes"),
                 None => {
-                    let null = crate::kinds::facts::Raw("null".to_string());
+                    let null = Raw("null".to_string());
                     FieldError::invalid(path, null, "conflicting scopes")
                 }
             };

@@ -11,11 +11,11 @@ use api::field::FieldError;
 use api::name;
 use api::values::ip;
 
-use crate::kinds::facts::{Facts, Raw, Status, port_number_or_name};
+use crate::kinds::facts::{Facts, Status, port_number_or_name};
 use crate::kinds::ip::{cidr_complaint, endpoint_ip, legacy_ip};
 use crate::kinds::lists::texts;
 use crate::registry::strategy::dns_label;
-use crate::validation::{At, Errors, labels};
+use crate::validation::{At, Errors, Raw, labels};
 
 pub use inherit::inherit;
 

@@ -7,7 +7,7 @@ use api::values::ip;
 use crate::kinds::core::service::update::{balancer_address, balancer_host};
 use crate::kinds::core::service::warnings;
 use crate::kinds::facts::{Facts, Generation, Status, label, subdomain};
-use crate::validation::{At, Errors};
+use crate::validation::{At, Errors, Raw};
 
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
 const CONTROLLER_BYTES_MAX: usize = 250;
@@ -112,7 +112,7 @@ fn spec(errors: &mut Errors, spec: At<'_>, options: Options) {
         let shown = rules
             .node()
             .map_or("null".to_string(), |node| node.to_string());
-        errors.invalid_value(spec, crate::kinds::facts::Raw(shown), detail);
+        errors.invalid_value(spec, Raw(shown), detail);
     }
     if default.is_set() {
         backend(errors, default);

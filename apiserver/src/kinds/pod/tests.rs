@@ -61,6 +61,15 @@ fn label_keys_become_expressions() {
 }
 
 #[test]
+fn labels_that_are_too_long_become_no_expressions() {
+    let value = "x".repeat(64);
+    let pod = format!(
+        r#"{{"metadata":{{"labels":{{"a":"{value}"}}}},"spec":{{"topologySpreadConstraints":[{{"labelSelector":{{}},"matchLabelKeys":["a"]}}]}}}}"#
+    );
+    assert!(!shown(&prepared_create(&Pod, &pod), &["spec"]).contains(&value));
+}
+
+#[test]
 fn app_armor_annotations_become_fields() {
     let pod = prepared_create(
         &Pod,
@@ -193,6 +202,25 @@ fn oddities_are_told() {
         r#"spec.containers[0].ports[1]: duplicate port name "p" with spec.containers[0].ports[0], services and probes that select ports by name will use spec.containers[0].ports[0]"#,
     ] {
         assert!(told.iter().any(|told| told == want), "{want}\n{told:#?}");
+    }
+}
+
+#[test]
+fn warnings_about_pairs_have_a_bound() {
+    let many = |one: &str| [one; 500].join(",");
+    let (files, ports) = (many(r#"{"path":"a"}"#), many(r#"{"containerPort":80}"#));
+    for spec in [
+        format!(r#""volumes":[{{"name":"c","configMap":{{"name":"m","items":[{files}]}}}}]"#),
+        format!(r#""containers":[{{"name":"c","ports":[{ports}]}}]"#),
+    ] {
+        let pod = Doc::literal(&format!(
+            r#"{{"apiVersion":"v1","kind":"Pod","spec":{{{spec}}}}}"#
+        ));
+        let bytes = with_cx("", |cx| Pod.warnings(cx, &pod, None))
+            .concat()
+            .len();
+        // Enough to fill an answer. All pairs would be megabytes.
+        assert!((4096..300_000).contains(&bytes), "{bytes}");
     }
 }
 

@@ -10,12 +10,12 @@ use super::{
     qualified_name, raw_object, selectors, toleration,
 };
 use crate::kinds::conditions;
-use crate::kinds::facts::{Facts, Raw, Status, label, remove_path, subdomain};
+use crate::kinds::facts::{Facts, Status, label, remove_path, subdomain};
 use crate::kinds::ip::interface_address;
 use crate::registry::strategy::Cx;
 use crate::validation::pod::scheduling::node_selector;
 use crate::validation::pod::volumes::csi_driver;
-use crate::validation::{At, Errors, labels, same};
+use crate::validation::{At, Errors, Raw, labels, same};
 
 const ADMIN_LABEL: &str = "resource.kubernetes.io/admin-access";
 const SUB_REQUESTS_MAX: usize = 8;

@@ -5,12 +5,12 @@ use api::field::FieldError;
 use api::values::Quantity;
 
 use super::{at_most, binding_conditions, device_name, distinct, pool_name, qualified_name, taint};
-use crate::kinds::facts::{Facts, Generation, Raw, drop_gated, label, subdomain};
+use crate::kinds::facts::{Facts, Generation, drop_gated, label, subdomain};
 use crate::validation::pod::resources::is_native;
 use crate::validation::pod::scheduling::node_selector;
 use crate::validation::pod::volumes::csi_driver;
 use crate::validation::pod::walk::quantity;
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, Raw, same};
 
 const DEVICES_MAX: usize = 128;
 /// With taints, counters or lists of attributes.

@@ -163,13 +163,8 @@ fn same_driver(errors: &mut Errors, list: At<'_>, driver: At<'_>, before: At<'_>
     let is_same = fields
         .iter()
         .all(|field| same(driver.get(field), before.get(field)));
-    if let Some(node) = driver.node()
-        && !is_same
-    {
-        let mut copy = Doc::new();
-        let own = copy.graft(node);
-        copy.remove(own, "allocatable");
-        let shown = internal::of_type("storage/v1.CSINodeDriver", At::of(copy.node(own)));
+    if driver.is_set() && !is_same {
+        let shown = internal::without("storage/v1.CSINodeDriver", driver, &["allocatable"]);
         errors.invalid_value(list, shown, IMMUTABLE);
     }
 }

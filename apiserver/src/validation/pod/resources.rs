@@ -1,6 +1,6 @@
 //! What containers and pods request of a node, and what they are limited to.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use api::field::{FieldError, FieldErrorKind};
 use api::name;
@@ -160,10 +160,11 @@ fn requirements(
         amount(errors, limit);
         pages(errors, limit, place.options);
     }
+    let by_name: BTreeMap<_, _> = limits.items().map(|limit| (limit.key(), limit)).collect();
     for request in requests.items() {
         check_name(errors, request);
         amount(errors, request);
-        within_limit(errors, request, limits, requests);
+        within_limit(errors, at, request, by_name.get(request.key()).copied());
         pages(errors, request, place.options);
     }
     let all = || limits.items().chain(requests.items());
@@ -175,9 +176,9 @@ fn requirements(
 }
 
 /// Upstream tells of all requests, not of the one.
-fn within_limit(errors: &mut Errors, request: At<'_>, limits: At<'_>, requests: At<'_>) {
-    let name = request.key();
-    let Some(limit) = limits.entry(name) else {
+fn within_limit(errors: &mut Errors, all: At<'_>, request: At<'_>, limit: Option<At<'_>>) {
+    let (name, limits, requests) = (request.key(), all.get("limits"), all.get("requests"));
+    let Some(limit) = limit else {
         if !is_overcommitted(name) {
             errors.required(limits, "Limit must be set for non overcommitable resources");
         }
@@ -209,7 +210,7 @@ fn pages(errors: &mut Errors, at: At<'_>, options: &Options) {
 
 /// References to the pod's claims: each once, as a whole or by request.
 fn claim_names(errors: &mut Errors, list: At<'_>, known: &HashSet<&str>) {
-    let mut seen: HashSet<String> = HashSet::new();
+    let mut seen: BTreeSet<String> = BTreeSet::new();
     for claim in list.items() {
         let (name, request) = (claim.get("name").str(), claim.get("request"));
         if name.is_empty() {
@@ -222,7 +223,8 @@ fn claim_names(errors: &mut Errors, list: At<'_>, known: &HashSet<&str>) {
             key = format!("{name}/{}", request.str());
         }
         let part = format!("{name}/");
-        let overlaps = request.is_empty() && seen.iter().any(|known| known.starts_with(&part));
+        let next = seen.range(part.clone()..).next();
+        let overlaps = request.is_empty() && next.is_some_and(|known| known.starts_with(&part));
         if seen.contains(&key) || overlaps {
             let path = errors.path(claim);
             errors.push(FieldError::duplicate(path, key.as_str()));

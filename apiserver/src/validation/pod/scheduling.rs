@@ -1,7 +1,7 @@
 //! What decides on which node a pod may run. PersistentVolumes, nodes and RuntimeClasses have parts
 //! of it too.
 
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 
 use api::field::FieldError;
 use api::name;
@@ -174,17 +174,18 @@ fn old_label_keys(errors: &mut Errors, term: At<'_>) {
 
 /// `spec.topologySpreadConstraints`.
 pub(crate) fn spreads(errors: &mut Errors, list: At<'_>, options: &Options) {
-    let all: Vec<At<'_>> = list.items().collect();
-    for (index, at) in all.iter().copied().enumerate() {
+    let places = list.items().enumerate().map(|(index, at)| {
+        let (key, action) = (at.get("topologyKey"), at.get("whenUnsatisfiable"));
+        ((key.str(), action.str()), index)
+    });
+    // Of those that are alike, all but the last are told.
+    let last: HashMap<_, _> = places.collect();
+    for (index, at) in list.items().enumerate() {
         let (key, action) = (at.get("topologyKey"), at.get("whenUnsatisfiable"));
         errors.positive(at.get("maxSkew"));
         errors.need(key, "can not be empty");
         errors.one_of(action, &["DoNotSchedule", "ScheduleAnyway"]);
-        let is_repeated = all[index + 1..].iter().any(|other| {
-            other.get("topologyKey").str() == key.str()
-                && other.get("whenUnsatisfiable").str() == action.str()
-        });
-        if is_repeated {
+        if last.get(&(key.str(), action.str())) != Some(&index) {
             let path = format!("{}.{{topologyKey, whenUnsatisfiable}}", errors.path(at));
             let pair = format!("{{{}, {}}}", key.str(), action.str());
             errors.push(FieldError::duplicate(path, pair.as_str()));

@@ -1,5 +1,7 @@
 //! What may change of a pod.
 
+use std::collections::{HashMap, HashSet};
+
 use api::doc::{Doc, Id};
 use api::field::FieldError;
 
@@ -89,25 +91,31 @@ fn deadline(errors: &mut Errors, new: At<'_>, old: At<'_>) -> bool {
 }
 
 fn only_added_tolerations(errors: &mut Errors, new: At<'_>, old: At<'_>, options: &Options) {
-    let fields = ["key", "operator", "value", "effect"];
-    let is_kept = |old: At<'_>| {
-        new.items().any(|new| {
-            fields
-                .iter()
-                .all(|field| new.get(field).str() == old.get(field).str())
-        })
-    };
-    if !old.items().all(is_kept) {
+    fn fixed(at: At<'_>) -> [&str; 4] {
+        ["key", "operator", "value", "effect"].map(|field| at.get(field).str())
+    }
+    let kept: HashSet<_> = new.items().map(fixed).collect();
+    if !old.items().all(|old| kept.contains(&fixed(old))) {
         let detail = "existing toleration can not be modified except its tolerationSeconds";
         return errors.forbidden(new, detail);
     }
     scheduling::tolerations(errors, new, options);
 }
 
+/// The elements of a list by their names; of namesakes the first.
+fn by_name(list: At<'_>) -> HashMap<&str, At<'_>> {
+    let mut named = HashMap::new();
+    for at in list.items() {
+        named.entry(at.get("name").str()).or_insert(at);
+    }
+    named
+}
+
 fn only_removed_gates(errors: &mut Errors, new: At<'_>, old: At<'_>) {
+    let old = by_name(old);
     for gate in new.items() {
         let name = gate.get("name");
-        if old.find("name", name.str()).is_none() {
+        if !old.contains_key(name.str()) {
             let detail = format!(
                 "only deletion is allowed, but found new scheduling gate '{}'",
                 name.str()
@@ -225,9 +233,10 @@ pub(crate) fn ephemeral_containers(new: At<'_>, old: At<'_>) -> Errors {
     super::whole(&mut errors, new, &options);
     annotations::updates(&mut errors, meta, old_meta, new.get("spec"), &options);
     let list = new.path(&["spec", "ephemeralContainers"]);
+    let named = by_name(list);
     for before in old.path(&["spec", "ephemeralContainers"]).items() {
         let name = before.get("name").str();
-        match list.find("name", name) {
+        match named.get(name).copied() {
             None => {
                 let detail = format!("existing ephemeral containers {name:?} may not be removed\n");
                 errors.forbidden(list, detail);

@@ -1,6 +1,6 @@
 //! Volumes of a pod: exactly one source each.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use api::field::FieldError;
 use api::name;
@@ -87,6 +87,8 @@ pub(crate) fn validate<'d>(
     options: &Options,
 ) -> HashMap<&'d str, At<'d>> {
     let pod = meta.map_or("", |meta| meta.get("name").str());
+    let ephemeral = list.items().filter(|volume| volume.has("ephemeral"));
+    let ephemeral: HashSet<_> = ephemeral.map(|volume| volume.get("name").str()).collect();
     let mut good = HashMap::new();
     for volume in list.items() {
         let before = errors.len();
@@ -102,7 +104,7 @@ pub(crate) fn validate<'d>(
             good.insert(name.str(), volume);
         }
         let claim = volume.path(&["persistentVolumeClaim", "claimName"]);
-        if claim.is_set() && !pod.is_empty() && makes_claim(list, pod, claim.str()) {
+        if claim.is_set() && !pod.is_empty() && makes_claim(&ephemeral, pod, claim.str()) {
             let detail = "must not reference a PVC that gets created for an ephemeral volume";
             errors.invalid(claim, detail);
         }
@@ -121,15 +123,12 @@ pub(crate) fn source_of(errors: &mut Errors, field: &str, at: At<'_>) {
     }
 }
 
-/// Whether a pod of this name makes a claim of that name.
-fn makes_claim(list: At<'_>, pod: &str, claim: &str) -> bool {
+/// Whether a pod of this name, with these ephemeral volumes, makes a claim of that name.
+fn makes_claim(ephemeral: &HashSet<&str>, pod: &str, claim: &str) -> bool {
     let made = claim
         .strip_prefix(pod)
         .and_then(|rest| rest.strip_prefix('-'));
-    made.is_some_and(|volume| {
-        let mut volumes = list.items();
-        volumes.any(|at| at.has("ephemeral") && at.get("name").str() == volume)
-    })
+    made.is_some_and(|volume| ephemeral.contains(volume))
 }
 
 fn one_source(errors: &mut Errors, volume: At<'_>, pod: &str, options: &Options) {

@@ -5,6 +5,7 @@ mod ports;
 
 use std::collections::HashSet;
 
+use api::bounded::Bounded;
 use api::name;
 
 use super::annotations::{SECCOMP_CONTAINER, SECCOMP_POD};
@@ -12,6 +13,9 @@ use super::{scheduling, walk};
 use crate::kinds::ip;
 use crate::kinds::pod::app_armor;
 use crate::validation::{At, Errors, claim};
+
+/// A file or port is compared with the first so many before it. Upstream compares all with all.
+const COMPARED_MAX: usize = 1000;
 
 const DEPRECATED_ANNOTATIONS: [(&str, &str); 3] = [
     (
@@ -81,7 +85,7 @@ pub(crate) fn of_pod(pod: At<'_>) -> Vec<String> {
     let mut teller = Teller::default();
     app_armor_of_pod(&mut teller, pod);
     teller.whole(pod, false);
-    teller.told
+    teller.told.into_vec()
 }
 
 /// Of a template.
@@ -90,7 +94,7 @@ pub(crate) fn of_template(template: At<'_>) -> Vec<String> {
     if template.is_set() {
         teller.whole(template, true);
     }
-    teller.told
+    teller.told.into_vec()
 }
 
 /// Of a pod's status.
@@ -101,7 +105,7 @@ pub(crate) fn of_status(pod: At<'_>) -> Vec<String> {
             teller.address(at.get("ip"));
         }
     }
-    teller.told
+    teller.told.into_vec()
 }
 
 /// What a deprecated label of nodes should be replaced by.
@@ -115,14 +119,14 @@ pub(crate) fn deprecated_label(key: &str) -> Option<&'static str> {
 /// Collects warnings, with the paths that errors would have.
 #[derive(Default)]
 struct Teller {
-    told: Vec<String>,
+    told: Bounded<String>,
     paths: Errors,
 }
 
 impl Teller {
     fn tell(&mut self, at: At<'_>, what: impl AsRef<str>) {
         let path = self.paths.path(at);
-        self.told.push(format!("{path}: {}", what.as_ref()));
+        self.told.add(|| format!("{path}: {}", what.as_ref()));
     }
 
     fn address(&mut self, at: At<'_>) {
@@ -220,7 +224,7 @@ impl Teller {
                         source
                     };
                     let path = self.paths.path(volume);
-                    self.told.push(format!("{path}.{told_as}: {told}"));
+                    self.told.add(|| format!("{path}.{told_as}: {told}"));
                 }
             }
             let template = volume.path(&["ephemeral", "volumeClaimTemplate"]);
@@ -230,7 +234,7 @@ impl Teller {
                     .extend(claim::warnings(&path, template.get("spec")));
             }
         }
-        self.told.extend(paths::overlaps(list));
+        paths::overlaps(&mut self.told, list);
     }
 
     fn lists(&mut self, spec: At<'_>) {

@@ -6,7 +6,7 @@ use api::values::ip;
 
 use super::{ServiceSpec as _, balancer_class};
 use crate::kinds::ip::legacy_ip;
-use crate::validation::{At, Errors, same};
+use crate::validation::{At, Errors, Raw, same};
 
 const FIXED: &str = "may not change once set";
 
@@ -39,7 +39,7 @@ fn about(errors: &mut Errors, list: At<'_>, index: usize, shown: At<'_>, detail:
     let path = format!("{}[{index}]", errors.path(list));
     let error = match shown.node() {
         Some(node) => FieldError::invalid(path, node, detail),
-        None => FieldError::invalid(path, crate::kinds::facts::Raw("null".to_string()), detail),
+        None => FieldError::invalid(path, Raw("null".to_string()), detail),
     };
     errors.push(error);
 }

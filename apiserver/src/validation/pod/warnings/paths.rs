@@ -1,17 +1,22 @@
 //! Files of one volume that overwrite each other.
 
+use std::rc::Rc;
+
+use api::bounded::Bounded;
+
+use super::COMPARED_MAX;
 use crate::validation::At;
 
 /// A file and what it comes from.
-#[derive(Clone, PartialEq, Eq)]
 struct File {
     path: String,
-    source: String,
+    /// All files of a source share it: its name may be of any length.
+    source: Rc<str>,
 }
 
 impl File {
     fn told(&self) -> String {
-        match self.source.as_str() {
+        match &*self.source {
             "" => format!("{:?}", self.path),
             source => format!("{:?} ({source})", self.path),
         }
@@ -19,8 +24,7 @@ impl File {
 }
 
 /// Warnings about a pod's volumes.
-pub(super) fn overlaps(volumes: At<'_>) -> Vec<String> {
-    let mut warnings = Vec::new();
+pub(super) fn overlaps(warnings: &mut Bounded<String>, volumes: At<'_>) {
     for volume in volumes.items() {
         let name = volume.get("name").str();
         for (source, field, what) in [
@@ -36,33 +40,30 @@ pub(super) fn overlaps(volumes: At<'_>) -> Vec<String> {
                 "" => what.to_string(),
                 field => format!("{what} {:?}", at.get(field).str()),
             };
-            tell(name, &told, items(at, ""), &mut warnings);
+            tell(warnings, name, &told, &items(at, ""));
         }
         let mut files = Vec::new();
         for source in volume.path(&["projected", "sources"]).items() {
             if source.is_empty() {
-                warnings.push(format!(
-                    "volume {name:?} (Projected) has no sources provided"
-                ));
+                warnings.add(|| format!("volume {name:?} (Projected) has no sources provided"));
             }
             files.extend(projected(source));
         }
-        tell(name, "Projected", files, &mut warnings);
+        tell(warnings, name, "Projected", &files);
     }
-    warnings
 }
 
 fn items(at: At<'_>, source: &str) -> Vec<File> {
-    let items = at.get("items").items();
+    let (items, source) = (at.get("items").items(), Rc::<str>::from(source));
     items
-        .map(|item| file(item.get("path").str(), source))
+        .map(|item| file(item.get("path").str(), source.clone()))
         .collect()
 }
 
-fn file(path: &str, source: &str) -> File {
+fn file(path: &str, source: impl Into<Rc<str>>) -> File {
     File {
         path: path.trim_end_matches('/').to_string(),
-        source: source.to_string(),
+        source: source.into(),
     }
 }
 
@@ -88,7 +89,7 @@ fn projected(source: At<'_>) -> Vec<File> {
             "signerName"
         };
         let what = format!("ClusterTrustBundle {:?}", bundle.get(named).str());
-        return vec![file(bundle.get("path").str(), &what)];
+        return vec![file(bundle.get("path").str(), what)];
     }
     let certificate = source.get("podCertificate");
     [
@@ -102,15 +103,13 @@ fn projected(source: At<'_>) -> Vec<File> {
     .collect()
 }
 
-fn tell(volume: &str, what: &str, files: Vec<File>, warnings: &mut Vec<String>) {
+fn tell(warnings: &mut Bounded<String>, volume: &str, what: &str, files: &[File]) {
     for (index, file) in files.iter().enumerate() {
-        for other in files[..index].iter().filter(|other| overlap(file, other)) {
-            warnings.push(format!(
-                "volume {volume:?} ({what}): overlapping paths: {} with {}",
-                file.told(),
-                other.told()
-            ));
-        }
+        let others = files.iter().take(index.min(COMPARED_MAX));
+        warnings.extend(others.filter(|other| overlap(file, other)).map(|other| {
+            let (file, other) = (file.told(), other.told());
+            format!("volume {volume:?} ({what}): overlapping paths: {file} with {other}")
+        }));
     }
 }
 

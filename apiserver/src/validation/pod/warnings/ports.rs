@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::Teller;
+use super::{COMPARED_MAX, Teller};
 use crate::validation::At;
 use crate::validation::pod::walk;
 
@@ -10,12 +10,15 @@ pub(super) fn overlaps(teller: &mut Teller, spec: At<'_>) {
     let ports = || walk::all_containers(spec).flat_map(|at| at.get("ports").items());
     let mut known: HashMap<(i64, &str), Vec<At<'_>>> = HashMap::new();
     for port in ports() {
+        if teller.told.is_full() {
+            return;
+        }
         if !port.get("hostIP").is_empty() && port.get("hostPort").int() == 0 {
             let told = format!("hostIP set without hostPort: {}", go_struct(port));
             teller.tell(port, told);
         }
         let key = (port.get("containerPort").int(), port.get("protocol").str());
-        for other in known.get(&key).into_iter().flatten() {
+        for other in known.get(&key).into_iter().flatten().take(COMPARED_MAX) {
             if let Some(how) = conflict(port, *other) {
                 let path = teller.paths.path(*other);
                 teller.tell(port, format!("{how} port definition with {path}"));
