@@ -10,6 +10,10 @@ use crate::conform::{Strict, TypeError, Unknown, conform};
 use crate::doc::{Doc, Kind};
 use crate::schema::Type;
 
+/// Columns beyond which what is written for people is indented no further. At the greatest depth a
+/// document would grow a thousandfold.
+const INDENT_MAX: usize = 128;
+
 /// How a document is encoded.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Encoding {
@@ -159,5 +163,24 @@ fn name(doc: &Doc, key: &str) -> Result<String, DecodeError> {
                 value.kind().go_name(),
             ))
         }),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn deep_documents_are_indented_only_so_far() {
+        let inner = r#"{"1":[1.5,null,{},[],"no","a\n\u2028\"b"],"b":true}"#;
+        let text = format!("{}{inner}{}", r#"{"a":["#.repeat(100), "]}".repeat(100));
+        let mut pretty = Vec::new();
+        json::indent(text.as_bytes(), 2, &mut pretty);
+        let doc = Doc::literal(&text);
+        for written in [String::from_utf8(pretty).unwrap(), yaml::write(doc.root())] {
+            let blanks = |line: &str| line.len() - line.trim_start().len();
+            assert!(written.lines().all(|line| blanks(line) <= INDENT_MAX));
+            assert_eq!(yaml::parse(written.as_bytes()).unwrap().0, doc);
+        }
     }
 }

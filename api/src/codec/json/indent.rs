@@ -1,5 +1,7 @@
 //! JSON for people: an indented form of what the writer wrote.
 
+use crate::codec::INDENT_MAX;
+
 /// Appends compact JSON with a line for every member, indented by `width` blanks a level. What is no
 /// JSON comes out as some text.
 pub fn indent(compact: &[u8], width: usize, out: &mut Vec<u8>) {
@@ -47,7 +49,7 @@ pub fn indent(compact: &[u8], width: usize, out: &mut Vec<u8>) {
 
 fn new_line(depth: usize, out: &mut Vec<u8>) {
     out.push(b'\n');
-    out.resize(out.len() + depth, b' ');
+    out.resize(out.len() + depth.min(INDENT_MAX), b' ');
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@
 use std::cmp::Ordering;
 
 use super::scalar::{Resolved, resolve};
+use crate::codec::INDENT_MAX;
 use crate::doc::{Kind, Node};
 
 /// Columns from which on a line is folded at the next blank.
@@ -45,6 +46,12 @@ impl Writer {
     /// A value at an indentation; what follows the first line of a collection stands there.
     fn value(&mut self, node: Node<'_>, indent: usize, position: Position) {
         match node.kind() {
+            _ if indent >= INDENT_MAX => {
+                if position == Position::Key {
+                    self.out.push(' ');
+                }
+                self.flow(node);
+            }
             Kind::Object if !node.is_empty() => self.mapping(node, indent, position),
             Kind::List if !node.is_empty() => self.list(node, indent, position),
             kind => {
@@ -103,6 +110,34 @@ impl Writer {
             self.out.push_str("- ");
             self.value(item, indent, Position::Dash);
         }
+    }
+
+    /// A value on one line.
+    fn flow(&mut self, node: Node<'_>) {
+        let (open, close) = match node.kind() {
+            Kind::Object => ('{', '}'),
+            Kind::List => ('[', ']'),
+            Kind::String => return self.quoted(node.as_str().unwrap_or_default()),
+            _ => return self.out.push_str(&node.to_string()),
+        };
+        self.out.push(open);
+        for (at, child) in node.children().enumerate() {
+            if at > 0 {
+                self.out.push_str(", ");
+            }
+            if node.kind() == Kind::Object {
+                self.quoted(child.key());
+                self.out.push_str(": ");
+            }
+            self.flow(child);
+        }
+        self.out.push(close);
+    }
+
+    fn quoted(&mut self, text: &str) {
+        self.out.push('"');
+        text.chars().for_each(|c| self.escape(c));
+        self.out.push('"');
     }
 
     fn line(&mut self, indent: usize) {
