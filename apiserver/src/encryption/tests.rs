@@ -14,6 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::pb::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
 use super::*;
+use crate::testing::{OneMember, eventually};
 
 const START: &str =
     "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n";
@@ -246,9 +247,11 @@ async fn without_its_plugin_nothing_is_written_in_plain() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_store_holds_no_secrets_and_readers_see_no_ciphers() {
-    let server = crate::testing::Server::start().await;
+    // No API server: the watch would hear what that writes by itself.
+    let one = OneMember::start().await;
     let world = world(|_| format!("[{{secretbox: {{keys: [{{name: a, secret: {ONE}}}]}}}}]"));
-    let raw = server.store().clone();
+    let raw: Arc<dyn Store> = Arc::new(one.member.clone());
+    let now = eventually("the store answers", || async { raw.progress().await.ok() }).await;
     let prefixes = [(
         "/registry/secrets/".to_string(),
         (String::new(), "secrets".to_string()),
@@ -257,7 +260,7 @@ async fn the_store_holds_no_secrets_and_readers_see_no_ciphers() {
     let watch = WatchCreateRequest {
         key: vec![0].into(),
         range_end: vec![0].into(),
-        start_revision: raw.progress().await.unwrap() + 1,
+        start_revision: now + 1,
         ..WatchCreateRequest::default()
     };
     let mut watch = store.watch(watch).await.unwrap();
@@ -297,5 +300,4 @@ async fn the_store_holds_no_secrets_and_readers_see_no_ciphers() {
     world.use_rules("[{identity: {}}]");
     assert!(store.is_stale("/registry/secrets/default/a").await);
     world.tasks.shutdown().await;
-    server.tasks.shutdown().await;
 }
