@@ -66,7 +66,7 @@ impl Controller for CronJobs {
             return Ok(Again::Done);
         };
         let now = self.context.seams.clock.now();
-        if !self.written.are_met(cron.uid(), now, |_, _| false) {
+        if !self.written.are_shown_by(&*cron, now) {
             return Ok(Again::After(UNSEEN));
         }
         let mut status = cron.status.clone();
@@ -92,7 +92,6 @@ fn watch_crons(
             written.forget(gone.uid());
         }
         if let Some(cron) = new {
-            written.saw(&**cron);
             let wait = old.and_then(|old| plan::rescheduled(old, cron, clock::now(&*clock)));
             queue.add_after(Key::of(&**cron), wait.unwrap_or_default());
         }

@@ -70,15 +70,30 @@ impl Expectations {
         self.are_met(owner.uid(), now, is_live)
     }
 
-    /// Whether all writes for an owner have been seen. `is_live` tells whether the cache has an
-    /// object of a name and uid that is not being deleted.
+    /// Whether this copy of an object shows what was written to the object itself. That the informer
+    /// does is not enough: it may have gone on since the copy was taken.
+    pub fn are_shown_by<V: View>(&self, object: &V, now: Instant) -> bool {
+        self.are_met_at(object.version(), object.uid(), now, |_, _| false)
+    }
+
+    /// Whether all writes for an owner have been seen; what they changed is to be read afterwards.
+    /// `is_live` tells whether the cache has an object of a name and uid that is not being deleted.
     pub fn are_met(&self, owner: &str, now: Instant, is_live: impl Fn(&str, &str) -> bool) -> bool {
+        self.are_met_at(self.seen.load(Ordering::Acquire), owner, now, is_live)
+    }
+
+    fn are_met_at(
+        &self,
+        seen: u64,
+        owner: &str,
+        now: Instant,
+        is_live: impl Fn(&str, &str) -> bool,
+    ) -> bool {
         let mut all = self.lock();
         let Some(pending) = all.get_mut(owner) else {
             return true;
         };
         pending.deleted.retain(|(name, uid)| is_live(name, uid));
-        let seen = self.seen.load(Ordering::Acquire);
         let is_seen = pending.deleted.is_empty() && pending.written <= seen;
         let is_old = |since| now.duration_since(since) > PATIENCE;
         let are_met = is_seen || pending.since.is_none_or(is_old);
@@ -123,6 +138,16 @@ mod tests {
         all.wrote("a", Some("99"), now);
         assert!(!all.are_met("a", now + PATIENCE, gone));
         assert!(all.are_met("a", now + PATIENCE * 2, gone));
+    }
+
+    #[tokio::test]
+    async fn a_copy_from_before_a_write_stays_old_when_the_informer_goes_on() {
+        let (all, now) = (Expectations::default(), Instant::now());
+        let (old, new) = (at("6"), at("7"));
+        all.wrote(old.uid(), Some("7"), now);
+        all.saw(&new);
+        assert!(!all.are_shown_by(&old, now));
+        assert!(all.are_shown_by(&new, now));
     }
 
     #[tokio::test]

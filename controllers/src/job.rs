@@ -131,7 +131,6 @@ fn watch_jobs(
         let Some(job) = new.or(old) else {
             return;
         };
-        written.saw(&**job);
         if new.is_none() || job.finished().is_some() {
             lock(&backoffs).remove(job.uid());
             queue.add(Wake::PodsOf(job.uid().to_string()));
@@ -208,7 +207,7 @@ impl Jobs {
     /// Whether the caches show all that was done for a job.
     fn is_current(&self, job: &Job) -> bool {
         let now = self.context.seams.clock.now();
-        self.control.is_seen(job, &self.pods) && self.written.are_met(job.uid(), now, |_, _| false)
+        self.control.is_seen(job, &self.pods) && self.written.are_shown_by(job, now)
     }
 
     /// The pods of a job, with those that it takes.
