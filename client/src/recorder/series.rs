@@ -48,7 +48,8 @@ pub struct SeriesOccurrence {
     pub at: Timestamp,
 }
 
-/// What makes two events the same.
+/// What makes two events the same. As in client-go the note does not count, but the version of the object
+/// does: a pod whose condition tells of a new reason gets an event that does, too.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Same {
     kind: EventType,
@@ -56,8 +57,8 @@ struct Same {
     reason: String,
     controller: Arc<str>,
     instance: Arc<str>,
-    regarding: [Option<String>; 6],
-    related: Option<[Option<String>; 6]>,
+    regarding: [Option<String>; 7],
+    related: Option<[Option<String>; 7]>,
 }
 
 struct Known {
@@ -200,6 +201,7 @@ fn same(occurrence: &SeriesOccurrence) -> Same {
             object.namespace,
             object.name,
             object.uid,
+            object.resource_version,
             object.field_path,
         ]
     };
@@ -211,5 +213,32 @@ fn same(occurrence: &SeriesOccurrence) -> Same {
         instance: occurrence.instance.clone(),
         regarding: parts(&occurrence.regarding),
         related: occurrence.related.as_ref().map(parts),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_series_ends_when_its_object_changes() {
+        let key = |version: &str, note: &str| {
+            same(&SeriesOccurrence {
+                regarding: ObjectReference {
+                    resource_version: Some(version.into()),
+                    ..ObjectReference::default()
+                },
+                related: None,
+                kind: EventType::Warning,
+                reason: "FailedScheduling".into(),
+                action: "Scheduling".into(),
+                note: note.into(),
+                controller: "scheduler".into(),
+                instance: "host".into(),
+                at: Timestamp::UNIX_EPOCH,
+            })
+        };
+        assert_eq!(key("1", "no nodes"), key("1", "no room"));
+        assert_ne!(key("1", "no nodes"), key("2", "no room"));
     }
 }
