@@ -231,6 +231,7 @@ impl Claims {
         for (name, claim) in plan.create {
             let made = claims.create(&PostParams::default(), &claim).await;
             let made = made
+                .map_err(|why| errors::message(&why))
                 .map_err(|why| self.refuse(pod, &name, &format!("create ResourceClaim : {why}")))?;
             let version = made.metadata.resource_version.as_deref();
             self.made

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Index, Informer, Key, Queue, Recorder, Subscription, View};
+use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, errors};
 use k8s_openapi::api::core::v1::{self, PersistentVolumeClaim};
 use kube::api::{Api, PostParams};
 
@@ -128,6 +128,6 @@ impl Ephemeral {
         let created = claims.create(&PostParams::default(), &made).await;
         created
             .map(drop)
-            .map_err(|why| format!("create PVC {claim}: {why}"))
+            .map_err(|why| format!("create PVC {claim}: {}", errors::message(&why)))
     }
 }

@@ -3,7 +3,7 @@
 mod plan;
 
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, View};
+use client::{Informer, Key, Queue, Recorder, Subscription, View, errors};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::api::{Api, Patch, PatchParams};
 use serde_json::json;
@@ -51,7 +51,7 @@ impl Controller for Expand {
         };
         let volumes: Api<Volume> = Api::all(self.client.clone());
         let name = &claim.spec.volume_name;
-        let volume = volumes.get(name).await;
+        let volume = volumes.get(name).await.map_err(|why| errors::message(&why));
         let volume =
             volume.map_err(|why| Error::other(format!("failed to get PV {name:?}: {why}")))?;
         match plan::decide(&claim, &volume) {
@@ -82,7 +82,7 @@ impl Expand {
             .patch_status(claim.name(), &params, &Patch::Merge(patch))
             .await;
         if let Err(error) = patched {
-            let key = claim.key();
+            let (key, error) = (claim.key(), errors::message(&error));
             let why = format!("error setting resizer annotation to pvc {key}, with error {error}");
             let note = Note::warning("ExternalExpanding", why.clone());
             note::tell(&self.recorder, claim, [note]);

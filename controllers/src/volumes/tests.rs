@@ -376,11 +376,17 @@ async fn an_ephemeral_volume_gets_its_claim() {
     // Somebody else's claim is not taken.
     create(&cluster, CLAIMS, claim("q-v", Some(""))).await;
     create(&cluster, PODS, pod("q", "", volume)).await;
-    let message = apis.event("FailedBinding").await;
-    assert_eq!(
-        message,
-        "ephemeral volume v: PVC default/q-v was not created for pod default/q (pod is not owner)"
-    );
+    // Who hears of the pod before the claim tries to make that first, and says so.
+    let wanted =
+        "ephemeral volume v: PVC default/q-v was not created for pod default/q (pod is not owner)";
+    eventually("the pod is told", async || {
+        let all = apis.events.list(&ListParams::default()).await.unwrap();
+        all.into_iter().find(|event| {
+            let told = (event.reason.as_deref(), event.message.as_deref());
+            told == (Some("FailedBinding"), Some(wanted))
+        })
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
