@@ -39,7 +39,8 @@ async fn cluster() -> Cluster {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_replica_set_keeps_its_pods() {
-    let cluster = cluster().await;
+    let cluster = Cluster::start().await;
+    cluster.server.namespace("ns").await;
     let sets: Api<apps::ReplicaSet> = Api::namespaced(cluster.admin.clone(), "ns");
     let pods: Api<core::Pod> = Api::namespaced(cluster.admin.clone(), "ns");
     // An orphan that it selects is taken, not made again.
@@ -47,6 +48,8 @@ async fn a_replica_set_keeps_its_pods() {
         "spec": {"containers": [{"name": "c", "image": "x"}]}});
     let orphan: core::Pod = serde_json::from_value(orphan).unwrap();
     pods.create(&PostParams::default(), &orphan).await.unwrap();
+    // Only now: a controller that runs may hear of the set before the orphan.
+    cluster.run(ROWS);
     let set = object("ReplicaSet", json!({"matchLabels": {"app": "web"}}), 3);
     let set: apps::ReplicaSet = serde_json::from_value(set).unwrap();
     sets.create(&PostParams::default(), &set).await.unwrap();
