@@ -1,10 +1,21 @@
-//! The node agent: the pods of one machine, from the API server to running containers.
+//! The node agent: the work of kubelet, kube-proxy and cluster DNS in one process.
 //!
+//! - [`config`]: the settings of a real node.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //!
 //! It leaves choosing the node to `scheduler`.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the agent drives a real kernel (mounts, cgroups, sockets), which no simulation replaces"
+)]
 
 pub mod announcer;
+pub mod config;
+mod context;
 pub mod hollow;
+mod paths;
+mod pod_table;
+mod runtime;
+mod spec;

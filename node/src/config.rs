@@ -1,0 +1,144 @@
+//! The settings of a real node. Names and defaults are the kubelet's and kube-proxy's where they
+//! have the setting; `docs/settings.md` has the table.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::Taint;
+
+/// The transport of pod traffic between nodes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum PodNetwork {
+    /// Encapsulated in VXLAN.
+    Vxlan,
+    /// Direct routes; nodes must share a layer 2 network.
+    Direct,
+    /// Left to another CNI plugin.
+    None,
+}
+
+/// The settings of a real node.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Config {
+    /// The name of the Node.
+    pub name: String,
+    /// The node's addresses, at most one per family, the primary first. Empty: the source address
+    /// of the default route.
+    pub node_ips: Vec<IpAddr>,
+    /// Additional labels of the Node.
+    pub labels: BTreeMap<String, String>,
+    /// Taints at registration.
+    pub taints: Vec<Taint>,
+    /// The interval of status reports when nothing changes.
+    pub report_interval: Duration,
+    /// The duration of the node's Lease, which is renewed four times as often.
+    pub lease_duration: Duration,
+
+    /// The CRI socket.
+    pub runtime_socket: PathBuf,
+    /// Pod directories, volumes and records.
+    pub root_dir: PathBuf,
+    /// A tmpfs directory for state that must outlive the agent but never reach a disk.
+    pub run_dir: PathBuf,
+    /// The parent of the `pods` and `containers` log directories.
+    pub log_dir: PathBuf,
+    /// The directory of static pod manifests.
+    pub static_pod_dir: Option<PathBuf>,
+    /// The cgroup below which `kubepods` is created.
+    pub cgroup_root: String,
+    /// The node's pod capacity.
+    pub max_pods: u32,
+    /// Quantities by resource that are not allocatable to pods.
+    pub system_reserved: BTreeMap<String, String>,
+    /// Hard eviction thresholds by signal, as quantities or percentages.
+    pub eviction_hard: BTreeMap<String, String>,
+    /// The disk usage in percent at which unused images are removed.
+    pub image_gc_high_percent: u8,
+    /// The disk usage in percent down to which they are removed.
+    pub image_gc_low_percent: u8,
+    /// The cap of the restart back-off.
+    pub max_restart_backoff: Duration,
+    /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
+    pub allowed_unsafe_sysctls: Vec<String>,
+    /// The size at which a container log is rotated.
+    pub log_max_bytes: u64,
+    /// The number of log files kept per container.
+    pub log_max_files: u32,
+
+    /// The address of the kubelet API.
+    pub address: IpAddr,
+    /// The port of the kubelet API.
+    pub port: u16,
+    /// PEM authorities of the kubelet API's client certificates.
+    pub client_ca: Vec<u8>,
+
+    /// The pod network.
+    pub pod_network: PodNetwork,
+    /// The directory from which the runtime reads CNI configuration.
+    pub cni_conf_dir: PathBuf,
+    /// The ranges of all pod addresses. Empty: the union of the nodes' pod CIDRs.
+    pub cluster_cidrs: Vec<IpNet>,
+    /// Whether the agent implements Services.
+    pub service_proxy: bool,
+    /// Whether the agent serves cluster DNS.
+    pub dns: bool,
+    /// The name servers of `ClusterFirst` pods. Empty: the addresses of the Service `kube-dns`.
+    pub cluster_dns: Vec<IpAddr>,
+    /// The DNS suffix of Services.
+    pub cluster_domain: String,
+    /// Name servers by domain, consulted instead of those of `resolv_conf`.
+    pub dns_stub_domains: BTreeMap<String, Vec<IpAddr>>,
+    /// The resolver configuration of the node.
+    pub resolv_conf: PathBuf,
+}
+
+impl Config {
+    /// The defaults for a node of this name.
+    pub fn new(name: &str) -> Self {
+        let eviction_hard = [
+            ("memory.available", "100Mi"),
+            ("nodefs.available", "10%"),
+            ("nodefs.inodesFree", "5%"),
+            ("imagefs.available", "15%"),
+            ("imagefs.inodesFree", "5%"),
+        ];
+        Self {
+            name: name.into(),
+            node_ips: Vec::new(),
+            labels: BTreeMap::new(),
+            taints: Vec::new(),
+            report_interval: Duration::from_secs(300),
+            lease_duration: Duration::from_secs(40),
+            runtime_socket: "/run/containerd/containerd.sock".into(),
+            root_dir: "/var/lib/kubelet".into(),
+            run_dir: "/run/trireme-node".into(),
+            log_dir: "/var/log".into(),
+            static_pod_dir: None,
+            cgroup_root: "/".into(),
+            max_pods: 110,
+            system_reserved: BTreeMap::new(),
+            eviction_hard: eviction_hard.map(|(k, v)| (k.into(), v.into())).into(),
+            image_gc_high_percent: 85,
+            image_gc_low_percent: 80,
+            max_restart_backoff: Duration::from_secs(300),
+            allowed_unsafe_sysctls: Vec::new(),
+            log_max_bytes: 10 << 20,
+            log_max_files: 5,
+            address: Ipv4Addr::UNSPECIFIED.into(),
+            port: 10250,
+            client_ca: Vec::new(),
+            pod_network: PodNetwork::Vxlan,
+            cni_conf_dir: "/etc/cni/net.d".into(),
+            cluster_cidrs: Vec::new(),
+            service_proxy: true,
+            dns: true,
+            cluster_dns: Vec::new(),
+            cluster_domain: "cluster.local".into(),
+            dns_stub_domains: BTreeMap::new(),
+            resolv_conf: "/etc/resolv.conf".into(),
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The handles that all parts of the agent share.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use client::{Informers, Recorder};
+use jiff::Timestamp;
+use seams::{Seams, Tasks};
+
+use crate::config::Config;
+
+/// Amounts by resource name: CPU in millicores, everything else in units.
+pub(crate) type Amounts = BTreeMap<String, i64>;
+
+/// Settings, API access and task ownership. Clones are cheap.
+#[derive(Clone)]
+pub(crate) struct Context {
+    /// `node_ips` is resolved: it is never empty.
+    pub(crate) config: Arc<Config>,
+    /// Acts as the node.
+    pub(crate) client: kube::Client,
+    pub(crate) informers: Informers,
+    pub(crate) recorder: Recorder,
+    pub(crate) seams: Seams,
+    pub(crate) tasks: Tasks,
+}
+
+impl Context {
+    pub(crate) fn now(&self) -> Timestamp {
+        client::clock::now(&*self.seams.clock)
+    }
+
+    pub(crate) fn node_ips(&self) -> &[IpAddr] {
+        &self.config.node_ips
+    }
+
+    /// Runs a loop until the agent stops. A panic in it stops the agent, whose service manager
+    /// restarts it; containers keep running.
+    pub(crate) fn spawn(
+        &self,
+        name: &'static str,
+        task: impl Future<Output = ()> + Send + 'static,
+    ) {
+        let stop = self.tasks.token();
+        self.tasks.core(name, stop.run_until_cancelled_owned(task));
+    }
+}

@@ -1,0 +1,55 @@
+//! The pods of this node as their workers last published them, for the parts that only read:
+//! the kubelet API, statistics, eviction and garbage collection.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+
+use client::View;
+use k8s_openapi::api::core::v1::Pod;
+use seams::lock;
+
+/// One pod.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PodEntry {
+    /// The spec with the allocated resources, and the latest status, which the API may not have yet.
+    pub(crate) pod: Arc<Pod>,
+    /// The ID of its ready sandbox.
+    pub(crate) sandbox_id: Option<String>,
+    /// Whether it holds resources: it was admitted, and its containers have not all stopped for good.
+    pub(crate) is_active: bool,
+    /// For a static pod, the UID of its mirror pod.
+    pub(crate) mirror_uid: Option<String>,
+}
+
+/// Pods by UID. Clones share the table.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct PodTable {
+    entries: Arc<Mutex<BTreeMap<String, PodEntry>>>,
+}
+
+impl PodTable {
+    pub(crate) fn list(&self) -> Vec<PodEntry> {
+        lock(&self.entries).values().cloned().collect()
+    }
+
+    /// The pod of a name. While a deleted pod and its replacement coexist, the newer one.
+    pub(crate) fn find(&self, namespace: &str, name: &str) -> Option<PodEntry> {
+        let entries = lock(&self.entries);
+        let named = entries
+            .values()
+            .filter(|entry| entry.pod.namespace() == namespace && entry.pod.name() == name);
+        let age = |entry: &&PodEntry| {
+            let created = entry.pod.metadata.creation_timestamp.clone();
+            (!entry.pod.is_deleted(), created)
+        };
+        named.max_by_key(age).cloned()
+    }
+
+    pub(crate) fn publish(&self, entry: PodEntry) {
+        lock(&self.entries).insert(entry.pod.uid().to_string(), entry);
+    }
+
+    pub(crate) fn remove(&self, uid: &str) {
+        lock(&self.entries).remove(uid);
+    }
+}

@@ -1,0 +1,290 @@
+//! [`Runtime`] over one gRPC channel to a Unix socket. The channel reconnects by itself.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use hyper_util::rt::TokioIo;
+use tokio::net::UnixStream;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Response, Status};
+
+use super::cri::image_service_client::ImageServiceClient;
+use super::cri::runtime_service_client::RuntimeServiceClient;
+use super::{Result, Runtime, RuntimeError, cri, labels};
+
+/// The kubelet's `runtimeRequestTimeout`.
+const CALL_TIMEOUT: Duration = Duration::from_secs(120);
+const MAX_MESSAGE_BYTES: usize = 16 << 20;
+
+/// A CRI client.
+pub(crate) struct CriRuntime {
+    channel: Channel,
+}
+
+impl CriRuntime {
+    /// Connects on first use.
+    pub(crate) fn new(socket: &Path) -> Self {
+        let socket = socket.to_path_buf();
+        let connector = tower::service_fn(move |_| {
+            let socket = socket.clone();
+            async move { UnixStream::connect(socket).await.map(TokioIo::new) }
+        });
+        let endpoint = Endpoint::from_static("http://localhost");
+        Self {
+            channel: endpoint.connect_with_connector_lazy(connector),
+        }
+    }
+
+    fn pods(&self) -> RuntimeServiceClient<Channel> {
+        RuntimeServiceClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+
+    fn images(&self) -> ImageServiceClient<Channel> {
+        ImageServiceClient::new(self.channel.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)
+    }
+}
+
+impl From<Status> for RuntimeError {
+    fn from(status: Status) -> Self {
+        // Only errors of the transport have a source; tonic reports some of them as `Unknown`.
+        match std::error::Error::source(&status) {
+            Some(_) => Self::new(Code::Unavailable, status.message()),
+            None => Self::new(status.code(), status.message()),
+        }
+    }
+}
+
+type Reply<T> = std::result::Result<Response<T>, Status>;
+
+async fn call<T>(reply: impl Future<Output = Reply<T>>) -> Result<T> {
+    call_within(CALL_TIMEOUT, reply).await
+}
+
+async fn call_within<T>(limit: Duration, reply: impl Future<Output = Reply<T>>) -> Result<T> {
+    let expired = |_| RuntimeError::new(Code::DeadlineExceeded, "context deadline exceeded");
+    let reply = tokio::time::timeout(limit, reply).await.map_err(expired)?;
+    Ok(reply?.into_inner())
+}
+
+fn ignore_not_found(result: Result<cri::Empty>) -> Result<()> {
+    match result {
+        Err(error) if !error.is_not_found() => Err(error),
+        _ => Ok(()),
+    }
+}
+
+fn by_id(id: &str) -> cri::Id {
+    cri::Id { id: id.into() }
+}
+
+fn inspect(id: &str, verbose: bool) -> cri::InspectRequest {
+    let id = id.into();
+    cri::InspectRequest { id, verbose }
+}
+
+fn pod_selector(uid: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([(labels::POD_UID.into(), uid.into())])
+}
+
+/// Whole seconds, rounded up.
+fn seconds(duration: Duration) -> i64 {
+    i64::try_from(duration.as_millis().div_ceil(1000)).unwrap_or(i64::MAX)
+}
+
+#[async_trait]
+impl Runtime for CriRuntime {
+    async fn version(&self) -> Result<cri::VersionResponse> {
+        let version = "0.1.0".into();
+        call(self.pods().version(cri::VersionRequest { version })).await
+    }
+
+    async fn status(&self, verbose: bool) -> Result<cri::StatusResponse> {
+        call(self.pods().status(cri::StatusRequest { verbose })).await
+    }
+
+    async fn cgroup_driver(&self) -> Result<Option<cri::CgroupDriver>> {
+        match call(self.pods().runtime_config(cri::Empty {})).await {
+            Ok(config) => Ok(config.linux.map(|linux| linux.cgroup_driver())),
+            Err(error) if error.code == Code::Unimplemented => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn set_pod_cidrs(&self, cidrs: &str) -> Result<()> {
+        let pod_cidr = cidrs.into();
+        let network_config = Some(cri::NetworkConfig { pod_cidr });
+        let runtime_config = Some(cri::RuntimeConfig { network_config });
+        let request = cri::UpdateRuntimeConfigRequest { runtime_config };
+        call(self.pods().update_runtime_config(request)).await?;
+        Ok(())
+    }
+
+    async fn run_sandbox(&self, config: cri::PodSandboxConfig, handler: &str) -> Result<String> {
+        let request = cri::RunPodSandboxRequest {
+            config: Some(config),
+            runtime_handler: handler.into(),
+        };
+        Ok(call(self.pods().run_pod_sandbox(request)).await?.id)
+    }
+
+    async fn stop_sandbox(&self, id: &str) -> Result<()> {
+        ignore_not_found(call(self.pods().stop_pod_sandbox(by_id(id))).await)
+    }
+
+    async fn remove_sandbox(&self, id: &str) -> Result<()> {
+        ignore_not_found(call(self.pods().remove_pod_sandbox(by_id(id))).await)
+    }
+
+    async fn sandbox_status(
+        &self,
+        id: &str,
+        verbose: bool,
+    ) -> Result<cri::PodSandboxStatusResponse> {
+        call(self.pods().pod_sandbox_status(inspect(id, verbose))).await
+    }
+
+    async fn list_sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<cri::PodSandbox>> {
+        let filter = pod_uid.map(|uid| cri::PodSandboxFilter {
+            label_selector: pod_selector(uid),
+            ..Default::default()
+        });
+        let request = cri::ListPodSandboxRequest { filter };
+        Ok(call(self.pods().list_pod_sandbox(request)).await?.items)
+    }
+
+    async fn update_sandbox_resources(
+        &self,
+        request: cri::UpdatePodSandboxResourcesRequest,
+    ) -> Result<()> {
+        // Some containerd versions report "not implemented" with the code `Unknown`.
+        let is_unsupported = |error: &RuntimeError| {
+            error.code == Code::Unimplemented || error.message.contains("not implemented")
+        };
+        match call(self.pods().update_pod_sandbox_resources(request)).await {
+            Err(error) if !is_unsupported(&error) => Err(error),
+            _ => Ok(()),
+        }
+    }
+
+    async fn create_container(&self, request: cri::CreateContainerRequest) -> Result<String> {
+        Ok(call(self.pods().create_container(request)).await?.id)
+    }
+
+    async fn start_container(&self, id: &str) -> Result<()> {
+        call(self.pods().start_container(by_id(id))).await?;
+        Ok(())
+    }
+
+    async fn stop_container(&self, id: &str, grace: Duration) -> Result<()> {
+        let request = cri::StopContainerRequest {
+            container_id: id.into(),
+            timeout: seconds(grace),
+        };
+        let limit = CALL_TIMEOUT.saturating_add(grace);
+        ignore_not_found(call_within(limit, self.pods().stop_container(request)).await)
+    }
+
+    async fn remove_container(&self, id: &str) -> Result<()> {
+        ignore_not_found(call(self.pods().remove_container(by_id(id))).await)
+    }
+
+    async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<cri::Container>> {
+        let filter = pod_uid.map(|uid| cri::ContainerFilter {
+            label_selector: pod_selector(uid),
+            ..Default::default()
+        });
+        let request = cri::ListContainersRequest { filter };
+        Ok(call(self.pods().list_containers(request)).await?.containers)
+    }
+
+    async fn container_status(
+        &self,
+        id: &str,
+        verbose: bool,
+    ) -> Result<cri::ContainerStatusResponse> {
+        call(self.pods().container_status(inspect(id, verbose))).await
+    }
+
+    async fn update_container_resources(
+        &self,
+        id: &str,
+        resources: cri::LinuxContainerResources,
+    ) -> Result<()> {
+        let request = cri::UpdateContainerResourcesRequest {
+            container_id: id.into(),
+            linux: Some(resources),
+            ..Default::default()
+        };
+        call(self.pods().update_container_resources(request)).await?;
+        Ok(())
+    }
+
+    async fn reopen_container_log(&self, id: &str) -> Result<()> {
+        call(self.pods().reopen_container_log(by_id(id))).await?;
+        Ok(())
+    }
+
+    async fn list_container_stats(&self) -> Result<Vec<cri::ContainerStats>> {
+        let response = call(self.pods().list_container_stats(cri::Empty {})).await?;
+        Ok(response.stats)
+    }
+
+    async fn exec_sync(
+        &self,
+        id: &str,
+        command: &[String],
+        timeout: Duration,
+    ) -> Result<cri::ExecSyncResponse> {
+        let request = cri::ExecSyncRequest {
+            container_id: id.into(),
+            cmd: command.to_vec(),
+            timeout: seconds(timeout),
+        };
+        if timeout.is_zero() {
+            return Ok(self.pods().exec_sync(request).await?.into_inner());
+        }
+        let limit = CALL_TIMEOUT.saturating_add(timeout);
+        call_within(limit, self.pods().exec_sync(request)).await
+    }
+
+    async fn exec(&self, request: cri::ExecRequest) -> Result<String> {
+        Ok(call(self.pods().exec(request)).await?.url)
+    }
+
+    async fn attach(&self, request: cri::AttachRequest) -> Result<String> {
+        Ok(call(self.pods().attach(request)).await?.url)
+    }
+
+    async fn port_forward(&self, request: cri::PortForwardRequest) -> Result<String> {
+        Ok(call(self.pods().port_forward(request)).await?.url)
+    }
+
+    async fn list_images(&self) -> Result<Vec<cri::Image>> {
+        Ok(call(self.images().list_images(cri::Empty {})).await?.images)
+    }
+
+    async fn image_status(&self, image: cri::ImageSpec) -> Result<Option<cri::Image>> {
+        let request = cri::ImageRequest { image: Some(image) };
+        Ok(call(self.images().image_status(request)).await?.image)
+    }
+
+    async fn pull_image(&self, request: cri::PullImageRequest) -> Result<String> {
+        let response = self.images().pull_image(request).await?;
+        Ok(response.into_inner().image_ref)
+    }
+
+    async fn remove_image(&self, id: &str) -> Result<()> {
+        let image = Some(cri::ImageSpec {
+            image: id.into(),
+            ..Default::default()
+        });
+        let request = cri::ImageRequest { image };
+        ignore_not_found(call(self.images().remove_image(request)).await)
+    }
+
+    async fn image_fs_info(&self) -> Result<cri::ImageFsInfoResponse> {
+        call(self.images().image_fs_info(cri::Empty {})).await
+    }
+}

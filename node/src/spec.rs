@@ -1,0 +1,64 @@
+//! Accessors for pod specs.
+
+use std::sync::LazyLock;
+
+use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, PodSpec};
+
+/// Accessors that hide the optional fields of k8s-openapi.
+pub(crate) trait PodExt {
+    fn pod_spec(&self) -> &PodSpec;
+    /// Init containers, sidecars included.
+    fn init_containers(&self) -> &[Container];
+    fn is_host_network(&self) -> bool;
+    /// The subject of events about the pod.
+    fn reference(&self) -> ObjectReference;
+    /// The subject of events about one of its containers.
+    fn container_reference(&self, container: &str) -> ObjectReference;
+}
+
+impl PodExt for Pod {
+    fn pod_spec(&self) -> &PodSpec {
+        static EMPTY: LazyLock<PodSpec> = LazyLock::new(PodSpec::default);
+        self.spec.as_ref().unwrap_or(&EMPTY)
+    }
+
+    fn init_containers(&self) -> &[Container] {
+        let containers = self.pod_spec().init_containers.as_deref();
+        containers.unwrap_or_default()
+    }
+
+    fn is_host_network(&self) -> bool {
+        self.pod_spec().host_network == Some(true)
+    }
+
+    fn reference(&self) -> ObjectReference {
+        ObjectReference {
+            api_version: Some("v1".into()),
+            kind: Some("Pod".into()),
+            namespace: self.metadata.namespace.clone(),
+            name: self.metadata.name.clone(),
+            uid: self.metadata.uid.clone(),
+            ..Default::default()
+        }
+    }
+
+    fn container_reference(&self, container: &str) -> ObjectReference {
+        let is_named = |one: &Container| one.name == container;
+        let list = if self.pod_spec().containers.iter().any(is_named) {
+            "containers"
+        } else if self.init_containers().iter().any(is_named) {
+            "initContainers"
+        } else {
+            "ephemeralContainers"
+        };
+        ObjectReference {
+            field_path: Some(format!("spec.{list}{{{container}}}")),
+            ..self.reference()
+        }
+    }
+}
+
+/// Whether an init container keeps running beside the regular ones.
+pub(crate) fn is_sidecar(init_container: &Container) -> bool {
+    init_container.restart_policy.as_deref() == Some("Always")
+}
