@@ -88,7 +88,7 @@ pub fn keep(api: &Arc<Api>) {
                     pause = INTERVAL;
                 }
                 Err(status) => {
-                    tracing::warn!(%status, "the cluster's own objects could not be made")
+                    tracing::warn!(%status, "cannot create the bootstrap objects")
                 }
             }
             sleep(pause).await;
@@ -120,13 +120,13 @@ async fn ensure(api: &Arc<Api>) -> Outcome<()> {
     api_services::keep(api, is_first).await?;
     // An address that somebody else has must not keep the API from serving.
     if let Err(status) = reachable(api).await {
-        tracing::warn!(%status, "the service kubernetes could not be made");
+        tracing::warn!(%status, "cannot create the Service default/kubernetes");
     }
     if let Err(status) = old_tokens::note(api).await {
-        tracing::warn!(%status, "the use of old tokens could not be noted");
+        tracing::warn!(%status, "cannot enable legacy service account token tracking");
     }
     if let Err(status) = trust::publish(api).await {
-        tracing::warn!(%status, "whom this server trusts could not be published");
+        tracing::warn!(%status, "cannot update the ConfigMap extension-apiserver-authentication");
     }
     Ok(())
 }

@@ -137,7 +137,7 @@ impl Encryption {
                     Err(why) => {
                         tracing::error!(
                             why,
-                            "the new encryption configuration cannot be used, the old one stays"
+                            "cannot reload the encryption configuration; keeping the previous one"
                         );
                     }
                 }

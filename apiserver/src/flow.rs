@@ -357,7 +357,7 @@ impl Flow {
                 continue;
             };
             if let Err(error) = status::write(api, doc).await {
-                tracing::debug!(%error, schema = schema.name, "its status could not be written");
+                tracing::debug!(%error, schema = schema.name, "cannot update the FlowSchema's status");
                 is_done = false;
             }
         }

@@ -70,7 +70,11 @@ pub async fn handle<B: Into<RequestBody>>(
         Ok(Ok(reply)) => reply,
         Ok(Err(status)) => resource::refusal(&status, &parts.headers, &query),
         Err(_) => {
-            tracing::error!(verb = info.verb, path = info.path, "a request panicked");
+            tracing::error!(
+                verb = info.verb,
+                path = info.path,
+                "a request handler panicked; please report this bug"
+            );
             if let Some(mut event) = trail.audit.take() {
                 event.panicked();
                 event.record(Stage::Panic);
@@ -255,7 +259,7 @@ impl Asked<'_> {
             }
             Ok(None) => Err(Status::unauthorized().into()),
             Err(error) => {
-                tracing::debug!(peer = %self.peer.address, error, "credentials were refused");
+                tracing::debug!(peer = %self.peer.address, error, "authentication failed");
                 Err(Status::unauthorized().into())
             }
         }

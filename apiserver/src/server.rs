@@ -148,7 +148,7 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
     match Patient::new(served, PATIENCE).await {
         Some(Ok(())) => {}
         Some(Err(error)) => tracing::debug!(%address, error, "connection ended with an error"),
-        None => tracing::debug!(%address, "the client did not take its response"),
+        None => tracing::debug!(%address, "timed out writing a response to the client"),
     }
 }
 

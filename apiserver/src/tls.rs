@@ -64,7 +64,7 @@ impl Tls {
                     match config(cert, key) {
                         Ok(config) => tls.current.store(Arc::new(config)),
                         Err(error) => {
-                            tracing::warn!(%error, "the new certificate cannot be used, the old one stays");
+                            tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
                         }
                     }
                 }

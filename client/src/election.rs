@@ -178,7 +178,7 @@ impl Elector {
                 sleep(self.config.retry_period).await;
                 continue;
             };
-            tracing::info!(lease = self.config.name, %fence, identity = held.identity, "leads");
+            tracing::info!(lease = self.config.name, %fence, identity = held.identity, "acquired the leader lease");
             metrics().leads(&self.config.name, true);
             let leading = lead(Leadership {
                 tasks: scope.clone(),
@@ -200,7 +200,7 @@ impl Elector {
                 self.release(held).await;
             }
             scope.shutdown().await;
-            tracing::info!(lease = self.config.name, "leads no more");
+            tracing::info!(lease = self.config.name, "no longer holds the leader lease");
             if is_by_itself {
                 // Whoever stopped leading may not be fit to: others go first.
                 sleep(self.seams.rng.jitter(self.config.retry_period)).await;
@@ -242,7 +242,11 @@ impl Elector {
                 Verdict::Take => match self.take(lease.as_deref()).await {
                     Ok(held) => return held,
                     Err(error) => {
-                        tracing::debug!(lease = self.config.name, error, "could not be taken");
+                        tracing::debug!(
+                            lease = self.config.name,
+                            error,
+                            "cannot acquire the leader lease"
+                        );
                         backoff.next(&*self.seams.rng)
                     }
                 },
@@ -344,13 +348,13 @@ impl Elector {
                             next = started;
                         }
                         Ok(Ok(_)) => return None,
-                        Ok(Err(error)) => tracing::debug!(%error, "the Lease cannot be read"),
-                        Err(_) => tracing::debug!("the Lease was not read in time"),
+                        Ok(Err(error)) => tracing::debug!(%error, "cannot read the leader lease"),
+                        Err(_) => tracing::debug!("timed out reading the leader lease"),
                     }
                 }
                 Ok(Err(error)) if errors::is_not_found(&error) => return None,
-                Ok(Err(error)) => tracing::debug!(%error, "the Lease was not renewed"),
-                Err(_) => tracing::debug!("the Lease was not renewed in time"),
+                Ok(Err(error)) => tracing::debug!(%error, "cannot renew the leader lease"),
+                Err(_) => tracing::debug!("timed out renewing the leader lease"),
             }
         }
     }
@@ -381,8 +385,8 @@ impl Elector {
     async fn release(&self, held: Held) {
         match timeout(RELEASE_TIMEOUT, self.try_release(held)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::debug!(%error, "the Lease was not given up"),
-            Err(_) => tracing::debug!("the Lease was not given up in time"),
+            Ok(Err(error)) => tracing::debug!(%error, "cannot release the leader lease"),
+            Err(_) => tracing::debug!("timed out releasing the leader lease"),
         }
     }
 

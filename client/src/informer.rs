@@ -202,7 +202,7 @@ impl Informers {
         if timeout(CATCH_UP_MAX, join_all(all)).await.is_err() {
             tracing::warn!(
                 revision,
-                "informers do not know whether they are up to date"
+                "cannot confirm that the informer caches have reached the revision"
             );
         }
     }

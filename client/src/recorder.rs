@@ -160,7 +160,10 @@ impl Recorder {
 
     fn send(&self, message: Message) {
         if let Err(mpsc::error::TrySendError::Full(_)) = self.sender.try_send(message) {
-            tracing::warn!(component = &*self.component, "too many events; one is lost");
+            tracing::warn!(
+                component = &*self.component,
+                "the event queue is full; dropping an event"
+            );
         }
     }
 }
@@ -205,7 +208,7 @@ impl Writer {
             };
             // Whatever the server says, it will say again.
             if errors::status(&error).is_some() {
-                tracing::debug!(%error, "the server refused an event");
+                tracing::debug!(%error, "the API server rejected an event");
                 return;
             }
             // client-go's first wait is a part of the interval, so that not all come back at once.

@@ -117,7 +117,7 @@ impl Remote {
             servers.iter().map(|server| authority(server)).collect();
         let mut authorities = authorities?;
         if authorities.is_empty() {
-            return Err(ConfigError::new("no server is named"));
+            return Err(ConfigError::new("no API server is configured"));
         }
         let mut ring = inner.ring();
         let before = std::mem::take(&mut ring.servers);

@@ -58,7 +58,7 @@ pub(crate) fn provider(context: &Context) -> Option<Arc<dyn CloudProvider>> {
             match grpc::Grpc::new(address, &context.settings.cluster_name, net) {
                 Ok(provider) => Some(Arc::new(provider)),
                 Err(error) => {
-                    tracing::error!(address, %error, "no cloud provider");
+                    tracing::error!(address, %error, "cannot set up the cloud provider's client");
                     None
                 }
             }

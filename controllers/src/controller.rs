@@ -199,7 +199,7 @@ async fn work<C: Controller>(
     key: C::Key,
 ) {
     let synced = timeout(controller.deadline(), controller.sync(&key)).await;
-    let synced = synced.unwrap_or_else(|_| Err(Error::other("it took too long")));
+    let synced = synced.unwrap_or_else(|_| Err(Error::other("the sync timed out")));
     match synced {
         Ok(again) => {
             queue.forget(&key);
@@ -208,7 +208,11 @@ async fn work<C: Controller>(
             }
         }
         Err(error) if error.is_stale_fence() => {
-            tracing::debug!(controller = name, ?key, "leads no more");
+            tracing::debug!(
+                controller = name,
+                ?key,
+                "sync stopped: no longer the leader"
+            );
         }
         Err(error) => {
             let message = error.message();
@@ -216,15 +220,9 @@ async fn work<C: Controller>(
             let is_given_up = most.is_some_and(|most| queue.failures(&key) >= most);
             // Conflicts are how two writers of one object learn of each other.
             if error.api().is_some_and(errors::is_conflict) {
-                tracing::debug!(controller = name, ?key, message, "tried again");
+                tracing::debug!(controller = name, ?key, message, "requeued");
             } else {
-                tracing::warn!(
-                    controller = name,
-                    ?key,
-                    message,
-                    is_given_up,
-                    "a sync failed"
-                );
+                tracing::warn!(controller = name, ?key, message, is_given_up, "sync failed");
             }
             match is_given_up {
                 true => queue.forget(&key),

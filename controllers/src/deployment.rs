@@ -227,7 +227,7 @@ impl Deployments {
                 let now = self.context.now();
                 let (status, message) = plan::creation_failed(deployment, name, &cause, now);
                 if let Err(error) = self.write_status(deployment, &status, json!({})).await {
-                    tracing::debug!(%error, "the failure could not be noted");
+                    tracing::debug!(%error, "cannot record the failure in the Deployment's status");
                 }
                 let note = Note::warning("ReplicaSetCreateError", message);
                 note::tell(&self.recorder, deployment, [note]);

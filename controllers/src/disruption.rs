@@ -148,7 +148,7 @@ impl Disruption {
             errors::if_found(api.replace_status(&key.name, &params, &budget).await)?;
         }
         if let Some(why) = plan.failure {
-            tracing::debug!(%key, why, "the budget could not be computed");
+            tracing::debug!(%key, why, "cannot compute the PodDisruptionBudget's status");
         }
         Ok(plan.again.map_or(Again::Done, Again::After))
     }

@@ -111,7 +111,7 @@ impl Controller for Mirroring {
         )
         .await;
         if let Err(error) = &written {
-            tracing::debug!(%key, error = errors::message(error), "slices were not mirrored");
+            tracing::debug!(%key, error = errors::message(error), "cannot mirror Endpoints to EndpointSlices");
         }
         written?;
         Ok(Again::Done)

@@ -129,7 +129,7 @@ impl Controller for GarbageCollector {
             let wait = match self.refresh().await {
                 Ok(()) => REFRESH,
                 Err(error) => {
-                    tracing::warn!(%error, "it is not known what the cluster serves");
+                    tracing::warn!(%error, "API discovery failed in the garbage collector");
                     RETRY
                 }
             };
@@ -172,7 +172,9 @@ impl GarbageCollector {
         };
         *self.catalog.write().unwrap_or_else(PoisonError::into_inner) = catalog;
         if timeout(most, new.caught_up(self.since)).await.is_err() {
-            tracing::warn!("not all kinds can be read; garbage is collected nevertheless");
+            tracing::warn!(
+                "some informers have not synced; starting garbage collection without them"
+            );
         }
         self.is_complete.send_replace(true);
         Ok(())
@@ -313,7 +315,7 @@ impl GarbageCollector {
                         read = *live;
                     }
                 }
-                tracing::debug!(%identity, ?policy, "nobody owns it any more");
+                tracing::debug!(%identity, ?policy, "deleting an object whose owners are gone");
                 if !remote.delete(identity, &read, policy).await? {
                     self.verified_absent(identity);
                 }

@@ -78,7 +78,7 @@ impl Controller for Autoscaling {
         };
         if let Err(error) = self.reconcile(key, &autoscaler).await {
             // Metrics are asked for by the clock, not sooner for having failed.
-            tracing::debug!(%key, %error, "not scaled");
+            tracing::debug!(%key, %error, "cannot reconcile the HorizontalPodAutoscaler");
         }
         Ok(Again::After(self.context.settings.autoscaling.period))
     }

@@ -124,7 +124,7 @@ impl LegacyTokenCleaner {
                     namespace,
                     name,
                     date,
-                    "a token that nobody uses is accepted no more"
+                    "invalidating an unused legacy service account token"
                 );
                 let metadata = json!({"uid": secret.uid(), "labels": {INVALID_SINCE: date}});
                 let patch = Patch::Merge(json!({"metadata": metadata}));
@@ -134,7 +134,11 @@ impl LegacyTokenCleaner {
                     .map(drop)
             }
             Verdict::Delete => {
-                tracing::info!(namespace, name, "a token that nobody uses is removed");
+                tracing::info!(
+                    namespace,
+                    name,
+                    "deleting an unused legacy service account token"
+                );
                 let params = DeleteParams::default().preconditions(Preconditions {
                     uid: None,
                     resource_version: secret.metadata.resource_version.clone(),

@@ -67,7 +67,7 @@ impl Controller for NodeIpam {
     fn start(context: &Context, queue: &Queue<String>) -> Self {
         let nodes = context.informers.of::<Node>();
         let pools = context.settings.node_ipam.pools().unwrap_or_else(|error| {
-            tracing::error!(%error, "nodes get no addresses");
+            tracing::error!(%error, "cannot allocate podCIDRs; check the cluster CIDR and node mask size");
             Vec::new()
         });
         let pools = Arc::new(Mutex::new(pools));
@@ -81,7 +81,7 @@ impl Controller for NodeIpam {
                     lock(&given).remove(node.uid());
                     let mut pools = lock(&pools);
                     if let Err(error) = plan::release(&mut pools, node.name(), &node.pod_cidrs()) {
-                        tracing::debug!(error, "a node's block was not given back");
+                        tracing::debug!(error, "cannot release the node's podCIDR");
                     }
                 }
             }
@@ -136,7 +136,11 @@ impl NodeIpam {
         let nodes = self.api().list(&ListParams::default()).await?;
         for node in &nodes.items {
             if let Err(error) = plan::occupy(&mut self.pools(), node.name(), &node.pod_cidrs()) {
-                tracing::warn!(node = node.name(), error, "a node has an odd block");
+                tracing::warn!(
+                    node = node.name(),
+                    error,
+                    "cannot reserve the node's podCIDR"
+                );
             }
         }
         Ok(())

@@ -226,13 +226,13 @@ impl NodeLifecycle {
         match verdict {
             Verdict::Nothing => {}
             Verdict::EveryoneIsLost => {
-                tracing::warn!("no node is ready: pods are not evicted");
+                tracing::warn!("no node is ready; suspending pod eviction");
                 let all = stream::iter(nodes);
                 all.for_each_concurrent(PARALLEL, |node| self.mark_reachable(node))
                     .await;
             }
             Verdict::SomeoneIsBack => {
-                tracing::info!("some nodes are ready again");
+                tracing::info!("some nodes are ready again; resuming pod eviction");
                 self.state()
                     .health
                     .values_mut()
@@ -323,7 +323,7 @@ impl NodeLifecycle {
                 .patch_status(name, &PatchParams::default(), &patch)
                 .await
             {
-                tracing::debug!(node = name, %error, "a node's health was not written");
+                tracing::debug!(node = name, %error, "cannot update the node's conditions");
                 return None;
             }
         }
@@ -383,7 +383,7 @@ impl NodeLifecycle {
     ) -> bool {
         let done = taint::change(&self.api(), node, add, remove).await;
         if let Err(error) = &done {
-            tracing::warn!(node = node.name(), %error, "taints were not changed");
+            tracing::warn!(node = node.name(), %error, "cannot update the node's taints");
         }
         done.is_ok()
     }

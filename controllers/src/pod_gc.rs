@@ -94,7 +94,7 @@ impl PodGc {
             namespace,
             name,
             reason = reason.as_str(),
-            "a pod is removed"
+            "garbage collecting a pod"
         );
         let api = Api::<Pod>::namespaced(self.context.client.clone(), namespace);
         let removed = async {

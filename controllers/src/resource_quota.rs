@@ -87,7 +87,9 @@ impl Controller for ResourceQuotas {
         loop {
             match Catalog::fetch(&self.context.client).await {
                 Ok(catalog) => self.follow(catalog, queue),
-                Err(error) => tracing::warn!(%error, "it is not known what the cluster serves"),
+                Err(error) => {
+                    tracing::warn!(%error, "API discovery failed in the resource quota controller")
+                }
             }
             sleep(REFRESH).await;
             since_resync += REFRESH;
@@ -258,7 +260,7 @@ impl ResourceQuotas {
 
 fn document(bytes: Vec<u8>) -> Result<Doc, Error> {
     let doc = api::codec::json::parse(bytes);
-    doc.map_err(|error| Error::other(format!("an object that is no JSON: {error:?}")))
+    doc.map_err(|error| Error::other(format!("cannot decode an object as JSON: {error:?}")))
 }
 
 #[cfg(test)]

@@ -461,6 +461,6 @@ impl Member {
         if let Err(error) = mvcc.flush() {
             tracing::warn!(%error, "could not flush the database");
         }
-        tracing::info!(name = self.name(), "stopped");
+        tracing::info!(name = self.name(), "member stopped");
     }
 }

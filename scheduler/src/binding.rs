@@ -278,7 +278,7 @@ impl Writer {
     async fn nominate(&self, pod: &Pod, node: Option<&str>) {
         let status = json!({"nominatedNodeName": node});
         if let Err(error) = self.patch_status(pod, status).await {
-            tracing::warn!(pod = pod.name(), %error, "cannot write the nomination");
+            tracing::warn!(pod = pod.name(), %error, "cannot set the pod's nominatedNodeName");
         }
     }
 

@@ -91,7 +91,7 @@ impl Config {
             let fields = idle.join(", ");
             tracing::warn!(
                 fields,
-                "the scheduler's configuration has fields without effect"
+                "ignoring unsupported fields in the scheduler configuration"
             );
         }
         let mut strict: Vec<String> = repeated.iter().map(ToString::to_string).collect();

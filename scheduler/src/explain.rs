@@ -129,7 +129,7 @@ fn summary(
             Decision::Place(placement) => {
                 let (feasible, all) = (placement.feasible, snapshot.order().len());
                 return format!(
-                    "{feasible}/{all} nodes are available: it would go to {}",
+                    "{feasible}/{all} nodes are available: it would be scheduled on {}",
                     placement.node
                 );
             }
@@ -151,7 +151,10 @@ fn summary(
             let victims = eviction.victims.iter();
             let victims = victims.map(|pod| format!("{}/{}", pod.namespace(), pod.name()));
             let victims = victims.collect::<Vec<_>>().join(", ");
-            format!("preemption: {victims} would make way on {}", eviction.node)
+            format!(
+                "preemption: {victims} would be evicted from {}",
+                eviction.node
+            )
         }
     };
     diagnosis.message()
@@ -222,7 +225,7 @@ pub async fn live(
     };
     let Some(profile) = config.profile(&pod.scheduler_name) else {
         let why = format!(
-            "no profile is named {}: another scheduler's pod",
+            "no scheduler profile is named {}: the pod belongs to another scheduler",
             pod.scheduler_name
         );
         return Ok(Some(Explanation::of(&pod).at_once(why)));
@@ -342,7 +345,7 @@ impl fmt::Display for Explanation {
             if verdict.rejections.is_empty() {
                 writeln!(
                     out,
-                    "  {}: would do, score {}",
+                    "  {}: feasible, score {}",
                     verdict.node,
                     verdict.total()
                 )?;
@@ -387,7 +390,7 @@ mod tests {
         assert!(text.contains("  a:\n    TaintToleration: node(s) had untolerated taint(s)\n    NodeResourcesFit: Insufficient cpu\n"), "{text}");
         assert_eq!(
             explanation.summary,
-            "1/2 nodes are available: it would go to b"
+            "1/2 nodes are available: it would be scheduled on b"
         );
     }
 
@@ -412,7 +415,7 @@ mod tests {
         let holder = pod_of("low", "2", on("a", json!({"spec": {"priority": -1}})));
         let mut cluster = Cluster::new([node("a", small)]).with([holder]);
         let explanation = explain(&mut cluster.cache, &pod, &cluster.profile, &nowhere);
-        let preemption = "preemption: default/low would make way on a";
+        let preemption = "preemption: default/low would be evicted from a";
         assert!(
             explanation.summary.ends_with(preemption),
             "{}",

@@ -188,7 +188,7 @@ impl Extenders {
             let ratings = match &answer {
                 Ok(answer) => answer.as_array().map_or(&[][..], Vec::as_slice),
                 Err(error) => {
-                    tracing::warn!(%error, "an extender does not rate nodes");
+                    tracing::warn!(%error, "an extender's prioritize call failed");
                     &[]
                 }
             };
@@ -302,7 +302,7 @@ impl Extenders {
         let answer = extender.call(post, &extender.bind, &args).await;
         match answer.and_then(|answer| error_of(&answer)) {
             Err(error) if extender.is_ignorable => {
-                tracing::warn!(%error, "an extender does not bind a pod");
+                tracing::warn!(%error, "an extender's bind call failed");
                 None
             }
             outcome => Some(outcome),
@@ -324,7 +324,7 @@ impl Extender {
         if !self.is_ignorable {
             return Err(error);
         }
-        tracing::warn!(%error, "an extender fails and is ignored");
+        tracing::warn!(%error, "skipping an ignorable extender that failed");
         Ok(())
     }
 

@@ -587,7 +587,7 @@ impl Term {
 
     /// Something went wrong; the pod is tried again.
     fn failed(&mut self, queued: Queued, error: String, profile: &Profile, began: Instant) {
-        tracing::warn!(pod = queued.pod.name(), %error, "cannot schedule a pod; it is tried again");
+        tracing::warn!(pod = queued.pod.name(), %error, "cannot schedule a pod; retrying");
         self.metrics
             .attempted("error", &profile.name, self.seams.clock.now() - began);
         let nomination = Some(String::new());
@@ -637,7 +637,7 @@ impl Term {
             Done::Bound { uid, bound } => self.bound(&uid, bound),
             Done::Preempted { uid, result } => {
                 if let Err(error) = result {
-                    tracing::warn!(uid, %error, "cannot evict the victims of a pod");
+                    tracing::warn!(uid, %error, "cannot evict preemption victims");
                 }
                 self.preempting.remove(&uid);
                 let now = self.seams.clock.now();

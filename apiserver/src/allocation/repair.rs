@@ -34,7 +34,7 @@ pub fn keep(api: &Arc<Api>) {
             let pause = match look(&api).await {
                 Ok(()) => INTERVAL,
                 Err(status) => {
-                    tracing::warn!(%status, "what services hold could not be looked through");
+                    tracing::warn!(%status, "cannot repair the allocations of cluster IPs and node ports");
                     RETRY
                 }
             };

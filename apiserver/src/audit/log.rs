@@ -48,7 +48,7 @@ pub(super) fn start(
         let mut end = None;
         while let Some(batch) = next_batch(&mut events, BATCH, Duration::ZERO, &owner).await {
             if let Err(error) = writer.write(&batch, seams.clock.wall()) {
-                tracing::error!(%error, lost = batch.len(), "the audit log cannot be written");
+                tracing::error!(%error, lost = batch.len(), "cannot write the audit log; events are dropped");
                 metrics.audit_errors.of(&["log"]).add(batch.len() as u64);
             }
             if owner.is_cancelled() {
@@ -159,7 +159,7 @@ impl Writer {
             if is_too_many || is_too_old {
                 let removed = self.disk.remove_file(&directory.join(name));
                 if let Err(error) = removed {
-                    tracing::warn!(%error, name, "an old audit log cannot be removed");
+                    tracing::warn!(%error, name, "cannot remove a rotated audit log");
                 }
             }
         }

@@ -39,7 +39,7 @@ pub(super) fn start(
             tracing::error!(
                 error,
                 lost = batch.len(),
-                "the audit webhook does not take events"
+                "cannot send to the audit webhook; events are dropped"
             );
             metrics
                 .audit_errors

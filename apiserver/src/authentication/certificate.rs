@@ -131,7 +131,7 @@ impl Trust {
                 }
                 if let Some(Err(error)) = found.as_deref().map(|pem| trust.replace(pem)) {
                     let path = path.display();
-                    tracing::warn!(%path, error, "the new authorities cannot be used, the old ones stay");
+                    tracing::warn!(%path, error, "cannot reload the CA bundle; keeping the previous one");
                 }
                 loaded = found;
             }

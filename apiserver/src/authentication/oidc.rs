@@ -59,7 +59,7 @@ impl Provider {
                     Ok(()) => REFRESH,
                     Err(error) => {
                         let issuer = &provider.config.issuer;
-                        tracing::warn!(issuer, error, "identity provider not reached");
+                        tracing::warn!(issuer, error, "cannot reach the OIDC provider");
                         RETRY
                     }
                 };

@@ -64,7 +64,7 @@ impl Webhook {
                 decision
             }
             Err(error) => {
-                tracing::warn!(error, "authorization webhook not reached");
+                tracing::warn!(error, "cannot reach the authorization webhook");
                 Decision::Failed(Cow::Owned(error))
             }
         }

@@ -41,8 +41,8 @@ pub(super) fn keep(api: &Arc<Api>) {
         let address = &api.addresses.default;
         tracing::warn!(
             address,
-            "no IP address is advertised: this server does not answer for the \
-                                 service kubernetes"
+            "the advertised address is not an IP address; this API server is not an \
+             endpoint of the Service default/kubernetes"
         );
         return;
     };
@@ -51,7 +51,7 @@ pub(super) fn keep(api: &Arc<Api>) {
             let mut seen = Seen::new();
             loop {
                 if let Err(status) = turn(&api, address, &mut seen).await {
-                    tracing::debug!(%status, "the addresses of the API could not be kept");
+                    tracing::debug!(%status, "cannot reconcile the API server endpoints");
                 }
                 sleep(api.seams.clock.until_tick(INTERVAL)).await;
             }

@@ -78,7 +78,7 @@ impl Plugin {
                 let pause = match refreshed {
                     Ok(()) => WELL_INTERVAL,
                     Err(why) => {
-                        tracing::warn!(plugin = kept.config.name, why, "KMS plugin is not well");
+                        tracing::warn!(plugin = kept.config.name, why, "KMS plugin is unhealthy");
                         if is_new {
                             FIRST_INTERVAL
                         } else {

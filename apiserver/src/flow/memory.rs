@@ -56,9 +56,13 @@ impl Memory {
                 true => tracing::warn!(
                     resident,
                     limit,
-                    "memory is short: lists, new watches and new objects are refused"
+                    "memory is near its limit; rejecting lists, new watches and creates"
                 ),
-                false => tracing::info!(resident, limit, "memory is enough again"),
+                false => tracing::info!(
+                    resident,
+                    limit,
+                    "memory has recovered; accepting all requests"
+                ),
             }
         }
     }

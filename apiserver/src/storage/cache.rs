@@ -189,7 +189,7 @@ impl Cache {
                 }
             };
             if let Err(error) = result {
-                tracing::warn!(%error, applied = self.applied(), "the stream from the store broke");
+                tracing::warn!(%error, applied = self.applied(), "the watch cache lost its store watch; reconnecting");
                 // History is gone: start anew, which ends the watches that it would have served.
                 is_filled &= !matches!(error, Error::Compacted { .. } | Error::FutureRevision);
             }
@@ -359,7 +359,7 @@ impl Cache {
                     // Older etcds cannot be asked. Every revision is an event of this watch, so that
                     // what somebody waits for comes anyway.
                     if let Err(error) = stream.request_progress().await {
-                        tracing::debug!(%error, "the store does not say how far its stream is");
+                        tracing::debug!(%error, "watch progress request failed");
                     }
                     continue;
                 }
@@ -489,7 +489,7 @@ fn read(source: &Source, pair: &KeyValue) -> Option<Arc<Object>> {
         Ok(object) => Some(Arc::new(object)),
         Err(error) => {
             let key = String::from_utf8_lossy(&pair.key);
-            tracing::error!(%key, revision, error, "a stored object cannot be read and is passed over");
+            tracing::error!(%key, revision, error, "cannot decode a stored object; skipping it");
             None
         }
     }

@@ -89,8 +89,8 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
             }
             match timeout(PATIENCE, turn.take(&*store)).await {
                 Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "the store was not compacted"),
-                Err(_) => tracing::warn!("the store did not compact in time"),
+                Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
+                Err(_) => tracing::warn!("store compaction timed out"),
             }
         }
     });

@@ -38,11 +38,13 @@ impl Quorum {
                 let was_there = !current.borrow().is_cancelled();
                 match (was_there, is_there) {
                     (true, false) => {
-                        tracing::warn!("the store commits nothing: clients are sent elsewhere");
+                        tracing::warn!(
+                            "the store has no quorum; sending clients to other API servers"
+                        );
                         current.borrow().cancel();
                     }
                     (false, true) if !owner.is_cancelled() => {
-                        tracing::info!("the store commits again");
+                        tracing::info!("the store has a quorum again");
                         current.send_replace(owner.child_token());
                     }
                     _ => {}

@@ -226,7 +226,7 @@ impl Backends {
                 match found.as_ref().map(Connectors::new) {
                     Some(Ok(connectors)) => backends.connectors.store(Arc::new(connectors)),
                     Some(Err(error)) => {
-                        tracing::warn!(error, "the new certificates for kubelets cannot be used");
+                        tracing::warn!(error, "cannot reload the kubelet client certificates");
                     }
                     None => {}
                 }

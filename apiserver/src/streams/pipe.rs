@@ -71,7 +71,7 @@ where
         () = activity.idle() => Err(io::ErrorKind::TimedOut.into()),
     };
     if let Err(error) = result {
-        tracing::debug!(%error, "an upgraded connection broke");
+        tracing::debug!(%error, "an upgraded connection failed");
     }
     let goodbye = async { tokio::join!(to_a.shutdown(), to_b.shutdown()) };
     let _ = timeout(GOODBYE, goodbye).await;

@@ -144,7 +144,7 @@ async fn pass(client: TokioIo<Upgraded>, kubelet: TokioIo<Upgraded>) {
             () = activity.idle() => Ok(()),
         };
         if let Err(error) = result {
-            tracing::debug!(%error, "a tunnel broke");
+            tracing::debug!(%error, "a port-forward tunnel failed");
         }
         drop(reader);
         let _ = to_kubelet.shutdown().await;

@@ -17,10 +17,13 @@ const SAID: &[(&str, &str)] = &[
     ("added a member as a learner", "member added"),
     ("promoted a learner to a voter", "learner promoted"),
     ("removed a member", "member removed"),
-    ("handed leadership over", "leadership handed over"),
+    ("transferred leadership", "leadership handed over"),
     ("revoking expired leases", "leases expired"),
-    ("making a checkpoint", "checkpoint made"),
-    ("next segment of the Raft log", "log segment filled"),
+    ("creating a checkpoint", "checkpoint made"),
+    (
+        "started a new segment of the Raft log",
+        "log segment filled",
+    ),
     (
         "dropped an unfinished batch at the end of the Raft log",
         "torn tail dropped",

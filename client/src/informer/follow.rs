@@ -102,15 +102,15 @@ impl Source {
 enum Broken {
     #[error("{0}")]
     Client(#[from] kube::Error),
-    #[error("the server refused: {} {}", .0.code, .0.message)]
+    #[error("the API server rejected the request: {} {}", .0.code, .0.message)]
     Refused(Box<Status>),
-    #[error("the server does not answer")]
+    #[error("the API server did not respond in time")]
     Silent,
-    #[error("the answer makes no sense: {0}")]
+    #[error("cannot decode the response: {0}")]
     Nonsense(#[from] serde_json::Error),
-    #[error("the answer broke off: {0}")]
+    #[error("the response was interrupted: {0}")]
     Cut(Box<dyn std::error::Error + Send + Sync>),
-    #[error("no such request can be made: {0}")]
+    #[error("cannot build the request: {0}")]
     Request(#[from] http::Error),
 }
 
@@ -150,9 +150,11 @@ pub(super) async fn follow<V: View>(
                 match &broken {
                     // That will not pass by itself.
                     Broken::Nonsense(error) => {
-                        tracing::warn!(resource, version, %error, "objects cannot be read");
+                        tracing::warn!(resource, version, %error, "list or watch failed; retrying");
                     }
-                    broken => tracing::debug!(resource, version, %broken, "the watch broke off"),
+                    broken => {
+                        tracing::debug!(resource, version, %broken, "watch ended unexpectedly")
+                    }
                 }
                 least = retry_after(&broken);
             }

@@ -151,8 +151,8 @@ async fn write(client: &kube::Client, event: &Event) {
     let written = timeout(WRITE_TIMEOUT, write_once(client, event)).await;
     match written {
         Ok(Ok(())) => {}
-        Ok(Err(error)) => tracing::debug!(%error, "an event was not written"),
-        Err(_) => tracing::debug!("an event was not written in time"),
+        Ok(Err(error)) => tracing::debug!(%error, "cannot write an event"),
+        Err(_) => tracing::debug!("timed out writing an event"),
     }
 }
 

@@ -196,7 +196,8 @@ impl Credentials {
         let token = token.transpose()?.unwrap_or_default();
         let token = String::from_utf8_lossy(&token);
         let value = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
-        let mut value = value.map_err(|_| ConfigError::new("the token is none"))?;
+        let mut value =
+            value.map_err(|_| ConfigError::new("the bearer token is not a valid header value"))?;
         value.set_sensitive(true);
         Ok(value)
     }
@@ -211,7 +212,7 @@ impl Credentials {
         {
             match self.read() {
                 Ok(value) => *state = Some((Instant::now(), value)),
-                Err(error) => tracing::warn!(%error, "the token could not be read again"),
+                Err(error) => tracing::warn!(%error, "cannot reload the token file"),
             }
         }
         state.as_ref().map(|(_, value)| value.clone())
@@ -257,7 +258,7 @@ impl TlsParts {
             }
             Err(error) => match &mut *state {
                 Some(tls) => {
-                    tracing::warn!(%error, "certificates could not be read again");
+                    tracing::warn!(%error, "cannot reload the client's certificates");
                     tls.read = Instant::now();
                     Ok(tls.connector.clone())
                 }
@@ -336,7 +337,9 @@ fn connector(
             roots.add(authority).map_err(|error| wrong(&error))?;
         }
         if roots.is_empty() {
-            return Err(ConfigError::new("no authority of servers is named"));
+            return Err(ConfigError::new(
+                "no certificate authority is configured for the API server",
+            ));
         }
         builder.with_root_certificates(roots)
     };

@@ -110,7 +110,7 @@ pub(super) async fn send(
             Some(unsent) if !is_late => unsent,
             _ => return Err(error),
         };
-        tracing::debug!(server = %server.authority(), error, "another server is asked");
+        tracing::debug!(server = %server.authority(), error, "failing over to another API server");
         patience = (patience * 2).min(HEAD_TIMEOUT);
         if failed % servers == 0 {
             sleep(inner.seams.rng.jitter(ROUND_PAUSE)).await;

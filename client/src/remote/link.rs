@@ -122,7 +122,7 @@ impl Link {
         let failures = self.failures.load(Ordering::Relaxed);
         let patience = self.timings.connect * (1 << failures.min(CONNECT_DOUBLINGS_MAX));
         let connected = timeout(patience, self.connect()).await;
-        match connected.unwrap_or_else(|_| Err("no connection in time".into())) {
+        match connected.unwrap_or_else(|_| Err("timed out connecting".into())) {
             Ok(connection) => {
                 self.failures.store(0, Ordering::Relaxed);
                 *lock(&self.shunned) = None;
@@ -179,7 +179,7 @@ impl Link {
         self.tasks.spawn("connection", async move {
             tokio::select! {
                 ended = connection => if let Err(error) = ended {
-                    tracing::debug!(%server, %error, "the connection broke");
+                    tracing::debug!(%server, %error, "the connection to the API server failed");
                 },
                 () = tasks.cancelled() => {}
             }

@@ -78,14 +78,16 @@ pub(super) fn follow(
             match look(&client, &known).await {
                 Ok(masters) if masters == known => {}
                 Ok(masters) => {
-                    tracing::info!(?masters, "the cluster has other masters now");
+                    tracing::info!(?masters, "the API server endpoints changed");
                     let turned = transports.iter().try_for_each(|one| one.turn_to(&masters));
                     match turned {
                         Ok(()) => drop(sender.send_replace(masters)),
-                        Err(error) => tracing::warn!(%error, "they cannot be asked"),
+                        Err(error) => {
+                            tracing::warn!(%error, "cannot use the new API server endpoints")
+                        }
                     }
                 }
-                Err(error) => tracing::debug!(%error, "the cluster does not tell its masters"),
+                Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
             }
             sleep(rng.jitter(INTERVAL)).await;
         }

@@ -75,7 +75,7 @@ impl Token {
             return Ok(value.clone());
         }
         let asked = timeout(TOKEN_TIMEOUT, self.ask()).await;
-        let token = asked.map_err(|_| "no token in time")??;
+        let token = asked.map_err(|_| "timed out requesting a service account token")??;
         let mut value = HeaderValue::from_str(&format!("Bearer {token}"))?;
         value.set_sensitive(true);
         *state = Some((Instant::now(), value.clone()));

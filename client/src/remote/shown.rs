@@ -32,6 +32,6 @@ pub async fn certificate(server: &str, net: &dyn Net) -> io::Result<Vec<u8>> {
     let stream = connector.connect(name, stream).await?;
     let shown = stream.get_ref().1.peer_certificates();
     let first = shown.and_then(|chain| chain.first());
-    let first = first.ok_or_else(|| io::Error::other("no certificate is shown"))?;
+    let first = first.ok_or_else(|| io::Error::other("the server presented no certificate"))?;
     Ok(first.to_vec())
 }

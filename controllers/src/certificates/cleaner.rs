@@ -55,7 +55,11 @@ impl Controller for Cleaner {
         let Some(reason) = plan::reason(&csr, self.context.now()) else {
             return Ok(Again::Done);
         };
-        tracing::info!(csr = &*key.name, reason, "deletes a request");
+        tracing::info!(
+            csr = &*key.name,
+            reason,
+            "deleting a CertificateSigningRequest"
+        );
         let requests: Api<CertificateSigningRequest> = Api::all(self.context.client.clone());
         let params = DeleteParams::default().preconditions(csr.only_this());
         errors::if_found(requests.delete(&key.name, &params).await)?;

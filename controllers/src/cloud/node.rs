@@ -84,7 +84,9 @@ impl Controller for CloudNodes {
                 }
                 match instances.instance(&node).await {
                     Ok(instance) => self.refresh(&node, &instance).await,
-                    Err(error) => tracing::debug!(node = node.name(), %error, "no news of a node"),
+                    Err(error) => {
+                        tracing::debug!(node = node.name(), %error, "cannot get the node's instance from the cloud provider")
+                    }
                 }
             }
             sleep(REFRESH).await;
@@ -132,7 +134,7 @@ impl CloudNodes {
             let patch = Patch::Merge(json!({"status": {"addresses": addresses}}));
             let params = PatchParams::default();
             if let Err(error) = self.api().patch_status(node.name(), &params, &patch).await {
-                tracing::warn!(node = node.name(), %error, "addresses were not written");
+                tracing::warn!(node = node.name(), %error, "cannot update the node's addresses");
             }
         }
     }

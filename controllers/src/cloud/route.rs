@@ -78,7 +78,7 @@ impl RouteController {
         let plan = plan::plan(nodes.iter().map(|node| &**node), &listed, cluster);
         for route in &plan.delete {
             if let Err(error) = routes.delete(route).await {
-                tracing::warn!(route = route.name, %error, "a route was not removed");
+                tracing::warn!(route = route.name, %error, "cannot delete a cloud route");
             }
         }
         let mut failed = BTreeSet::new();
@@ -139,7 +139,7 @@ impl RouteController {
             .patch_status(node.name(), &PatchParams::default(), &patch)
             .await
         {
-            tracing::warn!(node = node.name(), %error, "a condition was not written");
+            tracing::warn!(node = node.name(), %error, "cannot update the node's NetworkUnavailable condition");
         }
     }
 }

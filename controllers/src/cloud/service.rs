@@ -131,7 +131,7 @@ impl Controller for ServiceController {
                 let count = failures.entry(wake.clone()).or_default();
                 let wait = (RETRY.0 * (1 << (*count).min(10))).min(RETRY.1);
                 *count += 1;
-                tracing::warn!(?wake, %error, "a load balancer is not as it should be");
+                tracing::warn!(?wake, %error, "cannot reconcile a load balancer");
                 Ok(Again::After(wait))
             }
         }

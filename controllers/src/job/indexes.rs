@@ -13,7 +13,10 @@ impl Indexes {
         for part in text.split(',').filter(|part| !part.is_empty()) {
             let (first, last) = part.split_once('-').unwrap_or((part, part));
             let (Ok(first), Ok(last)) = (first.parse::<u32>(), last.parse::<u32>()) else {
-                tracing::warn!(part, "an interval of indexes that is none is passed over");
+                tracing::warn!(
+                    part,
+                    "skipping a malformed index interval in a Job's status"
+                );
                 continue;
             };
             if first >= below {

@@ -213,7 +213,7 @@ impl AttachDetach {
                  according to Node status"
             )));
         }
-        tracing::info!(volume, node, is_forced, "detaches a volume");
+        tracing::info!(volume, node, is_forced, "detaching a volume");
         let (attachments, params) = (self.attachments(), DeleteParams::default());
         errors::if_found(attachments.delete(attachment, &params).await)?;
         Ok(())

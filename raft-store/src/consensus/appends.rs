@@ -133,10 +133,7 @@ impl<Out, In: Message + Default> Decoder for Messages<Out, In> {
         };
         let length = u32::from_be_bytes(*prefix) as usize;
         if length > self.most {
-            let text = format!(
-                "a message of {length} bytes: at most {} are taken",
-                self.most
-            );
+            let text = format!("a message of {length} bytes: the limit is {}", self.most);
             return Err(io::Error::new(io::ErrorKind::InvalidData, text));
         }
         if let Some(missing) = (LENGTH + length).checked_sub(input.len() + 1) {

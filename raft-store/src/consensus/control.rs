@@ -73,21 +73,21 @@ impl Consensus {
     /// Begins a checkpoint.
     pub(crate) async fn checkpoint(&self) {
         if self.raft.trigger().snapshot().await.is_err() {
-            tracing::debug!("raft has stopped: no checkpoint");
+            tracing::debug!("raft has stopped; skipping the checkpoint");
         }
     }
 
     /// Begins to purge the log up to this index, which a checkpoint must cover.
     pub(crate) async fn purge_log(&self, upto: u64) {
         if self.raft.trigger().purge_log(upto).await.is_err() {
-            tracing::debug!("raft has stopped: nothing is purged");
+            tracing::debug!("raft has stopped; skipping the log purge");
         }
     }
 
     /// Ends Raft, and waits for that.
     pub(crate) async fn shutdown(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft did not end cleanly");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }
 }

@@ -524,7 +524,7 @@ fn failed_snapshot(status: &Status) -> RPCError<TypeConfig> {
     let error = rpc_error(status);
     // Of a peer that is away, `reach` tells.
     if !matches!(error, RPCError::Unreachable(_)) {
-        tracing::warn!(code = ?status.code(), reason = status.message(), "a snapshot was not sent");
+        tracing::warn!(code = ?status.code(), reason = status.message(), "could not send a snapshot");
     }
     error
 }

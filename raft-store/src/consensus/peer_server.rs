@@ -140,7 +140,7 @@ impl PeerService {
             let serving = async {
                 match appends::take_over(request, most).await {
                     Ok(connection) => this.serve_appends(connection).await,
-                    Err(error) => tracing::debug!(%error, "a connection was not taken over"),
+                    Err(error) => tracing::debug!(%error, "could not upgrade a peer connection"),
                 }
             };
             tokio::select! {
@@ -166,7 +166,7 @@ impl PeerService {
             result.map(append_to_pb).map_err(std::io::Error::other)
         });
         if let Err(error) = answers.forward(replies).await {
-            tracing::debug!(%error, "a connection for appends has ended");
+            tracing::debug!(%error, "a peer's append stream ended");
         }
     }
 
@@ -233,7 +233,7 @@ fn stopped(error: impl std::fmt::Display) -> Status {
 
 fn io_status(error: std::io::Error) -> Status {
     // The peer tries again; what is wrong here is for this member's operator to know.
-    tracing::warn!(%error, "cannot take or give a snapshot");
+    tracing::warn!(%error, "snapshot transfer failed");
     Status::internal(error.to_string())
 }
 

@@ -153,7 +153,7 @@ impl StateMachine {
         let loaded = self.load(&path, meta).inspect_err(|_| {
             // It would take room until the next start, and so would that of the next attempt.
             if let Err(error) = self.databases.remove(&path) {
-                tracing::warn!(%error, "could not remove a database of no use");
+                tracing::warn!(%error, "could not remove an unused database");
             }
         })?;
         let former = self.databases.live()?;
@@ -293,7 +293,10 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let _nothing_is_fetched = self.gate.write().await;
         let applied = self.mvcc.applied().map(|at| at.index);
         if applied >= meta.last_log_id.map(|id| id.index) {
-            tracing::info!(?applied, "passed over a snapshot that brings nothing new");
+            tracing::info!(
+                ?applied,
+                "ignored a snapshot at or before the applied index"
+            );
             return Ok(());
         }
         let this = self.clone();

@@ -49,7 +49,7 @@ impl Member {
         };
         let dir = &self.config().data_dir;
         if let Err(error) = identity.save(self.seams().disk.as_ref(), dir) {
-            tracing::warn!(%error, "could not note that this member's identity has ended");
+            tracing::warn!(%error, "could not record in the data directory that this member must not restart");
         }
         self.tasks().fail(identity.ended(dir).unwrap_or_default());
     }

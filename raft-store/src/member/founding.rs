@@ -108,8 +108,8 @@ async fn refuse_wiped(member: &Member) -> Result<(), StartError> {
             let silent: Vec<_> = silent.iter().map(|founder| &founder.name).collect();
             tracing::warn!(
                 ?silent,
-                "waiting for other founding members: only they can tell whether this one has been \
-                 part of the cluster before and lost its disk"
+                "waiting for the other initial members to confirm that this member is new and has not \
+             lost its data directory"
             );
         }
         sleep(member.seams().rng.jitter(ASK_PAUSE)).await;

@@ -138,8 +138,7 @@ impl Identity {
         let again = format!("empty {dir} and start it with --join");
         Some(match self.retired? {
             Retired::Removed => format!(
-                "member {name} ({id:x}) was removed from its cluster and serves nothing more. To let \
-                 this machine in again, {again}"
+                "member {name} ({id:x}) was removed from its cluster and serves nothing more. To rejoin, {again}"
             ),
             Retired::LostLog { entry } => format!(
                 "member {name} ({id:x}) lost its log from entry {entry} or before, which it had \

@@ -119,8 +119,7 @@ async fn ask_to_join(
             match own(config, &again).filter(|_| again.cluster_id == described.cluster_id) {
                 Some(id) => Ok(joined(id)),
                 None => Err(Refusal::Final(format!(
-                    "another member has the peer URLs {:?}: remove it first if it is a former \
-                     self of this one",
+                    "another member has the peer URLs {:?}: remove it first if this member replaces it",
                     config.advertise_peer
                 ))),
             }

@@ -343,10 +343,10 @@ impl Member {
             return;
         }
         match self.transfer_to_best().await {
-            Ok(next) => tracing::info!(to = %format_args!("{next:x}"), "handed leadership over"),
+            Ok(next) => tracing::info!(to = %format_args!("{next:x}"), "transferred leadership"),
             // Nobody to hand it to: this member is alone.
             Err(Error::Unhealthy) => {}
-            Err(error) => tracing::warn!(%error, "could not hand leadership over"),
+            Err(error) => tracing::warn!(%error, "leadership transfer failed"),
         }
     }
 

@@ -39,7 +39,7 @@ pub(super) fn start(seams: &Seams, data_dir: &Path, tasks: &Tasks) {
         match measuring.await {
             Ok(Some(measured)) => report(&measured, &dir),
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "could not measure the speed of the disk"),
+            Err(error) => tracing::warn!(%error, "could not measure the disk's fsync latency"),
         }
     });
 }
@@ -50,14 +50,14 @@ fn report(measured: &Measured, dir: &Path) {
         syncs,
         ?p50,
         ?p99,
-        "measured how long the disk takes to sync 4 KiB"
+        "measured the disk's fsync latency (4 KiB)"
     );
     if p99 > SLOW {
         tracing::warn!(
             "the disk under {} is slow: a sync of 4 KiB takes {p50:?}, at times {p99:?}. Every \
-             write waits for such a sync on a majority of the members, and what takes longer than \
-             the election timeout costs elections. Put the data directory on a local SSD, and \
-             what else writes much on another disk",
+             write waits for such a sync on a majority of the members, and a sync longer than \
+             the election timeout causes elections. Put the data directory on a local SSD, and \
+             other write-heavy workloads on another disk",
             dir.display()
         );
     }

@@ -199,7 +199,7 @@ pub(super) async fn watch(member: Member) {
     let dir = member.config().data_dir.clone();
     let mut reserve = Reserve::new(&dir, wanted);
     if disk.exists(&reserve.path) {
-        report(reserve.make(disk.as_ref()), "take the reserve over");
+        report(reserve.make(disk.as_ref()), "claim the reserve file");
     }
     // Without a reserve it is given up, until there is room for one.
     let mut stand = Stand {
@@ -217,7 +217,7 @@ pub(super) async fn watch(member: Member) {
                     .carry_out(step, free, &mut reserve, disk.as_ref())
                     .await;
             }
-            Err(error) => tracing::warn!(%error, "cannot tell how much of the disk is free"),
+            Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         member.0.disk_short.store(stand.short, Ordering::Relaxed);
         member.tend_alarms(stand.short, &mut quota_warned).await;
@@ -241,25 +241,22 @@ impl Member {
         match step {
             Step::Nothing => {}
             Step::Yield => {
-                tracing::warn!(
-                    free,
-                    "there is little room left on the disk under {dir}: make some"
-                );
+                tracing::warn!(free, "the disk under {dir} is low on space: free some");
                 self.hand_over().await;
             }
             Step::Close => {
                 tracing::error!(
                     free,
-                    "the disk under {dir} is nearly full: the cluster takes no more writes. Make \
-                     room there, or delete keys and compact; then writes are taken again"
+                    "the disk under {dir} is nearly full: the cluster rejects writes. Free \
+             disk space, or delete keys and compact; writes then resume"
                 );
-                report(reserve.give_up(disk), "give the reserve up");
+                report(reserve.give_up(disk), "release the reserve file");
             }
             Step::Open => {
                 if self.0.disk_short.load(Ordering::Relaxed) {
-                    tracing::info!(free, "there is room on the disk again");
+                    tracing::info!(free, "disk space has recovered");
                 }
-                report(reserve.make(disk), "make the reserve");
+                report(reserve.make(disk), "create the reserve file");
             }
         }
     }
@@ -281,7 +278,7 @@ impl Member {
         if percent >= QUOTA_WARNING && leads && !*quota_warned {
             tracing::warn!(
                 percent,
-                "the quota is nearly used up: delete keys or compact"
+                "the storage quota is nearly used up: delete keys or compact"
             );
         }
         *quota_warned = percent >= QUOTA_WARNING;
@@ -289,7 +286,7 @@ impl Member {
             tracing::error!(
                 live = sizes.live_bytes,
                 quota = sizes.quota_bytes,
-                "the quota is used up: only deletes and compactions are accepted until there is room"
+                "the storage quota is used up: only deletes and compactions are accepted"
             );
             return self.set_nospace(own, AlarmAction::Activate).await;
         }

@@ -103,7 +103,7 @@ async fn start(
             if matches!(config.start, Start::Join { .. }) {
                 tracing::info!(
                     member = %format_args!("{:x}", identity.member_id),
-                    "the data directory holds a member already: join is passed over"
+                    "the data directory is already initialized; ignoring join"
                 );
             }
             identity
@@ -316,7 +316,7 @@ fn dialer(seams: &Seams, tls: Option<ClientTls>) -> Dial {
                 }
                 ("http", None) => Ok(stream),
                 ("https", None) => Err(std::io::Error::other(format!(
-                    "{url} wants TLS, but this member has no peer certificates"
+                    "{url} requires TLS, but this member has no peer certificates"
                 ))),
                 _ => Err(std::io::Error::other(format!(
                     "{url} is plain text, but this member speaks TLS to its peers"

@@ -63,7 +63,7 @@ pub(super) fn start(member: &Member) {
             return member.hand_over().await;
         }
         if let Err(error) = member.tend_membership().await {
-            tracing::debug!(%error, "membership work is put off");
+            tracing::debug!(%error, "membership change postponed");
         }
     });
     member
@@ -148,7 +148,7 @@ impl Member {
                     ));
                 }
                 Err(error) => {
-                    tracing::debug!(%error, "this member is not published yet");
+                    tracing::debug!(%error, "could not publish this member's attributes yet");
                     PUBLISH_RETRY
                 }
             };
@@ -220,7 +220,7 @@ impl Member {
         match self.propose_as_leader(checkpoint).await {
             Ok(_) => self.0.lessor.recorded(term),
             Err(error) => {
-                tracing::debug!(%error, "could not record the remaining times of leases");
+                tracing::debug!(%error, "could not checkpoint lease TTLs");
             }
         }
     }
@@ -232,7 +232,7 @@ impl Member {
             return;
         }
         self.0.log_bytes.store(0, Ordering::Relaxed);
-        tracing::debug!(pending, "making a checkpoint");
+        tracing::debug!(pending, "creating a checkpoint");
         self.consensus().checkpoint().await;
     }
 
@@ -291,7 +291,7 @@ impl Member {
                 tracing::error!(
                     revision = own.revision,
                     peer = %format_args!("{:x}", peer.id),
-                    "the data of two members differs"
+                    "corruption check: hash mismatch with a peer"
                 );
             }
             others.push(hash);
@@ -303,7 +303,7 @@ impl Member {
     /// theirs. The log and the vote are kept: they were not derived from the data.
     async fn quarantine(&self) {
         tracing::error!(
-            "this member's data differs from the others': it serves nothing until it has theirs"
+            "this member's data is corrupt; rejecting requests until restored from a peer"
         );
         self.0.quarantined.send_replace(true);
         self.0.hub.suspend();
@@ -312,22 +312,22 @@ impl Member {
         for peer in peers.iter().filter(|member| member.id != self.id()) {
             let from = format_args!("{:x}", peer.id).to_string();
             if let Err(error) = self.resync_from(peer).await {
-                tracing::warn!(peer = from, %error, "could not fetch the data");
+                tracing::warn!(peer = from, %error, "could not fetch a snapshot from a peer");
                 continue;
             }
-            tracing::info!(peer = from, "fetched the data anew");
+            tracing::info!(peer = from, "restored the data from a peer's snapshot");
             // That peer's may be wrong as well.
             if matches!(self.judge_data().await, Ok(Data::Right)) {
                 return self.release();
             }
-            tracing::warn!(peer = from, "no majority has the same data");
+            tracing::warn!(peer = from, "no majority of members has the same data hash");
         }
     }
 
     fn release(&self) {
         self.0.quarantined.send_replace(false);
         self.0.hub.resume();
-        tracing::info!("this member's data is that of a majority: it serves again");
+        tracing::info!("this member's data matches the majority's; serving again");
     }
 
     async fn resync_from(&self, peer: &PbMember) -> io::Result<()> {
@@ -379,7 +379,7 @@ impl Member {
                 physical: false,
             };
             match self.compact(request).await {
-                Ok(_) => tracing::info!(revision = target, "compacted"),
+                Ok(_) => tracing::info!(revision = target, "compacted the revision history"),
                 Err(Error::Compacted { .. }) => {}
                 Err(error) => tracing::warn!(%error, "automatic compaction failed"),
             }

@@ -214,7 +214,7 @@ impl Endpoint {
                 ended = driver => if let Err(error) = ended {
                     tracing::debug!(%url, %error, "connection ended");
                 },
-                () = probe => tracing::warn!(%url, "endpoint does not answer; leaving it"),
+                () = probe => tracing::warn!(%url, "store endpoint is unresponsive; disconnecting"),
                 () = tasks.cancelled() => {}
             }
         });

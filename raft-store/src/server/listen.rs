@@ -87,7 +87,7 @@ pub async fn listen(
     if matches!(security, Security::PlainLoopback) && !bound.ip().is_loopback() {
         return Err(io::Error::new(
             io::ErrorKind::InvalidInput,
-            format!("{bound} is no loopback address: plain text is served on loopback only"),
+            format!("{bound} is not a loopback address: plain text is served on loopback only"),
         ));
     }
     let owner = tasks.clone();

@@ -222,7 +222,7 @@ impl Drop for Place<'_> {
         let (member, key, created) = (self.server.member.clone(), self.key.clone(), self.created);
         self.server.tasks.spawn("leave a queue", async move {
             if let Err(error) = leave(&member, key, created).await {
-                tracing::debug!(%error, "a caller that gave up stays queued until its lease ends");
+                tracing::debug!(%error, "cannot delete a cancelled waiter's key; it expires with its lease");
             }
         });
     }

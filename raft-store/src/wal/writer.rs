@@ -377,7 +377,7 @@ impl Writer {
         self.sync()?;
         let sequence = self.active.header.sequence + 1;
         let (segment, chain) = self.shared.start_segment(sequence, &self.marks, need)?;
-        tracing::debug!(sequence, "next segment of the Raft log");
+        tracing::debug!(sequence, "started a new segment of the Raft log");
         self.active = segment;
         self.chain = chain;
         self.buffer_at = chain.at;

@@ -130,7 +130,7 @@ impl Writer {
                 && !errors::is_not_found(&error)
             {
                 let claim = name(&claim.metadata);
-                tracing::warn!(claim, %error, "cannot take back the reservation of a claim");
+                tracing::warn!(claim, %error, "cannot unreserve a ResourceClaim");
             }
         }
     }
@@ -245,7 +245,7 @@ impl Writer {
         };
         if let Err(error) = released {
             let claim = name(&claim.metadata);
-            tracing::warn!(claim, %error, "cannot take back the devices of a claim");
+            tracing::warn!(claim, %error, "cannot deallocate a ResourceClaim");
         }
     }
 }

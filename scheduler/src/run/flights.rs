@@ -174,7 +174,7 @@ impl Term {
                 self.failed(queued, error, profile, flight.began);
             }
             _ => {
-                tracing::info!(pod = pod.name(), node = flight.node, %error, "a pod that is gone or bound was not bound")
+                tracing::info!(pod = pod.name(), node = flight.node, %error, "binding failed: the pod is deleted or already bound")
             }
         }
     }

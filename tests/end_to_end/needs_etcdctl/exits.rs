@@ -242,7 +242,7 @@ fn a_directory_in_use_ends_with_1_and_an_unusable_one_with_3() {
     let join = ["--join", "http://127.0.0.1:1"];
     let member = Member::start(home, "m", port, &join);
     serves(&member.endpoint());
-    member.wait_for_log("join is passed over");
+    member.wait_for_log("ignoring join");
     member.stop();
 }
 
