@@ -94,7 +94,7 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<PathBuf> {
     };
     let found = named.map(Path::to_path_buf);
     let found = found.or_else(from_environment).or_else(own).or_else(dev);
-    found.context("no kubeconfig is found: give one by --kubeconfig or KUBECONFIG")
+    found.context("no kubeconfig found: pass --kubeconfig or set KUBECONFIG")
 }
 
 /// The file of $KUBECONFIG: of several the first that is there.
@@ -119,5 +119,5 @@ pub(crate) fn to_write(named: Option<PathBuf>) -> Result<PathBuf> {
     };
     let own = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".kube/config"));
     let found = named.or_else(listed).or_else(own);
-    found.context("neither KUBECONFIG nor HOME is set: name the file, --write-kubeconfig=FILE")
+    found.context("neither KUBECONFIG nor HOME is set: pass --write-kubeconfig=FILE")
 }

@@ -53,7 +53,10 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
     let serving = start(&config.api, &config.name, Arc::new(store), &seams, &tasks).await?;
     notify::ready();
     let signal = signals.next().await;
-    tracing::info!(signal, "stopping: watches end, requests are finished");
+    tracing::info!(
+        signal,
+        "shutting down the API server: closing watches and draining requests"
+    );
     notify::stopping();
     let end = async {
         serving.leave().await;
@@ -144,7 +147,7 @@ pub(crate) async fn start(
     parts.encryption = encryption(config, seams, &tasks)?;
     let api = Api::start(store, parts, seams, &tasks);
     let bound = server::serve(listener, tls, api.clone())?;
-    tracing::info!(%bound, "the API is served");
+    tracing::info!(%bound, "serving the Kubernetes API");
     let delay = config.shutdown_delay_duration.0;
     Ok(Serving { tasks, api, delay })
 }
@@ -254,7 +257,8 @@ fn backends(config: &ApiConfig, seams: &Seams) -> Result<Arc<Backends>> {
         authority: config.kubelet_certificate_authority.clone(),
     };
     let types = config.kubelet_preferred_address_types.clone();
-    Backends::load(files, types, seams).map_err(|why| anyhow!("certificates for kubelets: {why}"))
+    Backends::load(files, types, seams)
+        .map_err(|why| anyhow!("cannot load the kubelet client certificates: {why}"))
 }
 
 /// What was built, of `VERSION (COMMIT DATE)`.

@@ -83,10 +83,10 @@ async fn save(file: &Path, connection: &Connection) -> Result<()> {
         .store
         .snapshot()
         .await
-        .context("no member gave its state")?;
+        .context("no member sent a snapshot")?;
     let mut download = Download::create(&*client.seams.disk, file)?;
     while let Some(piece) = pieces.next().await {
-        download.push(&piece.context("the member stopped sending its state")?)?;
+        download.push(&piece.context("the member stopped sending the snapshot")?)?;
     }
     let summary = download.finish(&mut progress())?;
     say(&format!("saved to {}\n\n{summary}", file.display()));
@@ -132,13 +132,14 @@ fn warnings(report: &EtcdReport) -> Vec<String> {
     }
     if report.orphans > 0 {
         found.push(format!(
-            "{} keys name a lease that does not exist; they come over without one",
+            "{} keys name a lease that does not exist; they are imported without one",
             report.orphans
         ));
     }
     if report.auth_enabled {
         found.push(
-            "etcd's users and roles were on; they do not come over: access is by certificate"
+            "etcd authentication was enabled; users and roles are not imported: access is by \
+             client certificate"
                 .to_string(),
         );
     }

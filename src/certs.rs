@@ -22,7 +22,7 @@ pub(crate) fn run(arguments: &CertsArguments) -> Result<()> {
     let pki = arguments.dir.join("pki");
     if !pki.is_dir() {
         bail!(
-            "there is no {}: name the directory of a master by --dir",
+            "there is no {}: pass a master's directory with --dir",
             pki.display()
         );
     }
@@ -31,7 +31,7 @@ pub(crate) fn run(arguments: &CertsArguments) -> Result<()> {
         CertsCommand::Renew => {
             let renewed = master::renew(&arguments.dir, SystemTime::now())?;
             say(&match renewed.as_slice() {
-                [] => "nothing is due".to_string(),
+                [] => "no certificate is due for renewal".to_string(),
                 names => format!("renewed {}", names.join(", ")),
             });
             Ok(())
@@ -79,7 +79,7 @@ pub(crate) fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
             let renewed = owner.blocking(move || master::renew(&dir, now)).await;
             match renewed {
                 Ok(names) if names.is_empty() => {}
-                Ok(names) => tracing::info!(?names, "certificates are renewed"),
+                Ok(names) => tracing::info!(?names, "renewed certificates"),
                 Err(error) => tracing::warn!(%error, "cannot renew certificates"),
             }
             tokio::select! {

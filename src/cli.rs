@@ -25,7 +25,7 @@ pub(crate) use join::{
 pub(crate) use node::NodeArguments;
 pub(crate) use store::StoreArguments;
 
-/// A highly available, Kubernetes-compatible control plane in one binary.
+/// A highly available, Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
 #[command(
     name = "trireme",
@@ -36,7 +36,7 @@ pub(crate) use store::StoreArguments;
 Examples:
   trireme dev                          a cluster of 3 masters on this machine
   trireme store --config store.yaml    one member of a store
-  trireme status                       how the members are"
+  trireme status                       the health of the cluster"
 )]
 pub(crate) struct Cli {
     #[command(subcommand)]
@@ -47,32 +47,32 @@ pub(crate) struct Cli {
 pub(crate) enum Command {
     /// Run one member of the store
     ///
-    /// Runs until SIGTERM or Ctrl-C. Settings come from the file, then from variables, then from
-    /// flags: the key `data-dir` is the variable TRIREME_DATA_DIR and the flag --data-dir. Times are
-    /// such as 100ms, 5s, 1h30m; sizes are such as 512MiB, 16GiB.
+    /// Runs until SIGTERM or Ctrl-C. Flags override environment variables, which override the
+    /// configuration file: the key `data-dir` is the variable TRIREME_DATA_DIR and the flag --data-dir.
+    /// Durations look like 100ms, 5s or 1h30m, sizes like 512MiB or 16GiB.
     Store(Box<StoreArguments>),
-    /// Run a master: a member of the store, an API server, controllers and scheduler in one process
+    /// Run a master: store member, API server, controllers and scheduler in one process
     ///
-    /// Runs until SIGTERM or Ctrl-C. Settings are those of `trireme store`, `trireme apiserver` and
-    /// `trireme controller-manager` together. Of all masters' controllers those of one act at a time, and
-    /// so do schedulers.
+    /// Runs until SIGTERM or Ctrl-C. Takes the settings of `trireme store`, `trireme apiserver` and
+    /// `trireme controller-manager`. The controllers and the scheduler are leader-elected across the
+    /// masters.
     Server(Box<ServerArguments>),
-    /// Run an API server over a store that runs elsewhere
+    /// Run a standalone API server
     ///
-    /// Any number of them serve side by side, over members of `trireme store` or any etcd.
+    /// Any number of replicas can serve at once, backed by `trireme store` or etcd.
     Apiserver(Box<ApiServerArguments>),
-    /// Run the controllers by themselves
+    /// Run a standalone controller manager
     ///
-    /// Any number of these processes are peers: one acts, the others take over.
+    /// Replicas elect a leader; the others stand by.
     ControllerManager(Box<ControllerManagerArguments>),
-    /// Run the controllers that know the place a cluster runs in: nodes, routes, load balancers
+    /// Run the cloud controllers: nodes, routes and load balancers
     ///
-    /// The provider is `local` (bare metal: load balancers have addresses out of pools) or another process
-    /// that speaks the protocol of providers.
+    /// The provider is `local` (bare metal: load balancer addresses come from pools) or an external
+    /// process that implements the gRPC provider protocol.
     CloudControllerManager(Box<CloudArguments>),
-    /// Run the scheduler by itself
+    /// Run a standalone scheduler
     ///
-    /// Any number of these processes are peers: one acts, the others take over.
+    /// Replicas elect a leader; the others stand by.
     Scheduler(Box<SchedulerArguments>),
     /// Run hollow nodes: nodes that say they run pods, and run nothing
     ///
@@ -90,44 +90,45 @@ pub(crate) enum Command {
     /// `trireme dev start`. Port P is the API of whichever master is up. Master N has the ports from P+10*N on: the
     /// first for clients of the store, the second for its peers, the third for its API.
     Dev(DevArguments),
-    /// Make this machine the first master of a new cluster
+    /// Set up this machine as the first master of a new cluster
     ///
-    /// Writes authorities, certificates, configuration and the administrator's kubeconfig; starts nothing.
+    /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing.
     Init(InitArguments),
-    /// Make this machine a node or a master of a cluster
+    /// Join this machine to a cluster as a node or a master
     ///
-    /// With a token alone it becomes a node; with a certificate key as well, a master. The cluster is
-    /// believed by the token's signature and the pin of its authority.
+    /// With a token it joins as a node; with a certificate key too, as a master. The cluster is
+    /// verified by the token's signature and the pin of its CA.
     Join(Box<JoinArguments>),
-    /// Make, show and delete the tokens with which machines join
+    /// Create, list and delete bootstrap tokens
     Token(TokenArguments),
-    /// Show and renew the certificates of this machine
+    /// List and renew this machine's certificates
     Certs(CertsArguments),
-    /// List and change the members of a cluster
+    /// List and change the members of the store
     ///
     /// MEMBER is a name or an ID as `trireme member list` shows them.
     Member(MemberArguments),
-    /// Save, check and restore backups, and import from etcd
+    /// Save, verify and restore backups, and import from etcd
     ///
-    /// A restore makes the data directory of one member; run it once for every member of the new
-    /// cluster, with the same file, list and token. The new cluster starts at revisions above all that
-    /// were ever issued, so that no client goes on from a past that is gone.
+    /// A restore creates the data directory of one member: run it once for each member of the new
+    /// cluster, with the same file, member list and token. The revision is bumped past all earlier
+    /// ones, so clients relist instead of resuming from lost history.
     Backup(BackupArguments),
-    /// Make a new cluster of what is left after most members were lost
+    /// Recover a cluster that has permanently lost quorum
     ///
-    /// Give the data directories of all members that are left, all stopped. The one with the newest
-    /// log is chosen; where each one stands is shown before anything is done. The old files are moved
-    /// aside, never deleted. Old members that come back are refused by the new cluster.
+    /// Pass the data directories of all surviving members, which must be stopped. It prints each
+    /// member's log position, then builds a new cluster from the newest log. The old files are moved
+    /// aside, never deleted. The new cluster rejects old members that return.
     Recover(RecoverArguments),
-    /// Show how a cluster is: members, API servers, leaders, certificates
+    /// Show the health of store members, API servers, leaders and certificates
     ///
-    /// Asks each part itself, all at once and for some seconds at most, and fails if one of them is not well. The members of
-    /// the store are found by --endpoints, by variables or by --data; the rest by the kubeconfig. Without all of these
-    /// it is the cluster of your own `trireme dev`, or else the one whose master this machine is.
+    /// Queries every component in parallel, with a timeout of a few seconds, and exits non-zero if one
+    /// is unhealthy. Store members are found through --endpoints, environment variables or --data, the
+    /// rest through the kubeconfig. With none of these it shows your `trireme dev` cluster, or else the
+    /// cluster that this machine is a master of.
     Status(StatusArguments),
-    /// Explain why something is as it is
+    /// Explain a scheduling decision
     Explain(ExplainArguments),
-    /// Print the completion script of a shell
+    /// Print a shell completion script
     #[command(after_help = "\
 Examples:
   trireme completion bash > /etc/bash_completion.d/trireme
@@ -143,20 +144,20 @@ Examples:
 #[derive(Debug, Clone, Default, Args)]
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
-    /// Client URLs of the members, with commas between them
-    /// [env: TRIREME_ENDPOINTS, ETCDCTL_ENDPOINTS] [default: https://127.0.0.1:2379]
+    /// Client URLs of the store members, separated by commas [env: TRIREME_ENDPOINTS,
+    /// ETCDCTL_ENDPOINTS] [default: https://127.0.0.1:2379]
     #[arg(long, global = true, value_name = "URL,...", value_delimiter = ',')]
     pub(crate) endpoints: Vec<String>,
-    /// The authority of the members' certificates [env: TRIREME_CACERT, ETCDCTL_CACERT]
+    /// CA bundle that verifies the members [env: TRIREME_CACERT, ETCDCTL_CACERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cacert: Option<PathBuf>,
-    /// The certificate to connect with [env: TRIREME_CERT, ETCDCTL_CERT]
+    /// Client certificate [env: TRIREME_CERT, ETCDCTL_CERT]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) cert: Option<PathBuf>,
-    /// Its key [env: TRIREME_KEY, ETCDCTL_KEY]
+    /// Private key of the client certificate [env: TRIREME_KEY, ETCDCTL_KEY]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) key: Option<PathBuf>,
-    /// The directory of a local cluster (`trireme dev`), in place of all of these
+    /// Directory of a local cluster (`trireme dev`); replaces the flags above
     #[arg(long, global = true, value_name = "DIR", conflicts_with_all = ["endpoints", "cacert", "cert", "key"])]
     pub(crate) data: Option<PathBuf>,
 }
@@ -266,44 +267,44 @@ pub(crate) struct MemberArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// Show all members
+    /// List the members
     List {
-        /// How to print them
+        /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Announce a new member; it then joins with `trireme store --join`
+    /// Add a member; then start it with `trireme store --join`
     Add {
-        /// Where its peers will reach it
+        /// Peer URLs of the new member
         #[arg(required = true, value_name = "PEER-URL")]
         peer_urls: Vec<String>,
-        /// Keep it a learner instead of giving it a vote when it has caught up
+        /// Keep it a learner instead of promoting it once it has caught up
         #[arg(long)]
         learner: bool,
     },
-    /// Remove a member; refused where too few would be left
+    /// Remove a member; rejected if the cluster would lose quorum
     Remove {
         /// Name or ID
         member: String,
     },
-    /// Give a learner that has caught up a vote
+    /// Promote a learner that has caught up to a voter
     Promote {
         /// Name or ID
         member: String,
     },
-    /// Put a new member in the place of an old one: adds it, waits until it has a vote, and
-    /// removes the old one. Can be repeated after an interruption
+    /// Replace a member: add the new one, wait until it is a voter, then remove the old one. Safe to
+    /// repeat after an interruption
     Replace {
         /// Name or ID of the old member
         member: String,
-        /// Where the peers of the new member will reach it
+        /// Peer URLs of the new member
         #[arg(required = true, value_name = "PEER-URL")]
         peer_urls: Vec<String>,
-        /// How many seconds to wait for the new member
+        /// Seconds to wait for the new member
         #[arg(long, value_name = "SECONDS", default_value_t = 600)]
         wait: u64,
     },
-    /// Hand leadership to a member
+    /// Transfer leadership to a member
     MoveLeader {
         /// Name or ID
         member: String,
@@ -325,7 +326,7 @@ pub(crate) struct BackupArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum BackupCommand {
-    /// Save the state of a running cluster to a file, and check it
+    /// Save a snapshot of a running cluster to a file, and verify it
     Save {
         /// The file to write
         file: PathBuf,
@@ -337,24 +338,24 @@ pub(crate) enum BackupCommand {
         /// The backup
         file: PathBuf,
     },
-    /// Show what a backup holds
+    /// Show a backup's revision, size and origin
     Status {
         /// The backup
         file: PathBuf,
-        /// How to print it
+        /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Make the data directory of a member of a new cluster from a backup
+    /// Create a new cluster member's data directory from a backup
     Restore {
         /// The backup
         file: PathBuf,
         #[command(flatten)]
         target: NewMember,
     },
-    /// Make the data directory of a member of a new cluster from what is left of an etcd
+    /// Create a new cluster member's data directory from an etcd database
     Import {
-        /// member/snap/db of a stopped etcd, or what `etcdctl snapshot save` wrote
+        /// A file from `etcdctl snapshot save`, or member/snap/db of a stopped etcd
         file: PathBuf,
         #[command(flatten)]
         target: NewMember,
@@ -368,16 +369,16 @@ pub(crate) struct NewMember {
     /// The name of this member
     #[arg(long, default_value = "default")]
     pub(crate) name: String,
-    /// All members of the new cluster [default: this one alone, at https://127.0.0.1:2380]
+    /// All members of the new cluster [default: only this one, at https://127.0.0.1:2380]
     #[arg(long, value_name = "NAME=URL,...")]
     pub(crate) initial_cluster: Option<String>,
-    /// Tells apart clusters that are made from the same file with the same members
+    /// Distinguishes clusters restored from the same file with the same members
     #[arg(long, value_name = "TOKEN", default_value = "trireme")]
     pub(crate) initial_cluster_token: String,
-    /// The directory to make; it must be empty
+    /// The data directory to create; it must be empty
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// How far revisions are raised above the backup's
+    /// Amount to add to the revision
     #[arg(long, value_name = "N", default_value_t = raft_store::backup::restore::DEFAULT_REVISION_BUMP)]
     pub(crate) bump_revision: i64,
 }
@@ -395,16 +396,16 @@ pub(crate) struct RecoverArguments {
     /// The members of the new cluster, the chosen one among them [default: the chosen one alone]
     #[arg(long, value_name = "NAME=URL,...")]
     pub(crate) initial_cluster: Option<String>,
-    /// Tells this recovery apart from others of the same members
+    /// Distinguishes this recovery from others of the same members
     #[arg(long, value_name = "TOKEN", default_value = "recovery")]
     pub(crate) initial_cluster_token: String,
-    /// How far revisions are raised
+    /// Amount to add to the revision
     #[arg(long, value_name = "N", default_value_t = raft_store::backup::restore::DEFAULT_REVISION_BUMP)]
     pub(crate) bump_revision: i64,
-    /// Only show where the members stand and what would be done
+    /// Print the members' log positions and the plan, and change nothing
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,
-    /// Do not ask before acting
+    /// Do not prompt for confirmation
     #[arg(long)]
     pub(crate) yes: bool,
 }
@@ -418,17 +419,17 @@ Examples:
   trireme status --dir /etc/trireme
   trireme status --endpoints https://10.0.0.1:2379 --cacert ca.crt --cert admin.crt --key admin.key -o json")]
 pub(crate) struct StatusArguments {
-    /// How to print it
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
-    /// The administrator's way to the API [default: the local cluster's; without --endpoints KUBECONFIG]
+    /// Admin kubeconfig [default: the local cluster's; KUBECONFIG if --endpoints is not set]
     #[arg(long, value_name = "FILE", help_heading = "Connection")]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// A context of the kubeconfig [default: the current one]
+    /// Kubeconfig context [default: the current one]
     #[arg(long, value_name = "NAME", help_heading = "Connection")]
     pub(crate) context: Option<String>,
-    /// Also show the certificates of this machine, which are in DIR/pki; of a master, its cluster is the one
-    /// that is meant if nothing else is named
+    /// Also show this machine's certificates in DIR/pki. On a master, this also selects its cluster
+    /// unless another is named
     #[arg(long, value_name = "DIR")]
     pub(crate) dir: Option<PathBuf>,
     #[command(flatten)]

@@ -149,7 +149,7 @@ fn resolve(connection: &Connection, environment: &[(String, String)]) -> Result<
     let identity = match (file(&connection.cert, "CERT"), file(&connection.key, "KEY")) {
         (Some(cert), Some(key)) => Some((cert, key)),
         (None, None) => None,
-        _ => bail!("a certificate needs its key: give both --cert and --key, or none"),
+        _ => bail!("a certificate needs its key: pass both --cert and --key, or neither"),
     };
     let tls = match ca {
         Some(ca) => Some(ClientFiles {
@@ -159,8 +159,8 @@ fn resolve(connection: &Connection, environment: &[(String, String)]) -> Result<
         }),
         None if identity.is_some() || endpoints.iter().any(|url| url.starts_with("https://")) => {
             bail!(
-                "{} is served over TLS: name the authority by --cacert (and --cert, --key), or a \
-                 local cluster by --data",
+                "{} is served over TLS: pass its CA with --cacert (and --cert, --key), or a local \
+             cluster with --data",
                 endpoints.join(",")
             )
         }
@@ -206,7 +206,10 @@ pub(crate) fn find<'a>(members: &'a [Member], wanted: &str) -> Result<&'a Member
             .find(|member| Some(member.id) == id)
             .with_context(|| {
                 let known: Vec<String> = members.iter().map(describe).collect();
-                format!("no member is `{wanted}`; there are {}", known.join(", "))
+                format!(
+                    "no member has the name or ID `{wanted}`; the members are {}",
+                    known.join(", ")
+                )
             }),
         _ => bail!("several members are named `{wanted}`: use the ID"),
     }

@@ -37,9 +37,11 @@ async fn explain_pod(arguments: ExplainPod) -> Result<()> {
     let client = cluster.client()?;
     let asked = live(&client, &config, &namespace, &arguments.name, now);
     let answer = timeout(PATIENCE, asked).await;
-    let answer = answer.with_context(|| format!("the API did not answer within {PATIENCE:?}"))?;
+    let answer =
+        answer.with_context(|| format!("the API server did not respond within {PATIENCE:?}"))?;
     let answer = answer.map_err(|error| anyhow!(errors::message(&error)));
-    let Some(explanation) = answer.context("cannot read what the scheduler looks at")? else {
+    let Some(explanation) = answer.context("cannot list the objects that scheduling depends on")?
+    else {
         bail!("pods {:?} not found", arguments.name);
     };
     match arguments.output {
@@ -54,11 +56,11 @@ const HEAD: [&str; 4] = ["NODE", "VERDICT", "PLUGIN", "REASON"];
 fn text(explanation: &Explanation) -> String {
     let (pod, scheduler) = (&explanation.pod, &explanation.scheduler);
     let state = match &explanation.bound_to {
-        Some(node) => format!("is bound to {node}; were it not:"),
+        Some(node) => format!("is bound to {node}; if it were pending:"),
         None => "is pending:".to_string(),
     };
     let mut parts = vec![
-        format!("{pod}, a pod of the scheduler {scheduler}, {state}"),
+        format!("pod {pod} (scheduler {scheduler}) {state}"),
         explanation.summary.clone(),
     ];
     let rows: Vec<_> = explanation.nodes.iter().flat_map(rows).collect();
@@ -67,7 +69,7 @@ fn text(explanation: &Explanation) -> String {
     }
     let told = explanation.told.as_ref();
     if let Some(told) = told.filter(|told| !told.is_empty() && **told != explanation.summary) {
-        parts.push(format!("\nIts condition PodScheduled says:\n{told}"));
+        parts.push(format!("\nIts PodScheduled condition says:\n{told}"));
     }
     parts.join("\n")
 }

@@ -44,7 +44,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
 
 /// The commands that start a machine's role: in the foreground, or as a service.
 pub(crate) fn start_of(unit: Unit, dir: &Path) -> Result<String> {
-    let own = std::env::current_exe().context("cannot find the program itself")?;
+    let own = std::env::current_exe().context("cannot find the path of the trireme executable")?;
     let service = unit.write(&own, dir);
     let service = service.context("cannot write the systemd unit")?;
     let (program, role) = (run::program(), unit.role());
@@ -71,7 +71,7 @@ pub(crate) fn master(machine: &MachineArguments) -> Result<Master> {
         address: machine
             .address
             .clone()
-            .context("tell by --address under which address other machines reach this one")?,
+            .context("pass --address with the address at which other machines reach this one")?,
         names: machine.names.clone(),
         ports: Ports {
             api: machine.api_port,

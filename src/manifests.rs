@@ -157,6 +157,6 @@ fn tell(dir: &Path, troubles: &[String], told: &[String], is_new: bool) {
         tracing::warn!(%dir, "manifests: {trouble}");
     }
     if troubles.is_empty() && (is_new || !told.is_empty()) {
-        tracing::info!(%dir, "manifests are applied");
+        tracing::info!(%dir, "applied all manifests");
     }
 }

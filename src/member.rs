@@ -34,8 +34,8 @@ pub(crate) async fn run(arguments: MemberArguments) -> Result<()> {
                 .store
                 .member_promote(member.id)
                 .await
-                .with_context(|| format!("cannot give {} a vote", describe(member)))?;
-            say(&format!("{} has a vote now", describe(member)));
+                .with_context(|| format!("cannot promote {} to a voter", describe(member)))?;
+            say(&format!("{} is a voter now", describe(member)));
             Ok(())
         }
         MemberCommand::Replace {
@@ -50,8 +50,8 @@ pub(crate) async fn run(arguments: MemberArguments) -> Result<()> {
             all.store
                 .move_leader(target.id)
                 .await
-                .with_context(|| format!("cannot hand leadership to {}", describe(target)))?;
-            say(&format!("{} leads now", describe(target)));
+                .with_context(|| format!("cannot transfer leadership to {}", describe(target)))?;
+            say(&format!("{} is the leader now", describe(target)));
             Ok(())
         }
     }
@@ -146,7 +146,8 @@ async fn remove(client: &Client, member: &Member) -> Result<()> {
     let left = match client.store.member_remove(member.id).await {
         // etcd's text, which clients match, does not say what is at stake.
         Err(error @ Error::NotEnoughStartedMembers) => bail!(
-            "cannot remove {}: no majority of the other voters answers, so that the cluster would stop \
+            "cannot remove {}: too few of the other voters respond, so the cluster would \
+             lose quorum \
              ({error}). Start or remove those that are down first: `trireme status` names them",
             describe(member)
         ),
@@ -188,7 +189,7 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
         },
     };
     say(&format!(
-        "waiting up to {} s until it has caught up and has a vote",
+        "waiting up to {} s until it has caught up and is a voter",
         wait.as_secs()
     ));
     let started_at = Instant::now();

@@ -127,7 +127,7 @@ async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
         let serving = axum::serve(listener, router);
         let served = serving.with_graceful_shutdown(ends.cancelled_owned()).await;
         if let Err(error) = served {
-            tracing::warn!(%error, "probes are no longer answered");
+            tracing::warn!(%error, "the health and metrics server stopped");
         }
     });
     Ok(())

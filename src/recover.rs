@@ -72,9 +72,9 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
 /// Only a person at a terminal can agree by typing.
 fn agreed(mut input: impl BufRead, is_terminal: bool) -> Result<bool> {
     if !is_terminal {
-        bail!("nobody can be asked here: look at the plan above, then add --yes");
+        bail!("cannot prompt without a terminal: review the plan above, then add --yes");
     }
-    let _ = write!(io::stderr(), "\nType `recover` to go on: ");
+    let _ = write!(io::stderr(), "\nType `recover` to continue: ");
     let mut line = String::new();
     input.read_line(&mut line)?;
     Ok(line.trim() == "recover")

@@ -43,7 +43,7 @@ pub(crate) fn environment() -> Vec<(String, String)> {
 /// What this machine is called.
 pub(crate) fn host_name() -> Result<String> {
     let name = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    let name = name.context("cannot read the machine's name: give --name")?;
+    let name = name.context("cannot read the host name: pass --name")?;
     Ok(name.trim().to_string())
 }
 
@@ -109,7 +109,7 @@ pub(crate) struct Signals {
 
 impl Signals {
     pub(crate) fn new() -> Result<Signals> {
-        let listen = |kind| signal(kind).context("cannot listen to signals");
+        let listen = |kind| signal(kind).context("cannot install signal handlers");
         Ok(Signals {
             terminate: listen(SignalKind::terminate())?,
             interrupt: listen(SignalKind::interrupt())?,
@@ -130,10 +130,10 @@ impl Signals {
         tokio::select! {
             drained = timeout(bound, work) => {
                 if drained.is_err() {
-                    tracing::warn!(?bound, "not everything under way was answered in time");
+                    tracing::warn!(?bound, "the graceful shutdown timed out with requests in flight");
                 }
             }
-            signal = self.insisted() => tracing::warn!(signal, "stopping at once"),
+            signal = self.insisted() => tracing::warn!(signal, "stopping immediately"),
         }
     }
 

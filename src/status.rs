@@ -99,7 +99,7 @@ fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Option<PathB
     let own = [dev::default_dir().ok(), Some(MACHINE_DIR.into())];
     let found = own.iter().flatten().find_map(|dir| of_dir(dir));
     let (store, config) = found.context(
-        "no cluster is known here: start one by `trireme dev`, or name one by --data, --kubeconfig or --endpoints",
+        "no cluster found: start one with `trireme dev`, or pass --data, --kubeconfig or --endpoints",
     )?;
     Ok((Some(store), config))
 }
@@ -245,7 +245,7 @@ impl Report {
         parts.chain(leaders).chain(certificates).collect()
     }
 
-    /// How many members and API servers are not well.
+    /// How many members and API servers are unhealthy.
     fn unwell(&self) -> (usize, usize) {
         let members = self.members.iter();
         let masters = self.masters.iter();
@@ -262,12 +262,12 @@ impl Report {
     fn verdict(&self, troubles: &[String]) -> Result<()> {
         match self.unwell() {
             (0, 0) if troubles.is_empty() => Ok(()),
-            (0, 0) => bail!("not all is well"),
+            (0, 0) => bail!("the cluster is unhealthy"),
             (0, unready) => bail!(
-                "{unready} of {} API servers are not well",
+                "{unready} of {} API servers are unhealthy",
                 self.masters.len()
             ),
-            (unwell, _) => bail!("{unwell} of {} members are not well", self.members.len()),
+            (unwell, _) => bail!("{unwell} of {} members are unhealthy", self.members.len()),
         }
     }
 }

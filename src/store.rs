@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
 async fn serve(config: &StoreConfig) -> Result<()> {
     let mut signals = Signals::new()?;
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
-        tracing::info!("join is set: initial-cluster is passed over");
+        tracing::info!("join is set: ignoring initial-cluster");
     }
     let Some(member) = start(member_config(config), Seams::real(), &mut signals).await? else {
         return Ok(());
@@ -63,7 +63,7 @@ pub(crate) async fn start(
     );
     tokio::select! {
         started = Member::start(config, seams) => {
-            Ok(Some(started.context("the member of the store did not start")?))
+            Ok(Some(started.context("the store member did not start")?))
         }
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the member had started");
@@ -95,7 +95,7 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
             }));
         }
     };
-    tracing::info!(signal, "stopping: handing leadership over, then draining");
+    tracing::info!(signal, "stopping: transferring leadership, then draining");
     notify::stopping();
     Ok(())
 }

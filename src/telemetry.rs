@@ -121,7 +121,7 @@ impl Telemetry {
         if let Some(traces) = self.traces
             && let Err(error) = traces.shutdown()
         {
-            tracing::warn!(%error, "the last traces could not be sent");
+            tracing::warn!(%error, "cannot flush the remaining traces");
         }
     }
 }

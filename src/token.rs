@@ -35,7 +35,7 @@ pub(crate) async fn run(arguments: TokenArguments) -> Result<()> {
     let kubeconfig = arguments.kubeconfig;
     let kubeconfig = kubeconfig.unwrap_or_else(|| dir.join(KUBECONFIG));
     let cluster = Cluster::open(&kubeconfig, None);
-    let cluster = cluster.context("run this on a master, or name a kubeconfig by --kubeconfig")?;
+    let cluster = cluster.context("run this on a master, or pass --kubeconfig")?;
     let client = cluster.client()?;
     match arguments.action {
         TokenCommand::Create {
@@ -44,11 +44,12 @@ pub(crate) async fn run(arguments: TokenArguments) -> Result<()> {
             master,
         } => {
             if !ttl.0.is_zero() && ttl.0 < TTL_MIN {
-                bail!("--ttl is {ttl}: give a minute at least, such as 2h, or 0 for ever");
+                bail!("--ttl is {ttl}: use at least 1m, such as 2h, or 0 for no expiry");
             }
             let authority = cluster.authority()?;
-            let authority = authority
-                .with_context(|| format!("{} names no authority", kubeconfig.display()))?;
+            let authority = authority.with_context(|| {
+                format!("{} has no certificate authority", kubeconfig.display())
+            })?;
             let bundle_of = master.then_some(dir.as_path());
             create(&cluster, &client, authority, ttl.0, &description, bundle_of).await
         }

@@ -14,8 +14,8 @@ use crate::files;
 /// Why a kubeconfig could not be written.
 #[derive(Debug, Error)]
 pub enum KubeconfigError {
-    /// What is there is no kubeconfig.
-    #[error("{path} is no kubeconfig: {message}")]
+    /// What is there is not a kubeconfig.
+    #[error("{path} is not a kubeconfig: {message}")]
     Content {
         /// The file.
         path: String,
@@ -147,7 +147,7 @@ fn authority(entry: &Value) -> Option<&Value> {
 /// Writes entries to a file, which keeps its others; the first one becomes the current context.
 ///
 /// # Errors
-/// If the file that is there is no kubeconfig, is being written by kubectl, or cannot be written.
+/// If the file that is there is not a kubeconfig, is being written by kubectl, or cannot be written.
 pub fn merge(entries: &[Entry], path: &Path) -> Result<(), KubeconfigError> {
     edit(path, |file| {
         for entry in entries {
@@ -225,7 +225,10 @@ impl Lock {
         path.push(".lock");
         let path = PathBuf::from(path);
         let made = OpenOptions::new().write(true).create_new(true).open(&path);
-        made.map_err(failed("lock (remove it if nobody writes)", &path))?;
+        made.map_err(failed(
+            "lock (remove the lock file if no other process is writing)",
+            &path,
+        ))?;
         Ok(Lock(path))
     }
 }
@@ -273,7 +276,7 @@ impl Entry {
     /// the current one.
     ///
     /// # Errors
-    /// If the file that is there is no kubeconfig, or cannot be written.
+    /// If the file that is there is not a kubeconfig, or cannot be written.
     pub fn merge_into(&self, path: &Path) -> Result<(), KubeconfigError> {
         merge(std::slice::from_ref(self), path)
     }

@@ -25,25 +25,22 @@ use crate::pki::{API_NAMES, Authority, LEAF_LIFE, Pair, PkiError, Request, Usage
 #[derive(Debug, Error)]
 pub enum MasterError {
     /// There is a master already.
-    #[error(
-        "{0} is there already: this machine is a master, or was one; remove its directory first"
-    )]
+    #[error("{0} already exists: this machine is a master, or was one; remove its directory first")]
     Exists(PathBuf),
     /// Somebody else is at it.
-    #[error("another process makes a master in {0} at this moment")]
+    #[error("another process is setting up a master in {0}")]
     Busy(PathBuf),
     /// The store would go on with what it has, instead of joining.
-    #[error(
-        "{0} holds the data of a former member: remove it, or give another directory by --data-dir"
-    )]
+    #[error("{0} holds the data of a former member: remove it, or pass another --data-dir")]
     Data(PathBuf),
     /// Two masters of one name would take turns to be it.
     #[error(
-        "the cluster has a master {0}: give this machine another name by --name, or remove that one and have a new token made"
+        "the cluster has a master {0}: pass another --name, or remove that master and create a \
+             new token"
     )]
     Named(String),
     /// Nobody reaches a machine there.
-    #[error("{0:?} is neither a host name nor an IP address: it comes without scheme and port")]
+    #[error("{0:?} is neither a host name nor an IP address: leave out the scheme and port")]
     Address(String),
     /// A certificate could not be made.
     #[error(transparent)]
@@ -308,7 +305,9 @@ impl Master {
         for (name, text) in &bundle.files {
             // Names come from elsewhere: nothing may lead out of the directory.
             if name.contains('/') || name.starts_with('.') {
-                return Err(MasterError::Settings(format!("{name:?} is no file's name")));
+                return Err(MasterError::Settings(format!(
+                    "{name:?} is not a file name"
+                )));
             }
             let mode = match name.ends_with(".key") {
                 true => files::SECRET,

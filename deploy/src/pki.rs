@@ -65,8 +65,8 @@ pub enum PkiError {
     },
     /// One file of a pair is there without the other.
     #[error(
-        "{present} is there and {missing} is not: bring back the missing file, or remove the other \
-         to have both made anew"
+        "{present} exists but {missing} does not: restore the missing file, or remove the other \
+             to regenerate both"
     )]
     Half {
         /// The file that is there.
@@ -83,7 +83,7 @@ pub enum PkiError {
         message: String,
     },
     /// A certificate could not be made from a request.
-    #[error("cannot make the certificate of `{subject}`")]
+    #[error("cannot issue the certificate of `{subject}`")]
     Issue {
         /// Its common name.
         subject: String,
@@ -279,7 +279,7 @@ impl Authority {
         if !with_certificate(&files.cert, |certificate| certificate.is_ca())? {
             return Err(content_error(
                 &files.cert,
-                "it is not an authority's certificate".into(),
+                "it is not a CA certificate".into(),
             ));
         }
         let issuer = Issuer::from_ca_cert_pem(&read(&files.cert)?, key)

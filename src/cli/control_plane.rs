@@ -16,7 +16,7 @@ Examples:
   trireme controller-manager --config /etc/trireme/controller-manager.yaml --controllers '*,-ttl'
   trireme controller-manager --kubeconfig k --servers https://10.0.0.1:6443,https://10.0.0.2:6443")]
 pub(crate) struct ControllerManagerArguments {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -42,7 +42,7 @@ Examples:
   trireme scheduler --kubeconfig /etc/trireme/scheduler.kubeconfig
   trireme scheduler --kubeconfig k --scheduler-config profiles.yaml")]
 pub(crate) struct SchedulerArguments {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -68,7 +68,7 @@ Examples:
   trireme cloud-controller-manager --kubeconfig k --load-balancer-pools 192.0.2.0/24,198.51.100.10-198.51.100.20
   trireme cloud-controller-manager --kubeconfig k --cloud-provider grpc --cloud-provider-address 127.0.0.1:7000")]
 pub(crate) struct CloudArguments {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -94,22 +94,22 @@ pub(super) struct ProcessFlags {
     /// The name of the process; unique in the cluster [default: the machine's name]
     #[arg(long, value_name = "NAME", help_heading = "Process")]
     name: Option<String>,
-    /// The API and who asks, as kubectl reads it
+    /// Kubeconfig with the API server's address and credentials
     #[arg(long, value_name = "FILE", help_heading = "API")]
     kubeconfig: Option<String>,
-    /// All API servers, in place of the one that the kubeconfig names
+    /// URLs of all API servers; overrides the kubeconfig's server
     #[arg(long, value_name = "URL,...", help_heading = "API")]
     servers: Vec<String>,
-    /// Where health and metrics are served in plain text, on loopback only [default: nowhere]
+    /// URLs for health and metrics over plain HTTP, loopback only [default: none]
     #[arg(long, value_name = "URL,...", help_heading = "Observation")]
     listen_metrics_urls: Vec<String>,
-    /// What is logged: a level or a filter [default: info]
+    /// Log level or filter [default: info]
     #[arg(long, value_name = "LEVEL", help_heading = "Observation")]
     log_level: Option<String>,
-    /// How log lines look: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT", help_heading = "Observation")]
     log_format: Option<String>,
-    /// Where traces are sent by OTLP over gRPC [default: nowhere]
+    /// OTLP/gRPC endpoint for traces [default: none]
     #[arg(long, value_name = "URL", help_heading = "Observation")]
     otlp_endpoint: Option<String>,
 }
@@ -118,7 +118,7 @@ pub(super) struct ProcessFlags {
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct ControllersFlags {
-    /// Which controllers run: names, -NAME for not, * for all that are on by default [default: *]
+    /// Controllers to run: NAME enables one, -NAME disables one, * enables the defaults [default: *]
     #[arg(
         long,
         value_name = "NAME,...",
@@ -129,35 +129,35 @@ pub(super) struct ControllersFlags {
     /// The name of the cluster [default: kubernetes]
     #[arg(long, value_name = "NAME", help_heading = "Controllers")]
     cluster_name: Option<String>,
-    /// The authorities of API servers' certificates, which pods are told [default: none are told]
+    /// CA bundle published to pods as kube-root-ca.crt [default: none]
     #[arg(long, value_name = "FILE", help_heading = "Controllers")]
     root_ca_file: Option<String>,
-    /// The authority that signs certificates which are asked for [default: nobody does]
+    /// CA certificate that signs CertificateSigningRequests [default: none]
     #[arg(long, value_name = "FILE", help_heading = "Controllers")]
     cluster_signing_cert_file: Option<String>,
-    /// Its key
+    /// Private key of that CA
     #[arg(long, value_name = "FILE", help_heading = "Controllers")]
     cluster_signing_key_file: Option<String>,
-    /// The longest that its certificates live [default: 8760h]
+    /// Maximum lifetime of signed certificates [default: 8760h]
     #[arg(long, value_name = "TIME", help_heading = "Controllers")]
     cluster_signing_duration: Option<String>,
-    /// The key that signs tokens of service accounts in secrets [default: of a master,
+    /// Private key that signs service account token Secrets [default: on a master,
     /// service-account-key-file]
     #[arg(long, value_name = "FILE", help_heading = "Controllers")]
     service_account_private_key_file: Option<String>,
-    /// So many pods that have ended are kept; 0 keeps all [default: 12500]
+    /// Number of terminated pods kept before garbage collection; 0 keeps all [default: 12500]
     #[arg(long, value_name = "NUMBER", help_heading = "Controllers")]
     terminated_pod_gc_threshold: Option<String>,
-    /// Whether nodes are given blocks of cluster-cidr for their pods [default: false]
+    /// Allocate each node a podCIDR from cluster-cidr [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Controllers")]
     allocate_node_cidrs: Option<String>,
-    /// The network of pods, one block per family of addresses
+    /// Pod network, one CIDR per IP family
     #[arg(long, value_name = "CIDR,...", help_heading = "Controllers")]
     cluster_cidr: Vec<String>,
-    /// The length of the prefix of a node's block of IPv4 [default: 24]
+    /// Prefix length of a node's IPv4 podCIDR [default: 24]
     #[arg(long, value_name = "BITS", help_heading = "Controllers")]
     node_cidr_mask_size_ipv4: Option<String>,
-    /// The same of IPv6 [default: 64]
+    /// Prefix length of a node's IPv6 podCIDR [default: 64]
     #[arg(long, value_name = "BITS", help_heading = "Controllers")]
     node_cidr_mask_size_ipv6: Option<String>,
 }
@@ -175,7 +175,7 @@ pub(super) struct SchedulerFlags {
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 struct CloudFlags {
-    /// Which controllers run: names, -NAME for not, * for all that are on by default [default: *]
+    /// Controllers to run: NAME enables one, -NAME disables one, * enables the defaults [default: *]
     #[arg(
         long,
         value_name = "NAME,...",
@@ -186,16 +186,16 @@ struct CloudFlags {
     /// The name of the cluster [default: kubernetes]
     #[arg(long, value_name = "NAME", help_heading = "Controllers")]
     cluster_name: Option<String>,
-    /// The network of pods: with it the cloud gets routes to every node's part
+    /// Pod network; if set, a cloud route is created for each node's podCIDR
     #[arg(long, value_name = "CIDR,...", help_heading = "Cloud")]
     cluster_cidr: Vec<String>,
-    /// Which place the cluster runs in: local or grpc [default: local]
+    /// Cloud provider: local or grpc [default: local]
     #[arg(long, value_name = "PROVIDER", help_heading = "Cloud")]
     cloud_provider: Option<String>,
-    /// Of local: addresses for Services of type LoadBalancer
+    /// With the local provider: address pools for Services of type LoadBalancer
     #[arg(long, value_name = "CIDR|FROM-TO,...", help_heading = "Cloud")]
     load_balancer_pools: Vec<String>,
-    /// Of grpc: where the provider listens
+    /// With the grpc provider: its address
     #[arg(long, value_name = "HOST:PORT", help_heading = "Cloud")]
     cloud_provider_address: Option<String>,
 }
@@ -204,13 +204,13 @@ struct CloudFlags {
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct ElectionFlags {
-    /// For so long after its last renewal others leave a leader's Lease alone [default: 15s]
+    /// How long candidates wait after the last renewal before taking the leader lease [default: 15s]
     #[arg(long, value_name = "TIME", help_heading = "Election")]
     leader_elect_lease_duration: Option<String>,
-    /// A leader that could not renew its Lease for so long leads no more [default: 10s]
+    /// How long a leader tries to renew its lease before it stops leading [default: 10s]
     #[arg(long, value_name = "TIME", help_heading = "Election")]
     leader_elect_renew_deadline: Option<String>,
-    /// Between renewals [default: 2s]
+    /// Interval between attempts to acquire or renew the leader lease [default: 2s]
     #[arg(long, value_name = "TIME", help_heading = "Election")]
     leader_elect_retry_period: Option<String>,
 }
@@ -225,7 +225,7 @@ pub(super) struct ControlPlaneFlags {
     /// Whether the scheduler runs [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Scheduler")]
     enable_scheduler: Option<String>,
-    /// A directory of manifests that is kept applied, the same on all masters [default: none]
+    /// Directory of manifests to keep applied; the same on all masters [default: none]
     #[arg(long, value_name = "DIR", help_heading = "Manifests")]
     manifests_dir: Option<String>,
     #[command(flatten)]

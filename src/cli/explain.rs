@@ -20,10 +20,10 @@ pub(crate) struct ExplainArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ExplainSubject {
-    /// Explain why a pod is pending: what each plugin of the scheduler says of each node now
+    /// Explain why a pod is pending: each scheduler plugin's result for each node
     ///
-    /// Reads pods, nodes and whatever else a scheduler looks at, and decides as a scheduler would. It
-    /// changes nothing, and works with any cluster.
+    /// Lists pods, nodes and the other scheduling inputs, and runs the filter and score plugins
+    /// locally. It changes nothing and works with any cluster.
     Pod(ExplainPod),
 }
 
@@ -35,13 +35,13 @@ pub(crate) struct ExplainPod {
     /// Its namespace [default: the context's, else default]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
-    /// How to print it
+    /// Output format
     #[arg(short, long, value_enum, default_value_t)]
     pub(crate) output: Format,
-    /// The way to the API [default: KUBECONFIG, ~/.kube/config, that of `trireme dev`]
+    /// Kubeconfig [default: KUBECONFIG, ~/.kube/config, that of `trireme dev`]
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
-    /// A context of the kubeconfig [default: the current one]
+    /// Kubeconfig context [default: the current one]
     #[arg(long, value_name = "NAME")]
     pub(crate) context: Option<String>,
     /// The KubeSchedulerConfiguration of the scheduler [default: upstream's defaults]

@@ -14,7 +14,7 @@ Examples:
   trireme store --insecure --data-dir /tmp/a
   trireme store --config /etc/trireme/store.yaml --join https://10.0.0.1:2380")]
 pub(crate) struct StoreArguments {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
@@ -48,45 +48,45 @@ pub(super) struct StoreFlags {
     /// The member's name; unique in the cluster [default: default]
     #[arg(long, value_name = "NAME", help_heading = "Member")]
     name: Option<String>,
-    /// Where the member keeps everything [default: /var/lib/trireme/store]
+    /// Data directory [default: /var/lib/trireme/store]
     #[arg(long, value_name = "DIR", help_heading = "Member")]
     data_dir: Option<String>,
-    /// Where clients connect [default: https://127.0.0.1:2379, or http:// if insecure]
+    /// URLs to listen on for clients [default: https://127.0.0.1:2379, or http:// if insecure]
     #[arg(long, value_name = "URL,...", help_heading = "Member")]
     listen_client_urls: Vec<String>,
-    /// What clients are told to connect to [default: the listen URLs]
+    /// Client URLs to advertise [default: the listen URLs]
     #[arg(long, value_name = "URL,...", help_heading = "Member")]
     advertise_client_urls: Vec<String>,
-    /// Where peers connect [default: https://127.0.0.1:2380, or http:// if insecure]
+    /// URLs to listen on for peers [default: https://127.0.0.1:2380, or http:// if insecure]
     #[arg(long, value_name = "URL,...", help_heading = "Member")]
     listen_peer_urls: Vec<String>,
-    /// Where health and metrics are served in plain text, on loopback only [default: nowhere]
+    /// URLs for health and metrics over plain HTTP, loopback only [default: none]
     #[arg(long, value_name = "URL,...", help_heading = "Member")]
     listen_metrics_urls: Vec<String>,
 
-    /// What peers are told to connect to [default: the listen URLs]
+    /// Peer URLs to advertise [default: the listen URLs]
     #[arg(long, value_name = "URL,...", help_heading = "Cluster")]
     initial_advertise_peer_urls: Vec<String>,
-    /// The founding members of a new cluster [default: this one alone]
+    /// Initial members of a new cluster [default: only this one]
     #[arg(long, value_name = "NAME=URL,...", help_heading = "Cluster")]
     initial_cluster: Vec<String>,
-    /// Tells clusters with equal member URLs apart [default: trireme]
+    /// Distinguishes clusters with the same member URLs [default: trireme]
     #[arg(long, value_name = "TOKEN", help_heading = "Cluster")]
     initial_cluster_token: Option<String>,
-    /// Peer URLs of a running cluster to join: as a learner first, with a vote when caught up
+    /// Peer URLs of a running cluster to join, as a learner that is promoted once it has caught up
     #[arg(long, value_name = "URL,...", help_heading = "Cluster")]
     join: Vec<String>,
     /// With --join: stay a learner
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Cluster")]
     learner: Option<String>,
 
-    /// The certificate that clients see
+    /// Serving certificate for clients
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]
     cert_file: Option<String>,
-    /// Its key
+    /// Private key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]
     key_file: Option<String>,
-    /// The authorities whose client certificates are let in
+    /// CA bundle that verifies client certificates
     #[arg(
         long,
         value_name = "FILE",
@@ -94,13 +94,13 @@ pub(super) struct StoreFlags {
         help_heading = "Certificates"
     )]
     trusted_ca_file: Option<String>,
-    /// The certificate that peers see, as server and as client
+    /// Peer certificate, used as server and as client
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]
     peer_cert_file: Option<String>,
-    /// Its key
+    /// Private key of that certificate
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]
     peer_key_file: Option<String>,
-    /// The authorities of the peers' certificates
+    /// CA bundle that verifies peer certificates
     #[arg(
         long,
         value_name = "FILE",
@@ -108,46 +108,45 @@ pub(super) struct StoreFlags {
         help_heading = "Certificates"
     )]
     peer_trusted_ca_file: Option<String>,
-    /// Plain text on loopback addresses instead, for trials
+    /// Serve plain text instead of TLS, on loopback only; for testing
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Certificates")]
     insecure: Option<String>,
 
-    /// How often a leader tells the others that it is alive [default: 150ms]
+    /// Interval between Raft heartbeats [default: 150ms]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     heartbeat_interval: Option<String>,
-    /// How long a leader may be silent before others stand for election; equal on all members
-    /// [default: 450ms]
+    /// Time without a heartbeat before an election starts; the same on all members [default: 450ms]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     election_timeout: Option<String>,
-    /// Live bytes from which on writes are refused [default: 16GiB]
+    /// Storage quota in live bytes; above it writes are rejected [default: 16GiB]
     #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
     quota_backend_bytes: Option<String>,
-    /// Disk kept in reserve, given up when the rest is used [default: 256MiB]
+    /// Size of the reserve file that is released when the disk fills up [default: 256MiB]
     #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
     reserve_bytes: Option<String>,
-    /// What the retention counts: periodic or revision [default: periodic]
+    /// Auto-compaction mode: periodic or revision [default: periodic]
     #[arg(long, value_name = "MODE", help_heading = "Tuning")]
     auto_compaction_mode: Option<String>,
     /// History to keep: a time (a bare number is hours) or a number of revisions; 0 leaves
     /// compaction to clients [default: 0]
     #[arg(long, value_name = "TIME|N", help_heading = "Tuning")]
     auto_compaction_retention: Option<String>,
-    /// Memory for the caches together [default: 56MiB]
+    /// Total memory budget of the caches [default: 56MiB]
     #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
     memory_budget: Option<String>,
-    /// The largest request [default: 1536KiB]
+    /// Maximum request size [default: 1536KiB]
     #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
     max_request_bytes: Option<String>,
-    /// The most operations of one transaction [default: 128]
+    /// Maximum number of operations in a transaction [default: 128]
     #[arg(long, value_name = "COUNT", help_heading = "Tuning")]
     max_txn_ops: Option<String>,
-    /// How often idle watches that asked for it are told of progress [default: 5s]
+    /// Interval between progress notifications on idle watches that request them [default: 5s]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     watch_progress_notify_interval: Option<String>,
-    /// How often members compare the hashes of their data [default: 1m]
+    /// Interval between corruption checks, which compare the members' hashes [default: 1m]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     corrupt_check_time: Option<String>,
-    /// The bound on a graceful stop [default: 10s]
+    /// Timeout of a graceful shutdown [default: 10s]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     shutdown_timeout: Option<String>,
 
@@ -155,10 +154,10 @@ pub(super) struct StoreFlags {
     /// [default: info]
     #[arg(long, value_name = "FILTER", help_heading = "Telemetry")]
     log_level: Option<String>,
-    /// How log lines look: text or json [default: text]
+    /// Log format: text or json [default: text]
     #[arg(long, value_name = "FORMAT", help_heading = "Telemetry")]
     log_format: Option<String>,
-    /// Where traces are sent by OTLP over gRPC, such as http://127.0.0.1:4317 [default: nowhere]
+    /// OTLP/gRPC endpoint for traces, such as http://127.0.0.1:4317 [default: none]
     #[arg(long, value_name = "URL", help_heading = "Telemetry")]
     otlp_endpoint: Option<String>,
 }

@@ -88,7 +88,7 @@ fn node_ipam(config: &ControllersConfig) -> Result<node_ipam::Settings, ConfigEr
 fn blocks(cluster_cidr: &[String]) -> Result<Vec<Cidr>, ConfigError> {
     let block = |text: &String| {
         let block = Cidr::parse(text);
-        block.ok_or_else(|| wrong("cluster-cidr", format!("`{text}` is not a block")))
+        block.ok_or_else(|| wrong("cluster-cidr", format!("`{text}` is not a CIDR")))
     };
     cluster_cidr.iter().map(block).collect()
 }
@@ -98,7 +98,7 @@ pub(super) fn cloud(config: &CloudConfig) -> Result<Settings, ConfigError> {
     let pool = |text: &String| {
         let range = cloud::local::plan::Range::parse(text);
         range.ok_or_else(|| {
-            let message = format!("`{text}` is neither a block nor FROM-TO");
+            let message = format!("`{text}` is neither a CIDR nor a range FROM-TO");
             wrong("load-balancer-pools", message)
         })
     };

@@ -125,7 +125,9 @@ impl Directory {
 fn text(path: &Path) -> Result<String, String> {
     let size = fs::metadata(path).map_err(|error| error.to_string())?.len();
     if size > FILE_MAX {
-        return Err(format!("{size} bytes are more than {FILE_MAX}"));
+        return Err(format!(
+            "the file has {size} bytes; the limit is {FILE_MAX}"
+        ));
     }
     fs::read_to_string(path).map_err(|error| error.to_string())
 }
@@ -149,7 +151,7 @@ fn objects(text: &str) -> Result<Vec<Value>, String> {
             Value::Object(mut list) if is_list && list.contains_key("items") => {
                 match list.remove("items") {
                     Some(Value::Array(items)) => objects.extend(items),
-                    _ => return Err("items is no list".into()),
+                    _ => return Err("`items` is not a list".into()),
                 }
             }
             object => objects.push(object),

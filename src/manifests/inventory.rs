@@ -32,7 +32,7 @@ impl Item {
         let text = |pointer: &str| match object.pointer(pointer) {
             None | Some(Value::Null) => Ok(String::new()),
             Some(Value::String(text)) => Ok(text.clone()),
-            Some(_) => Err(format!("{} is no text", path(pointer))),
+            Some(_) => Err(format!("{} is not a string", path(pointer))),
         };
         let needed = |pointer: &str| match text(pointer)? {
             empty if empty.is_empty() => Err(format!("{} is missing", path(pointer))),

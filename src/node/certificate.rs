@@ -49,7 +49,7 @@ pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> 
     let made: Value = api
         .request(request)
         .await
-        .context("cannot ask for a certificate")?;
+        .context("cannot create a CertificateSigningRequest")?;
     let name = made["metadata"]["name"].as_str().unwrap_or_default();
     let certificate = signed(api, &format!("{REQUESTS}/{name}")).await?;
     Ok(key.keep(&certificate, file)?)
@@ -68,13 +68,13 @@ async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
         for condition in conditions.into_iter().flatten() {
             if let Some(kind @ ("Denied" | "Failed")) = condition["type"].as_str() {
                 bail!(
-                    "the certificate is not given ({kind}): {}",
+                    "the CertificateSigningRequest was rejected ({kind}): {}",
                     condition["message"]
                 );
             }
         }
         if Instant::now() > deadline {
-            bail!("nobody signs {path}: does a controller manager run?");
+            bail!("{path} was not signed in time: check that a controller manager is running");
         }
         sleep(PAUSE).await;
     }
@@ -126,7 +126,10 @@ impl Renewal {
                     wait
                 }
                 Err(error) => {
-                    tracing::warn!(error = chain(&error), "cannot renew the certificate");
+                    tracing::warn!(
+                        error = chain(&error),
+                        "cannot renew the node's client certificate"
+                    );
                     backoff.next(&*self.seams.rng)
                 }
             };
@@ -141,7 +144,7 @@ impl Renewal {
             return Ok(left.clamp(PAUSE, LOOK));
         }
         obtain(&self.node, &self.api, &self.file).await?;
-        tracing::info!("the certificate is renewed");
+        tracing::info!("renewed the node's client certificate");
         // One that lives for minutes may be due at once.
         Ok(RETRY.0)
     }

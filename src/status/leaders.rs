@@ -80,7 +80,7 @@ pub(super) const HEAD: [&str; 3] = ["LEASE", "HOLDER", "RENEWED"];
 
 pub(super) fn row(report: &Report) -> Vec<String> {
     let (holder, renewed) = match &report.answer {
-        Ok(holder) if holder.identity.is_empty() => ("nobody".to_string(), String::new()),
+        Ok(holder) if holder.identity.is_empty() => ("none".to_string(), String::new()),
         Ok(holder) => (holder.identity.clone(), format!("{} s ago", holder.age)),
         Err(_) => ("unknown".to_string(), String::new()),
     };
@@ -102,7 +102,7 @@ pub(super) fn document(report: &Report) -> Value {
 pub(super) fn troubles(report: &Report) -> Option<String> {
     let lease = report.lease;
     match &report.answer {
-        Ok(holder) if holder.identity.is_empty() => Some(format!("{lease}: nobody leads")),
+        Ok(holder) if holder.identity.is_empty() => Some(format!("{lease}: no leader")),
         Ok(holder) if holder.age > holder.duration => Some(format!(
             "{lease}: {} has not renewed its Lease for {} s",
             holder.identity, holder.age
@@ -136,6 +136,6 @@ mod tests {
         let old = report("a_1", "2026-01-01T00:00:00.000000Z");
         assert!(troubles(&old).unwrap().contains("60 s"));
         let free = report("", "2026-01-01T00:00:58.000000Z");
-        assert_eq!(troubles(&free).unwrap(), "kube-scheduler: nobody leads");
+        assert_eq!(troubles(&free).unwrap(), "kube-scheduler: no leader");
     }
 }

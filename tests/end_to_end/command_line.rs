@@ -126,7 +126,7 @@ fn a_cluster_that_is_not_there_is_said_to_be_unreachable() {
         let begun = Instant::now();
         let complaint = refused(&["status", "--endpoints", nowhere]);
         assert!(
-            complaint.contains("1 of 1 members are not well"),
+            complaint.contains("1 of 1 members are unhealthy"),
             "{complaint}"
         );
         let took = begun.elapsed();
@@ -240,7 +240,7 @@ fn a_cluster_applies_manifests_explains_pods_and_says_how_it_is() {
     let unwell = status();
     assert!(!unwell.status.success());
     let said = text(&unwell.stderr);
-    assert!(said.contains("1 of 1 members are not well"), "{said}");
+    assert!(said.contains("1 of 1 members are unhealthy"), "{said}");
     let unwell: Value = serde_json::from_slice(&unwell.stdout).unwrap();
     assert_eq!(unwell["apiServers"][1]["livez"]["ok"], false, "{unwell}");
     // People are told once it is there.

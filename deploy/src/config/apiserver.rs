@@ -224,7 +224,7 @@ impl ApiConfig {
             (
                 "tls-cert-file",
                 &self.tls_cert_file,
-                "the certificate that clients see",
+                "the serving certificate",
             ),
             (
                 "tls-private-key-file",
@@ -236,26 +236,26 @@ impl ApiConfig {
         let mut problems: Vec<Problem> = missing
             .map(|(key, _, what)| Problem {
                 key,
-                message: format!("give {what}: the API is served over TLS alone"),
+                message: format!("set it to {what}: the API is served over TLS only"),
             })
             .collect();
         if !(0.0..=0.02).contains(&self.goaway_chance) {
             problems.push(Problem {
                 key: "goaway-chance",
-                message: "give a share from 0 to 0.02".into(),
+                message: "use a fraction from 0 to 0.02".into(),
             });
         }
         if self.kubelet_client_certificate.is_some() != self.kubelet_client_key.is_some() {
             problems.push(Problem {
                 key: "kubelet-client-certificate",
-                message: "give it with kubelet-client-key, or neither".into(),
+                message: "set both this and kubelet-client-key, or neither".into(),
             });
         }
         problems.extend(self.access_problems());
         if !self.listen_api_url.secure {
             problems.push(Problem {
                 key: "listen-api-url",
-                message: "use https: the API is served over TLS alone".into(),
+                message: "use https: the API is served over TLS only".into(),
             });
         }
         problems
@@ -268,21 +268,21 @@ impl ApiConfig {
         let mut problems = Vec::new();
         let mut wrong = |key, message: String| problems.push(Problem { key, message });
         if self.oidc_issuer_url.is_some() != self.oidc_client_id.is_some() {
-            let message = "give it with oidc-client-id, or neither".into();
+            let message = "set both this and oidc-client-id, or neither".into();
             wrong("oidc-issuer-url", message);
         }
         if self.oidc_issuer_url.is_some() && self.authentication_config.is_some() {
-            let message = "give it or oidc-issuer-url, not both".into();
+            let message = "set this or oidc-issuer-url, not both".into();
             wrong("authentication-config", message);
         }
         let unknown = |mode: &&String| !MODES.contains(&mode.as_str());
         if let Some(mode) = self.authorization_mode.iter().find(unknown) {
-            let message = format!("{mode:?} is not known; give some of {}", MODES.join(", "));
+            let message = format!("{mode:?} is not known; use any of {}", MODES.join(", "));
             wrong("authorization-mode", message);
         }
         let asks = self.authorization_mode.iter().any(|mode| mode == "Webhook");
         if asks != self.authorization_webhook_config_file.is_some() {
-            let message = "give it with mode Webhook in authorization-mode, or neither".into();
+            let message = "set both this and Webhook in authorization-mode, or neither".into();
             wrong("authorization-webhook-config-file", message);
         }
         problems
@@ -367,7 +367,7 @@ impl Settings for ApiServerConfig {
         if self.etcd_servers.is_empty() {
             problems.push(Problem {
                 key: "etcd-servers",
-                message: "give the client URL of at least one member of the store".into(),
+                message: "list the client URL of at least one store member".into(),
             });
         }
         problems

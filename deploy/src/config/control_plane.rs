@@ -39,8 +39,8 @@ impl ElectionConfig {
         if self.leader_elect_lease_duration <= self.leader_elect_renew_deadline {
             problems.push(Problem {
                 key: "leader-elect-lease-duration",
-                message: "give more than leader-elect-renew-deadline: nobody may take over \
-                          before the leader has given up"
+                message: "must be longer than leader-elect-renew-deadline, so that the leader stops before \
+             another takes over"
                     .into(),
             });
         }
@@ -48,7 +48,7 @@ impl ElectionConfig {
         if self.leader_elect_renew_deadline.0 <= self.leader_elect_retry_period.0.mul_f64(1.2) {
             problems.push(Problem {
                 key: "leader-elect-renew-deadline",
-                message: "give more than 1.2 times leader-elect-retry-period".into(),
+                message: "must be longer than 1.2 times leader-elect-retry-period".into(),
             });
         }
         problems
@@ -119,13 +119,13 @@ impl ControllersConfig {
         if self.cluster_signing_cert_file.is_some() != self.cluster_signing_key_file.is_some() {
             problems.push(Problem {
                 key: "cluster-signing-cert-file",
-                message: "give it with cluster-signing-key-file, or neither".into(),
+                message: "set both this and cluster-signing-key-file, or neither".into(),
             });
         }
         if self.allocate_node_cidrs && self.cluster_cidr.is_empty() {
             problems.push(Problem {
                 key: "cluster-cidr",
-                message: "give the network that allocate-node-cidrs takes from".into(),
+                message: "set it to the pod network: allocate-node-cidrs needs it".into(),
             });
         }
         problems
@@ -219,7 +219,8 @@ impl ProcessConfig {
         if self.kubeconfig.is_none() {
             problems.push(Problem {
                 key: "kubeconfig",
-                message: "give the file that says where the API is and who asks".into(),
+                message: "set it to a kubeconfig with the API server's address and credentials"
+                    .into(),
             });
         }
         let far = |url: &&Url| url.secure || !url.is_loopback();
@@ -328,7 +329,7 @@ impl Settings for CloudConfig {
         if self.cloud_provider == CloudProvider::Grpc && self.cloud_provider_address.is_none() {
             problems.push(Problem {
                 key: "cloud-provider-address",
-                message: "give the HOST:PORT where the provider listens".into(),
+                message: "set it to the HOST:PORT where the provider listens".into(),
             });
         }
         problems

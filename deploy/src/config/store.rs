@@ -242,7 +242,7 @@ impl StoreConfig {
             if url.secure || !url.is_loopback() {
                 found.add(
                     "listen-metrics-urls",
-                    format!("{url} is not an http:// URL with a loopback address: use such a one"),
+                    format!("{url} is not an http:// URL with a loopback address: use one such as http://127.0.0.1:2381"),
                 );
             }
         }
@@ -262,7 +262,7 @@ impl StoreConfig {
                 found.add(
                     key,
                     format!(
-                        "nobody can connect to {url}: set {key} to an address of this machine \
+                        "{url} is not an address to connect to: set {key} to an address of this machine \
                          (by default it is {listen})"
                     ),
                 );
@@ -295,7 +295,7 @@ impl StoreConfig {
         if self.learner {
             found.add(
                 "learner",
-                "a founding member has a vote: use it together with join",
+                "an initial member is always a voter: use this only with join",
             );
         }
         let mine: Vec<&Url> = self
@@ -327,7 +327,7 @@ impl StoreConfig {
         let mut urls: Vec<&Url> = self.initial_cluster.iter().map(|m| &m.url).collect();
         urls.sort();
         if let Some(twice) = urls.windows(2).find(|pair| pair[0] == pair[1]) {
-            found.add("initial-cluster", format!("{} is there twice", twice[0]));
+            found.add("initial-cluster", format!("{} is listed twice", twice[0]));
         }
     }
 

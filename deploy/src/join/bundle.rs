@@ -21,7 +21,10 @@ pub enum BundleError {
     #[error("a certificate key has 64 hexadecimal digits")]
     Key,
     /// It is another bundle's key, or the bundle was changed.
-    #[error("the certificate key does not open what the cluster holds: have a new one made")]
+    #[error(
+        "the certificate key does not decrypt the cluster's certificates: get a new one with \
+             `trireme token create --master`"
+    )]
     Sealed,
     /// What is in it cannot be read.
     #[error("the bundle was written by another version of this program")]

@@ -21,23 +21,22 @@ pub struct Pin(String);
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
 pub enum DiscoveryError {
     /// There is nothing to believe.
-    #[error("the cluster publishes nothing to join by: run `trireme token create` on a master")]
+    #[error("the cluster publishes no cluster-info: run `trireme token create` on a master")]
     Nothing,
     /// The token signed nothing: it has ended, or is another cluster's.
-    #[error("the cluster does not know the token {0} (any more): have a new one made")]
+    #[error(
+        "the cluster does not know the token {0} (or it has expired): get a new one with \
+             `trireme token create`"
+    )]
     Unknown(String),
     /// Somebody signed with another secret.
-    #[error(
-        "what the cluster publishes is not signed with the token: this may be another cluster, or an attack"
-    )]
+    #[error("cluster-info is not signed with the token: this may be another cluster, or an attack")]
     Forged,
     /// It is signed, and its authority is not the one that was pinned.
-    #[error(
-        "no authority of the cluster has a pin that was given: this may be another cluster, or an attack"
-    )]
+    #[error("the cluster's CA does not match --pin: this may be another cluster, or an attack")]
     Unpinned,
     /// It is signed, and makes no sense.
-    #[error("what the cluster publishes cannot be used: {0}")]
+    #[error("cluster-info is invalid: {0}")]
     Content(String),
     /// A pin that is none.
     #[error("a pin looks like sha256: and 64 hexadecimal digits")]
@@ -125,7 +124,7 @@ fn parse(content: &str) -> Result<Found, DiscoveryError> {
     let authority = authority.and_then(|text| STANDARD.decode(text).ok());
     Ok(Found {
         server: server.into(),
-        authority: authority.ok_or_else(|| wrong("it holds no authority"))?,
+        authority: authority.ok_or_else(|| wrong("it has no certificate authority"))?,
     })
 }
 

@@ -231,7 +231,7 @@ fn etcdctl_adds_promotes_updates_and_removes() {
     let remove = ["member", "remove", &format!("{follower:016x}"), "--data"];
     let said = trireme(&remove).arg(cluster.data()).output().unwrap();
     let said = text(&said.stderr);
-    assert!(said.contains("no majority of the other voters"), "{said}");
+    assert!(said.contains("too few of the other voters"), "{said}");
     let dead = member(&rest, "master-3").unwrap();
     rest.must(&["member", "remove", &id(&dead)]);
     rest.must(&["put", "a", "3"]);

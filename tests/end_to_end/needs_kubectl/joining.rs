@@ -33,7 +33,7 @@ fn machines_become_a_cluster() {
     let first = a.start_master(&a.must(&["init".to_string()]));
     let kubectl = a.is_served();
     let again = refused(&[&["init".to_string()][..], &a.flags].concat());
-    assert!(again.contains("is there already"), "{again}");
+    assert!(again.contains("already exists"), "{again}");
 
     let join = |machine: &Machine, all: &[&Machine]| {
         let process = machine.start_master(&machine.must(&a.invite_master()));

@@ -241,7 +241,9 @@ impl Arena {
     /// How many terms of a master have ended by its own log.
     pub(super) fn terms_ended(&self, master: u16, role: Role) -> usize {
         let log = self.logs.of(master);
-        let ends = log.lines().filter(|line| line.contains("leads no more"));
+        let ends = log
+            .lines()
+            .filter(|line| line.contains("no longer holds the leader lease"));
         ends.filter(|line| line.contains(role.lease())).count()
     }
 
