@@ -1,7 +1,7 @@
 //! The ciphers whose keys the server has: bytes in, bytes out, as kube-apiserver writes them.
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockDecryptMut, KeyIvInit};
+use aes::cipher::{BlockModeDecrypt, KeyIvInit};
 use crypto_secretbox::XSalsa20Poly1305;
 use crypto_secretbox::aead::{Aead, KeyInit};
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -175,11 +175,11 @@ fn cbc_open(key: &[u8], first: &[u8], data: &[u8]) -> Result<Vec<u8>, String> {
     let failed = || "invalid padding on input".to_string();
     let opened = match key.len() {
         16 => cbc::Decryptor::<aes::Aes128>::new_from_slices(key, first)
-            .map(|cipher| cipher.decrypt_padded_vec_mut::<Pkcs7>(data)),
+            .map(|cipher| cipher.decrypt_padded_vec::<Pkcs7>(data)),
         24 => cbc::Decryptor::<aes::Aes192>::new_from_slices(key, first)
-            .map(|cipher| cipher.decrypt_padded_vec_mut::<Pkcs7>(data)),
+            .map(|cipher| cipher.decrypt_padded_vec::<Pkcs7>(data)),
         _ => cbc::Decryptor::<aes::Aes256>::new_from_slices(key, first)
-            .map(|cipher| cipher.decrypt_padded_vec_mut::<Pkcs7>(data)),
+            .map(|cipher| cipher.decrypt_padded_vec::<Pkcs7>(data)),
     };
     opened.map_err(|_| failed())?.map_err(|_| failed())
 }
@@ -204,7 +204,7 @@ fn derive(seed: &Prk, info: &[u8]) -> Result<LessSafeKey, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use aes::cipher::BlockEncryptMut;
+    use aes::cipher::BlockModeEncrypt;
 
     fn hex(text: &str) -> Vec<u8> {
         let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
@@ -252,7 +252,7 @@ mod tests {
         let (key, first) = ([7; 32], [9; 16]);
         let cipher = cbc::Encryptor::<aes::Aes256>::new_from_slices(&key, &first).unwrap();
         let mut stored = first.to_vec();
-        stored.extend(cipher.encrypt_padded_vec_mut::<Pkcs7>(b"sixteen bytes ok"));
+        stored.extend(cipher.encrypt_padded_vec::<Pkcs7>(b"sixteen bytes ok"));
         let cipher = Cipher::aes_cbc(&key).unwrap();
         assert_eq!(cipher.open(&stored, b"x").unwrap(), b"sixteen bytes ok");
         assert!(cipher.open(&stored[..40], b"x").is_err());
