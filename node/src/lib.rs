@@ -12,6 +12,7 @@
 )]
 
 pub mod announcer;
+mod conditions;
 pub mod config;
 mod context;
 pub mod hollow;

@@ -6,6 +6,8 @@
 mod capabilities;
 mod grpc;
 pub(crate) mod labels;
+#[cfg(test)]
+pub(crate) mod scripted;
 
 use std::time::Duration;
 

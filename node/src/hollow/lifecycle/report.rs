@@ -10,6 +10,7 @@ use super::super::behaviour::Kind;
 use super::super::pod::{Pod, RESIZE_PENDING};
 use super::Situation;
 use super::containers::{BEGINS_ANEW, Containers, End, Live, State};
+use crate::conditions::{self, Verdict};
 
 /// What is said of containers while all begin anew.
 const REMOVED: &str = "The container is removed because RestartAllContainers in place";
@@ -147,29 +148,6 @@ fn phase(pod: &Pod, containers: &Containers<'_>, ending: Ending) -> &'static str
     }
 }
 
-/// What a condition says.
-struct Says {
-    is_true: bool,
-    reason: Option<&'static str>,
-    message: Option<String>,
-}
-
-impl Says {
-    const TRUE: Says = Says {
-        is_true: true,
-        reason: None,
-        message: None,
-    };
-
-    fn no(reason: &'static str, message: String) -> Says {
-        Says {
-            is_true: false,
-            reason: Some(reason),
-            message: Some(message).filter(|message| !message.is_empty()),
-        }
-    }
-}
-
 /// The conditions that change, those of others left alone.
 fn conditions(
     at: &Situation<'_>,
@@ -178,11 +156,7 @@ fn conditions(
     has_network: bool,
 ) -> Vec<Value> {
     let pod = at.pod;
-    let is_over = matches!(phase, "Succeeded" | "Failed");
-    let network = Says {
-        is_true: has_network && !is_over,
-        ..Says::TRUE
-    };
+    let network = Verdict::plain(has_network && !conditions::is_terminal(phase));
     let mut all = vec![
         ("PodReadyToStartContainers", network),
         ("Initialized", initialized(pod, containers, phase)),
@@ -192,19 +166,11 @@ fn conditions(
     let mut specs = containers.init.iter().chain(&containers.main);
     if specs.any(|one| one.spec.may_restart_all()) {
         // They are gone in the moment in which it is decided.
-        let reason = containers_ready(containers, phase)
-            .reason
-            .filter(|_| is_over);
-        let done = Says {
-            is_true: false,
-            reason,
-            message: None,
-        };
-        all.push(("AllContainersRestarting", done));
+        all.push(("AllContainersRestarting", conditions::inactive(phase)));
     }
     // The scheduler says so of those that it places.
     if pod.condition("PodScheduled").is_none() {
-        all.push(("PodScheduled", Says::TRUE));
+        all.push(("PodScheduled", Verdict::plain(true)));
     }
     let all = all.into_iter();
     let all = all.filter_map(|(kind, says)| condition(at, kind, &says));
@@ -215,7 +181,7 @@ fn conditions(
 fn pending(at: &Situation<'_>) -> Option<Value> {
     match at.shortage {
         Some(shortage) => {
-            let says = Says {
+            let says = Verdict {
                 is_true: true,
                 reason: Some("Deferred"),
                 message: Some(shortage.to_string()),
@@ -229,9 +195,9 @@ fn pending(at: &Situation<'_>) -> Option<Value> {
     }
 }
 
-fn condition(at: &Situation<'_>, kind: &str, says: &Says) -> Option<Value> {
+fn condition(at: &Situation<'_>, kind: &str, says: &Verdict) -> Option<Value> {
     let held = at.pod.condition(kind);
-    let status = if says.is_true { "True" } else { "False" };
+    let status = says.status();
     let turned = held.is_none_or(|held| held.status != status);
     let same = held.is_some_and(|held| {
         held.reason.as_deref().unwrap_or_default() == says.reason.unwrap_or_default()
@@ -260,66 +226,34 @@ fn condition(at: &Situation<'_>, kind: &str, says: &Says) -> Option<Value> {
     Some(patch)
 }
 
-fn initialized(pod: &Pod, containers: &Containers<'_>, phase: &str) -> Says {
-    if phase == "Succeeded" {
-        return Says {
-            reason: Some("PodCompleted"),
-            ..Says::TRUE
-        };
-    }
-    let rest = containers.init.iter().filter(|one| !one.is_passed());
-    let rest: Vec<&str> = rest.map(|one| one.spec.name.as_str()).collect();
+fn initialized(pod: &Pod, containers: &Containers<'_>, phase: &str) -> Verdict {
     // What was so once stays so, though all containers may begin anew.
     let held = pod.condition("Initialized");
-    if rest.is_empty() || containers.has_begun() || held.is_some_and(|held| held.status == "True") {
-        return Says::TRUE;
-    }
-    let message = format!("containers with incomplete status: [{}]", rest.join(" "));
-    Says::no("ContainersNotInitialized", message)
+    let was = containers.has_begun() || held.is_some_and(|held| held.status == "True");
+    let rest = containers
+        .init
+        .iter()
+        .filter(|one| !was && !one.is_passed());
+    let rest: Vec<&str> = rest.map(|one| one.spec.name.as_str()).collect();
+    conditions::initialized(phase, &rest)
 }
 
-fn containers_ready(containers: &Containers<'_>, phase: &str) -> Says {
-    match phase {
-        "Succeeded" => return Says::no("PodCompleted", String::new()),
-        "Failed" => return Says::no("PodFailed", String::new()),
-        _ => {}
-    }
+fn containers_ready(containers: &Containers<'_>, phase: &str) -> Verdict {
     let sidecars = containers
         .init
         .iter()
         .filter(|one| one.kind == Kind::Sidecar);
     let unready = sidecars.chain(&containers.main).filter(|one| !one.ready);
     let unready: Vec<&str> = unready.map(|one| one.spec.name.as_str()).collect();
-    if unready.is_empty() {
-        return Says::TRUE;
-    }
-    let message = format!("containers with unready status: [{}]", unready.join(" "));
-    Says::no("ContainersNotReady", message)
+    conditions::containers_ready(phase, &unready)
 }
 
-fn ready(pod: &Pod, containers: &Containers<'_>, phase: &str) -> Says {
-    let says = containers_ready(containers, phase);
-    if !says.is_true {
-        return says;
-    }
-    let closed = pod.spec.readiness_gates.iter().filter_map(|gate| {
-        let kind = &gate.condition_type;
-        match pod.condition(kind) {
-            None => Some(format!(
-                "corresponding condition of pod readiness gate {kind:?} does not exist."
-            )),
-            Some(held) if held.status == "True" => None,
-            Some(held) => Some(format!(
-                "the status of pod readiness gate {kind:?} is not \"True\", but {}",
-                held.status
-            )),
-        }
+fn ready(pod: &Pod, containers: &Containers<'_>, phase: &str) -> Verdict {
+    let gates = pod.spec.readiness_gates.iter().map(|gate| {
+        let kind = gate.condition_type.as_str();
+        (kind, pod.condition(kind).map(|held| held.status.as_str()))
     });
-    let closed: Vec<String> = closed.collect();
-    if closed.is_empty() {
-        return Says::TRUE;
-    }
-    Says::no("ReadinessGatesNotReady", closed.join(", "))
+    conditions::ready(containers_ready(containers, phase), gates)
 }
 
 /// Whether a readiness gate makes the pod ready, or unready.
