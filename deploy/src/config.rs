@@ -25,7 +25,7 @@ pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,
 };
-pub use node::{Label, NodeConfig};
+pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
 
 /// The prefix of all variables.

@@ -1,5 +1,7 @@
 //! The settings of `trireme node`.
 
+mod agent;
+
 use std::fmt;
 use std::str::FromStr;
 
@@ -7,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::values::{Span, text, texts};
 use super::{Problem, ProcessConfig, Settings};
+pub use agent::{AgentConfig, runtime_socket};
 
 /// A pair such as `disk=ssd`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,7 +40,7 @@ impl fmt::Display for Label {
     }
 }
 
-/// The settings of a process that runs hollow nodes, or announces load balancers for a node.
+/// The settings of a process that runs a real node or hollow nodes, or only announces load balancers.
 ///
 /// `docs/settings.md` has the table of defaults and meanings.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -46,6 +49,9 @@ pub struct NodeConfig {
     /// How it reaches the API and is looked at.
     #[serde(flatten)]
     pub process: ProcessConfig,
+    /// The settings of a real node.
+    #[serde(flatten)]
+    pub agent: AgentConfig,
     /// How many hollow nodes. Default: 0.
     #[serde(with = "text")]
     pub hollow: u32,
@@ -55,7 +61,8 @@ pub struct NodeConfig {
     /// The number of the first one. Default: 1.
     #[serde(with = "text")]
     pub first_node: u32,
-    /// The name of the only node, whose own the kubeconfig is. Default: none.
+    /// The name of the single node that the kubeconfig authenticates. Default: the host name for a
+    /// real node, else none.
     pub hostname_override: Option<String>,
     /// The node for which the addresses of load balancers are announced; empty for none. Default:
     /// `hostname-override`.
@@ -112,6 +119,7 @@ impl Default for NodeConfig {
     fn default() -> Self {
         Self {
             process: ProcessConfig::default(),
+            agent: AgentConfig::default(),
             hollow: 0,
             node_prefix: "node".into(),
             first_node: 1,
@@ -139,8 +147,13 @@ impl Default for NodeConfig {
 
 impl Settings for NodeConfig {
     fn resolve(&mut self) {
+        let is_real = self.agent.container_runtime_endpoint.is_some();
+        if is_real && self.hostname_override.is_none() {
+            let host = nix::unistd::gethostname().unwrap_or_default();
+            self.hostname_override = Some(host.to_string_lossy().to_lowercase());
+        }
         if let Some(name) = &self.hostname_override {
-            self.hollow = self.hollow.max(1);
+            self.hollow = self.hollow.max(u32::from(!is_real));
             self.impersonate = false;
             self.announce_as.get_or_insert_with(|| name.clone());
         }
@@ -149,22 +162,32 @@ impl Settings for NodeConfig {
 
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.process.problems();
+        problems.extend(self.agent.problems());
         let mut wrong = |key, message: &str| {
             problems.push(Problem {
                 key,
                 message: message.into(),
             });
         };
-        if self.hollow == 0 && self.announce_as.is_none() {
+        let is_real = self.agent.container_runtime_endpoint.is_some();
+        if !is_real && self.hollow == 0 && self.announce_as.is_none() {
+            wrong(
+                "container-runtime-endpoint",
+                "there is no node to run: set it to the runtime's socket, such as \
+                 unix:///run/containerd/containerd.sock, or set hollow to a number of hollow nodes",
+            );
+        }
+        if is_real && self.hollow > 0 {
             wrong(
                 "hollow",
-                "say how many hollow nodes: this version runs no containers",
+                "a process runs either a real node or hollow nodes: remove this or \
+                 container-runtime-endpoint",
             );
         }
         if !self.impersonate && self.hollow > 1 {
             wrong(
                 "impersonate",
-                "a kubeconfig is of one node: use true, or one process for each",
+                "without it a kubeconfig authenticates one node: use true, or one process per node",
             );
         }
         if let Some(span) = &self.pod_stop_after
@@ -189,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_are_read_and_mistakes_are_told() {
+    fn settings_are_read_and_mistakes_are_reported() {
         let config = loaded(&[
             ("kubeconfig", "k"),
             ("hollow", "3"),
@@ -199,7 +222,11 @@ mod tests {
         assert_eq!(config.node_labels[1].to_string(), "c=");
         let one = loaded(&[("kubeconfig", "k"), ("hostname-override", "n")]).unwrap();
         assert!(one.hollow == 1 && !one.impersonate && one.announce_as.as_deref() == Some("n"));
-        // Beside the kubelet of another maker.
+        let real = [("kubeconfig", "k"), ("container-runtime-endpoint", "/s")];
+        let real = loaded(&real).unwrap();
+        assert!(real.hollow == 0 && real.hostname_override.is_some());
+        assert_eq!(real.announce_as, real.hostname_override);
+        // Beside a stock kubelet.
         let beside = loaded(&[("kubeconfig", "k"), ("announce-as", "n")]).unwrap();
         assert_eq!(beside.hollow, 0);
         let error = loaded(&[
@@ -215,7 +242,7 @@ mod tests {
             loaded(&[])
                 .unwrap_err()
                 .to_string()
-                .contains("runs no containers")
+                .contains("no node to run")
         );
         let error = loaded(&[("hollows", "3")]).unwrap_err().to_string();
         assert!(error.contains("did you mean `hollow`"), "{error}");

@@ -102,9 +102,14 @@ impl FromStr for ByteSize {
     fn from_str(text: &str) -> Result<ByteSize, String> {
         let wrong = || format!("`{text}` is not a size such as 512MiB, 16GiB or a number of bytes");
         let text = text.trim();
+        // Kubernetes writes `Mi` for `MiB`.
+        let with_unit = match text.ends_with('i') {
+            true => format!("{text}B"),
+            false => text.to_owned(),
+        };
         let (number, scale) = SIZE_UNITS
             .iter()
-            .find_map(|(unit, scale)| Some((text.strip_suffix(unit)?, *scale)))
+            .find_map(|(unit, scale)| Some((with_unit.strip_suffix(unit)?, *scale)))
             .unwrap_or((text, 1));
         let number = number.trim();
         if let Ok(whole) = number.parse::<u64>() {
@@ -290,6 +295,18 @@ choice! {
 }
 
 choice! {
+    /// The transport of pod traffic between nodes.
+    PodNetwork {
+        /// Encapsulated in VXLAN.
+        Vxlan = "vxlan",
+        /// Direct routes on a shared layer 2 network.
+        Direct = "direct",
+        /// Left to another CNI plugin.
+        None = "none",
+    }
+}
+
+choice! {
     /// What `auto-compaction-retention` counts.
     CompactionMode {
         /// Time.
@@ -413,6 +430,7 @@ mod tests {
             ("2147483648", 2 << 30, "2GiB"),
             ("10kB", 10_000, "10000"),
             ("64 MiB", 64 << 20, "64MiB"),
+            ("10Mi", 10 << 20, "10MiB"),
             ("0", 0, "0"),
         ] {
             let size: ByteSize = text.parse().unwrap();
