@@ -74,22 +74,35 @@ pub(crate) enum Command {
     ///
     /// Replicas elect a leader; the others stand by.
     Scheduler(Box<SchedulerArguments>),
-    /// Run hollow nodes: nodes that say they run pods, and run nothing
+    /// Run a node: kubelet, kube-proxy and cluster DNS in one process
     ///
-    /// For trying a control plane without containers and for tests of scale; thousands fit in one
-    /// process. Pods may be told how to behave by annotations: hollow.trireme.io/start-after, ready-after,
-    /// run-for, stop-after (times) and exit-code; nodes by hollow.trireme.io/failure (crash, not-ready or
-    /// slow=TIME).
+    /// --container-runtime-endpoint selects a real node, which needs root. Containers keep running
+    /// when the process stops.
+    ///
+    /// --hollow N runs hollow nodes instead, which report pods as running and run no containers;
+    /// thousands fit in one process. Annotations control their pods: hollow.trireme.io/start-after,
+    /// ready-after, run-for, stop-after (durations) and exit-code; and the nodes:
+    /// hollow.trireme.io/failure (crash, not-ready or slow=TIME).
     Node(Box<NodeArguments>),
     /// Run a cluster on this machine
     ///
-    /// Runs in the foreground: Ctrl-C or SIGTERM stops it. With --data DIR, or with --keep, the same command
-    /// resumes it; otherwise its data is temporary and goes at the stop. Prints a line `ready` once all
-    /// masters serve, all nodes are ready and what every cluster has is there, and writes DIR/kubeconfig for kubectl, DIR/etcdctl.env for
-    /// etcdctl and DIR/master-N/pid and DIR/node-N/pid for each process. What is killed stays down until
-    /// `trireme dev start`. Port P is the API of whichever master is up. Master N has the ports from P+10*N on: the
-    /// first for clients of the store, the second for its peers, the third for its API.
-    Dev(DevArguments),
+    /// Runs in the foreground until Ctrl-C or SIGTERM, and prints the line `ready` once all masters
+    /// and nodes are ready. With --data DIR or --keep, the same command resumes the cluster; otherwise
+    /// its data is removed when it stops.
+    ///
+    /// Writes DIR/kubeconfig for kubectl, DIR/etcdctl.env for etcdctl, and DIR/master-N/pid and
+    /// DIR/node-N/pid. A killed process stays down until `trireme dev start`.
+    ///
+    /// Port P balances over the masters' APIs. Master N uses P+10*N for store clients, the next port
+    /// for store peers, and the one after that for its API.
+    Dev(Box<DevArguments>),
+    /// Hold the namespaces of a real node of `trireme dev`
+    #[command(hide = true)]
+    Holder {
+        /// The node's holder.yaml
+        #[arg(long, value_name = "FILE")]
+        config: PathBuf,
+    },
     /// Set up this machine as the first master of a new cluster
     ///
     /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing.
@@ -177,6 +190,8 @@ impl Connection {
     after_help = "\
 Examples:
   trireme dev
+  trireme dev --nodes 2
+  trireme dev --nodes 2 --images app.tar database.tar
   trireme dev --masters 3 --hollow 3
   trireme dev --keep --write-kubeconfig
   trireme dev --hollow 3 --manifests ./manifests
@@ -198,7 +213,14 @@ pub(crate) struct DevArguments {
     /// Number of masters [default: 3]
     #[arg(long, value_name = "N")]
     pub(crate) masters: Option<u16>,
-    /// Number of hollow nodes; up to 9 have a process each [default: 0]
+    /// Number of real nodes, which run containers; needs root, containerd, runc, CNI plugins and
+    /// nftables [default: 0]
+    #[arg(long, value_name = "N")]
+    pub(crate) nodes: Option<u16>,
+    /// OCI or docker image archives to import into every real node
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    pub(crate) images: Vec<PathBuf>,
+    /// Number of hollow nodes, which run no containers; up to 9 have a process each [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) hollow: Option<u32>,
     /// Master N takes the ports from P+10*N on [default: 2369, so that master-1 has etcd's ports]
@@ -207,45 +229,44 @@ pub(crate) struct DevArguments {
     /// Serve plain text on loopback instead of mTLS
     #[arg(long)]
     pub(crate) insecure: bool,
-    /// A setting of every member, as `trireme store` names it; repeatable
+    /// A setting of every master, as `trireme server` names it; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) set: Vec<(String, String)>,
-    /// A setting of every process that runs nodes, as `trireme node` names it; repeatable
+    /// A setting of every node, as `trireme node` names it; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
     pub(crate) node_set: Vec<(String, String)>,
-    /// Keep the data of a cluster without --data: it is resumed by the next `trireme dev`, and kept from
-    /// then on. Without this it is removed at the stop
+    /// Keep the data of a cluster without --data, from now on; the next `trireme dev` resumes it
     #[arg(long)]
     pub(crate) keep: bool,
-    /// Keep the manifests of a directory applied: *.yaml, *.yml and *.json. Objects whose manifest goes
-    /// are deleted. What is wrong stands in the ConfigMap kube-system/trireme-manifests
+    /// Keep the manifests of a directory (*.yaml, *.yml, *.json) applied, and delete objects whose
+    /// manifest is removed. Errors are in the ConfigMap kube-system/trireme-manifests
     #[arg(long, value_name = "DIR")]
     pub(crate) manifests: Option<PathBuf>,
-    /// Serve the API at an address of this machine too, which the service kubernetes then leads to; without
-    /// it the API is on loopback alone, and that service leads nowhere
+    /// Also serve the API at this address of the machine, as the endpoint of the Service kubernetes
+    /// [default: the host's address on the bridge of real nodes, else none]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise_address: Option<IpAddr>,
-    /// When all is ready, add the contexts trireme-dev, trireme-dev-master-1, … to a kubeconfig, beside what
-    /// it holds, and make trireme-dev the current one [default file: that of KUBECONFIG, else ~/.kube/config]
+    /// Once ready, merge the contexts trireme-dev, trireme-dev-master-1, … into a kubeconfig and make
+    /// trireme-dev the current one [default file: KUBECONFIG, else ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]
     pub(crate) write_kubeconfig: Option<Option<PathBuf>>,
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DevRequest {
-    /// Start what is down, in a cluster that runs
+    /// Start masters or nodes that are down
     Start {
         /// Such as master-2 or node-1
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Stop masters or nodes gracefully; they stay down
+    /// Stop masters or nodes gracefully; the containers of a real node keep running
     Stop {
         /// Such as master-2 or node-1
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
-    /// Show what is up
+    /// List the masters and nodes with their state
     Status,
 }
 

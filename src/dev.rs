@@ -54,6 +54,8 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         port_base: arguments.port_base,
         insecure: arguments.insecure.then_some(true),
         store_only: arguments.store_only.then_some(true),
+        nodes: arguments.nodes,
+        images: arguments.images,
         hollow: arguments.hollow,
         settings: arguments.set.into_iter().collect(),
         node_settings: arguments.node_set.into_iter().collect(),
@@ -132,6 +134,7 @@ fn tell(layout: &Layout, merged: Option<&Path>, event: Event) {
                 complain(&format!("still waiting for {name}: {why}"));
             }
         }
+        Event::Warning(text) => complain(&format!("warning: {text}")),
         Event::Down { name, how } => complain(&format!(
             "{name} is down ({how}); its log is {}. Start it again with\n  {} dev start {name} --data {}",
             layout.dir().join(&name).join("log").display(),
@@ -154,16 +157,33 @@ fn merge(layout: &Layout, path: &Path) {
     }
 }
 
-/// What to try where pods can run, or so they say.
-const WITH_NODES: &[&str] = &[
+/// Commands to try first.
+fn suggestions(layout: &Layout) -> Vec<String> {
+    let fixed = |lines: &[&str]| lines.iter().map(ToString::to_string).collect();
+    match layout.subnets() {
+        Some(subnets) => {
+            let curl = format!("curl http://{}:30080", subnets.node(1));
+            [fixed(WITH_REAL_NODES), vec![curl]].concat()
+        }
+        None if layout.hollow() > 0 => fixed(WITH_HOLLOW_NODES),
+        None => fixed(WITHOUT_NODES),
+    }
+}
+
+const WITH_REAL_NODES: &[&str] = &[
+    "kubectl get nodes -o wide",
+    "kubectl apply -f deploy/examples/hello.yaml",
+    "kubectl rollout status deployment/hello",
+];
+
+const WITH_HOLLOW_NODES: &[&str] = &[
     "kubectl get nodes",
     "kubectl create deployment web --image=nginx --replicas=6",
     "kubectl rollout status deployment/web && kubectl get pods -o wide",
     "kubectl drain node-1 --ignore-daemonsets && kubectl uncordon node-1",
-    "kubectl annotate node node-2 hollow.trireme.io/failure=crash   # and =none to mend it",
+    "kubectl annotate node node-2 hollow.trireme.io/failure=crash   # =none restores it",
 ];
 
-/// What to try where nothing runs pods.
 const WITHOUT_NODES: &[&str] = &[
     "kubectl get namespaces",
     "kubectl create configmap hello --from-literal=who=world",
@@ -194,11 +214,7 @@ fn ready(layout: &Layout) {
             "\nThe Kubernetes API is served at {api} by {masters}. Try:\n\n  export KUBECONFIG={}",
             layout.kubeconfig().display()
         ));
-        for line in if layout.hollow() > 0 {
-            WITH_NODES
-        } else {
-            WITHOUT_NODES
-        } {
+        for line in suggestions(layout) {
             say(&format!("  {line}"));
         }
     }

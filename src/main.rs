@@ -3,7 +3,7 @@
 //! - [`cli`]: the command line. [`run`]: the runtime that commands share, and signals.
 //! - Roles: [`store`], a member of the store; [`apiserver`](mod@apiserver), an API server;
 //!   [`control_plane`], controllers and scheduler, and [`manifests`] kept applied; [`server`], a master, which is all of them;
-//!   [`node`](mod@node), hollow nodes; [`dev`], a cluster on this machine. [`process`] is what those share
+//!   [`node`](mod@node), a real node or hollow nodes; [`dev`], a cluster on this machine. [`process`] is what those share
 //!   that reach the API from outside.
 //! - How machines come together: [`init`], [`join`], [`token`], [`certs`].
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
@@ -61,7 +61,8 @@ fn main() -> ExitCode {
         Command::CloudControllerManager(arguments) => control_plane::run_cloud(arguments),
         Command::Scheduler(arguments) => control_plane::run_scheduler(arguments),
         Command::Node(arguments) => node::run(arguments),
-        Command::Dev(arguments) => dev::run(arguments),
+        Command::Dev(arguments) => dev::run(*arguments),
+        Command::Holder { config } => deploy::local::holder::run(&config).map_err(Into::into),
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),
         Command::Token(arguments) => run::command(token::run(arguments)),

@@ -7,6 +7,7 @@
 //! - [`pki`]: certificate authorities, and certificates that are made once and renewed in place.
 //! - [`master`]: the files of a master on a machine of its own; [`join`]: how machines become part
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
+//! - [`preflight`]: whether a machine can run pods.
 //! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
 //! - `files`: how all of them write files.
 //!
@@ -25,4 +26,5 @@ pub mod kubeconfig;
 pub mod local;
 pub mod master;
 pub mod pki;
+pub mod preflight;
 pub mod systemd;

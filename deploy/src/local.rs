@@ -4,6 +4,7 @@
 //! - [`Supervisor`] starts the processes, tells when they serve, and stops them.
 //! - [`control`]: what another process may ask of a running supervisor.
 //! - [`health`]: whether a master serves; [`process`]: one child process.
+//! - `nodes`: the machines of real nodes; [`holder`]: the first process of each.
 //! - [`temporary`]: directories that go when their clusters stop.
 //! - `balancer`: one address for the APIs of all masters; `kubeconfig`: how kubectl gets there.
 //!
@@ -22,9 +23,14 @@
 //! DIR/master-N/data/          the member's data
 //! DIR/master-N/log            what it wrote to stdout and stderr (older: log.1)
 //! DIR/master-N/pid            its process, while it runs
-//! DIR/node-N/node.yaml        the same of hollow nodes: each has a process of its own, or all share one
+//! DIR/node-N/node.yaml        the same of a node; real nodes come first, and many hollow ones share a process
 //! DIR/node-N/kubeconfig       how it reaches the API
-//! DIR/node-N/log, pid         as a master's
+//! DIR/node-N/log, pid         as a master's; of a real node, those of its agent
+//! DIR/node-N/containerd.*     configuration, log and pid of a real node's containerd
+//! DIR/node-N/holder.*         configuration and pid of its holder
+//! DIR/node-N/var/             its /var/lib and /var/log
+//! DIR/images/                 the archives of the built-in images
+//! DIR/registries/             containerd's hosts.toml directories, supplied by the user
 //! ```
 //!
 //! Ports: `port_base` is the API of whichever master is up. Master N takes those from
@@ -35,14 +41,17 @@ mod balancer;
 pub mod control;
 mod error;
 pub mod health;
+pub mod holder;
 mod kubeconfig;
 mod layout;
+mod log;
+mod nodes;
 pub mod process;
 mod supervisor;
 pub mod temporary;
 
 pub use error::LocalError;
-pub use layout::{DEFAULT_PORT_BASE, Layout, Options, PORTS_PER_MASTER, Unit};
+pub use layout::{DEFAULT_PORT_BASE, Layout, Options, PORTS_PER_MASTER, Subnets, Unit};
 pub use supervisor::{Event, Launch, Supervisor};
 
 /// The supervisor's lock in a cluster's directory.

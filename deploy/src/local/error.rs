@@ -8,6 +8,7 @@ use thiserror::Error;
 use super::Unit;
 use crate::config::ConfigError;
 use crate::pki::PkiError;
+use crate::preflight::Unmet;
 
 /// Why a local cluster cannot run.
 #[derive(Debug, Error)]
@@ -25,6 +26,12 @@ pub enum LocalError {
     /// A certificate could not be made.
     #[error(transparent)]
     Pki(#[from] PkiError),
+    /// The machine cannot run real nodes.
+    #[error(transparent)]
+    Unmet(#[from] Unmet),
+    /// The network of real nodes could not be created or removed.
+    #[error("cannot configure the network of the nodes")]
+    Network(#[source] io::Error),
     /// The members' settings cannot be used.
     #[error("{unit}")]
     Config {
@@ -55,7 +62,7 @@ pub enum LocalError {
         address: String,
     },
     /// A member ended by itself before the cluster served.
-    #[error("{name} ended at its start ({how}); the end of {log}:\n{tail}")]
+    #[error("{name} failed to start ({how}); the end of {log}:\n{tail}")]
     Failed {
         /// Which member.
         name: String,
@@ -86,7 +93,10 @@ impl LocalError {
         }
     }
 
-    pub(crate) fn io(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> LocalError {
+    pub(crate) fn io(
+        action: &'static str,
+        path: &Path,
+    ) -> impl FnOnce(io::Error) -> LocalError + use<> {
         let path = path.to_path_buf();
         move |source| LocalError::Io {
             action,

@@ -5,6 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -98,11 +99,7 @@ impl Probe {
     /// # Errors
     /// Text saying why it does not tell.
     pub async fn ready_nodes(&self, url: &Url) -> Result<usize, String> {
-        let answer = self.ask(url, "/api/v1/nodes?includeObject=None").await?;
-        let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        let body = body.map_or(&answer[..0], |at| &answer[at + 4..]);
-        let table: serde_json::Value =
-            serde_json::from_slice(body).map_err(|error| format!("no list of nodes: {error}"))?;
+        let table = self.table(url, "/api/v1/nodes?includeObject=None").await?;
         let rows = table["rows"].as_array().map(Vec::as_slice);
         // Of a node's columns, the second is its status, such as `Ready,SchedulingDisabled`.
         let is_ready = |row: &&serde_json::Value| {
@@ -110,6 +107,21 @@ impl Probe {
             status.split(',').any(|word| word == "Ready")
         };
         Ok(rows.unwrap_or_default().iter().filter(is_ready).count())
+    }
+
+    /// The IPv4 pod range of a node, once it has one.
+    pub(super) async fn pod_cidr(&self, url: &Url, node: &str) -> Option<Ipv4Net> {
+        let path = format!("/api/v1/nodes/{node}?includeObject=Object");
+        let table = self.table(url, &path).await.ok()?;
+        let ranges = table["rows"][0]["object"]["spec"]["podCIDRs"].as_array()?;
+        ranges.iter().find_map(|range| range.as_str()?.parse().ok())
+    }
+
+    async fn table(&self, url: &Url, path: &str) -> Result<serde_json::Value, String> {
+        let answer = self.ask(url, path).await?;
+        let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
+        let body = body.map_or(&answer[..0], |at| &answer[at + 4..]);
+        serde_json::from_slice(body).map_err(|error| format!("{path}: invalid response: {error}"))
     }
 
     /// The first of some paths at which an API server has nothing.

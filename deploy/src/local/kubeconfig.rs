@@ -5,6 +5,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::{Layout, LocalError};
+use crate::config::values::Url;
 use crate::kubeconfig::{Credentials, Entry};
 use crate::pki::Pair;
 
@@ -74,12 +75,16 @@ pub(super) fn entries(layout: &Layout) -> Result<Vec<Entry>, LocalError> {
     Ok(all.into_iter().chain(masters).map(entry).collect())
 }
 
-/// The kubeconfig of a process that runs nodes. It names the first master; the process knows the others.
+/// The kubeconfig of a process that runs nodes. It names one server; the process knows the others.
 ///
 /// # Errors
 /// If it cannot be written down.
-pub(super) fn of_node(layout: &Layout, pair: &Pair) -> Result<String, LocalError> {
-    let server = layout.api_url(1).map(|url| url.to_string());
+pub(super) fn of_node(
+    layout: &Layout,
+    server: Option<&Url>,
+    pair: &Pair,
+) -> Result<String, LocalError> {
+    let server = server.map(Url::to_string);
     let file = json!({
         "apiVersion": "v1",
         "kind": "Config",

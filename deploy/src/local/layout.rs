@@ -2,6 +2,7 @@
 
 mod definition;
 mod prepare;
+mod subnets;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,12 +11,16 @@ use std::io;
 use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 
+use ipnet::Ipv4Net;
+use ring::digest::{SHA256, digest};
+
 use super::LocalError;
 use crate::config::values::Url;
 use crate::files;
 use crate::kubeconfig::Entry;
 use crate::pki::Pair;
 use definition::Definition;
+pub use subnets::Subnets;
 
 /// Ports that belong to one master.
 pub const PORTS_PER_MASTER: u16 = 10;
@@ -45,6 +50,10 @@ pub struct Options {
     pub insecure: Option<bool>,
     /// The store alone instead of whole masters. Default: masters.
     pub store_only: Option<bool>,
+    /// How many real nodes. Default: none.
+    pub nodes: Option<u16>,
+    /// Image archives that every real node imports.
+    pub images: Vec<PathBuf>,
     /// How many hollow nodes. Default: none.
     pub hollow: Option<u32>,
     /// Further settings of every member, by key.
@@ -63,7 +72,7 @@ pub struct Options {
 pub enum Unit {
     /// A master, from 1.
     Master(u16),
-    /// A process that runs hollow nodes, from 1.
+    /// The agent of a real node, or a process that runs hollow nodes, from 1.
     Node(u16),
 }
 
@@ -82,6 +91,8 @@ pub struct Layout {
     dir: PathBuf,
     definition: Definition,
     manifests: Option<PathBuf>,
+    /// Whether the directory held no cluster yet.
+    is_new: bool,
 }
 
 impl Layout {
@@ -98,6 +109,13 @@ impl Layout {
             Err(error) => return Err(LocalError::io("read", &path)(error)),
         };
         let definition = Definition::new(options, held.as_ref(), &dir)?;
+        if definition.nodes == 0 && !options.images.is_empty() {
+            let why = "--images needs real nodes to import into: add --nodes N";
+            return Err(LocalError::Options(why.into()));
+        }
+        for archive in &options.images {
+            fs::File::open(archive).map_err(LocalError::io("read the image archive", archive))?;
+        }
         let manifests = options.manifests.as_deref();
         let manifests = manifests
             .map(|dir| manifests_dir(dir, &definition))
@@ -106,6 +124,7 @@ impl Layout {
             dir,
             definition,
             manifests,
+            is_new: held.is_none(),
         })
     }
 
@@ -119,17 +138,60 @@ impl Layout {
         1..=self.definition.masters
     }
 
-    /// The processes that run hollow nodes: one each, so that they can be killed one by one; beyond
-    /// some number one for all.
+    /// The processes that run nodes: real nodes, then hollow ones. Each has its own, so that it can
+    /// be killed alone; more than nine hollow nodes share one.
     pub fn nodes(&self) -> impl Iterator<Item = Unit> + use<> {
-        let processes = match self.nodes_share_process() {
+        let hollow = match self.nodes_share_process() {
             true => 1,
-            false => self.definition.hollow,
+            false => u16::try_from(self.definition.hollow).unwrap_or(1),
         };
-        (1..=u16::try_from(processes).unwrap_or(1)).map(Unit::Node)
+        (1..=self.definition.nodes + hollow).map(Unit::Node)
     }
 
-    /// Whether one process runs all nodes, which impersonates them.
+    /// The numbers of the real nodes.
+    pub fn real_nodes(&self) -> impl Iterator<Item = u16> + use<> {
+        1..=self.definition.nodes
+    }
+
+    /// The number of the real node whose agent a process is.
+    pub(super) fn real_node(&self, unit: Unit) -> Option<u16> {
+        self.real_nodes().find(|n| Unit::Node(*n) == unit)
+    }
+
+    /// The address ranges, if the cluster has real nodes.
+    pub fn subnets(&self) -> Option<Subnets> {
+        let has_nodes = self.definition.nodes > 0;
+        self.definition.subnets.filter(|_| has_nodes)
+    }
+
+    /// Chooses address ranges that none of the host's routes leads into. A cluster keeps the ranges
+    /// from which it has allocated addresses.
+    pub(super) fn choose_subnets(&mut self, routes: &[Ipv4Net]) -> Result<Subnets, LocalError> {
+        let candidates = self.definition.subnet_candidates(self.is_new);
+        let free = candidates.iter().find(|s| s.conflict(routes).is_none());
+        self.definition.subnets = free.copied();
+        free.copied().ok_or_else(|| {
+            let taken = candidates.iter().find_map(|s| s.conflict(routes));
+            LocalError::Options(format!(
+                "the address ranges of the cluster in {} overlap this machine's route to {}: stop \
+                 the cluster or network that uses it, or create a new cluster with --data DIR",
+                self.dir.display(),
+                taken.unwrap_or_default()
+            ))
+        })
+    }
+
+    /// The cgroup below which a real node keeps its pods.
+    pub(super) fn cgroup_root(&self, number: u16) -> String {
+        format!("/{}/{}", cluster_id(&self.dir), Unit::Node(number))
+    }
+
+    /// The directory in which the nodes' containerd looks for `HOST/hosts.toml`.
+    pub fn registries(&self) -> PathBuf {
+        self.dir.join("registries")
+    }
+
+    /// Whether one process runs all hollow nodes, which impersonates them.
     fn nodes_share_process(&self) -> bool {
         self.definition.hollow > NODES_APART
     }
@@ -218,8 +280,24 @@ impl Layout {
             let store = [self.client_url(n), self.peer_url(n)];
             store.into_iter().chain(self.api_url(n))
         });
-        let all = self.balancer().into_iter().chain(self.advertised());
-        all.chain(masters)
+        self.balanced().chain(masters)
+    }
+
+    /// Where the balancer listens.
+    pub(super) fn balanced(&self) -> impl Iterator<Item = Url> + use<> {
+        let advertised = self.advertised();
+        let bridge = self
+            .bridge_url()
+            .filter(|url| Some(url) != advertised.as_ref());
+        [self.balancer(), advertised, bridge].into_iter().flatten()
+    }
+
+    /// Where real nodes reach the API.
+    fn bridge_url(&self) -> Option<Url> {
+        Some(Url {
+            host: self.subnets()?.gateway().to_string(),
+            ..self.balancer()?
+        })
     }
 
     /// Where clients reach the API whichever master is up; `None` where there is only a store.
@@ -230,8 +308,11 @@ impl Layout {
     /// Where others than this machine reach the API: through the balancer too, for an address has one port
     /// in a service.
     pub fn advertised(&self) -> Option<Url> {
+        let Some(address) = self.definition.advertise_address else {
+            return self.bridge_url();
+        };
         Some(Url {
-            host: self.definition.advertise_address?.to_string(),
+            host: address.to_string(),
             ..self.balancer()?
         })
     }
@@ -279,6 +360,12 @@ impl Layout {
 pub(super) fn directory(data: &Path) -> Result<PathBuf, LocalError> {
     files::private_dir(data).map_err(LocalError::io("create", data))?;
     data.canonicalize().map_err(LocalError::io("open", data))
+}
+
+/// The name of a cluster's cgroup and the alias of its link, derived from its directory.
+pub(super) fn cluster_id(dir: &Path) -> String {
+    let hash = digest(&SHA256, dir.as_os_str().as_encoded_bytes());
+    format!("trireme-dev-{}", hex::encode(&hash.as_ref()[..6]))
 }
 
 /// The directory as processes elsewhere find it.

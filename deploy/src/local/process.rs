@@ -1,6 +1,8 @@
 //! One child process: it ends with its parent, and a signal never reaches a stranger.
 
 use std::io;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
 use std::process::{Child, Command, ExitStatus};
 use std::sync::{Arc, Mutex};
 use std::thread;
@@ -12,6 +14,9 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::{Pid, getppid};
 use seams::lock;
 use tokio::sync::watch;
+
+use super::LocalError;
+use crate::files;
 
 /// Tells a child which process it must not outlive.
 const PARENT: &str = "TRIREME_DIE_WITH_PARENT";
@@ -49,13 +54,29 @@ impl Process {
     /// If the program cannot be started.
     pub fn spawn(mut command: Command) -> io::Result<Process> {
         command.env(PARENT, std::process::id().to_string());
+        Process::spawn_after(command, || Ok(()))
+    }
+
+    /// Starts a child in the PID namespace that `enter` selects for the forking thread. The child
+    /// cannot see its parent from there; it ends with the namespace instead.
+    pub(super) fn spawn_contained(
+        mut command: Command,
+        enter: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Process> {
+        command.env_remove(PARENT).process_group(0);
+        Process::spawn_after(command, enter)
+    }
+
+    fn spawn_after(
+        mut command: Command,
+        prepare: impl FnOnce() -> io::Result<()> + Send + 'static,
+    ) -> io::Result<Process> {
         let unreaped = Arc::new(Mutex::new(true));
         let (ended_sender, ended) = watch::channel(None);
         let (started_sender, started) = std::sync::mpsc::sync_channel(1);
         let guard = Arc::clone(&unreaped);
-        thread::Builder::new()
-            .name("child".into())
-            .spawn(move || match command.spawn() {
+        thread::Builder::new().name("child".into()).spawn(move || {
+            match prepare().and_then(|()| command.spawn()) {
                 Ok(child) => {
                     // The other side waits for this.
                     let _ = started_sender.send(Ok(child.id()));
@@ -65,7 +86,8 @@ impl Process {
                 Err(error) => {
                     let _ = started_sender.send(Err(error));
                 }
-            })?;
+            }
+        })?;
         let pid = started.recv().map_err(io::Error::other)??;
         Ok(Process {
             pid,
@@ -77,6 +99,12 @@ impl Process {
     /// The process ID.
     pub fn pid(&self) -> u32 {
         self.pid
+    }
+
+    /// Writes the process ID to a file.
+    pub(super) fn write_pid(&self, path: &Path) -> Result<(), LocalError> {
+        files::replace(path, format!("{}\n", self.pid).as_bytes(), files::PUBLIC)
+            .map_err(LocalError::io("write", path))
     }
 
     /// How it ended, if it has.

@@ -4,13 +4,12 @@
 //! see what the others do meanwhile.
 
 mod leftovers;
-mod log;
 mod readiness;
+mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::fs::{self, File};
-use std::iter;
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
 use std::process::{Command, ExitStatus, Stdio};
@@ -28,11 +27,12 @@ use tokio_util::sync::CancellationToken;
 use super::balancer::Balancer;
 use super::control::{self, Answer, Request};
 use super::layout::directory;
+use super::nodes::{self, Nodes};
 use super::process::Process;
-use super::{Layout, LocalError, Options, Unit, temporary};
+use super::{Layout, LocalError, Options, Unit, log, temporary};
 use crate::config::PREFIX;
-use crate::files;
 use readiness::{Readiness, api_probe};
+use routes::PodRoutes;
 
 /// Makes the command that runs a member from its configuration file. The path must be among the
 /// arguments: by it a left-over process is told from a stranger with the same ID.
@@ -55,6 +55,8 @@ pub enum Event {
         /// Which master, and why it does not.
         reasons: Vec<(String, String)>,
     },
+    /// A part of the cluster does not work on this machine; the text says what to do.
+    Warning(String),
     /// A process ended without being asked to; it stays down.
     Down {
         /// Which master.
@@ -79,6 +81,8 @@ pub struct Supervisor {
     layout: Layout,
     launch: Launch,
     members: BTreeMap<Unit, Process>,
+    /// The machines of real nodes.
+    nodes: Option<Nodes>,
     /// Members that were asked to end: their end is no news.
     stopping: BTreeSet<Unit>,
     /// Masters that ought to serve; the probe's view.
@@ -127,11 +131,14 @@ impl Supervisor {
         let dir = directory(&options.data)?;
         let lock = leftovers::lock(&dir)?;
         leftovers::clear(&dir).await?;
+        nodes::clean_up(&dir)?;
         match options.is_temporary {
             true => temporary::begin(&dir)?,
             false => temporary::keep(&dir)?,
         }
-        let layout = Layout::open(options)?;
+        let mut layout = Layout::open(options)?;
+        let tasks = Tasks::new(Threads::Real);
+        let nodes = Nodes::connect(&mut layout, &launch, &tasks)?;
         // A member that found its port taken would say so in its log.
         for address in layout.listened().map(|url| url.authority()) {
             let listening = TcpListener::bind(&address).await;
@@ -139,14 +146,13 @@ impl Supervisor {
         }
         layout.prepare()?;
         let (wake, wakes) = mpsc::channel(64);
-        let tasks = Tasks::new(Threads::Real);
         let listener = control::listen(layout.dir())?;
         tasks.spawn("control", accept(listener, wake.clone(), tasks.clone()));
-        if let Some(url) = layout.balancer() {
+        if layout.balancer().is_some() {
             let probe = api_probe(&layout)?;
             let masters = layout.masters().filter_map(|n| layout.api_url(n));
             let balancer = Balancer::start(masters, &probe, &tasks);
-            for url in iter::once(url).chain(layout.advertised()) {
+            for url in layout.balanced() {
                 let address = url.authority();
                 let listening = balancer.listen(&address, &tasks).await;
                 listening.map_err(LocalError::listening(&address))?;
@@ -156,6 +162,7 @@ impl Supervisor {
             layout,
             launch,
             members: BTreeMap::new(),
+            nodes,
             stopping: BTreeSet::new(),
             wanted: Arc::default(),
             wakes,
@@ -165,14 +172,28 @@ impl Supervisor {
             report: Box::new(report),
             _lock: lock,
         };
-        for unit in supervisor.layout.units() {
-            if let Err(error) = supervisor.launch(unit) {
-                supervisor.stop(&CancellationToken::new()).await;
-                return Err(error);
+        if let Err(error) = supervisor.launch_all(options).await {
+            // The first error is the one to report.
+            let _ = supervisor.stop(&CancellationToken::new()).await;
+            return Err(error);
+        }
+        Ok(supervisor)
+    }
+
+    /// The machines of real nodes boot while the masters start.
+    async fn launch_all(&mut self, options: &Options) -> Result<(), LocalError> {
+        for master in self.layout.masters() {
+            self.launch(Unit::Master(master))?;
+        }
+        if let Some(nodes) = &mut self.nodes {
+            for warning in nodes.start(&options.images).await? {
+                self.tell(Event::Warning(warning));
             }
         }
-        supervisor.probe()?;
-        Ok(supervisor)
+        for node in self.layout.nodes() {
+            self.launch(node)?;
+        }
+        self.probe()
     }
 
     /// Files, addresses and ports of the cluster.
@@ -206,8 +227,8 @@ impl Supervisor {
                 break handled;
             }
         };
-        self.stop(&kill).await;
-        result
+        let stopped = self.stop(&kill).await;
+        result.and(stopped)
     }
 
     async fn handle(&mut self, wake: Wake) -> Result<(), LocalError> {
@@ -249,23 +270,19 @@ impl Supervisor {
                 command.env_remove(name);
             }
         }
-        let log = log::open(&self.layout.log_file(unit))?;
-        let errors = log.try_clone().map_err(LocalError::io("open", &config))?;
+        log::redirect(&mut command, &self.layout.log_file(unit))?;
         // Its own group: Ctrl-C reaches the supervisor alone, which then stops the members.
-        command
-            .stdin(Stdio::null())
-            .stdout(log)
-            .stderr(errors)
-            .process_group(0);
-        let program = command.get_program().to_owned();
-        let process =
-            Process::spawn(command).map_err(LocalError::io("start", Path::new(&program)))?;
+        command.stdin(Stdio::null()).process_group(0);
+        let failed = LocalError::io("start", Path::new(command.get_program()));
+        let spawned = match self.nodes.as_ref().zip(self.layout.real_node(unit)) {
+            Some((nodes, number)) => nodes.spawn(number, command),
+            None => Process::spawn(command),
+        };
+        let process = spawned.map_err(failed)?;
         let pid = process.pid();
-        let path = self.layout.pid_file(unit);
         self.members.insert(unit, process.clone());
         self.want(unit, true);
-        files::replace(&path, format!("{pid}\n").as_bytes(), files::PUBLIC)
-            .map_err(LocalError::io("write", &path))?;
+        process.write_pid(&self.layout.pid_file(unit))?;
         let wake = self.wake.clone();
         self.tasks.spawn("wait for a member", async move {
             let status = process.ended().await;
@@ -354,6 +371,9 @@ impl Supervisor {
                     how: describe(status),
                 });
             }
+            if let Some((nodes, number)) = self.nodes.as_mut().zip(self.layout.real_node(unit)) {
+                nodes.revive(number).await.map_err(|error| chain(&error))?;
+            }
             self.launch(unit).map_err(|error| chain(&error))?;
             let pid = self.members.get(&unit).map_or(0, Process::pid);
             lines.push(format!("{name} started (pid {pid})"));
@@ -419,7 +439,10 @@ impl Supervisor {
     fn status(&self) -> Vec<String> {
         let address = |unit| match unit {
             Unit::Master(number) => self.layout.client_url(number).to_string(),
-            Unit::Node(_) => "-".into(),
+            Unit::Node(_) => match self.layout.subnets().zip(self.layout.real_node(unit)) {
+                Some((subnets, number)) => subnets.node(number).to_string(),
+                None => "-".into(),
+            },
         };
         let line = |unit| {
             let state = match self.members.get(&unit) {
@@ -431,23 +454,32 @@ impl Supervisor {
         self.layout.units().map(line).collect()
     }
 
-    /// Watches until all members that ought to serve do.
+    /// Waits until all members that ought to serve do, then maintains the routes to pods.
     fn probe(&mut self) -> Result<(), LocalError> {
         let readiness = Readiness::of(&self.layout)?;
+        let routes = self.nodes.as_ref().map(|n| PodRoutes::new(&self.layout, n));
+        let mut routes = routes.transpose()?;
         let (wanted, wake) = (self.wanted.clone(), self.wake.clone());
-        let token = self.tasks.token();
-        self.tasks.spawn("probe", async move {
-            let watch = readiness.wait(&wanted, &wake);
-            tokio::select! {
-                () = token.cancelled() => {}
-                () = watch => drop(wake.send(Wake::Serving).await),
+        let probe = async move {
+            readiness.wait(&wanted, &wake).await;
+            if let Some(routes) = &mut routes {
+                routes.sync().await;
             }
-        });
+            // The supervisor may be gone.
+            let _ = wake.send(Wake::Serving).await;
+            while let Some(routes) = &mut routes {
+                sleep(routes::SYNC_INTERVAL).await;
+                routes.sync().await;
+            }
+        };
+        let stop = self.tasks.token();
+        self.tasks
+            .spawn("probe", stop.run_until_cancelled_owned(probe));
         Ok(())
     }
 
     /// Stops all members, gracefully unless `kill` says otherwise, and cleans up.
-    async fn stop(&mut self, kill: &CancellationToken) {
+    async fn stop(&mut self, kill: &CancellationToken) -> Result<(), LocalError> {
         for process in self.members.values() {
             process.signal(Signal::SIGTERM);
         }
@@ -466,6 +498,10 @@ impl Supervisor {
         // A left-over socket is removed by the next start as well.
         let _ = control::remove(self.layout.dir());
         self.tasks.shutdown().await;
+        if let Some(nodes) = self.nodes.take() {
+            nodes.stop().await;
+        }
+        nodes::clean_up(self.layout.dir())
     }
 }
 

@@ -6,13 +6,16 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DEFAULT_PORT_BASE, LocalError, Options, PORTS_PER_MASTER};
+use super::{DEFAULT_PORT_BASE, LocalError, Options, PORTS_PER_MASTER, Subnets};
 
 /// Masters of a cluster when nothing else is asked for.
 const DEFAULT_MASTERS: u16 = 3;
 
 /// More members than this only make writes slower.
 const MASTERS_MAX: u16 = 9;
+
+/// Each real node has its own containerd and images.
+const NODES_MAX: u16 = 32;
 
 /// `cluster.yaml`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -26,6 +29,12 @@ pub(super) struct Definition {
     /// Clusters of before there were masters are stores.
     #[serde(default = "yes")]
     pub(super) store_only: bool,
+    /// Real nodes.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub(super) nodes: u16,
+    /// Chosen at the first start with real nodes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) subnets: Option<Subnets>,
     #[serde(default)]
     pub(super) hollow: u32,
     #[serde(default)]
@@ -35,6 +44,10 @@ pub(super) struct Definition {
     /// Where others reach the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) advertise_address: Option<IpAddr>,
+}
+
+fn is_zero(count: &u16) -> bool {
+    *count == 0
 }
 
 fn yes() -> bool {
@@ -71,12 +84,15 @@ impl Definition {
             port_base: options.port_base.unwrap_or(DEFAULT_PORT_BASE),
             insecure: options.insecure.unwrap_or(false),
             store_only: options.store_only.unwrap_or(false),
+            nodes: 0,
+            subnets: None,
             hollow: 0,
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
             advertise_address: None,
         });
         // Nodes come and go; what a master is stays.
+        definition.nodes = options.nodes.unwrap_or(definition.nodes);
         definition.hollow = options.hollow.unwrap_or(definition.hollow);
         definition.settings.extend(options.settings.clone());
         let node_settings = options.node_settings.clone();
@@ -114,6 +130,31 @@ impl Definition {
         Ok(definition)
     }
 
+    /// The address ranges that the cluster can use, in order of preference. Ranges from `--set`
+    /// replace the generated ones.
+    pub(super) fn subnet_candidates(&self, is_new: bool) -> Vec<Subnets> {
+        let all: Vec<_> = Subnets::candidates().collect();
+        let candidates = match self.subnets {
+            Some(chosen) => vec![chosen],
+            None if is_new => all,
+            // It has allocated addresses from the default ranges.
+            None => {
+                let bridges = all.iter().map(|candidate| candidate.nodes);
+                bridges.map(|nodes| Subnets { nodes, ..all[0] }).collect()
+            }
+        };
+        let range = |key: &str| {
+            let mut ranges = self.settings.get(key)?.split(',');
+            ranges.find_map(|range| range.trim().parse().ok())
+        };
+        let with_settings = |subnets: Subnets| Subnets {
+            pods: range("cluster-cidr").unwrap_or(subnets.pods),
+            services: range("service-cluster-ip-range").unwrap_or(subnets.services),
+            ..subnets
+        };
+        candidates.into_iter().map(with_settings).collect()
+    }
+
     /// Whether there can be such a cluster.
     fn check(&self) -> Result<(), LocalError> {
         let masters = self.masters;
@@ -121,6 +162,13 @@ impl Definition {
         let port_bases = 1..=65536_u32.saturating_sub(ports);
         let problem = if self.store_only && self.hollow > 0 {
             "a store alone has no nodes: leave out --store-only or --hollow".into()
+        } else if self.store_only && self.nodes > 0 {
+            "a store alone has no nodes: leave out --store-only or --nodes".into()
+        } else if self.nodes > NODES_MAX {
+            format!(
+                "--nodes {} is too many: use up to {NODES_MAX}, and --hollow N for more",
+                self.nodes
+            )
         } else if !(1..=MASTERS_MAX).contains(&masters) {
             format!(
                 "{masters} masters: use 1 to {MASTERS_MAX}, an odd number for the same safety at less cost"

@@ -3,14 +3,23 @@
 use std::path::Path;
 use std::time::SystemTime;
 
-use super::{DEFINITION, Layout, Unit};
+use super::{DEFINITION, Layout, Subnets, Unit};
 use crate::config::values::InitialMember;
 use crate::config::{
-    self, ApiConfig, ControllersConfig, NodeConfig, ServerConfig, Sources, StoreConfig, differing,
+    self, AgentConfig, ApiConfig, ControllersConfig, NodeConfig, ServerConfig, Sources,
+    StoreConfig, differing,
 };
 use crate::files;
+use crate::local::nodes::RUNTIME_SOCKET;
 use crate::local::{LocalError, kubeconfig};
 use crate::pki::{API_NAMES, Authority, LEAF_LIFE, Pair, PkiError, Request, Usage};
+
+/// Upstream's 10 % and 15 % of the disk would evict everything on a nearly full laptop.
+const EVICTION_HARD: [&str; 3] = [
+    "memory.available<100Mi",
+    "nodefs.available<200Mi",
+    "imagefs.available<200Mi",
+];
 
 impl Layout {
     /// Makes everything that the members start from: certificates, configurations, `etcdctl.env`. At last the
@@ -62,17 +71,18 @@ impl Layout {
             let mut request = member_request(&Layout::name(master), Usage::Server);
             request.common_name = "kube-apiserver".into();
             request.names.extend(API_NAMES.map(String::from));
-            let advertised = self.definition.advertise_address;
-            request.names.extend(advertised.map(|ip| ip.to_string()));
+            let advertised = self.balanced().filter(|url| !url.is_loopback());
+            request.names.extend(advertised.map(|url| url.host));
+            let service = self.definition.subnets.map(|s| s.api_service().to_string());
+            let service = service.filter(|address| !request.names.contains(address));
+            request.names.extend(service);
             maintain(&authority, &pki, &name, &request)?;
         }
         let admin = Request::client("kubernetes-admin", "system:masters");
         maintain(&authority, &pki, "api-admin", &admin)?;
-        if !self.nodes_share_process() {
-            for node in self.nodes() {
-                let request = Request::client(&format!("system:node:{node}"), "system:nodes");
-                maintain(&authority, &pki, &node.to_string(), &request)?;
-            }
+        for node in self.nodes().filter(|node| !self.impersonates(*node)) {
+            let request = Request::client(&format!("system:node:{node}"), "system:nodes");
+            maintain(&authority, &pki, &node.to_string(), &request)?;
         }
         crate::pki::ensure_key(&pki.join("service-accounts.key"))?;
         Ok(())
@@ -128,6 +138,15 @@ impl Layout {
             let controllers = self.controllers_config();
             settings.extend(differing(&controllers, &ControllersConfig::default())?);
         }
+        if let Some(Subnets { pods, services, .. }) = self.definition.subnets {
+            for (key, value) in [
+                ("allocate-node-cidrs", true.to_string()),
+                ("cluster-cidr", pods.to_string()),
+                ("service-cluster-ip-range", services.to_string()),
+            ] {
+                settings.insert(key.into(), value.into());
+            }
+        }
         if let Some(dir) = &self.manifests {
             settings.insert("manifests-dir".into(), dir.display().to_string().into());
         }
@@ -142,17 +161,35 @@ impl Layout {
         let Unit::Node(number) = node else {
             return Ok(());
         };
+        let mut config = match self.subnets().filter(|_| self.real_node(node).is_some()) {
+            Some(subnets) => self.real_node_config(number, subnets),
+            None => self.hollow_node_config(number),
+        };
         let kubeconfig = self.unit_dir(node).join("kubeconfig");
-        let pair = match self.nodes_share_process() {
+        let pair = match self.impersonates(node) {
             true => self.api_admin(),
             false => Pair::at(&self.pki(), &node.to_string()),
         };
-        let text = kubeconfig::of_node(self, &pair)?;
+        let text = kubeconfig::of_node(self, config.process.servers.first(), &pair)?;
         files::replace(&kubeconfig, text.as_bytes(), files::SECRET)
             .map_err(LocalError::io("write", &kubeconfig))?;
-        let mut config = NodeConfig::default();
         config.process.name = Some(node.to_string());
         config.process.kubeconfig = Some(kubeconfig);
+        let mut settings = differing(&config, &NodeConfig::default()).map_err(wrong)?;
+        for (key, value) in &self.definition.node_settings {
+            settings.insert(key.as_str().into(), value.as_str().into());
+        }
+        let text = written(&settings, "--node-set").map_err(wrong)?;
+        self.write_config::<NodeConfig>(node, &text)
+    }
+
+    /// Whether a process runs many hollow nodes with the administrator's certificate.
+    fn impersonates(&self, node: Unit) -> bool {
+        self.nodes_share_process() && self.real_node(node).is_none()
+    }
+
+    fn hollow_node_config(&self, number: u16) -> NodeConfig {
+        let mut config = NodeConfig::default();
         // Each process knows all masters, and goes on with the others when one dies.
         config.process.servers = self.masters().filter_map(|n| self.api_url(n)).collect();
         config.impersonate = self.nodes_share_process();
@@ -161,12 +198,23 @@ impl Layout {
             true => self.definition.hollow,
             false => 1,
         };
-        let mut settings = differing(&config, &NodeConfig::default()).map_err(wrong)?;
-        for (key, value) in &self.definition.node_settings {
-            settings.insert(key.as_str().into(), value.as_str().into());
-        }
-        let text = written(&settings, "--node-set").map_err(wrong)?;
-        self.write_config::<NodeConfig>(node, &text)
+        config
+    }
+
+    fn real_node_config(&self, number: u16, subnets: Subnets) -> NodeConfig {
+        let mut config = NodeConfig::default();
+        config.process.servers.extend(self.bridge_url());
+        config.hostname_override = Some(Unit::Node(number).to_string());
+        config.agent = AgentConfig {
+            container_runtime_endpoint: Some(format!("unix://{RUNTIME_SOCKET}")),
+            node_ip: vec![subnets.node(number).into()],
+            cgroup_root: self.cgroup_root(number),
+            eviction_hard: EVICTION_HARD.map(String::from).into(),
+            // Imported images cannot be pulled again.
+            image_gc_high_threshold: 100,
+            ..AgentConfig::default()
+        };
+        config
     }
 
     /// The API's authority signs certificates that are asked for, and is the one that pods know.

@@ -12,8 +12,8 @@ use crate::config::values::Url;
 use crate::local::health::Probe;
 use crate::local::{Layout, LocalError, Unit};
 
-/// After so long, and then as often, the user hears what is waited for.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// The interval of reports on what is not ready yet.
+const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// What every cluster has: servers make it after the start.
 const SYSTEM: &[&str] = &[
@@ -61,7 +61,7 @@ impl Readiness {
             if reasons.is_empty() && !units.is_empty() {
                 return;
             }
-            if silence.elapsed() >= PATIENCE {
+            if silence.elapsed() >= REPORT_INTERVAL {
                 silence = Instant::now();
                 // The supervisor may be gone.
                 let _ = wake.send(Wake::Waiting(reasons)).await;
@@ -100,10 +100,10 @@ impl Readiness {
     /// Whether the API has what every cluster has, and all nodes.
     async fn contents(&self, api: &Probe, url: &Url, nodes: bool) -> Result<(), (String, String)> {
         if nodes {
-            let all = self.layout.hollow();
+            let all = self.layout.real_nodes().count() + self.layout.hollow() as usize;
             let ready = api.ready_nodes(url).await;
             let ready = ready.map_err(|why| ("nodes".to_string(), why))?;
-            if ready < all as usize {
+            if ready < all {
                 return Err(("nodes".into(), format!("{ready} of {all} are ready")));
             }
         }

@@ -3,8 +3,9 @@
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Seek, SeekFrom};
 use std::path::Path;
+use std::process::Command;
 
-use crate::local::LocalError;
+use super::LocalError;
 
 /// A log that is longer is put aside at the next start.
 const LOG_MAX: u64 = 64 << 20;
@@ -12,13 +13,16 @@ const LOG_MAX: u64 = 64 << 20;
 /// The part of a log that is shown when a member does not start.
 const TAIL: u64 = 4096;
 
-/// Opens a log to go on with it.
-pub(super) fn open(path: &Path) -> Result<File, LocalError> {
+/// Makes a command append its stdout and stderr to a log.
+pub(super) fn redirect(command: &mut Command, path: &Path) -> Result<(), LocalError> {
     if fs::metadata(path).is_ok_and(|log| log.len() > LOG_MAX) {
         fs::rename(path, path.with_extension("1")).map_err(LocalError::io("rename", path))?;
     }
     let log = OpenOptions::new().create(true).append(true).open(path);
-    log.map_err(LocalError::io("open", path))
+    let copies = log.and_then(|log| Ok((log.try_clone()?, log)));
+    let (stdout, stderr) = copies.map_err(LocalError::io("open", path))?;
+    command.stdout(stdout).stderr(stderr);
+    Ok(())
 }
 
 /// The end of a log.

@@ -1,0 +1,180 @@
+//! Checks that a machine can run pods, and says how to get what it lacks.
+
+mod containerd;
+mod kernel;
+
+use std::ffi::OsString;
+use std::fmt;
+use std::io::ErrorKind;
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::os::unix::net::UnixStream;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use nix::unistd::geteuid;
+use rustix::thread::{CapabilitySet, capabilities};
+
+use crate::config::AgentConfig;
+
+/// The default sockets of containerd and CRI-O.
+const RUNTIME_SOCKETS: [&str; 2] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock"];
+
+/// The programs of the Service proxy and the `portmap` plugin, with their Debian packages.
+const NETWORK_PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("iptables", "iptables")];
+
+/// Where distributions and the CNI project install the plugins.
+const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
+
+/// The plugins of the built-in pod network.
+const CNI_PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
+
+const NO_CNI_PLUGINS: &str =
+    "the CNI plugins are missing: apt-get install containernetworking-plugins";
+
+/// What a machine lacks to run pods: one line each, with the remedy.
+#[derive(Debug)]
+pub struct Unmet(Vec<String>);
+
+impl fmt::Display for Unmet {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("this machine cannot run pods:")?;
+        self.0.iter().try_for_each(|line| write!(f, "\n  {line}"))
+    }
+}
+
+impl std::error::Error for Unmet {}
+
+#[derive(Default)]
+struct Findings {
+    unmet: Vec<String>,
+    warnings: Vec<String>,
+}
+
+impl Findings {
+    fn into_result(self) -> Result<Vec<String>, Unmet> {
+        match self.unmet.is_empty() {
+            true => Ok(self.warnings),
+            false => Err(Unmet(self.unmet)),
+        }
+    }
+}
+
+/// Checks the requirements of `trireme dev --nodes`.
+pub(crate) fn check_local_cluster() -> Result<(), Unmet> {
+    let mut findings = common("--nodes 0 --hollow N");
+    findings.unmet.extend(missing_programs(&[
+        ("containerd", "containerd"),
+        ("ctr", "containerd"),
+        ("runc", "runc"),
+        ("ip", "iproute2"),
+    ]));
+    if cni_plugin_dir().is_none() {
+        findings.unmet.push(NO_CNI_PLUGINS.into());
+    }
+    findings.into_result().map(drop)
+}
+
+/// The socket of a container runtime that is running and that this user may use.
+pub fn find_runtime() -> Option<PathBuf> {
+    let mut sockets = RUNTIME_SOCKETS.into_iter().map(PathBuf::from);
+    sockets.find(|socket| UnixStream::connect(socket).is_ok())
+}
+
+/// Checks the requirements of a real node with default settings, and returns warnings.
+///
+/// # Errors
+/// With everything that the machine lacks.
+pub fn check_node(runtime: Option<&Path>) -> Result<Vec<String>, Unmet> {
+    let mut findings = common("--hollow");
+    let socket = runtime.unwrap_or(Path::new(RUNTIME_SOCKETS[0]));
+    if let Err(error) = UnixStream::connect(socket) {
+        findings.unmet.push(format!(
+            "no container runtime answers at {} ({error}): apt-get install containerd; systemctl \
+             enable --now containerd",
+            socket.display()
+        ));
+    }
+    match containerd_config(socket) {
+        Some(dump) => {
+            let has_systemd = Path::new("/run/systemd/system").exists();
+            containerd::check(&dump, has_systemd, &mut findings);
+        }
+        None if cni_plugin_dir().is_none() => findings.unmet.push(NO_CNI_PLUGINS.into()),
+        None => {}
+    }
+    let AgentConfig { address, port, .. } = AgentConfig::default();
+    if TcpListener::bind((address, port)).is_err_and(|e| e.kind() == ErrorKind::AddrInUse) {
+        findings.unmet.push(format!(
+            "TCP port {port} of the kubelet API is in use: stop the kubelet or node that runs here"
+        ));
+    }
+    // A server on an unusual loopback address is one on all addresses, that of cluster DNS included.
+    let dns = UdpSocket::bind((Ipv4Addr::new(127, 53, 53, 53), 53));
+    if dns.is_err_and(|error| error.kind() == ErrorKind::AddrInUse) {
+        findings.warnings.push(
+            "a DNS server listens on port 53 of all addresses, which keeps the node from serving \
+             cluster DNS: bind that server to specific addresses"
+                .into(),
+        );
+    }
+    findings.into_result()
+}
+
+/// Checks what every real node needs. `hollow_flags` select hollow nodes instead.
+fn common(hollow_flags: &str) -> Findings {
+    let mut findings = Findings::default();
+    if !is_privileged() {
+        findings.unmet.push(format!(
+            "real nodes need root with CAP_SYS_ADMIN and CAP_NET_ADMIN: use sudo, or \
+             {hollow_flags} to run no containers"
+        ));
+    }
+    findings.unmet.extend(kernel::check(Path::new("/")));
+    findings.unmet.extend(missing_programs(&NETWORK_PROGRAMS));
+    findings
+}
+
+/// The configuration of the machine's containerd, if that is the one behind the socket.
+fn containerd_config(socket: &Path) -> Option<String> {
+    let program = find_program("containerd")?;
+    let output = Command::new(program).args(["config", "dump"]).output();
+    let dump = String::from_utf8(output.ok()?.stdout).ok()?;
+    dump.contains(socket.to_str()?).then_some(dump)
+}
+
+fn is_privileged() -> bool {
+    let needed = CapabilitySet::SYS_ADMIN | CapabilitySet::NET_ADMIN;
+    geteuid().is_root() && capabilities(None).is_ok_and(|sets| sets.effective.contains(needed))
+}
+
+/// Takes pairs of a program and its Debian package.
+fn missing_programs(programs: &[(&str, &str)]) -> Vec<String> {
+    let missing = programs
+        .iter()
+        .filter(|(name, _)| find_program(name).is_none());
+    let line = |(name, package): &_| format!("{name} is missing: apt-get install {package}");
+    missing.map(line).collect()
+}
+
+/// `PATH` with the system directories, which `su` and cron leave out.
+pub(crate) fn search_path() -> OsString {
+    let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
+    path.push(":/usr/local/sbin:/usr/sbin:/sbin");
+    path
+}
+
+pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
+    let path = search_path();
+    let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(name));
+    candidates.find(|file| file.is_file())
+}
+
+fn has_cni_plugins(dir: &Path) -> bool {
+    CNI_PLUGINS.iter().all(|plugin| dir.join(plugin).is_file())
+}
+
+/// The first of the usual directories that has the plugins of the built-in pod network.
+pub(crate) fn cni_plugin_dir() -> Option<PathBuf> {
+    let mut dirs = CNI_DIRS.into_iter().map(PathBuf::from);
+    dirs.find(|dir| has_cni_plugins(dir))
+}
