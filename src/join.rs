@@ -1,7 +1,8 @@
 //! `trireme join`: makes this machine part of a cluster, as a node or as a master.
 
 use std::collections::BTreeMap;
-use std::path::absolute;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf, absolute};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -11,10 +12,12 @@ use client::bootstrap_token::{CLUSTER_INFO, CLUSTER_INFO_NAMESPACE, SECRET_NAMES
 use client::remote::{Config, Remote, Source, masters};
 use client::{Identity, errors};
 use controllers::node::Node;
+use deploy::config::runtime_socket;
 use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::discovery::{self, Found};
 use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET};
 use deploy::kubeconfig::{self, Credentials, Entry};
+use deploy::preflight;
 use deploy::systemd::Unit;
 use kube::Client;
 use seams::{Seams, Tasks};
@@ -27,14 +30,15 @@ use crate::node::certificate;
 use crate::output::{complain, say};
 
 /// How long the signature for a new token may take: another master's controllers may have to take over first.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// After so long the user hears what is waited for.
-const SILENCE: Duration = Duration::from_secs(3);
-const PAUSE: Duration = Duration::from_millis(500);
+const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(60);
+/// The delay before the wait is reported.
+const REPORT_AFTER: Duration = Duration::from_secs(3);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Runs the command.
 pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
     let token: Token = arguments.token.parse()?;
+    let runtime = node_runtime(&arguments)?;
     let seams = Seams::real();
     let tasks = seams.tasks();
     let found = discover(&arguments, &token, &seams, &tasks).await?;
@@ -47,8 +51,35 @@ pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
     let api = connect(&trusted, &seams, &tasks)?;
     match &arguments.certificate_key {
         Some(key) => become_master(&arguments, key, &api).await,
-        None => become_node(&arguments, found, &api, &seams, &tasks).await,
+        None => become_node(&arguments, runtime.as_deref(), found, &api, &seams, &tasks).await,
     }
+}
+
+/// The CRI socket of a real node on a machine that passed the preflight checks; `None` for masters and
+/// hollow nodes.
+fn node_runtime(arguments: &JoinArguments) -> Result<Option<PathBuf>> {
+    if arguments.hollow || arguments.certificate_key.is_some() {
+        return Ok(None);
+    }
+    let runtime = match &arguments.container_runtime_endpoint {
+        Some(endpoint) => Some(absolute(runtime_socket(endpoint))?),
+        None => preflight::find_runtime(),
+    };
+    match preflight::check_node(runtime.as_deref()) {
+        Ok(warnings) => {
+            for warning in warnings {
+                complain(&format!("warning: {warning}"));
+            }
+        }
+        Err(unmet) if runtime.is_some() => {
+            bail!("{unmet}\nFix this and join again, or use --hollow to run no containers.")
+        }
+        Err(unmet) => complain(&format!(
+            "warning: {unmet}\nIt joins as a hollow node, which reports pods as running and runs no \
+             containers. For a real node, fix this and join again; --hollow silences this warning."
+        )),
+    }
+    Ok(runtime)
 }
 
 fn connect(config: &Config, seams: &Seams, tasks: &Tasks) -> Result<Client> {
@@ -81,7 +112,11 @@ async fn discover(
             }
             Err(error) => {
                 let server = &arguments.server;
-                let why = || format!("cannot ask {server} which cluster it serves");
+                let why = || {
+                    format!(
+                        "cannot read cluster-info from {server}: check the URL and that the master is running"
+                    )
+                };
                 return Err(error).with_context(why);
             }
             Ok(map) => {
@@ -91,15 +126,15 @@ async fn discover(
         };
         match judged {
             // A new token is signed with within moments.
-            Err(discovery::DiscoveryError::Unknown(id)) if began.elapsed() < PATIENCE => {
-                if !is_told && began.elapsed() > SILENCE {
+            Err(discovery::DiscoveryError::Unknown(id)) if began.elapsed() < SIGNATURE_TIMEOUT => {
+                if !is_told && began.elapsed() > REPORT_AFTER {
                     is_told = true;
                     complain(&format!(
                         "the cluster does not know the token {id} yet: waiting for up to {} seconds",
-                        PATIENCE.as_secs()
+                        SIGNATURE_TIMEOUT.as_secs()
                     ));
                 }
-                sleep(PAUSE).await;
+                sleep(POLL_INTERVAL).await;
             }
             judged => return Ok(judged?),
         }
@@ -117,7 +152,7 @@ async fn become_master(arguments: &JoinArguments, key: &BundleKey, api: &Client)
     let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{BUNDLE_SECRET}");
     let secret = get(api, &path)
         .await
-        .context("the cluster hands nothing to masters (any more): run `trireme token create --master` on one")?;
+        .context("cannot read the cluster's certificate bundle, which expires with its token: run `trireme token create --master` on a master")?;
     let sealed = secret["data"][BUNDLE_KEY].as_str().unwrap_or_default();
     let bundle = Bundle::open(&STANDARD.decode(sealed)?, key)?;
     let mut master = init::master(&arguments.machine)?;
@@ -128,7 +163,7 @@ async fn become_master(arguments: &JoinArguments, key: &BundleKey, api: &Client)
     }
     master.join(&bundle)?;
     say(&format!(
-        "{} is a master as soon as it starts:\n{}",
+        "{} has joined as a master. Start it with:\n{}",
         master.name,
         init::start_of(Unit::Master, &master.dir)?
     ));
@@ -142,6 +177,7 @@ async fn become_master(arguments: &JoinArguments, key: &BundleKey, api: &Client)
 /// masters: the one that was asked may be dead when the node starts.
 async fn become_node(
     arguments: &JoinArguments,
+    runtime: Option<&Path>,
     found: Found,
     api: &Client,
     seams: &Seams,
@@ -152,13 +188,15 @@ async fn become_node(
         None => init::node_name()?,
     };
     if let Some(why) = api::name::dns_1123_subdomain(&name).first() {
-        bail!("{name:?} cannot be a node's name: {why}");
+        bail!("{name:?} is not a valid node name ({why}): give another with --name");
     }
     // Of clusters that kubeadm made too, whoever joins may ask for nodes.
     if let Ok(node) = get(api, &format!("/api/v1/nodes/{name}")).await
         && serde_json::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
     {
-        bail!("a node {name} runs already: stop it, or give this machine another name by --name");
+        bail!(
+            "a node named {name} is already Ready: stop it, or give this machine another name with --name"
+        );
     }
     let dir = absolute(&arguments.machine.dir).context("cannot find the current directory")?;
     let file = |name: &str| dir.join(name);
@@ -174,19 +212,35 @@ async fn become_node(
     // Who joins may not ask for the masters; a node may.
     let own = Config::kubeconfig(&way, None, &*seams.disk)?;
     let known = masters::look(&connect(&own, seams, tasks)?, &own.servers).await;
-    kubeconfig::set_servers(&way, &known.context("cannot ask for the masters")?)?;
+    kubeconfig::set_servers(
+        &way,
+        &known.context("cannot list the masters with the node's new certificate")?,
+    )?;
     // As JSON has them, texts are YAML whatever is in them.
-    let settings = format!(
+    let mut settings = format!(
         "# Written by `trireme join`.\nhostname-override: {}\nkubeconfig: {}\n",
         json!(name),
         json!(way)
     );
+    if let Some(socket) = runtime {
+        let endpoint = json!(format!("unix://{}", socket.display()));
+        settings.push_str(&format!("container-runtime-endpoint: {endpoint}\n"));
+    }
+    // `--address` may also be a host name, which a node does not need.
+    let address = arguments.machine.address.as_deref();
+    if let Some(ip) = runtime.and(address).and_then(|a| a.parse::<IpAddr>().ok()) {
+        settings.push_str(&format!("node-ip: {}\n", json!(ip)));
+    }
+    let (kind, unit) = match runtime {
+        Some(_) => ("node", Unit::Node),
+        None => ("hollow node", Unit::HollowNode),
+    };
     let config = file("node.yaml");
     let written = seams.disk.write_atomic(&config, settings.as_bytes());
     written.with_context(|| format!("cannot write {}", config.display()))?;
     say(&format!(
-        "{name} is a node as soon as it starts:\n{}",
-        init::start_of(Unit::Node, &dir)?
+        "{name} has joined as a {kind}. Start it with:\n{}",
+        init::start_of(unit, &dir)?
     ));
     Ok(())
 }

@@ -10,8 +10,10 @@ use crate::files;
 pub enum Unit {
     /// A master.
     Master,
-    /// A node.
+    /// A real node.
     Node,
+    /// A hollow node, which needs no privileges and is sandboxed.
+    HollowNode,
 }
 
 impl Unit {
@@ -19,7 +21,7 @@ impl Unit {
     pub fn role(self) -> &'static str {
         match self {
             Unit::Master => "server",
-            Unit::Node => "node",
+            Unit::Node | Unit::HollowNode => "node",
         }
     }
 
@@ -31,6 +33,7 @@ impl Unit {
         let text = match self {
             Unit::Master => include_str!("../systemd/trireme-server.service"),
             Unit::Node => include_str!("../systemd/trireme-node.service"),
+            Unit::HollowNode => include_str!("../systemd/trireme-hollow-node.service"),
         };
         let text = text
             .replace("/etc/trireme", &dir.display().to_string())
@@ -48,13 +51,16 @@ mod tests {
     #[test]
     fn a_unit_has_the_paths_of_its_machine() {
         let dir = tempfile::tempdir().unwrap();
-        for unit in [Unit::Master, Unit::Node] {
+        for unit in [Unit::Master, Unit::Node, Unit::HollowNode] {
             let path = unit.write(Path::new("/opt/trireme"), dir.path()).unwrap();
             let text = std::fs::read_to_string(&path).unwrap();
             let (role, at) = (unit.role(), dir.path().display());
             let start = format!("ExecStart=/opt/trireme {role} --config {at}/{role}.yaml\n");
             assert!(text.contains(&start), "{text}");
-            assert!(text.contains(&format!("\nReadWritePaths={at}\n")), "{text}");
+            let is_sandboxed = text.contains("\nProtect") || text.contains("\nPrivate");
+            assert_eq!(is_sandboxed, unit != Unit::Node, "{text}");
+            let is_writable = text.contains(&format!("\nReadWritePaths={at}\n"));
+            assert_eq!(is_writable, is_sandboxed, "{text}");
         }
     }
 }

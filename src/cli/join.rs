@@ -91,6 +91,13 @@ pub(crate) struct JoinArguments {
         value_name = "HEX"
     )]
     pub(crate) certificate_key: Option<BundleKey>,
+    /// The CRI socket of the node; the join fails if the machine cannot run pods [default: that of a
+    /// running containerd or CRI-O; without one, the node is hollow]
+    #[arg(long, value_name = "SOCKET", conflicts_with = "certificate_key")]
+    pub(crate) container_runtime_endpoint: Option<String>,
+    /// Join as a hollow node, which reports pods as running and runs no containers
+    #[arg(long, conflicts_with_all = ["certificate_key", "container_runtime_endpoint"])]
+    pub(crate) hollow: bool,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
 }

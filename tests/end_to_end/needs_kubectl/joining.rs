@@ -45,7 +45,7 @@ fn machines_become_a_cluster() {
         process
     };
     let second = join(&b, &[&a, &b]);
-    let invitation = a.invite(&[]);
+    let invitation = [a.invite(&[]), vec!["--hollow".into()]].concat();
     let mut stranger = invitation.clone();
     let pin = stranger.iter_mut().find(|word| word.starts_with("sha256:"));
     *pin.unwrap() = format!("sha256:{}", "0".repeat(64));
@@ -64,7 +64,7 @@ fn machines_become_a_cluster() {
     });
     until("it renews its certificate", || certificate() != shown);
     let twin = refused(&[&invitation[..], &n.flags].concat());
-    assert!(twin.contains("a node n runs already"), "{twin}");
+    assert!(twin.contains("a node named n is already Ready"), "{twin}");
 
     // It learns of a master that came after it.
     let third = join(&c, &[&a, &b, &c]);
