@@ -25,10 +25,19 @@ ARGS ?=
 help: ## this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-20s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
+# Real nodes need root, with the right to create namespaces.
+CAN_RUN_PODS := $(shell [ "$$(id -u)" = 0 ] && unshare --net --pid --mount --fork --mount-proc true 2>/dev/null && echo yes)
+
 .PHONY: run
-run: setup-build ## 3 masters and 3 hollow nodes on this machine, ready for kubectl; Ctrl-C stops them
+run: setup-build ## 3 masters and 2 nodes (without root: hollow nodes) on this machine, ready for kubectl; Ctrl-C stops them
 	cargo build --release --locked --bin trireme
+ifdef CAN_RUN_PODS
+	@deploy/setup.sh nodes
+	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --nodes 2 $(ARGS)
+else
+	@echo "The nodes are hollow and run no containers. Real ones need root: sudo deploy/setup.sh nodes && sudo $$CARGO_TARGET_DIR/release/trireme dev --nodes 2" >&2
 	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --hollow 3 $(ARGS)
+endif
 
 .PHONY: install
 install: setup-build ## puts trireme and its shell completions into /usr/local, or another PREFIX

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Installs what building (`setup.sh build`) or building and testing (`setup.sh test`) needs on a
-# Debian 12 machine that has a Rust toolchain, as root or with sudo. Does nothing, and needs neither, where
-# all is there.
+# Installs what is needed to build (`setup.sh build`), to run real nodes (`setup.sh nodes`), or to do
+# both and test (`setup.sh test`) on Debian 12, as root or with sudo. It needs neither where nothing is
+# missing. Building needs a Rust toolchain.
 set -euo pipefail
 
 level=${1:-build}
 case "$level" in
-build | test) ;;
+build | nodes | test) ;;
 *)
-    echo "usage: $0 build|test" >&2
+    echo "usage: $0 build|nodes|test" >&2
     exit 2
     ;;
 esac
@@ -27,13 +27,19 @@ root() {
 if ! has cargo && [ -x "$HOME/.cargo/bin/cargo" ]; then
     export PATH="$HOME/.cargo/bin:$PATH"
 fi
-has cargo || fail "no Rust toolchain: install one (https://rustup.rs), then run this again"
+[ "$level" = nodes ] || has cargo || fail "no Rust toolchain: install one (https://rustup.rs), then run this again"
 
 # bindgen loads libclang at build time; a compiler alone is not enough.
 has_libclang() {
     [ -n "${LIBCLANG_PATH:-}" ] || compgen -G '/usr/lib/llvm-*/lib/libclang*.so*' >/dev/null ||
         compgen -G '/usr/lib/*-linux-gnu/libclang*.so*' >/dev/null
 }
+
+has_cni_plugins() { [ -x /usr/lib/cni/ptp ] || [ -x /opt/cni/bin/ptp ] || [ -x /usr/libexec/cni/ptp ]; }
+has_static_busybox() { has busybox && ! ldd "$(command -v busybox)"; }
+
+# nft, iptables and runc are not on the path of ordinary users.
+PATH="$PATH:/usr/sbin:/sbin"
 
 # Debian packages that are missing, and why each is wanted.
 packages=()
@@ -46,25 +52,36 @@ want() { # PACKAGE REASON PROBE...
     fi
 }
 
-want g++ "brings the C++ library" has g++
-want clang "compiles RocksDB" has clang++
-want libclang-dev "reads RocksDB's header files" has_libclang
-want mold "links in a fraction of GNU ld's time" has mold
-want make "runs the Makefile" has make
-want pkg-config "finds system libraries" has pkg-config
-want git "stamps the commit into the binary" has git
+if [ "$level" != nodes ]; then
+    want g++ "brings the C++ library" has g++
+    want clang "compiles RocksDB" has clang++
+    want libclang-dev "reads RocksDB's header files" has_libclang
+    want mold "links in a fraction of GNU ld's time" has mold
+    want make "runs the Makefile" has make
+    want pkg-config "finds system libraries" has pkg-config
+    want git "stamps the commit into the binary" has git
+fi
+if [ "$level" != build ]; then
+    want containerd "the container runtime of real nodes" has containerd
+    want runc "starts containers for containerd" has runc
+    want containernetworking-plugins "connects pods to the network" has_cni_plugins
+    want iproute2 "connects the nodes of a local cluster" has ip
+    want nftables "implements Services" has nft
+    want iptables "implements host ports" has iptables
+    want busybox-static "the contents of the demo image" has_static_busybox
+fi
 if [ "$level" = test ]; then
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
     want kubernetes-client "kubectl, which the tests run against the API" has kubectl
-    want iproute2 "network namespaces for partition tests" has ip
-    want nftables "packet filters for partition tests" has nft
+    want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
     want procps "finds and measures processes" has ps
 fi
 
 # Debian starts a service as soon as its package is installed. The tests want etcd's binary only,
-# and a service on ports 2379 and 2380 would be in the way of everything.
+# and a service on ports 2379 and 2380 would be in the way of everything. Local nodes run their own
+# containerd.
 policy=/usr/sbin/policy-rc.d
 install_packages() {
     local own_policy=no
@@ -80,13 +97,13 @@ install_packages() {
         root rm -f "$policy"
         trap - EXIT
     fi
-    case " $* " in
-    *" etcd-server "*)
-        if [ -d /run/systemd/system ]; then
-            root systemctl disable --now etcd >/dev/null 2>&1 || true
-        fi
-        ;;
-    esac
+    if [ -d /run/systemd/system ]; then
+        for package in "$@"; do
+            case "$package" in
+            etcd-server | containerd) root systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true ;;
+            esac
+        done
+    fi
 }
 
 if [ ${#packages[@]} -gt 0 ]; then
@@ -97,6 +114,8 @@ if [ ${#packages[@]} -gt 0 ]; then
     root true 2>/dev/null || fail "installing needs root. As root, run:  apt-get update && apt-get install -y $list"
     install_packages "${packages[@]}" >&2
 fi
+
+[ "$level" != nodes ] || exit 0
 
 if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
     has rustup || fail "cargo fmt and cargo clippy are missing; install these components of your Rust toolchain"

@@ -4,7 +4,7 @@
 #
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
-# `needs_kubectl`, `needs_kube_apiserver`, `needs_kube_scheduler`.
+# `needs_kubectl`, `needs_containerd`, `needs_kube_apiserver`, `needs_kube_scheduler`.
 set -euo pipefail
 
 filter="all()"
@@ -19,6 +19,12 @@ skip() { # NAME REASON PROBE...
 
 new_kubectl() { kubectl version --client -o json | grep -Eq '"minor": *"(3[0-9]|[4-9][0-9])'; }
 loops() { unshare --mount true && losetup --find && command -v mkfs.ext4; }
+real_nodes() {
+    local PATH="$PATH:/usr/sbin:/sbin" program
+    for program in containerd ctr runc ip nft iptables busybox curl; do command -v "$program" || return; done
+    [ -x /usr/lib/cni/ptp ] || [ -x /opt/cni/bin/ptp ] || [ -x /usr/libexec/cni/ptp ] || return
+    [ "$(id -u)" = 0 ] && new_kubectl && unshare --net --pid --mount --fork --mount-proc true
+}
 
 skip needs_root "they must run as root" test "$(id -u)" = 0
 skip needs_netns "this machine lets them create no network, process and mount namespaces" \
@@ -27,6 +33,7 @@ skip needs_loops "this machine has no loop devices to mount file systems with" l
 skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v etcdctl
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
+skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
 skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" test -x "${KUBE_APISERVER:-}"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
 
