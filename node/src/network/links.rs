@@ -1,0 +1,229 @@
+//! Brings the VXLAN device, its neighbours and the routes in line with a plan. Only differences
+//! are written, so a restart of the agent drops no packet.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::IpAddr;
+
+use futures::TryStreamExt;
+use rtnetlink::packet_route::AddressFamily;
+use rtnetlink::packet_route::address::AddressScope;
+use rtnetlink::packet_route::link::{
+    InfoData, InfoVxlan, LinkAttribute, LinkFlags, LinkInfo, LinkMessage,
+};
+use rtnetlink::packet_route::neighbour::{
+    NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
+};
+use rtnetlink::{Handle, LinkUnspec, LinkVxlan};
+
+use super::netlink::{self, LOOPBACK, error};
+use super::plan::{Mac, Plan, Tunnel};
+use super::routes;
+
+const DEVICE: &str = "trireme-vxlan";
+const VXLAN_ID: u32 = 1;
+const VXLAN_PORT: u16 = 4789;
+const ETHERNET_MTU: u32 = 1500;
+
+/// The state of the links after [`apply`].
+pub(super) struct Applied {
+    pub(super) pod_mtu: u32,
+    /// The indexes of the links that the routes depend on.
+    pub(super) links: Vec<u32>,
+    /// The routes and neighbours that the kernel rejected; all others are in place.
+    pub(super) failures: Vec<String>,
+}
+
+pub(super) async fn apply(handle: Handle, plan: &Plan, node_ip: IpAddr) -> io::Result<Applied> {
+    let addresses = netlink::addresses(&handle).await?;
+    let underlay = addresses.iter().find(|(address, _)| *address == node_ip);
+    let underlay = underlay.map(|(_, message)| message.header.index);
+    let mut pod_mtu = ETHERNET_MTU;
+    if let Some(index) = underlay.filter(|index| *index != LOOPBACK) {
+        let mut links = handle.link().get().match_index(index).execute();
+        let link = links.try_next().await.map_err(error)?;
+        pod_mtu = link.as_ref().and_then(mtu).unwrap_or(pod_mtu);
+    }
+    let mut failures = Vec::new();
+    let mut device = None;
+    if let Some(tunnel) = &plan.tunnel {
+        // The outer IP, UDP and VXLAN headers and the inner Ethernet header.
+        pod_mtu = pod_mtu.saturating_sub(if node_ip.is_ipv4() { 50 } else { 70 });
+        let local = match underlay {
+            Some(_) => node_ip,
+            // Behind NAT the node's address is on no link.
+            None => super::Family::of(node_ip).unspecified(),
+        };
+        let index = ensure_device(&handle, tunnel.mac, local, pod_mtu).await?;
+        set_addresses(&handle, index, plan).await?;
+        set_neighbours(&handle, index, tunnel, &mut failures).await?;
+        device = Some(index);
+    } else {
+        remove_device(&handle).await?;
+    }
+    routes::set(&handle, &plan.routes, device, &mut failures).await?;
+    Ok(Applied {
+        pod_mtu,
+        links: underlay.into_iter().chain(device).collect(),
+        failures,
+    })
+}
+
+pub(super) async fn remove(handle: Handle) -> io::Result<()> {
+    remove_device(&handle).await?;
+    routes::set(&handle, &Default::default(), None, &mut Vec::new()).await
+}
+
+async fn find_device(handle: &Handle) -> io::Result<Option<LinkMessage>> {
+    let mut links = handle.link().get().match_name(DEVICE).execute();
+    match links.try_next().await.map_err(error) {
+        Err(error) if error.raw_os_error() == Some(nix::libc::ENODEV) => Ok(None),
+        result => result,
+    }
+}
+
+async fn remove_device(handle: &Handle) -> io::Result<()> {
+    match find_device(handle).await? {
+        Some(link) => {
+            let request = handle.link().del(link.header.index);
+            request.execute().await.map_err(error)
+        }
+        None => Ok(()),
+    }
+}
+
+fn mtu(link: &LinkMessage) -> Option<u32> {
+    link.attributes.iter().find_map(|found| match found {
+        LinkAttribute::Mtu(mtu) => Some(*mtu),
+        _ => None,
+    })
+}
+
+fn vxlan_settings(link: &LinkMessage) -> &[InfoVxlan] {
+    let infos = link.attributes.iter().flat_map(|found| match found {
+        LinkAttribute::LinkInfo(infos) => infos.as_slice(),
+        _ => &[],
+    });
+    let mut settings = infos.filter_map(|info| match info {
+        LinkInfo::Data(InfoData::Vxlan(settings)) => Some(settings.as_slice()),
+        _ => None,
+    });
+    settings.next().unwrap_or_default()
+}
+
+/// Returns the device's index.
+async fn ensure_device(handle: &Handle, mac: Mac, local: IpAddr, mtu: u32) -> io::Result<u32> {
+    let source = match local {
+        IpAddr::V4(address) => InfoVxlan::Local(address),
+        IpAddr::V6(address) => InfoVxlan::Local6(address),
+    };
+    let is_usable = |link: &LinkMessage| {
+        let has = |setting| vxlan_settings(link).contains(setting);
+        has(&InfoVxlan::Id(VXLAN_ID))
+            && has(&InfoVxlan::Port(VXLAN_PORT))
+            && (local.is_unspecified() || has(&source))
+            && link
+                .attributes
+                .contains(&LinkAttribute::Address(mac.into()))
+    };
+    let link = match find_device(handle).await?.filter(is_usable) {
+        Some(link) => link,
+        None => {
+            remove_device(handle).await?;
+            let device = LinkVxlan::new(DEVICE, VXLAN_ID)
+                .port(VXLAN_PORT)
+                .learning(false)
+                .append_info_data(source.clone())
+                .address(mac.into());
+            let request = handle.link().add(device.build());
+            request.execute().await.map_err(error)?;
+            tracing::info!(device = DEVICE, "created the VXLAN device");
+            find_device(handle).await?.ok_or(io::ErrorKind::NotFound)?
+        }
+    };
+    if !link.header.flags.contains(LinkFlags::Up) || self::mtu(&link) != Some(mtu) {
+        let change = LinkUnspec::new_with_index(link.header.index).mtu(mtu).up();
+        let request = handle.link().set(change.build());
+        request.execute().await.map_err(error)?;
+    }
+    Ok(link.header.index)
+}
+
+async fn set_addresses(handle: &Handle, device: u32, plan: &Plan) -> io::Result<()> {
+    let mut missing: BTreeSet<_> = plan.pod_cidrs.iter().map(|cidr| cidr.network()).collect();
+    for (address, message) in netlink::addresses(handle).await? {
+        let header = &message.header;
+        if header.index == device && header.scope != AddressScope::Link && !missing.remove(&address)
+        {
+            let request = handle.address().del(message);
+            request.execute().await.map_err(error)?;
+        }
+    }
+    for address in missing {
+        netlink::add_address(handle, device, address).await?;
+    }
+    Ok(())
+}
+
+async fn set_neighbours(
+    handle: &Handle,
+    device: u32,
+    tunnel: &Tunnel,
+    failures: &mut Vec<String>,
+) -> io::Result<()> {
+    for (family, wanted) in [
+        (AddressFamily::Bridge, &tunnel.peers),
+        (AddressFamily::Unspec, &tunnel.neighbours),
+    ] {
+        let neighbours = handle.neighbours();
+        let found = neighbours.get().set_address_family(family).execute();
+        let found: Vec<_> = found.try_collect().await.map_err(error)?;
+        let mut missing = wanted.clone();
+        for message in found {
+            let is_ours = message.header.ifindex == device
+                && (family == AddressFamily::Bridge
+                    || message.header.state == NeighbourState::Permanent);
+            if is_ours && entry(&message).is_some_and(|entry| !missing.remove(&entry)) {
+                neighbours.del(message).execute().await.map_err(error)?;
+            }
+        }
+        for (address, mac) in missing {
+            let request = if family == AddressFamily::Bridge {
+                let request = neighbours.add_bridge(device, &mac).destination(address);
+                request.flags(NeighbourFlags::Own)
+            } else {
+                neighbours.add(device, address).link_layer_address(&mac)
+            };
+            if let Err(cause) = request.replace().execute().await {
+                failures.push(format!("neighbour {address}: {}", error(cause)));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn entry(message: &NeighbourMessage) -> Option<(IpAddr, Mac)> {
+    let (mut address, mut mac) = (None, None);
+    for attribute in &message.attributes {
+        match attribute {
+            NeighbourAttribute::LinkLayerAddress(bytes) => mac = bytes[..].try_into().ok(),
+            NeighbourAttribute::Destination(destination) => address = ip_address(destination),
+            _ => {}
+        }
+    }
+    address.zip(mac)
+}
+
+fn ip_address(address: &NeighbourAddress) -> Option<IpAddr> {
+    match address {
+        NeighbourAddress::Inet(address) => Some((*address).into()),
+        NeighbourAddress::Inet6(address) => Some((*address).into()),
+        // Entries of the forwarding database do not name their family.
+        NeighbourAddress::Other(bytes) => {
+            let v4 = <[u8; 4]>::try_from(&bytes[..]).map(IpAddr::from);
+            let v6 = <[u8; 16]>::try_from(&bytes[..]).map(IpAddr::from);
+            v4.or(v6).ok()
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,243 @@
+//! Compact, parsed views of Nodes and EndpointSlices, of which every agent holds all. Malformed
+//! addresses and ports are left out here, so that they never reach a rule or a record.
+
+use std::fmt;
+use std::net::IpAddr;
+use std::str::FromStr;
+
+use client::{Index, Informer, Key, View};
+use ipnet::IpNet;
+use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeSpec, Service};
+use k8s_openapi::api::discovery::v1 as discovery;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::{Deserialize, Serialize};
+
+/// Marks Services and EndpointSlices that proxies ignore.
+pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
+const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
+const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
+
+/// The values that parse.
+pub(crate) fn parsed<'a, T: FromStr>(texts: impl IntoIterator<Item = &'a String>) -> Vec<T> {
+    let values = texts.into_iter().map(|text| text.trim().parse());
+    values.filter_map(Result::ok).collect()
+}
+
+/// The cluster IPs of a Service; none if it is headless or an ExternalName.
+pub(crate) fn cluster_ips(service: &Service) -> Vec<IpAddr> {
+    match &service.spec {
+        Some(spec) if spec.type_.as_deref() != Some("ExternalName") => match &spec.cluster_ips {
+            Some(addresses) if !addresses.is_empty() => parsed(addresses),
+            _ => parsed(&spec.cluster_ip),
+        },
+        _ => Vec::new(),
+    }
+}
+
+/// A port number, unless it is zero or out of range.
+pub(crate) fn port_number(number: i32) -> Option<u16> {
+    u16::try_from(number).ok().filter(|number| *number != 0)
+}
+
+/// What an informer needs of the metadata.
+fn identity(metadata: ObjectMeta) -> ObjectMeta {
+    ObjectMeta {
+        name: metadata.name,
+        namespace: metadata.namespace,
+        uid: metadata.uid,
+        resource_version: metadata.resource_version,
+        ..ObjectMeta::default()
+    }
+}
+
+/// Displays in lower case, as nftables and SRV names have it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+pub(crate) enum Protocol {
+    Tcp,
+    Udp,
+    Sctp,
+}
+
+impl Protocol {
+    pub(crate) const ALL: [Self; 3] = [Self::Tcp, Self::Udp, Self::Sctp];
+
+    pub(crate) fn parse(text: Option<&str>) -> Option<Self> {
+        match text {
+            None | Some("TCP") => Some(Self::Tcp),
+            Some("UDP") => Some(Self::Udp),
+            Some("SCTP") => Some(Self::Sctp),
+            Some(_) => None,
+        }
+    }
+}
+
+impl fmt::Display for Protocol {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Tcp => "tcp",
+            Self::Udp => "udp",
+            Self::Sctp => "sctp",
+        })
+    }
+}
+
+/// A port of a Service or an EndpointSlice.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Port {
+    pub(crate) name: String,
+    pub(crate) protocol: Protocol,
+    pub(crate) number: u16,
+}
+
+impl Port {
+    pub(crate) fn parse(name: Option<&str>, protocol: Option<&str>, number: i32) -> Option<Self> {
+        Some(Self {
+            name: name.unwrap_or_default().into(),
+            protocol: Protocol::parse(protocol)?,
+            number: port_number(number)?,
+        })
+    }
+}
+
+/// A Node.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(from = "WireNode")]
+pub(crate) struct NodeView {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) network: NodeNetwork,
+    pub(crate) zone: Option<String>,
+    /// The node is being deleted or scaled down.
+    pub(crate) is_leaving: bool,
+}
+
+client::view!(NodeView, Node);
+
+/// What routes to a node's pods depend on.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct NodeNetwork {
+    pub(crate) pod_cidrs: Vec<IpNet>,
+    /// Internal addresses, then external ones.
+    pub(crate) addresses: Vec<IpAddr>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WireNode {
+    metadata: ObjectMeta,
+    spec: NodeSpec,
+    status: WireNodeStatus,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct WireNodeStatus {
+    addresses: Vec<NodeAddress>,
+}
+
+impl From<WireNode> for NodeView {
+    fn from(mut node: WireNode) -> Self {
+        let of_type = |kind: &'static str| {
+            let addresses = node.status.addresses.iter();
+            addresses.filter_map(move |found| (found.type_ == kind).then_some(&found.address))
+        };
+        let pod_cidrs: Vec<IpNet> = match &node.spec.pod_cidrs {
+            Some(cidrs) => parsed(cidrs),
+            None => parsed(&node.spec.pod_cidr),
+        };
+        let mut taints = node.spec.taints.iter().flatten();
+        let labels = node.metadata.labels.take();
+        Self {
+            network: NodeNetwork {
+                pod_cidrs: pod_cidrs.iter().map(IpNet::trunc).collect(),
+                addresses: parsed(of_type("InternalIP").chain(of_type("ExternalIP"))),
+            },
+            zone: labels.and_then(|mut labels| labels.remove(ZONE_LABEL)),
+            is_leaving: node.metadata.deletion_timestamp.is_some()
+                || taints.any(|taint| taint.key == SCALE_DOWN_TAINT),
+            metadata: identity(node.metadata),
+        }
+    }
+}
+
+/// An EndpointSlice.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(from = "discovery::EndpointSlice")]
+pub(crate) struct SliceView {
+    pub(crate) metadata: ObjectMeta,
+    pub(crate) service: Option<Key>,
+    pub(crate) is_headless: bool,
+    pub(crate) ports: Box<[Port]>,
+    pub(crate) endpoints: Box<[Endpoint]>,
+}
+
+client::view!(SliceView, discovery::EndpointSlice);
+
+/// An endpoint with an IP address.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoint {
+    pub(crate) address: IpAddr,
+    pub(crate) is_ready: bool,
+    pub(crate) is_serving: bool,
+    pub(crate) is_terminating: bool,
+    pub(crate) node: Option<Box<str>>,
+    pub(crate) hostname: Option<Box<str>>,
+    pub(crate) hints: Option<Box<Hints>>,
+}
+
+/// The zones and nodes whose traffic an endpoint should receive.
+#[derive(Debug, Clone)]
+pub(crate) struct Hints {
+    pub(crate) zones: Vec<String>,
+    pub(crate) nodes: Vec<String>,
+}
+
+impl SliceView {
+    /// The slices of a Service, under the text of its key.
+    pub(crate) fn by_service(informer: &Informer<Self>) -> Index<Self> {
+        informer.index("service", |slice| {
+            slice.service.iter().map(Key::to_string).collect()
+        })
+    }
+}
+
+impl From<discovery::EndpointSlice> for SliceView {
+    fn from(slice: discovery::EndpointSlice) -> Self {
+        let label = |name| slice.metadata.labels.as_ref()?.get(name);
+        let ports = slice.ports.iter().flatten().filter_map(|port| {
+            Port::parse(port.name.as_deref(), port.protocol.as_deref(), port.port?)
+        });
+        let has_addresses = slice.address_type != "FQDN";
+        let endpoints = slice.endpoints.iter().flatten().filter(|_| has_addresses);
+        Self {
+            service: label(SERVICE_LABEL).map(|name| Key::new(slice.namespace(), name)),
+            is_headless: label(HEADLESS_LABEL).is_some(),
+            ports: ports.collect(),
+            endpoints: endpoints.filter_map(Endpoint::parse).collect(),
+            metadata: identity(slice.metadata),
+        }
+    }
+}
+
+impl Endpoint {
+    fn parse(endpoint: &discovery::Endpoint) -> Option<Self> {
+        let conditions = endpoint.conditions.clone().unwrap_or_default();
+        let hints = endpoint.hints.clone().map(|hints| {
+            let zones = hints.for_zones.into_iter().flatten();
+            let nodes = hints.for_nodes.into_iter().flatten();
+            Box::new(Hints {
+                zones: zones.map(|zone| zone.name).collect(),
+                nodes: nodes.map(|node| node.name).collect(),
+            })
+        });
+        Some(Self {
+            address: endpoint.addresses.first()?.parse().ok()?,
+            is_ready: conditions.ready.unwrap_or(true),
+            is_serving: conditions.serving.unwrap_or(true),
+            is_terminating: conditions.terminating.unwrap_or(false),
+            node: endpoint.node_name.as_deref().map(Box::from),
+            hostname: endpoint.hostname.as_deref().map(Box::from),
+            hints,
+        })
+    }
+}
