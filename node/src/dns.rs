@@ -1,0 +1,87 @@
+//! Cluster DNS. Every agent answers on the address of the Service `kube-dns` itself, so a query
+//! never leaves its node and needs neither NAT nor a conntrack entry.
+//!
+//! - `zone`: the cluster's names; `answer`: from a question to records; `message`: the wire format
+//! - `resolver`: joins those with `forward`, which asks other servers through the `cache`
+//! - `sync`: keeps the zone current; `copy`: state for a restart without the API
+//! - `address`: the address on `lo` and its rules; `server`: UDP and TCP
+
+mod address;
+mod answer;
+mod cache;
+mod copy;
+mod forward;
+mod message;
+mod resolver;
+mod server;
+mod sync;
+mod zone;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use client::{Key, View};
+use k8s_openapi::api::core::v1::Service;
+use tokio::sync::watch;
+
+use self::resolver::Resolver;
+use crate::context::Context;
+use crate::network::views::cluster_ips;
+
+pub(crate) const PORT: u16 = 53;
+
+/// The Service whose addresses pods use as name servers.
+pub(crate) fn service_key() -> Key {
+    Key::new("kube-system", "kube-dns")
+}
+
+/// Starts cluster DNS, or gives up the address of an earlier run if it is switched off.
+pub(crate) fn start(ctx: &Context) {
+    let addresses = service_addresses(ctx);
+    let saving = copy::save_addresses(ctx.clone(), addresses.clone());
+    ctx.spawn("dns address copy", saving);
+    if !ctx.config.dns {
+        return ctx.spawn("dns removal", address::release(ctx.clone(), addresses));
+    }
+    match Resolver::new(ctx) {
+        Ok(resolver) => {
+            let resolver = Arc::new(resolver);
+            ctx.spawn("dns zone", sync::run(ctx.clone(), resolver.zone.clone()));
+            ctx.spawn("dns server", server::run(ctx.clone(), addresses, resolver));
+        }
+        Err(error) => ctx.tasks.fail(error),
+    }
+}
+
+/// The name servers of `ClusterFirst` pods; empty until they are known.
+pub(crate) fn cluster_dns(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
+    if ctx.config.cluster_dns.is_empty() {
+        return service_addresses(ctx);
+    }
+    let (sender, receiver) = watch::channel(ctx.config.cluster_dns.clone());
+    // Receivers take a dropped sender for the agent's end.
+    ctx.spawn("dns addresses", async move { sender.closed().await });
+    receiver
+}
+
+/// The last known addresses of `kube-dns`. They outlast the Service: running pods have them in
+/// their `resolv.conf`.
+fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
+    let (sender, receiver) = watch::channel(Vec::new());
+    let (context, key) = (ctx.clone(), service_key());
+    ctx.spawn("dns addresses", async move {
+        if let Some(saved) = copy::load(&context, copy::ADDRESSES).await {
+            sender.send_replace(saved);
+        }
+        let (services, updates) = (context.informers.of::<Service>(), sender.clone());
+        let _subscription = services.on_change(move |_, new| {
+            let dns = new.filter(|it| it.name() == &*key.name && it.namespace() == &*key.namespace);
+            let addresses = dns.map(|service| cluster_ips(service)).unwrap_or_default();
+            if !addresses.is_empty() && *updates.borrow() != addresses {
+                updates.send_replace(addresses);
+            }
+        });
+        sender.closed().await;
+    });
+    receiver
+}

@@ -1,0 +1,96 @@
+//! Makes the addresses of `kube-dns` local to the node. They stay at exit, and with them a rule
+//! that drops "port unreachable", so that resolvers retry while the agent restarts.
+
+use std::io;
+use std::net::IpAddr;
+
+use tokio::sync::watch;
+
+use super::PORT;
+use crate::context::Context;
+use crate::network::Family;
+use crate::network::netlink::{self, LOOPBACK};
+use crate::network::nft::Table;
+
+const TABLE: Table = Table {
+    family: None,
+    name: "trireme-dns",
+    sentinel: "output",
+};
+
+/// What has been configured in the kernel.
+#[derive(Default)]
+pub(super) struct LocalAddresses {
+    addresses: Vec<IpAddr>,
+    rules: String,
+}
+
+impl LocalAddresses {
+    /// Adds what is missing, and removes the addresses of earlier calls that are not `wanted`.
+    pub(super) async fn ensure(&mut self, ctx: &Context, wanted: &[IpAddr]) -> io::Result<()> {
+        (TABLE.ensure(&ctx.tasks, &mut self.rules, rules(wanted))).await?;
+        set_on_loopback(&self.addresses, wanted).await?;
+        self.addresses = wanted.to_vec();
+        Ok(())
+    }
+}
+
+/// Undoes an earlier run, so that the addresses lead to the Service's endpoints.
+pub(super) async fn release(ctx: Context, mut addresses: watch::Receiver<Vec<IpAddr>>) {
+    let release = async {
+        if TABLE.is_loaded(&ctx.tasks).await? {
+            let known = addresses.wait_for(|known| !known.is_empty()).await;
+            let known = known.map(|known| known.clone()).map_err(io::Error::other)?;
+            set_on_loopback(&known, &[]).await?;
+        }
+        TABLE.remove(&ctx.tasks).await
+    };
+    if let Err(error) = release.await {
+        tracing::warn!(%error, "cannot release the cluster DNS address");
+    }
+}
+
+async fn set_on_loopback(previous: &[IpAddr], wanted: &[IpAddr]) -> io::Result<()> {
+    netlink::connected(|handle| async move {
+        let mut missing = wanted.to_vec();
+        for (address, message) in netlink::addresses(&handle).await? {
+            if message.header.index != LOOPBACK {
+                continue;
+            }
+            missing.retain(|wanted| *wanted != address);
+            if previous.contains(&address) && !wanted.contains(&address) {
+                let request = handle.address().del(message);
+                request.execute().await.map_err(netlink::error)?;
+            }
+        }
+        for address in missing {
+            netlink::add_address(&handle, LOOPBACK, address).await?;
+        }
+        Ok(())
+    })
+    .await
+}
+
+fn rules(addresses: &[IpAddr]) -> String {
+    let (mut queries, mut responses) = (String::new(), String::new());
+    for address in addresses {
+        let ip = Family::of(*address);
+        let icmp = if address.is_ipv4() { "icmp" } else { "icmpv6" };
+        let transport = "meta l4proto { tcp, udp } th";
+        queries += &format!("{ip} daddr {address} {transport} dport {PORT} notrack\n");
+        responses += &format!(
+            "{ip} saddr {address} {transport} sport {PORT} notrack
+            {ip} saddr {address} {icmp} type destination-unreachable drop\n"
+        );
+    }
+    format!(
+        "chain prerouting {{
+            type filter hook prerouting priority -300
+            {queries}
+        }}
+        chain output {{
+            type filter hook output priority -300
+            {queries}{responses}
+        }}\n"
+    )
+}

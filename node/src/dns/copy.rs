@@ -1,0 +1,51 @@
+//! Copies of the DNS state in the run directory, which serve a restart without the API.
+
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+
+use seams::{Disk, RealDisk};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::sync::watch;
+
+use crate::context::Context;
+use crate::network::retry;
+
+/// File names carry the version of their format.
+pub(super) const ADDRESSES: &str = "dns-addresses.v1.json";
+pub(super) const ZONE: &str = "dns-zone.v1.json";
+
+/// Returns `None`, for "not known yet", if there is no readable copy.
+pub(super) async fn load<T>(ctx: &Context, name: &str) -> Option<T>
+where
+    T: DeserializeOwned + Send + 'static,
+{
+    let path = ctx.config.run_dir.join(name);
+    let read = move || io::Result::Ok(serde_json::from_slice(&std::fs::read(path)?)?);
+    match ctx.tasks.blocking(read).await {
+        Ok(value) => Some(value),
+        Err(error) if error.kind() == ErrorKind::NotFound => None,
+        Err(error) => {
+            tracing::warn!(%error, file = name, "cannot read the saved DNS state");
+            None
+        }
+    }
+}
+
+/// Saves what `snapshot` returns, retrying until it succeeds.
+pub(super) async fn save<T>(ctx: &Context, name: &str, snapshot: impl Fn() -> T)
+where
+    T: Serialize + Send + 'static,
+{
+    retry(ctx, "save the DNS state", || {
+        let (path, value) = (ctx.config.run_dir.join(name), snapshot());
+        (ctx.tasks).blocking(move || RealDisk.write_atomic(&path, &serde_json::to_vec(&value)?))
+    })
+    .await;
+}
+
+pub(super) async fn save_addresses(ctx: Context, mut addresses: watch::Receiver<Vec<IpAddr>>) {
+    while addresses.changed().await.is_ok() {
+        save(&ctx, ADDRESSES, || addresses.borrow().clone()).await;
+    }
+}
