@@ -4,6 +4,7 @@
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
+//! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
 //!
 //! It leaves choosing the node to `scheduler`.
 #![allow(
@@ -15,8 +16,11 @@ pub mod announcer;
 mod conditions;
 pub mod config;
 mod context;
+mod dns;
 pub mod hollow;
+mod network;
 mod paths;
 mod pod_table;
+mod proxy;
 mod runtime;
 mod spec;

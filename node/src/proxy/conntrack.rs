@@ -1,0 +1,199 @@
+//! Connection tracking: its settings, and the deletion of stale UDP flows.
+//!
+//! A UDP flow keeps its translation for as long as the client sends, even if the endpoint is gone
+//! or the flow began before the Service existed. Flows to serving endpoints are never deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, ErrorKind};
+use std::net::{IpAddr, SocketAddr};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use netlink_packet_core::ParseableParametrized;
+use netlink_packet_netfilter::conntrack::{
+    self as wire, ConntrackAttribute, ConntrackMessage, IPTuple, ProtoTuple, Tuple,
+};
+use seams::{Tasks, lock};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::service::{Endpoints, Frontend};
+use crate::context::Context;
+use crate::network::netfilter::{Netfilter, Request};
+use crate::network::views::Protocol;
+use crate::network::{self, Family, netlink, sysctl};
+
+/// `IPCTNL_MSG_CT_GET` and `IPCTNL_MSG_CT_DELETE`.
+const GET: u16 = (1 << 8) | 1;
+const DELETE: u16 = (1 << 8) | 2;
+
+/// The pause between passes, each of which reads the whole conntrack table.
+const MIN_INTERVAL: Duration = Duration::from_millis(250);
+
+/// The serving endpoints of UDP frontends.
+type Serving = BTreeMap<Frontend, Endpoints>;
+
+/// Applies kube-proxy's table size and timeouts. Packets outside the TCP window are translated
+/// too; untranslated, they would make the client reset the connection.
+pub(super) async fn tune(tasks: &Tasks) {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+    let entries = (cores * 32_768).max(131_072);
+    let name = |setting| format!("netfilter/nf_conntrack_{setting}");
+    // The size is global, and read-only outside the initial network namespace.
+    if let Err(error) = sysctl::update(tasks, &name("max"), move |now| now.max(entries)).await {
+        tracing::debug!(%error, "cannot enlarge the conntrack table");
+    }
+    for (setting, value) in [
+        ("tcp_timeout_established", 86_400),
+        ("tcp_timeout_close_wait", 3_600),
+        ("tcp_be_liberal", 1),
+    ] {
+        if let Err(error) = sysctl::update(tasks, &name(setting), move |_| value).await {
+            tracing::warn!(%error, "cannot configure connection tracking");
+        }
+    }
+}
+
+/// Deletes stale flows in the background, so that a large table delays no rule update.
+#[derive(Clone, Default)]
+pub(super) struct Cleaner {
+    pending: Arc<Mutex<Serving>>,
+    added: Arc<Notify>,
+}
+
+impl Cleaner {
+    pub(super) fn start(ctx: &Context) -> Self {
+        let cleaner = Self::default();
+        ctx.spawn("conntrack clean-up", cleaner.clone().run(ctx.clone()));
+        cleaner
+    }
+
+    pub(super) fn clean(&self, changed: Serving) {
+        if !changed.is_empty() {
+            lock(&self.pending).extend(changed);
+            self.added.notify_one();
+        }
+    }
+
+    async fn run(self, ctx: Context) {
+        let mut backoff = network::backoff();
+        loop {
+            self.added.notified().await;
+            let serving = std::mem::take(&mut *lock(&self.pending));
+            let Err(error) = pass(&ctx.tasks, serving.clone()).await else {
+                backoff.reset();
+                sleep(MIN_INTERVAL).await;
+                continue;
+            };
+            tracing::warn!(%error, "cannot delete stale UDP flows");
+            for (frontend, endpoints) in serving {
+                lock(&self.pending).entry(frontend).or_insert(endpoints);
+            }
+            self.added.notify_one();
+            sleep(backoff.next(&*ctx.seams.rng)).await;
+        }
+    }
+}
+
+async fn pass(tasks: &Tasks, serving: Serving) -> io::Result<()> {
+    let local = netlink::connected(|handle| async move { netlink::addresses(&handle).await });
+    let local = local.await?.into_iter().map(|(address, _)| address);
+    let local = local.filter(|address| !address.is_loopback()).collect();
+    tasks.blocking(move || delete_stale(&serving, &local)).await
+}
+
+fn delete_stale(serving: &Serving, node_addresses: &BTreeSet<IpAddr>) -> io::Result<()> {
+    let (reader, writer) = (Netfilter::open()?, Netfilter::open()?);
+    let families: BTreeSet<_> = serving.keys().map(|it| Family::of(it.address)).collect();
+    let mut failure = None;
+    for family in families {
+        let delete_if_stale = |entry: &[u8]| {
+            let Some((original, reply)) = tuples(entry)? else {
+                return Ok(());
+            };
+            let flow = udp_addresses(&original).zip(udp_addresses(&reply));
+            let Some(((_, destination), (endpoint, _))) = flow else {
+                return Ok(());
+            };
+            if !is_stale(serving, node_addresses, destination, endpoint) {
+                return Ok(());
+            }
+            let key = ConntrackMessage::Delete(vec![ConntrackAttribute::CtaTupleOrig(original)]);
+            match writer.change(Request(DELETE, Some(family)), &key) {
+                Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+                result => result,
+            }
+        };
+        let all = ConntrackMessage::Get(Vec::new());
+        reader.dump(Request(GET, Some(family)), &all, |entry| {
+            failure = delete_if_stale(entry).err().or(failure.take());
+        })?;
+    }
+    failure.map_or(Ok(()), Err)
+}
+
+/// Whether a flow to `destination`, which `endpoint` answers, belongs to one of the frontends and
+/// leads to none of its serving endpoints.
+pub(super) fn is_stale(
+    serving: &Serving,
+    node_addresses: &BTreeSet<IpAddr>,
+    destination: SocketAddr,
+    endpoint: SocketAddr,
+) -> bool {
+    let at = |address| {
+        serving.get(&Frontend {
+            address,
+            protocol: Protocol::Udp,
+            port: destination.port(),
+        })
+    };
+    let address = destination.ip();
+    let node_port = || at(Family::of(address).unspecified());
+    let endpoints =
+        at(address).or_else(|| node_port().filter(|_| node_addresses.contains(&address)));
+    endpoints.is_some_and(|endpoints| endpoints.binary_search(&endpoint).is_err())
+}
+
+/// The original and the reply tuple of an entry.
+fn tuples(entry: &[u8]) -> io::Result<Option<(Vec<Tuple>, Vec<Tuple>)>> {
+    let message = ConntrackMessage::parse_with_param(entry, 0);
+    let message = message.map_err(|error| io::Error::other(error.to_string()))?;
+    let (mut original, mut reply) = (None, None);
+    if let ConntrackMessage::New(attributes) = message {
+        for attribute in attributes {
+            match attribute {
+                ConntrackAttribute::CtaTupleOrig(tuple) => original = Some(tuple),
+                ConntrackAttribute::CtaTupleReply(tuple) => reply = Some(tuple),
+                _ => {}
+            }
+        }
+    }
+    Ok(original.zip(reply))
+}
+
+/// The source and the destination of a UDP tuple.
+fn udp_addresses(tuple: &[Tuple]) -> Option<(SocketAddr, SocketAddr)> {
+    let (mut source, mut destination) = ((None, 0), (None, 0));
+    for part in tuple {
+        match part {
+            Tuple::Ip(fields) => fields.iter().for_each(|field| match field {
+                IPTuple::SourceAddress(address) => source.0 = Some(*address),
+                IPTuple::DestinationAddress(address) => destination.0 = Some(*address),
+                _ => {}
+            }),
+            Tuple::Proto(fields)
+                if !fields.contains(&ProtoTuple::Protocol(wire::Protocol::Udp)) =>
+            {
+                return None;
+            }
+            Tuple::Proto(fields) => fields.iter().for_each(|field| match field {
+                ProtoTuple::SourcePort(port) => source.1 = *port,
+                ProtoTuple::DestinationPort(port) => destination.1 = *port,
+                _ => {}
+            }),
+            _ => {}
+        }
+    }
+    let address = |(address, port): (Option<IpAddr>, u16)| Some(SocketAddr::new(address?, port));
+    address(source).zip(address(destination))
+}

@@ -1,0 +1,202 @@
+//! The HTTP checks that load balancers and tools expect of kube-proxy: `/healthz` and `/livez` on
+//! port 10256, `/proxyMode` on loopback port 10249, and the Services' health check node ports.
+
+use std::collections::HashMap;
+use std::convert::Infallible;
+use std::io;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use client::{Informer, Key};
+use http::header::{CONTENT_TYPE, X_CONTENT_TYPE_OPTIONS};
+use http::{HeaderValue, Response, StatusCode};
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use jiff::Timestamp;
+use seams::lock;
+use serde_json::{Value, json};
+use socket2::{Domain, Socket, Type};
+use tokio::net::TcpListener;
+use tokio::time::{Instant, timeout};
+use tokio_util::sync::DropGuard;
+
+use crate::context::Context;
+use crate::network::views::NodeView;
+use crate::network::{listener, retry};
+
+const HEALTH_PORT: u16 = 10256;
+const STATUS_PORT: u16 = 10249;
+
+/// The proxy is unhealthy once its updates have failed for this long.
+const FAILURE_TOLERANCE: Duration = Duration::from_secs(60);
+const CONNECTION_DEADLINE: Duration = Duration::from_secs(10);
+const MAX_CONNECTIONS: usize = 64;
+
+#[derive(Default)]
+struct Status {
+    last_success: Option<Timestamp>,
+    failing_since: Option<Instant>,
+}
+
+impl Status {
+    fn is_healthy(&self) -> bool {
+        (self.failing_since).is_none_or(|since| since.elapsed() < FAILURE_TOLERANCE)
+    }
+}
+
+/// The listener of a health check node port; it closes when this is dropped.
+struct ServiceCheck {
+    port: u16,
+    local_endpoints: Arc<AtomicUsize>,
+    _listener: DropGuard,
+}
+
+pub(super) struct Health {
+    ctx: Context,
+    status: Arc<Mutex<Status>>,
+    services: HashMap<Key, ServiceCheck>,
+}
+
+impl Health {
+    pub(super) fn start(ctx: &Context, nodes: Informer<NodeView>) -> Self {
+        let status = Arc::<Mutex<Status>>::default();
+        let (shared, context) = (status.clone(), ctx.clone());
+        let health = move |path: &str| {
+            let status = lock(&shared);
+            let mut is_ok = status.is_healthy();
+            let mut body = json!({
+                "lastUpdated": status.last_success.unwrap_or_default().to_string(),
+                "currentTime": context.now().to_string(),
+                "healthy": is_ok,
+            });
+            match path {
+                "/livez" => {}
+                "/healthz" => {
+                    let node = nodes.get("", &context.config.name);
+                    let is_eligible = !node.is_some_and(|node| node.is_leaving);
+                    body["nodeEligible"] = is_eligible.into();
+                    is_ok &= is_eligible;
+                }
+                _ => return text(StatusCode::NOT_FOUND, "not found"),
+            }
+            verdict(is_ok, &body)
+        };
+        ctx.spawn("proxy health", serve(ctx.clone(), any(HEALTH_PORT), health));
+        let mode = |path: &str| match path {
+            "/proxyMode" => text(StatusCode::OK, "nftables"),
+            "/healthz" => text(StatusCode::OK, "ok"),
+            _ => text(StatusCode::NOT_FOUND, "not found"),
+        };
+        let loopback = (Ipv4Addr::LOCALHOST, STATUS_PORT).into();
+        ctx.spawn("proxy status", serve(ctx.clone(), loopback, mode));
+        Self {
+            ctx: ctx.clone(),
+            status,
+            services: HashMap::new(),
+        }
+    }
+
+    pub(super) fn record_sync(&self, has_succeeded: bool) {
+        let mut status = lock(&self.status);
+        if has_succeeded {
+            status.last_success = Some(self.ctx.now());
+            status.failing_since = None;
+        } else {
+            status.failing_since.get_or_insert_with(Instant::now);
+        }
+    }
+
+    /// Sets a Service's health check node port and its number of ready local endpoints.
+    pub(super) fn set_service(&mut self, key: &Key, check: Option<(u16, usize)>) {
+        let known = self.services.remove(key);
+        let Some((port, count)) = check else { return };
+        let known = known.filter(|known| known.port == port);
+        let check = known.unwrap_or_else(|| self.listen(key.clone(), port, count));
+        check.local_endpoints.store(count, Ordering::Relaxed);
+        self.services.insert(key.clone(), check);
+    }
+
+    fn listen(&self, key: Key, port: u16, count: usize) -> ServiceCheck {
+        let local_endpoints = Arc::new(AtomicUsize::new(count));
+        let (count, status) = (local_endpoints.clone(), self.status.clone());
+        let respond = move |_: &str| {
+            let (count, is_healthy) = (count.load(Ordering::Relaxed), lock(&status).is_healthy());
+            let body = json!({
+                "service": { "namespace": &*key.namespace, "name": &*key.name },
+                "localEndpoints": count,
+                "serviceProxyHealthy": is_healthy,
+            });
+            let mut response = verdict(count > 0 && is_healthy, &body);
+            (response.headers_mut()).insert("x-load-balancing-endpoint-weight", count.into());
+            response
+        };
+        let stop = self.ctx.tasks.token().child_token();
+        let serving = serve(self.ctx.clone(), any(port), respond);
+        let serving = stop.clone().run_until_cancelled_owned(serving);
+        self.ctx.tasks.spawn("health check node port", serving);
+        ServiceCheck {
+            port,
+            local_endpoints,
+            _listener: stop.drop_guard(),
+        }
+    }
+}
+
+fn text(status: StatusCode, body: &str) -> Response<String> {
+    let mut response = Response::new(body.to_owned());
+    *response.status_mut() = status;
+    response
+}
+
+fn verdict(is_ok: bool, body: &Value) -> Response<String> {
+    let status = match is_ok {
+        true => StatusCode::OK,
+        false => StatusCode::SERVICE_UNAVAILABLE,
+    };
+    let mut response = text(status, &body.to_string());
+    let headers = response.headers_mut();
+    headers.insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    response
+}
+
+/// A port on all addresses of both families.
+fn any(port: u16) -> SocketAddr {
+    (Ipv6Addr::UNSPECIFIED, port).into()
+}
+
+async fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    if address.is_ipv4() {
+        return TcpListener::bind(address).await;
+    }
+    let Ok(socket) = Socket::new(Domain::IPV6, Type::STREAM.nonblocking(), None) else {
+        // The kernel has no IPv6.
+        return TcpListener::bind((Ipv4Addr::UNSPECIFIED, address.port())).await;
+    };
+    socket.set_only_v6(false)?;
+    socket.set_reuse_address(true)?;
+    socket.bind(&address.into())?;
+    socket.listen(128)?;
+    TcpListener::from_std(socket.into())
+}
+
+/// Answers one request per connection with what `respond` makes of its path.
+async fn serve(ctx: Context, address: SocketAddr, respond: impl Fn(&str) -> Response<String>) {
+    let action = format!("listen for health checks on port {}", address.port());
+    let socket = retry(&ctx, &action, || bind(address)).await;
+    let respond = &respond;
+    listener::serve(&socket, MAX_CONNECTIONS, |stream| async move {
+        let service = service_fn(|request| {
+            std::future::ready(Ok::<_, Infallible>(respond(request.uri().path())))
+        });
+        let connection = http1::Builder::new()
+            .keep_alive(false)
+            .serve_connection(TokioIo::new(stream), service);
+        // A client that fails or stalls harms only itself.
+        let _ = timeout(CONNECTION_DEADLINE, connection).await;
+    })
+    .await;
+}
