@@ -1,0 +1,179 @@
+//! Rotates the logs of running containers: rename, `ReopenContainerLog`, remove the oldest copies.
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::View;
+use futures::StreamExt;
+use jiff::Timestamp;
+use rustix::fs::{CWD, RenameFlags, renameat_with};
+use seams::Tasks;
+use tokio::time::{sleep, timeout};
+
+use super::files::{if_exists, rotated_files};
+use crate::config::Config;
+use crate::context::Context;
+use crate::pod_table::PodTable;
+use crate::runtime::{Runtime, cri, labels};
+
+/// The kubelet's `containerLogMonitorInterval`.
+const CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// Short, because a hung container delays the next check of all others.
+const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const CONCURRENT_ROTATIONS: usize = 8;
+
+/// Keeps logs within `log_max_bytes` and `log_max_files` until the agent stops.
+pub(crate) fn start_rotation(ctx: &Context, runtime: Arc<dyn Runtime>, pods: PodTable) {
+    let owner = ctx.clone();
+    ctx.spawn("log-rotation", async move {
+        loop {
+            sleep(owner.seams.clock.until_tick(CHECK_INTERVAL)).await;
+            rotate_all(&owner, &*runtime, &pods).await;
+        }
+    });
+}
+
+async fn rotate_all(ctx: &Context, runtime: &dyn Runtime, pods: &PodTable) {
+    let containers = match runtime.list_containers(None).await {
+        Ok(containers) => containers,
+        Err(error) => return tracing::debug!(%error, "cannot list containers to rotate logs"),
+    };
+    let pods = pods.list();
+    let log_of = |container: cri::Container| {
+        let uid = container.labels.get(labels::POD_UID)?;
+        let pod = &pods.iter().find(|entry| entry.pod.uid() == uid)?.pod;
+        let run = container.metadata.as_ref()?;
+        let log = ctx.config.container_log(pod, &run.name, run.attempt);
+        let is_running = container.state() == cri::ContainerState::ContainerRunning;
+        is_running.then_some((container.id, log))
+    };
+    let logs: Vec<(String, PathBuf)> = containers.into_iter().filter_map(log_of).collect();
+    let rotate_one = |(id, log): (String, PathBuf)| async move {
+        let reopen = async {
+            let reopened = timeout(REOPEN_TIMEOUT, runtime.reopen_container_log(&id)).await?;
+            reopened.map_err(io::Error::other)
+        };
+        if let Err(error) = rotate(&ctx.tasks, &ctx.config, &log, ctx.now(), reopen).await {
+            tracing::warn!(%error, ?log, "cannot rotate a container log");
+        }
+    };
+    let logs = futures::stream::iter(logs);
+    logs.for_each_concurrent(CONCURRENT_ROTATIONS, rotate_one)
+        .await;
+}
+
+/// Rotates one log if it has reached the size limit.
+async fn rotate(
+    tasks: &Tasks,
+    config: &Config,
+    log: &Path,
+    now: Timestamp,
+    reopen: impl Future<Output = io::Result<()>>,
+) -> io::Result<()> {
+    let rotated = PathBuf::from(format!(
+        "{}.{}",
+        log.display(),
+        now.strftime("%Y%m%d-%H%M%S")
+    ));
+    let paths = || (log.to_path_buf(), rotated.clone());
+    let (max_bytes, max_files) = (config.log_max_bytes, config.log_max_files);
+
+    let (from, to) = paths();
+    let step = move || rename_if_full(&from, &to, max_bytes);
+    if !tasks.blocking(step).await? {
+        return Ok(());
+    }
+    let reopened = reopen.await;
+    let (log, rotated) = paths();
+    let step = move || match reopened {
+        Ok(()) => remove_oldest(&log, max_files),
+        Err(error) => {
+            // The runtime still writes to the old file, unless it has created the new one.
+            let _ = rename_new(&rotated, &log);
+            Err(error)
+        }
+    };
+    tasks.blocking(step).await
+}
+
+/// Returns whether the runtime must reopen the log. That includes a missing log: it was deleted, or
+/// the agent stopped in the middle of a rotation.
+fn rename_if_full(log: &Path, rotated: &Path, max_bytes: u64) -> io::Result<bool> {
+    match if_exists(fs::metadata(log))? {
+        Some(metadata) if metadata.len() < max_bytes => Ok(false),
+        Some(_) => rename_new(log, rotated).map(|()| true),
+        None => Ok(true),
+    }
+}
+
+/// Renames without replacing a file.
+fn rename_new(from: &Path, to: &Path) -> io::Result<()> {
+    Ok(renameat_with(CWD, from, CWD, to, RenameFlags::NOREPLACE)?)
+}
+
+/// `max_files` includes the current file.
+fn remove_oldest(log: &Path, max_files: u32) -> io::Result<()> {
+    let kept = max_files.saturating_sub(1) as usize;
+    for file in rotated_files(log)?.iter().rev().skip(kept) {
+        if_exists(fs::remove_file(file))?;
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    async fn rotate_at(log: &Path, second: i64, can_reopen: bool) -> io::Result<()> {
+        let mut config = Config::new("node");
+        (config.log_max_bytes, config.log_max_files) = (4, 3);
+        let reopen = async {
+            match can_reopen {
+                true => fs::write(log, ""),
+                false => Err(io::Error::other("the runtime is down")),
+            }
+        };
+        let now = Timestamp::from_second(second).unwrap();
+        rotate(&seams::Seams::real().tasks(), &config, log, now, reopen).await
+    }
+
+    /// The rotated files, oldest first, and then the current one.
+    fn contents(log: &Path) -> Vec<String> {
+        let files = rotated_files(log).unwrap().into_iter().chain([log.into()]);
+        files
+            .map(|path| fs::read_to_string(path).unwrap())
+            .collect()
+    }
+
+    #[tokio::test]
+    async fn full_logs_are_rotated_and_the_newest_copies_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("0.log");
+        for (second, text) in (0..).zip(["1111", "2222", "3333", "444"]) {
+            fs::write(&log, text).unwrap();
+            rotate_at(&log, second, true).await.unwrap();
+        }
+        assert_eq!(contents(&log), ["2222", "3333", "444"]);
+        assert!(dir.path().join("0.log.19700101-000002").exists());
+    }
+
+    #[tokio::test]
+    async fn a_failed_reopen_restores_the_log() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("0.log");
+        fs::write(&log, "1111").unwrap();
+        rotate_at(&log, 0, false).await.unwrap_err();
+        assert_eq!(contents(&log), ["1111"]);
+    }
+
+    #[tokio::test]
+    async fn a_missing_log_is_reopened() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("0.log");
+        rotate_at(&log, 0, true).await.unwrap();
+        assert_eq!(contents(&log), [""]);
+    }
+}
