@@ -1,6 +1,7 @@
 //! The node agent: the work of kubelet, kube-proxy and cluster DNS in one process.
 //!
 //! - [`config`]: the settings of a real node.
+//! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
@@ -18,9 +19,11 @@ pub mod config;
 mod context;
 mod dns;
 pub mod hollow;
+mod logs;
 mod network;
 mod paths;
 mod pod_table;
 mod proxy;
 mod runtime;
+mod server;
 mod spec;

@@ -1,0 +1,260 @@
+//! Authentication by client certificate or TokenReview, and authorization by SubjectAccessReview.
+//! There is no anonymous access. Cache lifetimes are the kubelet's defaults.
+
+use std::sync::Mutex;
+use std::time::Duration;
+
+use client::lru::Lru;
+use http::header::AUTHORIZATION;
+use http::{HeaderMap, StatusCode};
+use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
+use k8s_openapi::api::authorization::v1::{
+    ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
+};
+use kube::Api;
+use kube::api::PostParams;
+use ring::digest::{SHA256, digest};
+use rustls_pki_types::CertificateDer;
+use seams::lock;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
+
+use super::response::{HttpError, Result};
+use super::route::Route;
+use crate::context::Context;
+
+pub(super) const AUTHENTICATED_TTL: Duration = Duration::from_secs(120);
+pub(super) const AUTHORIZED_TTL: Duration = Duration::from_secs(300);
+pub(super) const REJECTED_TTL: Duration = Duration::from_secs(30);
+const CACHE_ENTRIES: usize = 1024;
+/// Per kind of review, so that a flood of bad tokens cannot delay clients with certificates.
+const CONCURRENT_REVIEWS: usize = 8;
+/// Includes the wait for a turn.
+const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The identity in a verified client certificate.
+pub(super) struct ClientCertificate {
+    user: UserInfo,
+    /// In Unix seconds. A connection may outlive its certificate.
+    not_after: i64,
+}
+
+impl ClientCertificate {
+    /// `None` if the certificate has no common name.
+    pub(super) fn parse(der: &CertificateDer<'_>) -> Option<Self> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
+        let subject = certificate.subject();
+        let name = subject.iter_common_name().last()?.as_str().ok();
+        let organizations = subject.iter_organization();
+        let groups = organizations.filter_map(|group| group.as_str().ok());
+        let groups = groups.chain(["system:authenticated"]).map(String::from);
+        Some(Self {
+            user: UserInfo {
+                username: Some(name.filter(|name| !name.is_empty())?.into()),
+                groups: Some(groups.collect()),
+                ..Default::default()
+            },
+            not_after: certificate.validity().not_after.timestamp(),
+        })
+    }
+}
+
+pub(super) struct Auth {
+    ctx: Context,
+    tokens: ReviewCache<UserInfo>,
+    decisions: ReviewCache<()>,
+}
+
+impl Auth {
+    pub(super) fn new(ctx: &Context) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            tokens: ReviewCache::new(AUTHENTICATED_TTL),
+            decisions: ReviewCache::new(AUTHORIZED_TTL),
+        }
+    }
+
+    pub(super) async fn authenticate(
+        &self,
+        certificate: Option<&ClientCertificate>,
+        headers: &HeaderMap,
+    ) -> Result<UserInfo> {
+        let now = self.ctx.now().as_second();
+        if let Some(certificate) = certificate.filter(|one| now <= one.not_after) {
+            return Ok(certificate.user.clone());
+        }
+        let unauthorized = || HttpError::new(StatusCode::UNAUTHORIZED, "Unauthorized");
+        let token = bearer_token(headers).ok_or_else(unauthorized)?;
+        let user = self.tokens.get(token, self.review_token(token)).await;
+        let user = user.map_err(|error| {
+            tracing::warn!(error, "TokenReview failed");
+            HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Authentication error")
+        })?;
+        user.ok_or_else(unauthorized)
+    }
+
+    async fn review_token(&self, token: &str) -> kube::Result<Option<UserInfo>> {
+        let review = TokenReview {
+            spec: TokenReviewSpec {
+                token: token.into(),
+                audiences: None,
+            },
+            ..Default::default()
+        };
+        let reviews: Api<TokenReview> = Api::all(self.ctx.client.clone());
+        let status = reviews
+            .create(&PostParams::default(), &review)
+            .await?
+            .status;
+        let status = status.filter(|status| status.authenticated == Some(true));
+        Ok(status.and_then(|status| status.user))
+    }
+
+    pub(super) async fn authorize(&self, user: &UserInfo, route: &Route) -> Result<()> {
+        let (verb, subresources) = (route.verb(), route.subresources());
+        let name = user.username.as_deref().unwrap_or_default();
+        let request = || format!("user={name}, verb={verb}, resource=nodes");
+        for subresource in subresources {
+            let spec = access_spec(user, verb, &self.ctx.config.name, subresource);
+            let key = serde_json::to_string(&spec).map_err(HttpError::internal)?;
+            let decision = self.decisions.get(&key, self.review_access(spec)).await;
+            let decision = decision.map_err(|error| {
+                tracing::warn!(error, "SubjectAccessReview failed");
+                let request = request();
+                HttpError::internal(format!(
+                    "Authorization error ({request}, subresource={subresource})"
+                ))
+            })?;
+            if decision.is_some() {
+                return Ok(());
+            }
+        }
+        let (request, subresources) = (request(), subresources.join(" "));
+        let message = format!("Forbidden ({request}, subresource(s)=[{subresources}])\n");
+        Err(HttpError::new(StatusCode::FORBIDDEN, message))
+    }
+
+    async fn review_access(&self, spec: SubjectAccessReviewSpec) -> kube::Result<Option<()>> {
+        let review = SubjectAccessReview {
+            spec,
+            ..Default::default()
+        };
+        let reviews: Api<SubjectAccessReview> = Api::all(self.ctx.client.clone());
+        let status = reviews
+            .create(&PostParams::default(), &review)
+            .await?
+            .status;
+        Ok(status.is_some_and(|status| status.allowed).then_some(()))
+    }
+}
+
+fn bearer_token(headers: &HeaderMap) -> Option<&str> {
+    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
+    let token = token.trim();
+    (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
+}
+
+fn access_spec(
+    user: &UserInfo,
+    verb: &str,
+    node: &str,
+    subresource: &str,
+) -> SubjectAccessReviewSpec {
+    SubjectAccessReviewSpec {
+        user: user.username.clone(),
+        uid: user.uid.clone(),
+        groups: user.groups.clone(),
+        extra: user.extra.clone(),
+        resource_attributes: Some(ResourceAttributes {
+            verb: Some(verb.into()),
+            version: Some("v1".into()),
+            resource: Some("nodes".into()),
+            subresource: Some(subresource.into()),
+            name: Some(node.into()),
+            ..Default::default()
+        }),
+        non_resource_attributes: None,
+    }
+}
+
+/// Results of reviews, `None` for a rejection. Failed reviews are not cached. Keys are hashed, so
+/// they have a fixed size and no token is kept.
+struct ReviewCache<T> {
+    accepted_ttl: Duration,
+    entries: Mutex<Lru<Vec<u8>, Entry<T>>>,
+    turns: Semaphore,
+}
+
+struct Entry<T> {
+    result: Option<T>,
+    expires: Instant,
+}
+
+impl<T: Clone> ReviewCache<T> {
+    fn new(accepted_ttl: Duration) -> Self {
+        Self {
+            accepted_ttl,
+            entries: Mutex::new(Lru::new(CACHE_ENTRIES)),
+            turns: Semaphore::new(CONCURRENT_REVIEWS),
+        }
+    }
+
+    /// The cached result, or else that of `review`.
+    async fn get(
+        &self,
+        key: &str,
+        review: impl Future<Output = kube::Result<Option<T>>>,
+    ) -> std::result::Result<Option<T>, String> {
+        let key = digest(&SHA256, key.as_bytes()).as_ref().to_vec();
+        if let Some(result) = self.cached(&key) {
+            return Ok(result);
+        }
+        let reviewed = async {
+            let _turn = self.turns.acquire().await;
+            if let Some(result) = self.cached(&key) {
+                return Ok(result);
+            }
+            let result = review.await.map_err(|error| error.to_string())?;
+            let ttl = result.as_ref().map_or(REJECTED_TTL, |_| self.accepted_ttl);
+            let entry = Entry {
+                result: result.clone(),
+                expires: Instant::now() + ttl,
+            };
+            lock(&self.entries).put(key.clone(), entry);
+            Ok(result)
+        };
+        let result = timeout(REVIEW_TIMEOUT, reviewed).await;
+        result.map_err(|expired| expired.to_string())?
+    }
+
+    fn cached(&self, key: &Vec<u8>) -> Option<Option<T>> {
+        let mut entries = lock(&self.entries);
+        let entry = entries.get_mut(key)?;
+        (Instant::now() < entry.expires).then(|| entry.result.clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::ready;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn results_are_cached_but_failures_are_not() {
+        let cache = ReviewCache::new(AUTHORIZED_TTL);
+        let failure = ready(Err(kube::Error::LinesCodecMaxLineLengthExceeded));
+        assert!(cache.get("a", failure).await.is_err());
+        assert_eq!(cache.get("a", ready(Ok(Some(1)))).await, Ok(Some(1)));
+        assert_eq!(cache.get("a", ready(Ok(None))).await, Ok(Some(1)));
+        assert_eq!(cache.get("b", ready(Ok(None))).await, Ok(None));
+        assert_eq!(cache.get("b", ready(Ok(Some(2)))).await, Ok(None));
+    }
+
+    #[tokio::test]
+    async fn an_expired_result_is_reviewed_again() {
+        let cache = ReviewCache::new(Duration::ZERO);
+        assert_eq!(cache.get("a", ready(Ok(Some(1)))).await, Ok(Some(1)));
+        assert_eq!(cache.get("a", ready(Ok(None))).await, Ok(None));
+    }
+}

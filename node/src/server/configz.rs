@@ -1,0 +1,58 @@
+//! `/configz`: the settings that have a counterpart in `KubeletConfiguration`.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use super::auth::{AUTHENTICATED_TTL, AUTHORIZED_TTL, REJECTED_TTL};
+use super::slots::IDLE_TIMEOUT;
+use crate::config::Config;
+
+pub(super) fn render(config: &Config) -> Value {
+    let mut settings = json!({
+        "kind": "KubeletConfiguration",
+        "apiVersion": "kubelet.config.k8s.io/v1beta1",
+        "address": config.address,
+        "port": config.port,
+        "serverTLSBootstrap": true,
+        "authentication": {
+            "anonymous": { "enabled": false },
+            "webhook": { "enabled": true, "cacheTTL": duration(AUTHENTICATED_TTL) },
+        },
+        "authorization": {
+            "mode": "Webhook",
+            "webhook": {
+                "cacheAuthorizedTTL": duration(AUTHORIZED_TTL),
+                "cacheUnauthorizedTTL": duration(REJECTED_TTL),
+            },
+        },
+        "streamingConnectionIdleTimeout": duration(IDLE_TIMEOUT),
+        "nodeStatusReportFrequency": duration(config.report_interval),
+        "nodeLeaseDurationSeconds": config.lease_duration.as_secs(),
+        "registerWithTaints": config.taints,
+        "containerRuntimeEndpoint": format!("unix://{}", config.runtime_socket.display()),
+        "staticPodPath": config.static_pod_dir.as_ref().map(|dir| dir.to_string_lossy()),
+        "podLogsDir": config.log_dir.join("pods").to_string_lossy(),
+        "cgroupRoot": config.cgroup_root,
+        "maxPods": config.max_pods,
+        "systemReserved": config.system_reserved,
+        "evictionHard": config.eviction_hard,
+        "imageGCHighThresholdPercent": config.image_gc_high_percent,
+        "imageGCLowThresholdPercent": config.image_gc_low_percent,
+        "crashLoopBackOff": { "maxContainerRestartPeriod": duration(config.max_restart_backoff) },
+        "allowedUnsafeSysctls": config.allowed_unsafe_sysctls,
+        "containerLogMaxSize": config.log_max_bytes.to_string(),
+        "containerLogMaxFiles": config.log_max_files,
+        "clusterDomain": config.cluster_domain,
+        "clusterDNS": config.cluster_dns,
+        "resolvConf": config.resolv_conf.to_string_lossy(),
+    });
+    if let Some(settings) = settings.as_object_mut() {
+        settings.retain(|_, value| !value.is_null());
+    }
+    json!({ "kubeletconfig": settings })
+}
+
+fn duration(duration: Duration) -> String {
+    api::values::duration::format(i64::try_from(duration.as_nanos()).unwrap_or(i64::MAX))
+}

@@ -1,0 +1,143 @@
+//! Accepts connections and serves HTTP/1.1 (with upgrades) and HTTP/2 over TLS.
+
+use std::convert::Infallible;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::backoff::Backoff;
+use futures::FutureExt;
+use hyper::service::service_fn;
+use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::server::conn::auto;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls::{RootCertStore, ServerConfig};
+use rustls_pki_types::CertificateDer;
+use rustls_pki_types::pem::PemObject;
+use seams::{BoxedStream, Listener, Tasks};
+use tokio::time::sleep;
+use tokio_rustls::TlsAcceptor;
+
+use super::auth::ClientCertificate;
+use super::certificate::provider;
+use super::slots::{Slot, Slots};
+use super::{Server, ServerError, handler, spawn};
+
+/// Between attempts to accept, for example while no file descriptor is free.
+const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
+/// The wait for the next request's headers in HTTP/1.1; longer than usual scrape intervals.
+const HEADER_TIMEOUT: Duration = Duration::from_secs(90);
+const MAX_HEADER_BYTES: u32 = 256 << 10;
+const MAX_CONCURRENT_STREAMS: u32 = 250;
+const STREAM_BUFFER_BYTES: usize = 64 << 10;
+const PING_INTERVAL: Duration = Duration::from_secs(30);
+
+/// The client of a connection.
+pub(super) struct Peer {
+    /// Verified by the handshake.
+    pub(super) certificate: Option<ClientCertificate>,
+    pub(super) slot: Arc<Slot>,
+}
+
+pub(super) fn acceptor(
+    client_ca: &[u8],
+    certificate: Arc<dyn ResolvesServerCert>,
+) -> Result<TlsAcceptor, ServerError> {
+    let verifier =
+        client_verifier(client_ca).map_err(|error| ServerError::ClientCa(error.to_string()))?;
+    let mut config = ServerConfig::builder_with_provider(provider())
+        .with_safe_default_protocol_versions()?
+        .with_client_cert_verifier(verifier)
+        .with_cert_resolver(certificate);
+    config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    // A resumed session would keep a replaced serving certificate in use.
+    config.session_storage = Arc::new(NoServerSessionStorage {});
+    config.send_tls13_tickets = 0;
+    Ok(Arc::new(config).into())
+}
+
+/// A client may send no certificate, and a bearer token instead.
+fn client_verifier(client_ca: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, Box<dyn Error>> {
+    if client_ca.is_empty() {
+        return Ok(WebPkiClientVerifier::no_client_auth());
+    }
+    let mut roots = RootCertStore::empty();
+    for certificate in CertificateDer::pem_slice_iter(client_ca) {
+        roots.add(certificate?)?;
+    }
+    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
+    Ok(builder.allow_unauthenticated().build()?)
+}
+
+pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>, tls: TlsAcceptor) {
+    let slots = Slots::default();
+    let mut backoff = Backoff::new(ACCEPT_BACKOFF.0, ACCEPT_BACKOFF.1);
+    loop {
+        let (stream, address) = match listener.accept().await {
+            Ok(accepted) => accepted,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a kubelet API connection");
+                sleep(backoff.next(&*server.ctx.seams.rng)).await;
+                continue;
+            }
+        };
+        backoff.reset();
+        let slot = slots.open();
+        let served = serve(server.clone(), tls.clone(), stream, slot.clone());
+        spawn(&server.ctx.tasks, "kubelet-api-connection", async move {
+            tokio::select! {
+                result = served => if let Err(error) = result {
+                    tracing::debug!(%address, error, "kubelet API connection failed");
+                },
+                () = slot.expired() => tracing::debug!(%address, "kubelet API connection expired"),
+            }
+        });
+    }
+}
+
+async fn serve(
+    server: Arc<Server>,
+    tls: TlsAcceptor,
+    stream: BoxedStream,
+    slot: Arc<Slot>,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let stream = tls.accept(slot.track(stream)).await?;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let certificate = chain.first().and_then(ClientCertificate::parse);
+    let peer = Arc::new(Peer { certificate, slot });
+    let builder = builder(&server.ctx.tasks);
+    let service = service_fn(move |request| {
+        let (server, peer) = (server.clone(), peer.clone());
+        async move { Ok::<_, Infallible>(handler::handle(&server, &peer, request).await) }.boxed()
+    });
+    let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
+    connection.await
+}
+
+fn builder(tasks: &Tasks) -> auto::Builder<Executor> {
+    let mut builder = auto::Builder::new(Executor(tasks.clone()));
+    builder
+        .http1()
+        .timer(TokioTimer::new())
+        .header_read_timeout(HEADER_TIMEOUT)
+        .max_buf_size(MAX_HEADER_BYTES as usize);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .max_concurrent_streams(MAX_CONCURRENT_STREAMS)
+        .max_header_list_size(MAX_HEADER_BYTES)
+        .max_send_buf_size(STREAM_BUFFER_BYTES)
+        .keep_alive_interval(PING_INTERVAL);
+    builder
+}
+
+/// Runs HTTP/2 streams as tasks of the agent.
+#[derive(Clone)]
+struct Executor(Tasks);
+
+impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, stream: F) {
+        spawn(&self.0, "kubelet-api-request", stream);
+    }
+}

@@ -1,0 +1,71 @@
+//! The path of a request: authenticate, authorize, dispatch.
+
+use std::sync::Arc;
+
+use http::{Request, StatusCode};
+use hyper::body::Incoming;
+
+use super::connection::Peer;
+use super::response::{HttpError, JSON, PROMETHEUS, Response, Result, TEXT, full, json};
+use super::route::{Query, Route};
+use super::{Server, configz, container_logs, metrics, node_logs, pods, relay, streams};
+
+pub(super) async fn handle(
+    server: &Arc<Server>,
+    peer: &Peer,
+    request: Request<Incoming>,
+) -> Response {
+    let response = try_handle(server, peer, request).await;
+    response.unwrap_or_else(HttpError::into_response)
+}
+
+async fn try_handle(
+    server: &Arc<Server>,
+    peer: &Peer,
+    request: Request<Incoming>,
+) -> Result<Response> {
+    let route = Route::parse(request.uri().path());
+    let (auth, certificate) = (&server.auth, peer.certificate.as_ref());
+    let user = auth.authenticate(certificate, request.headers()).await?;
+    auth.authorize(&user, &route).await?;
+    if !peer.slot.admit() {
+        let status = StatusCode::TOO_MANY_REQUESTS;
+        return Err(HttpError::new(status, "too many connections"));
+    }
+    if route != Route::Unknown && !route.allows(request.method()) {
+        let status = StatusCode::METHOD_NOT_ALLOWED;
+        return Err(HttpError::new(status, "405: Method Not Allowed"));
+    }
+
+    dispatch(server, peer, route, request).await
+}
+
+async fn dispatch(
+    server: &Arc<Server>,
+    peer: &Peer,
+    route: Route,
+    request: Request<Incoming>,
+) -> Result<Response> {
+    let (query, pages) = (Query::of(request.uri()), &server.pages);
+    match route {
+        Route::Healthz => Ok(full(TEXT, "ok")),
+        Route::Pods => pods::list(server),
+        Route::RunningPods => pods::list_running(server).await,
+        Route::Configz => json(&configz::render(&server.ctx.config)),
+        Route::Summary => {
+            let summary = pages.summary(query.flag("only_cpu_and_memory")).await;
+            Ok(full(JSON, summary))
+        }
+        Route::Metrics => Ok(full(PROMETHEUS, metrics::render(server).await)),
+        Route::ResourceMetrics => Ok(full(PROMETHEUS, pages.resource_metrics().await)),
+        Route::CadvisorMetrics => Ok(full(PROMETHEUS, pages.cadvisor_metrics().await)),
+        Route::ProbeMetrics => Ok(full(PROMETHEUS, pages.probe_metrics())),
+        Route::NodeLogs(path) => node_logs::get(&server.ctx, path, request.uri()).await,
+        Route::ContainerLogs(target) => container_logs::get(server, &target, &query).await,
+        Route::Stream(kind, target) => {
+            let url = streams::prepare(server, kind, &target, &query, request.headers()).await?;
+            relay::connect(&server.ctx, &url, request, peer.slot.clone()).await
+        }
+        Route::Unknown => Err(HttpError::no_such_page()),
+    }
+}

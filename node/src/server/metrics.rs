@@ -1,0 +1,135 @@
+//! `/metrics`: the series of the process, and the kubelet's counts of pods and containers.
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
+use seams::lock;
+use tokio::time::timeout;
+
+use super::{Server, pods};
+use crate::runtime::cri::{self, ContainerState};
+
+/// Below Prometheus's default scrape timeout.
+const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Counts by rendered labels. Like `client::metrics`, they belong to the process.
+static TERMINATIONS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
+
+/// Counts the containers that have terminated between two statuses of a pod.
+pub(crate) fn count_terminations(old: &Pod, new: &Pod) {
+    for labels in new_terminations(old, new) {
+        *lock(&TERMINATIONS).entry(labels).or_default() += 1;
+    }
+}
+
+fn new_terminations(old: &Pod, new: &Pod) -> Vec<String> {
+    let known = terminations(old);
+    let terminations = terminations(new).into_iter();
+    let added = terminations.filter(|(id, _)| !known.contains_key(id));
+    let labels = added.map(|(_, (kind, state))| {
+        let (code, reason) = (state.exit_code, state.reason.as_deref());
+        let reason = label_value(reason.unwrap_or_default());
+        format!("container_type=\"{kind}\",exit_code=\"{code}\",reason={reason}")
+    });
+    labels.collect()
+}
+
+/// The terminated runs in a status, by container ID.
+fn terminations(pod: &Pod) -> BTreeMap<&str, (&str, &ContainerStateTerminated)> {
+    let runs = pods::statuses(pod).flat_map(|(kind, status)| {
+        let states = status.state.iter().chain(&status.last_state);
+        let terminated = states.filter_map(|state| state.terminated.as_ref());
+        terminated.filter_map(move |run| Some((run.container_id.as_deref()?, (kind, run))))
+    });
+    runs.collect()
+}
+
+pub(super) async fn render(server: &Server) -> String {
+    let mut page = String::new();
+    client::metrics::metrics().write(&mut page);
+
+    let node = format!("node={}", label_value(&server.ctx.config.name));
+    let help = "The name of the node.";
+    write_family(&mut page, "kubelet_node_name", help, [(node, 1)]);
+
+    let pods = server.pods.list();
+    let running = pods.iter().filter(|entry| entry.sandbox_id.is_some());
+    let series = [(String::new(), running.count() as u64)];
+    let help = "Pods with a ready sandbox.";
+    write_family(&mut page, "kubelet_running_pods", help, series);
+
+    // Without the runtime the counts are unknown, not zero.
+    if let Ok(Ok(containers)) = timeout(LIST_TIMEOUT, server.runtime.list_containers(None)).await {
+        let (series, help) = (count_by_state(&containers), "Containers by state.");
+        write_family(&mut page, "kubelet_running_containers", help, series);
+    }
+
+    let series = lock(&TERMINATIONS).clone();
+    let name = "kubelet_terminated_containers_total";
+    write_family(&mut page, name, "Containers that terminated.", series);
+    page
+}
+
+fn count_by_state(containers: &[cri::Container]) -> [(String, u64); 4] {
+    let states = [
+        (ContainerState::ContainerCreated, "created"),
+        (ContainerState::ContainerExited, "exited"),
+        (ContainerState::ContainerRunning, "running"),
+        (ContainerState::ContainerUnknown, "unknown"),
+    ];
+    states.map(|(state, name)| {
+        let count = containers.iter().filter(|one| one.state() == state).count();
+        (format!("container_state=\"{name}\""), count as u64)
+    })
+}
+
+fn write_family(
+    page: &mut String,
+    name: &str,
+    help: &str,
+    series: impl IntoIterator<Item = (String, u64)>,
+) {
+    let kind = match name.ends_with("_total") {
+        true => "counter",
+        false => "gauge",
+    };
+    let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}");
+    for (labels, value) in series {
+        let _ = match labels.is_empty() {
+            true => writeln!(page, "{name} {value}"),
+            false => writeln!(page, "{name}{{{labels}}} {value}"),
+        };
+    }
+}
+
+fn label_value(text: &str) -> String {
+    let text = text.replace('\\', "\\\\").replace('"', "\\\"");
+    format!("\"{}\"", text.replace('\n', "\\n"))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    #[test]
+    fn each_run_is_counted_once() {
+        let pod = |state: &Value, last: &Value| -> Pod {
+            let status = json!({ "name": "c", "state": state, "lastState": last });
+            let pod = json!({ "status": { "containerStatuses": [status] } });
+            serde_json::from_value(pod).unwrap()
+        };
+        let run = json!({ "containerID": "r://a", "exitCode": 139, "reason": "a\"b" });
+        let (exited, running) = (json!({ "terminated": run }), json!({ "running": {} }));
+        let (first, ended) = (pod(&running, &json!({})), pod(&exited, &json!({})));
+        let restarted = pod(&running, &exited);
+        let labels = [r#"container_type="container",exit_code="139",reason="a\"b""#];
+        assert_eq!(new_terminations(&first, &ended), labels);
+        assert_eq!(new_terminations(&first, &restarted), labels);
+        assert!(new_terminations(&ended, &restarted).is_empty());
+    }
+}

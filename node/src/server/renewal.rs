@@ -1,0 +1,234 @@
+//! Obtains the serving certificate by CertificateSigningRequest, stores it and renews it.
+//!
+//! The key of an open request is stored too, and names the request. So a cluster that does not
+//! approve sees one request per node, however often the agent retries or restarts.
+//!
+//! The Node's annotation is set only after an issued certificate is stored and served, and the
+//! agent never returns to a self-signed one while it runs.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::View;
+use client::backoff::Backoff;
+use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
+use kube::Api;
+use kube::api::PostParams;
+use rcgen::KeyPair;
+use ring::digest::{SHA256, digest};
+use seams::Disk;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+use super::certificate::{self, CertificateError, Issued, Resolver};
+use crate::context::Context;
+
+/// Makes API servers verify this node's certificate.
+pub(super) const VERIFIED_ANNOTATION: &str = "trireme.io/verified-serving-certificate";
+const CURRENT_FILE: &str = "kubelet-serving.pem";
+const NEXT_KEY_FILE: &str = "kubelet-serving-next.key";
+
+/// Between checks of the expiry: the wall clock may jump.
+const CHECK_INTERVAL: Duration = Duration::from_secs(60);
+/// Between polls of an open request, and after failures.
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+const API_TIMEOUT: Duration = Duration::from_secs(30);
+
+#[derive(Debug, thiserror::Error)]
+enum RenewalError {
+    #[error(transparent)]
+    Certificate(#[from] CertificateError),
+    #[error("cannot access the pki directory: {0}")]
+    Disk(#[from] io::Error),
+    #[error(transparent)]
+    Api(#[from] kube::Error),
+    #[error("the API server did not respond")]
+    Timeout,
+    #[error("CertificateSigningRequest {name} is {condition}; delete it to request again")]
+    Rejected { name: String, condition: String },
+}
+
+pub(super) struct Renewal {
+    ctx: Context,
+    resolver: Arc<Resolver>,
+    /// `None` while the self-signed certificate is served.
+    issued: Option<Issued>,
+    is_outdated: bool,
+    /// The part of the lifetime after which to renew; random, so that nodes do not renew together.
+    due_percent: i64,
+    annotations: watch::Sender<BTreeMap<String, String>>,
+}
+
+impl Renewal {
+    /// Starts with the stored certificate if it is usable, else with a self-signed one.
+    pub(super) async fn load(ctx: &Context) -> Result<Self, CertificateError> {
+        let issued = stored_certificate(ctx).await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "cannot use the stored serving certificate");
+            None
+        });
+        let key = match &issued {
+            Some(issued) => issued.key.clone(),
+            None => certificate::self_signed(&ctx.config)?,
+        };
+        let renewal = Self {
+            ctx: ctx.clone(),
+            resolver: Arc::new(Resolver::new(key)),
+            // Addresses change only with a restart of the agent.
+            is_outdated: issued.as_ref().is_some_and(|one| !one.has_addresses),
+            issued,
+            due_percent: 70 + ctx.seams.rng.below(20) as i64,
+            annotations: watch::Sender::default(),
+        };
+        renewal.publish();
+        Ok(renewal)
+    }
+
+    pub(super) fn resolver(&self) -> Arc<Resolver> {
+        self.resolver.clone()
+    }
+
+    pub(super) fn annotations(&self) -> watch::Receiver<BTreeMap<String, String>> {
+        self.annotations.subscribe()
+    }
+
+    pub(super) async fn run(mut self) {
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+        let mut last_error = None;
+        loop {
+            let result = match self.is_due() {
+                true => self.renew().await,
+                false => Ok(true),
+            };
+            self.publish();
+            let error = result.as_ref().err().map(ToString::to_string);
+            if error.is_some() && error != last_error {
+                tracing::warn!(error, "cannot obtain a serving certificate");
+            }
+            last_error = error;
+            if matches!(result, Ok(true)) {
+                backoff.reset();
+                sleep(self.ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
+            } else {
+                sleep(backoff.next(&*self.ctx.seams.rng)).await;
+            }
+        }
+    }
+
+    fn is_due(&self) -> bool {
+        let is_due = |issued: &Issued| issued.is_due(self.ctx.now(), self.due_percent);
+        self.is_outdated || self.issued.as_ref().is_none_or(is_due)
+    }
+
+    /// An expired certificate is still served, but no longer announced.
+    fn publish(&self) {
+        let is_valid = |issued: &Issued| issued.is_valid(self.ctx.now());
+        let is_verified = self.issued.as_ref().is_some_and(is_valid);
+        let value = if is_verified { "true" } else { "" };
+        self.annotations.send_if_modified(|annotations| {
+            let old = annotations.insert(VERIFIED_ANNOTATION.into(), value.into());
+            old.as_deref() != Some(value)
+        });
+    }
+
+    /// Takes one step. Returns false while the request is open.
+    async fn renew(&mut self) -> Result<bool, RenewalError> {
+        let ctx = &self.ctx;
+        let key = next_key(ctx).await?;
+        let request = certificate::request(&ctx.config, &key)?;
+        let chain = timeout(API_TIMEOUT, submit(ctx, &request)).await;
+        let Some(chain) = chain.map_err(|_| RenewalError::Timeout)?? else {
+            return Ok(false);
+        };
+        let (cluster, key) = (cluster_line(ctx), key.serialize_pem());
+        let pem = [cluster.as_bytes(), key.as_bytes(), &chain].concat();
+        let issued = Issued::parse(&pem, &ctx.config, ctx.now())?;
+        write(ctx, CURRENT_FILE, pem).await?;
+        with_file(ctx, NEXT_KEY_FILE, |disk, path| disk.remove_file(&path)).await?;
+        self.resolver.replace(issued.key.clone());
+        (self.issued, self.is_outdated) = (Some(issued), false);
+        tracing::info!(request = request.name(), "serving a new certificate");
+        Ok(true)
+    }
+}
+
+/// Creates the request unless it exists. Returns the chain once it is issued.
+async fn submit(
+    ctx: &Context,
+    request: &CertificateSigningRequest,
+) -> Result<Option<Vec<u8>>, RenewalError> {
+    let requests: Api<CertificateSigningRequest> = Api::all(ctx.client.clone());
+    let name = request.name();
+    let Some(found) = requests.get_opt(name).await? else {
+        requests.create(&PostParams::default(), request).await?;
+        tracing::info!(request = name, "requested a serving certificate");
+        return Ok(None);
+    };
+    let status = found.status.unwrap_or_default();
+    let mut conditions = status.conditions.into_iter().flatten();
+    if let Some(rejection) = conditions.find(|one| matches!(&*one.type_, "Denied" | "Failed")) {
+        let message = rejection.message.unwrap_or_default();
+        return Err(RenewalError::Rejected {
+            name: name.into(),
+            condition: format!("{} ({message})", rejection.type_),
+        });
+    }
+    let chain = status.certificate.map(|chain| chain.0);
+    Ok(chain.filter(|chain| !chain.is_empty()))
+}
+
+async fn stored_certificate(ctx: &Context) -> Result<Option<Issued>, RenewalError> {
+    let Some(pem) = read(ctx, CURRENT_FILE).await? else {
+        return Ok(None);
+    };
+    if !pem.starts_with(cluster_line(ctx).as_bytes()) {
+        return Err(CertificateError::Unusable("is from another cluster").into());
+    }
+    Ok(Some(Issued::parse(&pem, &ctx.config, ctx.now())?))
+}
+
+/// The first line of the stored file. A node that joins another cluster must not announce a
+/// certificate which that cluster cannot verify.
+fn cluster_line(ctx: &Context) -> String {
+    let hash = digest(&SHA256, &ctx.config.client_ca);
+    format!("Client CA SHA-256: {}\n", hex::encode(hash))
+}
+
+/// The key of the open request, or a new one.
+async fn next_key(ctx: &Context) -> Result<KeyPair, RenewalError> {
+    let stored = read(ctx, NEXT_KEY_FILE).await?;
+    let stored = stored.and_then(|pem| KeyPair::from_pem(str::from_utf8(&pem).ok()?).ok());
+    if let Some(key) = stored {
+        return Ok(key);
+    }
+    let key = KeyPair::generate().map_err(CertificateError::from)?;
+    write(ctx, NEXT_KEY_FILE, key.serialize_pem().into_bytes()).await?;
+    Ok(key)
+}
+
+async fn read(ctx: &Context, name: &str) -> io::Result<Option<Vec<u8>>> {
+    match with_file(ctx, name, |disk, path| disk.read(&path)).await {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+async fn write(ctx: &Context, name: &str, contents: Vec<u8>) -> io::Result<()> {
+    let write = move |disk: &dyn Disk, path: PathBuf| {
+        disk.create_dir_all(&seams::disk::parent(&path))?;
+        disk.write_atomic(&path, &contents)
+    };
+    with_file(ctx, name, write).await
+}
+
+async fn with_file<T: Send + 'static>(
+    ctx: &Context,
+    name: &str,
+    work: impl FnOnce(&dyn Disk, PathBuf) -> T + Send + 'static,
+) -> T {
+    let disk = ctx.seams.disk.clone();
+    let path = ctx.config.root_dir.join("pki").join(name);
+    ctx.tasks.blocking(move || work(&*disk, path)).await
+}
