@@ -48,9 +48,13 @@ fn linked(document: &str, text: &str) -> impl Iterator<Item = String> {
         .skip(1)
         .filter_map(|rest| rest.split([')', '#']).next());
     let files = links.filter(|link| !link.is_empty() && !link.contains("://"));
-    files.map(move |link| match link.strip_prefix("../") {
-        Some(above) => above.to_string(),
-        None => format!("{dir}/{link}").trim_start_matches('/').to_string(),
+    files.map(move |mut link| {
+        let mut dir = dir;
+        while let Some(rest) = link.strip_prefix("../") {
+            dir = dir.rsplit_once('/').map_or("", |(parent, _)| parent);
+            link = rest;
+        }
+        format!("{dir}/{link}").trim_start_matches('/').to_string()
     })
 }
 
@@ -142,12 +146,14 @@ mod tests {
             ("README.md", "[l](docs/m.md)"),
             ("docs/a.md", text),
             ("docs/b.md", ""),
+            ("docs/x/y.md", "[n](../b.md), [o](../../README.md), [p](../README.md)"),
         ]);
         assert_eq!(
             files(&tree),
             [
                 "README.md links to docs/m.md, which does not exist",
                 "docs/a.md links to docs/k.md, which does not exist",
+                "docs/x/y.md links to docs/README.md, which does not exist",
             ]
         );
     }
