@@ -6,6 +6,9 @@
 //!   for tests of scale.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
+//! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
+//!   `eviction`: pods that must go under pressure.
+//! - `heartbeat`: the Node and its Lease; `node_objects`: the parts of them that hollow nodes share.
 //!
 //! It leaves choosing the node to `scheduler`.
 #![allow(
@@ -18,12 +21,18 @@ mod conditions;
 pub mod config;
 mod context;
 mod dns;
+mod eviction;
+mod heartbeat;
 pub mod hollow;
 mod logs;
+mod machine;
 mod network;
+mod node_objects;
 mod paths;
 mod pod_table;
 mod proxy;
+mod resources;
 mod runtime;
 mod server;
 mod spec;
+mod stats;

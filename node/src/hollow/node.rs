@@ -9,17 +9,8 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::behaviour::Failure;
-
-/// The version of the kubelet that hollow nodes stand for.
-pub const KUBELET_VERSION: &str = "v1.36.2";
-
-/// What upstream's kubelet of that version declares by default, as far as hollow nodes do it: nobody can talk
-/// to containers here, so that the way to do so is not declared.
-const FEATURES: [&str; 3] = [
-    "InPlacePodLevelResourcesVerticalScaling",
-    "InPlacePodVerticalScalingInitContainers",
-    "RestartAllContainersOnContainerExits",
-];
+use crate::node_objects::{self, FEATURES, MANAGED_ATTACH, Pressure};
+pub(super) use crate::node_objects::{KUBELET_VERSION, architecture};
 
 /// How large images are said to be: so small that the scheduler sends no pod where they are.
 const IMAGE_SIZE: u64 = 10 << 20;
@@ -159,7 +150,7 @@ fn object(own: &Identity, failure: Failure, now: Timestamp) -> Value {
         "metadata": {
             "name": own.name,
             "labels": own.labels,
-            "annotations": { "volumes.kubernetes.io/controller-managed-attach-detach": "true" },
+            "annotations": { MANAGED_ATTACH: "true" },
         },
         "spec": { "taints": own.taints },
         "status": status(own, None, failure, now),
@@ -168,9 +159,9 @@ fn object(own: &Identity, failure: Failure, now: Timestamp) -> Value {
 
 fn differs(own: &Identity, seen: &Status, failure: Failure) -> bool {
     let has = |held: &BTreeMap<String, String>| own.capacity.keys().all(|k| held.contains_key(k));
-    let said = |(kind, status, reason, _): &(&str, &str, &str, &str)| {
-        let held = seen.conditions.iter().find(|held| held.kind == *kind);
-        held.is_some_and(|held| held.status == *status && held.reason == *reason)
+    let said = |own: &node_objects::Condition<'_>| {
+        let held = seen.conditions.iter().find(|held| held.kind == own.kind);
+        held.is_some_and(|held| held.status == own.status && held.reason == own.reason)
     };
     !has(&seen.capacity)
         || !has(&seen.allocatable)
@@ -183,54 +174,21 @@ fn differs(own: &Identity, seen: &Status, failure: Failure) -> bool {
         || seen.declared_features != FEATURES
 }
 
-/// The conditions of a node: type, status, reason, message.
-fn conditions(failure: Failure) -> [(&'static str, &'static str, &'static str, &'static str); 4] {
-    let ready = match failure {
-        Failure::NotReady => (
-            "Ready",
-            "False",
-            "KubeletNotReady",
-            "container runtime is down",
-        ),
-        _ => (
-            "Ready",
-            "True",
-            "KubeletReady",
-            "kubelet is posting ready status",
-        ),
-    };
-    [
-        (
-            "MemoryPressure",
-            "False",
-            "KubeletHasSufficientMemory",
-            "kubelet has sufficient memory available",
-        ),
-        (
-            "DiskPressure",
-            "False",
-            "KubeletHasNoDiskPressure",
-            "kubelet has no disk pressure",
-        ),
-        (
-            "PIDPressure",
-            "False",
-            "KubeletHasSufficientPID",
-            "kubelet has sufficient PID available",
-        ),
-        ready,
-    ]
+fn conditions(failure: Failure) -> [node_objects::Condition<'static>; 4] {
+    let error = (failure == Failure::NotReady).then_some("container runtime is down");
+    node_objects::conditions(Pressure::default(), error)
 }
 
 /// All conditions with the time; the rest only where it is not known yet.
 fn status(own: &Identity, seen: Option<&Status>, failure: Failure, now: Timestamp) -> Value {
-    let condition = |(kind, status, reason, message)| {
+    let condition = |own: node_objects::Condition<'_>| {
+        let (kind, status) = (own.kind, own.status);
         let held = seen.and_then(|seen| seen.conditions.iter().find(|held| held.kind == kind));
         let mut condition = json!({
             "type": kind,
             "status": status,
-            "reason": reason,
-            "message": message,
+            "reason": own.reason,
+            "message": own.message,
             "lastHeartbeatTime": Time(now),
         });
         if held.is_none_or(|held| held.status != status) {
@@ -268,15 +226,6 @@ fn node_info(own: &Identity) -> Value {
         "osImage": "Hollow node",
         "systemUUID": own.machine,
     })
-}
-
-/// The architecture, as Go names it.
-pub(super) fn architecture() -> &'static str {
-    match std::env::consts::ARCH {
-        "aarch64" => "arm64",
-        "x86_64" => "amd64",
-        other => other,
-    }
 }
 
 #[cfg(test)]

@@ -1,24 +1,15 @@
 //! What pods take of a node, as far as a pod that is resized must fit beside the others.
 
-use api::values::quantity::Quantity;
 use serde_json::Value;
 
 use super::node::Identity;
 use super::pod::{Json, Pod};
+use crate::resources::amounts::amount;
 
 /// cpu in thousandths, memory in bytes.
 type Amounts = [i64; 2];
 
 const RESOURCES: [&str; 2] = ["cpu", "memory"];
-
-/// An amount as it is compared.
-fn amount(resource: &str, text: &str) -> i64 {
-    let quantity = Quantity::parse(text);
-    quantity.map_or(0, |quantity| match resource {
-        "cpu" => quantity.millis(),
-        _ => quantity.units(),
-    })
-}
 
 fn requests(resources: Option<&Json>) -> [Option<i64>; 2] {
     let resources = resources.map(Json::value).unwrap_or_default();
@@ -44,7 +35,7 @@ fn taken(pod: &Pod, is_given: bool) -> Amounts {
         for at in 0..RESOURCES.len() {
             match is_brief {
                 true => brief[at] = more[at].max(brief[at]),
-                false => lasting[at] += more[at],
+                false => lasting[at] = more[at].saturating_add(lasting[at]),
             }
         }
     }
@@ -64,7 +55,7 @@ pub(super) fn shortage<'p>(
     let mut used = [0; 2];
     for other in others {
         let taken = taken(other, true);
-        used = [used[0] + taken[0], used[1] + taken[1]];
+        used = [0, 1].map(|at| taken[at].saturating_add(used[at]));
     }
     (0..RESOURCES.len()).find_map(|at| {
         let (name, wanted, used) = (RESOURCES[at], wanted[at], used[at]);

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use client::{Partial, errors};
 use http::Method;
 use jiff::{SignedDuration, Timestamp};
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::MicroTime;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::super::behaviour::Failure;
 use super::super::node::{self, Node};
 use super::super::voice::{JSON, MERGE, STRATEGIC, Write};
 use super::{Shared, Work};
+use crate::node_objects::lease;
 use api::values::ip::Cidr;
 
 /// Where Leases of nodes are.
@@ -147,7 +147,8 @@ impl Shared {
                 Err(error) => return Err(error),
             },
         };
-        let lease = self.lease(name, &seen, held.as_deref());
+        let (duration, now) = (self.config.lease_duration, self.now());
+        let lease = json!(lease(name, seen.uid(), duration, held.clone(), now));
         let write = match held {
             Some(_) => Write::new(Method::PUT, &path, JSON, &lease),
             None => Write::new(Method::POST, LEASES, JSON, &lease),
@@ -159,26 +160,6 @@ impl Shared {
             Err(_) => None,
         };
         written.map(drop)
-    }
-
-    fn lease(&self, name: &str, owner: &Node, version: Option<&str>) -> Value {
-        json!({
-            "apiVersion": "coordination.k8s.io/v1",
-            "kind": "Lease",
-            "metadata": {
-                "name": name,
-                "namespace": "kube-node-lease",
-                "resourceVersion": version,
-                "ownerReferences": [
-                    { "apiVersion": "v1", "kind": "Node", "name": name, "uid": owner.uid() },
-                ],
-            },
-            "spec": {
-                "holderIdentity": name,
-                "leaseDurationSeconds": self.config.lease_duration.as_secs(),
-                "renewTime": MicroTime(self.now()),
-            },
-        })
     }
 
     async fn write(&self, node: usize, what: Write<'_>) -> Result<Partial, kube::Error> {

@@ -1,0 +1,245 @@
+//! The choice of the pod to evict under pressure, and the message that explains it.
+
+use std::cmp::Reverse;
+use std::sync::Arc;
+
+use client::View;
+use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+
+use super::pressure::Shortage;
+use crate::machine::signed;
+use crate::resources::amounts::{
+    EPHEMERAL_STORAGE, MEMORY, all_containers, amount_of, pod_requests, quantity, requests,
+};
+use crate::resources::thresholds::Signal;
+use crate::spec::PodExt;
+use crate::stats::sample::{Group, Sample};
+use crate::stats::storage::Storage;
+
+/// What the node is short of.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Resource {
+    Memory,
+    Storage,
+    Inodes,
+    Pids,
+}
+
+impl Resource {
+    pub(super) fn of(signal: Signal) -> Self {
+        match signal {
+            Signal::Memory | Signal::AllocatableMemory => Self::Memory,
+            Signal::NodeFsBytes | Signal::ImageFsBytes => Self::Storage,
+            Signal::NodeFsInodes | Signal::ImageFsInodes => Self::Inodes,
+            Signal::Pids => Self::Pids,
+        }
+    }
+
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Memory => MEMORY,
+            Self::Storage => EPHEMERAL_STORAGE,
+            Self::Inodes => "inodes",
+            Self::Pids => "pids",
+        }
+    }
+
+    pub(super) fn is_disk(self) -> bool {
+        matches!(self, Self::Storage | Self::Inodes)
+    }
+}
+
+/// A pod with its use of the resource that is short.
+#[derive(Debug, Clone)]
+pub(super) struct Candidate {
+    pub(super) pod: Arc<Pod>,
+    /// `None` for a pod that has not started or cannot be measured.
+    usage: Option<u64>,
+    /// Bytes by container name.
+    containers: Vec<(String, u64)>,
+}
+
+impl Candidate {
+    /// A candidate under memory or PID pressure.
+    pub(super) fn in_cgroup(pod: Arc<Pod>, sample: &Sample, signal: Signal) -> Self {
+        let mut samples = sample.pods.iter();
+        let sample = samples.find(|one| one.entry.pod.uid() == pod.uid());
+        let working_set = |group: &Group| Some(group.memory?.working_set);
+        let (usage, containers) = match sample {
+            Some(sample) if signal == Signal::Pids => (sample.tasks, Vec::new()),
+            Some(sample) => {
+                let containers = sample.containers.iter();
+                let used =
+                    containers.filter_map(|one| Some((one.name.clone(), working_set(&one.group)?)));
+                (working_set(&sample.group), used.collect())
+            }
+            None => (None, Vec::new()),
+        };
+        Self {
+            pod,
+            usage,
+            containers,
+        }
+    }
+
+    /// A candidate under disk pressure. Only its use of the signal's file system counts.
+    pub(super) fn on_disk(pod: Arc<Pod>, storage: &Storage, signal: Signal) -> Self {
+        let used = storage.pods.get(pod.uid());
+        let usage = used.map(|used| match signal {
+            _ if !storage.has_separate_layers => used.ephemeral(),
+            Signal::ImageFsBytes | Signal::ImageFsInodes => used.layers(),
+            _ => used.logs_and_volumes(),
+        });
+        let is_bytes = Resource::of(signal) == Resource::Storage;
+        let containers = used.filter(|_| is_bytes).into_iter();
+        let containers = containers.flat_map(|used| &used.containers);
+        Self {
+            usage: usage.map(|one| if is_bytes { one.bytes } else { one.inodes }),
+            containers: containers
+                .map(|(name, one)| (name.clone(), one.total().bytes))
+                .collect(),
+            pod,
+        }
+    }
+
+    /// The message of the pod's status and of the event.
+    pub(super) fn message(&self, shortage: Shortage) -> String {
+        let resource = Resource::of(shortage.signal).name();
+        let show = |amount| quantity(resource, amount).0;
+        let mut message = format!(
+            "The node was low on resource: {resource}. Threshold quantity: {}, available: {}. ",
+            show(signed(shortage.threshold)),
+            show(signed(shortage.available)),
+        );
+        let mut blame = |subject: String, usage: u64, resources: &Option<ResourceRequirements>| {
+            let (usage, request) = (signed(usage), amount_of(&requests(resources), resource));
+            if usage > request {
+                let (usage, request) = (show(usage), show(request));
+                message += &format!(
+                    "{subject} was using {usage}, request is {request}, \
+                     has larger consumption of {resource}. "
+                );
+            }
+        };
+        let pod_level = &self.pod.pod_spec().resources;
+        if let Some(usage) = self
+            .usage
+            .filter(|_| requests(pod_level).contains_key(resource))
+        {
+            blame(format!("Pod {}", self.pod.name()), usage, pod_level);
+        }
+        for (name, usage) in &self.containers {
+            if let Some(container) = all_containers(&self.pod).find(|one| one.name == *name) {
+                blame(format!("Container {name}"), *usage, &container.resources);
+            }
+        }
+        message
+    }
+}
+
+/// The pod to evict: those above their request first, then the lowest priority, then the largest
+/// excess. A pod without statistics counts as above its request.
+pub(super) fn choose(candidates: Vec<Candidate>, resource: Resource) -> Option<Candidate> {
+    candidates.into_iter().min_by_key(|candidate| {
+        let request = amount_of(&pod_requests(&candidate.pod), resource.name());
+        let excess = candidate.usage.map(|usage| signed(usage) - request);
+        let is_within_request = resource != Resource::Pids && excess.is_some_and(|one| one <= 0);
+        let priority = candidate.pod.pod_spec().priority.unwrap_or(0);
+        (is_within_request, priority, Reverse(excess))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resources::amounts::tests::{container, pod};
+    use crate::stats::storage::{ContainerStorage, PodStorage, Usage};
+
+    fn candidate(name: &str, priority: i32, request: &str, usage: Option<u64>) -> Candidate {
+        let container = container("app", json!({ "memory": request }), json!({}));
+        Candidate {
+            pod: pod(
+                name,
+                json!({ "containers": [container], "priority": priority }),
+            )
+            .into(),
+            usage,
+            containers: usage
+                .map(|usage| ("app".into(), usage))
+                .into_iter()
+                .collect(),
+        }
+    }
+
+    fn order(mut candidates: Vec<Candidate>, resource: Resource) -> Vec<String> {
+        let next = || {
+            let name = choose(candidates.clone(), resource)?.pod.name().to_string();
+            candidates.retain(|one| one.pod.name() != name);
+            Some(name)
+        };
+        std::iter::from_fn(next).collect()
+    }
+
+    #[test]
+    fn pods_above_their_requests_go_first_then_by_priority_then_by_excess() {
+        let candidates = vec![
+            candidate("within", -5, "8Ei", Some(5000)),
+            candidate("important", 10, "0", Some(9000)),
+            candidate("unmeasured", 0, "0", None),
+            candidate("small", 0, "900", Some(1000)),
+            candidate("large", 0, "100", Some(500)),
+        ];
+        let by_memory = order(candidates.clone(), Resource::Memory);
+        assert_eq!(
+            by_memory,
+            ["large", "small", "unmeasured", "important", "within"]
+        );
+        let by_pids = order(candidates, Resource::Pids);
+        assert_eq!(
+            by_pids,
+            ["within", "small", "large", "unmeasured", "important"]
+        );
+    }
+
+    #[test]
+    fn the_message_names_the_containers_above_their_requests() {
+        let shortage = Shortage {
+            signal: Signal::Memory,
+            threshold: 100 << 20,
+            available: 5 << 10,
+        };
+        let low =
+            "The node was low on resource: memory. Threshold quantity: 100Mi, available: 5Ki. ";
+        let blame =
+            "Container app was using 2Mi, request is 1Mi, has larger consumption of memory. ";
+        let message = |usage| candidate("p", 0, "1Mi", Some(usage)).message(shortage);
+        assert_eq!(message(2 << 20), format!("{low}{blame}"));
+        assert_eq!(message(1 << 20), low);
+    }
+
+    #[test]
+    fn only_the_short_file_system_counts() {
+        let used = |bytes, inodes| Some(Usage { bytes, inodes });
+        let container = ContainerStorage {
+            layer: used(100, 1),
+            logs: used(20, 2),
+        };
+        let used = PodStorage {
+            containers: [("app".into(), container)].into(),
+            ..PodStorage::default()
+        };
+        let usage = |has_separate_layers, signal| {
+            let storage = Storage {
+                has_separate_layers,
+                pods: [("p".into(), used.clone())].into(),
+                ..Storage::default()
+            };
+            Candidate::on_disk(pod("p", json!({})).into(), &storage, signal).usage
+        };
+        assert_eq!(usage(false, Signal::ImageFsBytes), Some(120));
+        assert_eq!(usage(true, Signal::ImageFsBytes), Some(100));
+        assert_eq!(usage(true, Signal::NodeFsInodes), Some(2));
+    }
+}

@@ -1,0 +1,118 @@
+//! The node's presence in the API: it registers the Node, keeps its status current and renews its
+//! Lease.
+//!
+//! [`plan`] decides what to write and [`reporter`] writes it: on a change, when someone else alters
+//! what the node reported, and otherwise once per report interval. [`lease`] is the heartbeat in
+//! between. [`runtime_sync`] lists images and passes the pod CIDRs to the runtime.
+
+mod lease;
+mod plan;
+mod reporter;
+mod runtime_sync;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::backoff::Backoff;
+use client::{EventType, Informer, Selection};
+use k8s_openapi::api::core::v1::Node;
+use tokio::sync::{Notify, watch};
+
+use crate::context::Context;
+use crate::machine::Machine;
+use crate::node_objects::{Pressure, node_reference};
+use crate::runtime::{Capabilities, Runtime};
+
+/// The deadline of one status update or lease renewal.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Why the node is not ready, if it is not.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Health {
+    pub(crate) runtime_error: Option<String>,
+    pub(crate) network_error: Option<String>,
+}
+
+/// The sources of the Node's status.
+pub(crate) struct Inputs {
+    pub(crate) machine: Machine,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    pub(crate) capabilities: watch::Receiver<Option<Arc<Capabilities>>>,
+    /// While it is `None` no status is written, so that a restart never reports NotReady.
+    pub(crate) health: watch::Receiver<Option<Health>>,
+    pub(crate) pressure: watch::Receiver<Pressure>,
+    /// Annotations of the Node; an empty value removes the key.
+    pub(crate) annotations: watch::Receiver<BTreeMap<String, String>>,
+}
+
+/// What the tasks need of the Node as it was last seen.
+#[derive(Debug, Clone, PartialEq)]
+struct Registration {
+    uid: String,
+    /// Comma-separated.
+    pod_cidrs: String,
+}
+
+/// The node's own Node.
+pub(crate) fn own_node(ctx: &Context) -> Informer<Node> {
+    ctx.informers.selected(Selection {
+        fields: Some(format!("metadata.name={}", ctx.config.name)),
+        ..Selection::default()
+    })
+}
+
+/// Starts the tasks. None of them needs the API server to be reachable.
+pub(crate) fn start(ctx: &Context, inputs: Inputs) {
+    record(
+        ctx,
+        EventType::Normal,
+        "Starting",
+        "Starting kubelet.".into(),
+    );
+    let (registration, registered) = watch::channel(None);
+    let (images, listed_images) = watch::channel(None);
+    let verify = Arc::new(Notify::new());
+    let (runtime, health) = (&inputs.runtime, &inputs.health);
+    let lease = lease::run(ctx.clone(), registered.clone(), verify.clone());
+    ctx.spawn("node lease", lease);
+    let list = runtime_sync::list_images(ctx.clone(), runtime.clone(), health.clone(), images);
+    ctx.spawn("node images", list);
+    let cidrs =
+        runtime_sync::set_pod_cidrs(ctx.clone(), runtime.clone(), health.clone(), registered);
+    ctx.spawn("pod CIDRs", cidrs);
+    let reporter = reporter::Reporter::new(ctx, inputs, listed_images, registration);
+    ctx.spawn("node status", reporter.run(verify));
+}
+
+/// The cap is low, because the node must be back soon after the masters are.
+fn backoff() -> Backoff {
+    Backoff::new(Duration::from_millis(200), Duration::from_secs(2))
+}
+
+fn record(ctx: &Context, kind: EventType, reason: &str, message: String) {
+    let node = node_reference(&ctx.config.name);
+    ctx.recorder.event(&node, kind, reason, message);
+}
+
+/// Runs API requests under [`REQUEST_TIMEOUT`].
+async fn bounded<T>(requests: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
+    let result = tokio::time::timeout(REQUEST_TIMEOUT, requests).await;
+    result.unwrap_or_else(|elapsed| Err(kube::Error::Service(elapsed.into())))
+}
+
+/// Waits for a new value; forever once the sender is gone, as the last value then stands.
+async fn changed<T>(receiver: &mut watch::Receiver<T>) {
+    if receiver.changed().await.is_err() {
+        std::future::pending().await
+    }
+}
+
+/// Stores a value, and wakes the receivers only if it is new.
+fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| {
+        let is_new = *current != value;
+        *current = value;
+        is_new
+    });
+}

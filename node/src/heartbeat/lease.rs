@@ -1,0 +1,81 @@
+//! Renews the node's Lease, four times per lease duration.
+
+use std::sync::Arc;
+
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use kube::api::PostParams;
+use tokio::sync::{Notify, watch};
+use tokio::time::sleep;
+
+use super::{Registration, backoff, bounded, changed};
+use crate::context::Context;
+use crate::node_objects::{LEASE_NAMESPACE, lease};
+
+const RENEWALS_PER_DURATION: u32 = 4;
+
+/// During an outage the node controller may mark the node unknown, and the watch that would show
+/// it may be backing off. So for one lease duration after a failure, each renewal notifies `verify`.
+pub(super) async fn run(
+    ctx: Context,
+    mut registration: watch::Receiver<Option<Registration>>,
+    verify: Arc<Notify>,
+) {
+    let leases = Api::namespaced(ctx.client.clone(), LEASE_NAMESPACE);
+    let interval = ctx.config.lease_duration / RENEWALS_PER_DURATION;
+    let (mut version, mut backoff, mut verifications) = (None, backoff(), 0);
+    loop {
+        let Some(node) = registration.borrow_and_update().clone() else {
+            changed(&mut registration).await;
+            continue;
+        };
+        let pause = match bounded(renew(&ctx, &leases, &node.uid, version.take())).await {
+            Ok(lease) => {
+                version = lease.metadata.resource_version;
+                backoff.reset();
+                if verifications > 0 {
+                    verifications -= 1;
+                    verify.notify_one();
+                }
+                // Jitter adds up to a half, and spreads the nodes of a cluster over the interval.
+                ctx.seams.rng.jitter(interval * 4 / 5)
+            }
+            Err(error) => {
+                if verifications < RENEWALS_PER_DURATION {
+                    tracing::warn!(%error, "cannot renew the node lease; retrying");
+                }
+                verifications = RENEWALS_PER_DURATION;
+                backoff.next(&*ctx.seams.rng)
+            }
+        };
+        tokio::select! {
+            () = sleep(pause) => {}
+            () = changed(&mut registration) => {}
+        }
+    }
+}
+
+/// `version` is the resourceVersion of the last renewal; without it the Lease is read first.
+async fn renew(
+    ctx: &Context,
+    leases: &Api<Lease>,
+    node_uid: &str,
+    mut version: Option<String>,
+) -> kube::Result<Lease> {
+    let (name, options) = (&ctx.config.name, PostParams::default());
+    if version.is_none() {
+        let existing = leases.get_opt(name).await?;
+        version = existing.and_then(|lease| lease.metadata.resource_version);
+    }
+    let renewed = lease(
+        name,
+        node_uid,
+        ctx.config.lease_duration,
+        version,
+        ctx.now(),
+    );
+    match renewed.metadata.resource_version {
+        Some(_) => leases.replace(name, &options, &renewed).await,
+        None => leases.create(&options, &renewed).await,
+    }
+}

@@ -1,0 +1,200 @@
+//! Registers the Node and writes its status.
+//!
+//! The informer only signals that a write may be needed. Each write starts from a fresh read, so a
+//! stale cache can neither undo another writer's change nor bring back a deleted Node's state.
+
+use std::sync::Arc;
+
+use client::{EventType, Informer, Subscription, View};
+use k8s_openapi::api::core::v1::{ContainerImage, Node};
+use kube::Api;
+use kube::api::{Patch, PatchParams, PostParams};
+use tokio::sync::{Notify, watch};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::plan::{Facts, transitions};
+use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish, record};
+use crate::context::Context;
+use crate::machine::Machine;
+
+pub(super) struct Reporter {
+    ctx: Context,
+    nodes: Api<Node>,
+    informer: Informer<Node>,
+    machine: Arc<Machine>,
+    inputs: Inputs,
+    images: watch::Receiver<Option<Arc<Vec<ContainerImage>>>>,
+    registration: watch::Sender<Option<Registration>>,
+    /// The facts and the Node's resourceVersion at the last successful update.
+    synced: Option<(Facts, u64)>,
+    next_report: Instant,
+}
+
+impl Reporter {
+    pub(super) fn new(
+        ctx: &Context,
+        inputs: Inputs,
+        images: watch::Receiver<Option<Arc<Vec<ContainerImage>>>>,
+        registration: watch::Sender<Option<Registration>>,
+    ) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            nodes: Api::all(ctx.client.clone()),
+            informer: own_node(ctx),
+            machine: Arc::new(inputs.machine.clone()),
+            inputs,
+            images,
+            registration,
+            synced: None,
+            next_report: Instant::now(),
+        }
+    }
+
+    /// A notification of `verify` makes it read the Node, whatever the informer holds.
+    pub(super) async fn run(mut self, verify: Arc<Notify>) {
+        let node_changed = Arc::new(Notify::new());
+        let _subscription = self.subscribe(node_changed.clone());
+        let (mut backoff, mut must_read, mut is_failing) = (backoff(), true, false);
+        loop {
+            let Some(facts) = self.facts() else {
+                changed(&mut self.inputs.health).await;
+                continue;
+            };
+            if must_read || self.is_outdated(&facts) {
+                if let Err(error) = bounded(self.update(facts)).await {
+                    if !is_failing && !client::errors::is_conflict(&error) {
+                        tracing::warn!(%error, "cannot update the Node; retrying");
+                        is_failing = true;
+                    }
+                    must_read = true;
+                    sleep(backoff.next(&*self.ctx.seams.rng)).await;
+                    continue;
+                }
+                backoff.reset();
+                is_failing = false;
+            }
+            must_read = tokio::select! {
+                () = sleep_until(self.next_report) => true,
+                () = verify.notified() => true,
+                () = node_changed.notified() => false,
+                () = changed(&mut self.inputs.health) => false,
+                () = changed(&mut self.inputs.pressure) => false,
+                () = changed(&mut self.inputs.capabilities) => false,
+                () = changed(&mut self.inputs.annotations) => false,
+                () = changed(&mut self.images) => false,
+            };
+        }
+    }
+
+    fn subscribe(&self, node_changed: Arc<Notify>) -> Subscription {
+        let (ctx, registration) = (self.ctx.clone(), self.registration.clone());
+        let is_cordoned = |node: &Node| node.spec.as_ref().and_then(|one| one.unschedulable);
+        self.informer.on_change(move |old, new| {
+            publish(&registration, new.map(|node| registration_of(node)));
+            node_changed.notify_one();
+            let Some((old, new)) = old.zip(new) else {
+                return;
+            };
+            match [old, new].map(|node| is_cordoned(node) == Some(true)) {
+                [false, true] => record_status(&ctx, "NodeNotSchedulable"),
+                [true, false] => record_status(&ctx, "NodeSchedulable"),
+                _ => {}
+            }
+        })
+    }
+
+    fn facts(&mut self) -> Option<Facts> {
+        Some(Facts {
+            health: self.inputs.health.borrow_and_update().clone()?,
+            config: self.ctx.config.clone(),
+            machine: self.machine.clone(),
+            pressure: *self.inputs.pressure.borrow_and_update(),
+            capabilities: self.inputs.capabilities.borrow_and_update().clone(),
+            images: self.images.borrow_and_update().clone(),
+            annotations: self.inputs.annotations.borrow_and_update().clone(),
+        })
+    }
+
+    /// Whether the facts have changed, or someone else has changed or deleted the Node.
+    fn is_outdated(&self, facts: &Facts) -> bool {
+        let Some((_, version)) = self.synced.as_ref().filter(|(synced, _)| synced == facts) else {
+            return true;
+        };
+        let Some(node) = self.informer.get("", &self.ctx.config.name) else {
+            return self.informer.is_synced();
+        };
+        node.version() != *version
+            && (facts.status_patch(&node, false, self.ctx.now()).is_some()
+                || facts.metadata_patch(&node, false).is_some())
+    }
+
+    async fn update(&mut self, facts: Facts) -> kube::Result<()> {
+        let name = &facts.config.name;
+        let mut node = match self.nodes.get_opt(name).await? {
+            Some(node) => {
+                publish(&self.registration, Some(registration_of(&node)));
+                self.update_status(&facts, node).await?
+            }
+            None => self.register(&facts).await?,
+        };
+        // After the status, which a label that the server rejects must not hold up.
+        if let Some(patch) = facts.metadata_patch(&node, self.synced.is_none()) {
+            let (options, patch) = (PatchParams::default(), Patch::Merge(patch));
+            node = self.nodes.patch(name, &options, &patch).await?;
+        }
+        self.synced = Some((facts, node.version()));
+        Ok(())
+    }
+
+    async fn register(&mut self, facts: &Facts) -> kube::Result<Node> {
+        let node = facts.new_node(self.ctx.now());
+        let node = node.map_err(kube::Error::SerdeError)?;
+        let node = self.nodes.create(&PostParams::default(), &node).await?;
+        tracing::info!(node = node.name(), "registered the Node");
+        publish(&self.registration, Some(registration_of(&node)));
+        self.reported(None, &node);
+        Ok(node)
+    }
+
+    async fn update_status(&mut self, facts: &Facts, old: Node) -> kube::Result<Node> {
+        let is_due = Instant::now() >= self.next_report;
+        let Some(patch) = facts.status_patch(&old, is_due, self.ctx.now()) else {
+            return Ok(old);
+        };
+        let (options, patch) = (PatchParams::default(), Patch::Merge(patch));
+        let new = self
+            .nodes
+            .patch_status(old.name(), &options, &patch)
+            .await?;
+        self.reported(Some(&old), &new);
+        Ok(new)
+    }
+
+    /// Records the events of a written status and schedules the next report.
+    fn reported(&mut self, old: Option<&Node>, new: &Node) {
+        let interval = self.ctx.config.report_interval;
+        self.next_report = Instant::now() + self.ctx.seams.rng.jitter(interval * 4 / 5);
+        for reason in transitions(old, new) {
+            record_status(&self.ctx, &reason);
+        }
+        let boot_id = &self.machine.boot_id;
+        let before = old.and_then(|node| node.status.as_ref()?.node_info.as_ref());
+        if before.is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != *boot_id) {
+            let message = format!("Node {} has been rebooted, boot id: {boot_id}", new.name());
+            record(&self.ctx, EventType::Warning, "Rebooted", message);
+        }
+    }
+}
+
+fn registration_of(node: &Node) -> Registration {
+    let cidrs = node.spec.as_ref().and_then(|spec| spec.pod_cidrs.as_ref());
+    Registration {
+        uid: node.uid().into(),
+        pod_cidrs: cidrs.map(|all| all.join(",")).unwrap_or_default(),
+    }
+}
+
+fn record_status(ctx: &Context, reason: &str) {
+    let message = format!("Node {} status is now: {reason}", ctx.config.name);
+    record(ctx, EventType::Normal, reason, message);
+}

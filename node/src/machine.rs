@@ -1,0 +1,206 @@
+//! The facts of the machine, detected once at start: capacity, allocatable resources, identity.
+
+use std::io;
+use std::path::Path;
+
+use api::values::quantity::Quantity;
+
+use crate::config::Config;
+use crate::context::Amounts;
+use crate::resources::amounts::{
+    CPU, EPHEMERAL_STORAGE, HUGEPAGES, MEMORY, PODS, amount, amount_of, quantity,
+};
+use crate::resources::cgroups::Hierarchy;
+use crate::resources::kernel_files::{
+    at, field, if_exists, read, read_number, required_field, subdirectories,
+};
+use crate::resources::thresholds::{self, Signal, Thresholds};
+
+/// The machine that the agent runs on.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Machine {
+    pub(crate) capacity: Amounts,
+    /// Capacity less reservations, hard eviction thresholds and huge pages.
+    pub(crate) allocatable: Amounts,
+    /// What is reserved for the system.
+    pub(crate) reserved: Amounts,
+    pub(crate) thresholds: Thresholds,
+    pub(crate) swap_bytes: u64,
+    pub(crate) max_pids: i64,
+
+    pub(crate) boot_id: String,
+    /// Seconds since the epoch.
+    pub(crate) boot_time: i64,
+    pub(crate) machine_id: String,
+    pub(crate) system_uuid: String,
+    pub(crate) kernel_version: String,
+    pub(crate) os_image: String,
+
+    pub(crate) hierarchy: Hierarchy,
+    pub(crate) cgroup_v2: bool,
+    pub(crate) has_swap_controller: bool,
+    /// The huge page sizes in bytes; none without the hugetlb controller.
+    pub(crate) hugetlb_sizes: Vec<i64>,
+}
+
+impl Machine {
+    /// Reads the machine's facts, and fails on invalid reservations or thresholds. Blocks.
+    pub(crate) fn detect(config: &Config) -> io::Result<Self> {
+        let invalid = |message| io::Error::new(io::ErrorKind::InvalidInput, message);
+        let thresholds = thresholds::parse(&config.eviction_hard).map_err(invalid)?;
+        let reserved = reserved(config).map_err(invalid)?;
+        let (meminfo, stat) = (read("/proc/meminfo")?, read("/proc/stat")?);
+        let is_cpu = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
+        let cpus = stat.lines().filter(is_cpu).count() as i64;
+        let memory = required_field(&meminfo, "MemTotal:")? * 1024;
+        let mut capacity = Amounts::from([
+            (CPU.into(), cpus * 1000),
+            (MEMORY.into(), signed(memory)),
+            (EPHEMERAL_STORAGE.into(), filesystem_size(&config.root_dir)?),
+            (PODS.into(), config.max_pods.into()),
+        ]);
+        let hierarchy = Hierarchy::detect()?;
+        let mut hugetlb_sizes = Vec::new();
+        for (size, pages) in hugepages()? {
+            let name = format!("{HUGEPAGES}{}", quantity(MEMORY, size).0);
+            capacity.insert(name, size.saturating_mul(pages));
+            hugetlb_sizes.extend(hierarchy.has("hugetlb").then_some(size));
+        }
+        let os_release = first_of(&["/etc/os-release", "/usr/lib/os-release"]);
+        Ok(Self {
+            allocatable: allocatable(&capacity, &reserved, &thresholds),
+            capacity,
+            reserved,
+            thresholds,
+            swap_bytes: field(&meminfo, "SwapTotal:").unwrap_or(0) * 1024,
+            max_pids: signed(max_pids()?),
+            boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().into(),
+            boot_time: signed(required_field(&stat, "btime")?),
+            machine_id: first_of(&["/etc/machine-id", "/var/lib/dbus/machine-id"]),
+            system_uuid: first_of(&["/sys/class/dmi/id/product_uuid", "/etc/machine-id"]),
+            kernel_version: read("/proc/sys/kernel/osrelease")?.trim().into(),
+            os_image: pretty_name(&os_release).into(),
+            cgroup_v2: hierarchy.is_v2(),
+            has_swap_controller: hierarchy.has_swap_controller()?,
+            hierarchy,
+            hugetlb_sizes,
+        })
+    }
+}
+
+/// Converts a measurement to an amount.
+pub(crate) fn signed(value: u64) -> i64 {
+    value.try_into().unwrap_or(i64::MAX)
+}
+
+/// The number of tasks that the kernel allows.
+pub(crate) fn max_pids() -> io::Result<u64> {
+    let pids = read_number("/proc/sys/kernel/pid_max")?;
+    Ok(pids.min(read_number("/proc/sys/kernel/threads-max")?))
+}
+
+fn reserved(config: &Config) -> Result<Amounts, String> {
+    let parse = |(name, text): (&String, &String)| {
+        if ![CPU, MEMORY, EPHEMERAL_STORAGE, "pid"].contains(&name.as_str()) {
+            return Err(format!("cannot reserve {name:?} for the system"));
+        }
+        match Quantity::parse(text) {
+            Ok(parsed) if parsed.signum() >= 0 => Ok((name.clone(), amount(name, text))),
+            _ => Err(format!("invalid reservation of {name}: {text:?}")),
+        }
+    };
+    config.system_reserved.iter().map(parse).collect()
+}
+
+fn allocatable(capacity: &Amounts, reserved: &Amounts, thresholds: &Thresholds) -> Amounts {
+    let is_hugepages = |(name, _): &(&String, &i64)| name.starts_with(HUGEPAGES);
+    let hugepages: i64 = capacity.iter().filter(is_hugepages).map(|one| one.1).sum();
+    let remainder = |(name, &total): (&String, &i64)| {
+        let threshold = |signal| {
+            let threshold = thresholds.get(&signal);
+            threshold.map_or(0, |one| signed(one.of(total.unsigned_abs())))
+        };
+        let withheld = match name.as_str() {
+            MEMORY => threshold(Signal::Memory).saturating_add(hugepages),
+            EPHEMERAL_STORAGE => threshold(Signal::NodeFsBytes),
+            _ => 0,
+        };
+        let withheld = withheld.saturating_add(amount_of(reserved, name));
+        (name.clone(), (total - withheld).max(0))
+    };
+    capacity.iter().map(remainder).collect()
+}
+
+/// The size of the file system that holds `path`, or will hold it once it is created.
+fn filesystem_size(path: &Path) -> io::Result<i64> {
+    let existing = path.ancestors().find(|one| one.exists()).unwrap_or(path);
+    let stats = rustix::fs::statvfs(existing).map_err(|error| at(existing)(error.into()))?;
+    Ok(signed(stats.f_blocks.saturating_mul(stats.f_frsize)))
+}
+
+/// The huge page sizes in bytes, each with the number of pages.
+fn hugepages() -> io::Result<Vec<(i64, i64)>> {
+    let directory = Path::new("/sys/kernel/mm/hugepages");
+    let mut sizes = Vec::new();
+    for name in subdirectories(directory)? {
+        let digits = name.trim_matches(|c: char| !c.is_ascii_digit());
+        let pages = if_exists(read_number(directory.join(&name).join("nr_hugepages")))?;
+        if let (Ok(kibibytes), Some(pages)) = (digits.parse::<i64>(), pages) {
+            sizes.push((kibibytes * 1024, signed(pages)));
+        }
+    }
+    sizes.sort_unstable();
+    Ok(sizes)
+}
+
+/// The content of the first readable file, for facts that only inform.
+fn first_of(paths: &[&str]) -> String {
+    let text = paths.iter().find_map(|path| read(path).ok());
+    text.unwrap_or_default().trim().into()
+}
+
+fn pretty_name(os_release: &str) -> &str {
+    let mut lines = os_release.lines();
+    let name = lines.find_map(|line| line.strip_prefix("PRETTY_NAME="));
+    name.map_or("Linux", |name| name.trim_matches(['"', '\'']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn allocatable_excludes_reservations_thresholds_and_huge_pages() {
+        let amounts = |cpu, memory: i64, storage| {
+            Amounts::from([
+                (CPU.into(), cpu),
+                (MEMORY.into(), memory << 20),
+                (EPHEMERAL_STORAGE.into(), storage),
+                ("hugepages-2Mi".into(), 20 << 20),
+            ])
+        };
+        let mut config = Config::new("n");
+        config.system_reserved = [(CPU.into(), "3".into()), (MEMORY.into(), "1Mi".into())].into();
+        let thresholds = thresholds::parse(&config.eviction_hard).unwrap();
+        let reserved = reserved(&config).unwrap();
+        let allocatable = allocatable(&amounts(2000, 1000, 500), &reserved, &thresholds);
+        assert_eq!(allocatable, amounts(0, 879, 450));
+    }
+
+    #[test]
+    fn this_machine_is_detected() {
+        let machine = Machine::detect(&Config::new("n")).unwrap();
+        assert!(machine.capacity[CPU] >= 1000);
+        assert!(machine.allocatable[MEMORY] < machine.capacity[MEMORY]);
+        assert!(machine.capacity[EPHEMERAL_STORAGE] > 0);
+        assert_eq!(machine.boot_id.len(), 36);
+    }
+
+    #[test]
+    fn an_invalid_reservation_fails_the_start() {
+        let mut config = Config::new("n");
+        config.system_reserved = [(MEMORY.into(), "lots".into())].into();
+        let error = Machine::detect(&config).unwrap_err();
+        assert_eq!(error.to_string(), "invalid reservation of memory: \"lots\"");
+    }
+}

@@ -1,0 +1,8 @@
+//! The resources of pods: their arithmetic ([`amounts`]), the values sent to the runtime
+//! ([`values`]), the [`cgroups`] that enforce them, and the eviction [`thresholds`].
+
+pub(crate) mod amounts;
+pub(crate) mod cgroups;
+pub(crate) mod kernel_files;
+pub(crate) mod thresholds;
+pub(crate) mod values;
