@@ -218,7 +218,7 @@ fn document(summary: &Summary) -> serde_json::Value {
 
 /// A line that changes, where somebody is looking, and goes at the end.
 pub(crate) fn progress() -> impl FnMut(Progress) + Send {
-    let line = io::stderr().is_terminal().then_some(Line);
+    let line = Line::on_terminal();
     move |now: Progress| {
         if let Some(line) = &line {
             let megabytes = now.bytes / 1_000_000;
@@ -231,6 +231,14 @@ pub(crate) fn progress() -> impl FnMut(Progress) + Send {
 struct Line;
 
 impl Line {
+    /// Not `then_some(Line)`: that would drop a `Line`, which writes an escape code, on a pipe.
+    fn on_terminal() -> Option<Line> {
+        if !io::stderr().is_terminal() {
+            return None;
+        }
+        Some(Line)
+    }
+
     fn show(&self, text: &str) {
         // Losing a progress line is no loss.
         let _ = write!(io::stderr(), "\r\x1b[K{text}");
