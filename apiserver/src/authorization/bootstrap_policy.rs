@@ -13,6 +13,7 @@ use crate::storage::Objects;
 pub use reconcile::{Operation, Step, plan};
 
 const TABLE: &str = include_str!("bootstrap_policy/table.txt");
+const TRIREME_TABLE: &str = include_str!("bootstrap_policy/trireme.txt");
 const LABEL: (&str, &str) = ("kubernetes.io/bootstrapping", "rbac-defaults");
 const AGGREGATE_TO: &str = "rbac.authorization.k8s.io/aggregate-to-";
 /// `false` keeps a role or binding as it is.
@@ -34,9 +35,14 @@ pub struct Wanted {
 
 /// All of them: roles of the cluster, their bindings, roles of namespaces, their bindings.
 pub fn wanted() -> Vec<Wanted> {
+    parse(&[TABLE, TRIREME_TABLE])
+}
+
+fn parse(tables: &[&str]) -> Vec<Wanted> {
     let mut all: Vec<Wanted> = Vec::new();
-    for line in TABLE
-        .lines()
+    for line in tables
+        .iter()
+        .flat_map(|table| table.lines())
         .filter(|line| !line.is_empty() && !line.starts_with('#'))
     {
         match line.strip_prefix("  ") {

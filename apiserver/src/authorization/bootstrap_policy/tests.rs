@@ -17,7 +17,7 @@ fn one(resource: &str, name: &str) -> Wanted {
 #[test]
 fn the_table_reads_as_objects() {
     let count = |resource: &str| {
-        wanted()
+        parse(&[TABLE])
             .iter()
             .filter(|one| one.resource == resource)
             .count()
@@ -84,7 +84,7 @@ fn the_table_is_upstreams() {
             }
         }
     }
-    for wanted in wanted() {
+    for wanted in parse(&[TABLE]) {
         let kind = wanted.doc.root().text(&["kind"]).to_string();
         let fixture = all.remove(&(kind, wanted.namespace, wanted.name.clone()));
         let fixture = fixture.unwrap_or_else(|| panic!("{} is not upstream's", wanted.name));
@@ -155,4 +155,34 @@ fn aggregated_roles_keep_what_they_gathered() {
     existing.remove(top, "aggregationRule");
     let step = plan(Some(&existing), &wanted).unwrap();
     assert!(step.doc.find_path(&["aggregationRule"]).is_some());
+}
+
+#[tokio::test]
+async fn nodes_of_an_upgraded_cluster_read_what_the_proxy_needs_but_not_all_pods() {
+    use crate::testing::{Server, until};
+    use crate::user::{NODES, User};
+
+    let old = Server::start().await;
+    let node = User::new("system:node:n", &[NODES]);
+    let binding = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/trireme:node-proxier";
+    old.ask("DELETE", binding, "").await.ok();
+    until("nodes have upstream's permissions only", || async {
+        old.ask_as(&node, "GET", "/api/v1/nodes", "").await.code == 403
+    })
+    .await;
+
+    let upgraded = old.another("upgraded").await;
+    let code = async |path| upgraded.ask_as(&node, "GET", path, "").await.code;
+    for path in [
+        "/api/v1/nodes",
+        "/api/v1/services",
+        "/apis/discovery.k8s.io/v1/endpointslices",
+        "/apis/networking.k8s.io/v1/servicecidrs",
+        "/apis/node.k8s.io/v1/runtimeclasses",
+    ] {
+        until(path, || async { code(path).await == 200 }).await;
+    }
+    for path in ["/api/v1/pods", "/api/v1/secrets"] {
+        assert_eq!(code(path).await, 403, "{path}");
+    }
 }
