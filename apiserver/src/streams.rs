@@ -1,6 +1,7 @@
 //! Requests that are handed on to nodes, pods and services: logs, exec, attach, port-forward, proxies.
 //!
-//! - [`options`]: what their parameters say; [`node`]: where the kubelet of a node is
+//! - [`options`]: what their parameters say; [`node`]: where the kubelet of a node is;
+//!   `node_identity`: how its certificate is verified
 //! - [`backend`]: connections and requests to whoever answers
 //! - [`log`]: output of containers; [`mod@watch`]: watches over a WebSocket, with [`messages`] as logs
 //! - [`remote`]: exec, attach and port-forward, passed on or translated
@@ -16,6 +17,7 @@ pub mod html;
 pub mod log;
 pub mod messages;
 pub mod node;
+mod node_identity;
 pub mod options;
 pub mod outbox;
 pub mod pipe;

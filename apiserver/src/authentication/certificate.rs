@@ -218,7 +218,7 @@ pub(super) fn authenticate(
 }
 
 /// The last of a subject's common names that is not empty, as Go reads it.
-pub(super) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
     let names = certificate.subject().iter_common_name();
     let name = names.filter_map(|name| name.as_str().ok()).last()?;
     (!name.is_empty()).then(|| name.to_string())

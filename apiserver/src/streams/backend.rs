@@ -17,13 +17,16 @@ use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
+use rustls::ClientConfig;
+use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use seams::net::BoxedStream;
-use seams::{Disk, Net, Seams, Tasks};
+use seams::{Clock, Disk, Net, Seams, Tasks};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
 use super::IDLE;
+use super::node_identity::NodeIdentity;
 use crate::body::StreamError;
 use crate::outbound::{self, Identity, Servers};
 
@@ -65,14 +68,17 @@ struct Contents {
 /// Whom the server connects to, and how.
 pub struct Backends {
     net: Arc<dyn Net>,
+    clock: Arc<dyn Clock>,
     files: KubeletFiles,
     address_types: Vec<String>,
     connectors: ArcSwap<Connectors>,
 }
 
 /// TLS to whom.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Peer {
+    /// A node agent, which must prove this identity.
+    Node(NodeIdentity),
     /// A kubelet, which shows a certificate of the kubelets' authority.
     Kubelet,
     /// A kubelet whose certificate does not matter.
@@ -82,6 +88,7 @@ pub enum Peer {
 }
 
 struct Connectors {
+    node: TlsConnector,
     kubelet: TlsConnector,
     any_kubelet: TlsConnector,
     anybody: TlsConnector,
@@ -97,7 +104,12 @@ impl Connectors {
             ..Identity::default()
         };
         let any = outbound::connector(&identity(&[]), Servers::Any)?;
+        // A resumed session reports the certificate of its first handshake, which the node may have
+        // replaced since.
+        let mut node = ClientConfig::clone(any.config());
+        node.resumption = Resumption::disabled();
         Ok(Self {
+            node: Arc::new(node).into(),
             kubelet: match &contents.authority {
                 None => any.clone(),
                 Some(ca) => outbound::connector(&identity(ca), Servers::Verified)?,
@@ -138,16 +150,19 @@ impl Location {
 
     /// Where to connect.
     fn address(&self) -> String {
-        match (&*self.port, self.tls) {
+        match (&*self.port, &self.tls) {
             ("", None) => format!("{}:80", self.authority()),
             ("", Some(_)) => format!("{}:443", self.authority()),
             _ => self.authority(),
         }
     }
 
-    /// Path and query, escaped.
+    /// Path and query, escaped. HTTP has no empty path: it is sent as `/`.
     pub fn target(&self) -> String {
-        let path = escape(&self.path);
+        let path = match &*self.path {
+            "" => "/".to_string(),
+            path => escape(path),
+        };
         match &*self.query {
             "" => path,
             query => format!("{path}?{query}"),
@@ -200,6 +215,7 @@ impl Backends {
         let connectors = Connectors::new(&files.read(&*seams.disk)?)?;
         Ok(Arc::new(Self {
             net: seams.net.clone(),
+            clock: seams.clock.clone(),
             files,
             address_types,
             connectors: ArcSwap::from_pointee(connectors),
@@ -259,11 +275,12 @@ impl Backends {
         let address = location.address();
         let stream = self.net.connect(&address).await;
         let stream = stream.map_err(|error| format!("dial tcp {address}: {error}"))?;
-        let Some(peer) = location.tls else {
+        let Some(peer) = &location.tls else {
             return Ok(stream);
         };
         let connectors = self.connectors.load();
         let connector = match peer {
+            Peer::Node(_) => &connectors.node,
             Peer::Kubelet => &connectors.kubelet,
             Peer::AnyKubelet => &connectors.any_kubelet,
             Peer::Anybody => &connectors.anybody,
@@ -271,7 +288,13 @@ impl Backends {
         let name = ServerName::try_from(location.host.clone());
         let name = name.map_err(|error| error.to_string())?;
         let stream = connector.connect(name, stream).await;
-        Ok(Box::new(stream.map_err(|error| format!("tls: {error}"))?))
+        let stream = stream.map_err(|error| format!("tls: {error}"))?;
+        if let Peer::Node(identity) = peer {
+            let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+            let verified = identity.verify(chain, self.clock.wall());
+            verified.map_err(|error| format!("tls: {error}"))?;
+        }
+        Ok(Box::new(stream))
     }
 }
 

@@ -3,6 +3,7 @@
 use api::doc::{Doc, Node};
 
 use super::backend::{Location, Peer};
+use super::node_identity::NodeIdentity;
 use super::{object, unknown};
 use crate::registry::{Call, Outcome};
 
@@ -20,6 +21,8 @@ pub struct Kubelet {
     pub port: String,
     /// It takes WebSockets as clients send them.
     pub takes_websockets: bool,
+    /// How its certificate is verified.
+    peer: Peer,
 }
 
 impl Kubelet {
@@ -30,7 +33,11 @@ impl Kubelet {
     /// If there is no such node, or it has no address that may be used.
     pub async fn find(call: &Call<'_>, node: &str) -> Outcome<Self> {
         let node = object(call, "nodes", "", node).await?;
-        Self::of(&node, call.api.backends.address_types()).map_err(unknown)
+        let mut kubelet = Self::of(&node, call.api.backends.address_types()).map_err(unknown)?;
+        if let Some(identity) = NodeIdentity::announced(&node, call.api.objects()) {
+            kubelet.peer = Peer::Node(identity);
+        }
+        Ok(kubelet)
     }
 
     fn of(node: &Doc, address_types: &[String]) -> Result<Self, String> {
@@ -54,13 +61,14 @@ impl Kubelet {
             host: address.text(&["address"]).to_string(),
             port: port.unwrap_or(PORT).to_string(),
             takes_websockets: features.any(|feature| feature.as_str() == Some(WEBSOCKETS)),
+            peer: Peer::Kubelet,
         })
     }
 
     /// A path of the kubelet.
     pub fn location(&self, path: String, query: String) -> Location {
         Location {
-            tls: Some(Peer::Kubelet),
+            tls: Some(self.peer.clone()),
             host: self.host.clone(),
             port: self.port.clone(),
             path,

@@ -48,7 +48,7 @@ impl World {
         };
         let tasks = seams.tasks();
         let pki = Pki::new();
-        let kubelet = node::serve(Some(&pki), &tasks).await;
+        let kubelet = node::serve(Some(pki.kubelet()), &tasks).await;
         let port = node::serve(None, &tasks).await;
         let address = node::ADDRESS;
         let node = format!(
@@ -72,7 +72,23 @@ impl World {
             )
         };
         let service = r#"{"metadata":{"name":"s","namespace":"n"},"spec":{"ports":[{"name":"web","port":80}]}}"#;
+        let foreign_kubelet = node::serve(Some(pki.foreign_kubelet()), &tasks).await;
+        let announcing = |name: &str, port: u16| {
+            format!(
+                r#"{{"metadata":{{"name":"{name}","annotations":{{"trireme.io/verified-serving-certificate":"true"}}}},
+                "status":{{"addresses":[{{"type":"InternalIP","address":"{address}"}}],
+                "daemonEndpoints":{{"kubeletEndpoint":{{"Port":{port}}}}}}}}}"#
+            )
+        };
+        let authorities = serde_json::json!({
+            "metadata": {"name": "trireme-node-serving-ca", "namespace": "kube-system"},
+            "data": {"ca.crt": pki.authority.pem()},
+        });
         let store = Still::new(&[
+            ("", "configmaps", &authorities.to_string()),
+            ("", "nodes", &announcing("verified", kubelet)),
+            ("", "nodes", &announcing("other", kubelet)),
+            ("", "nodes", &announcing("foreign", foreign_kubelet)),
             ("", "nodes", &node),
             ("", "pods", &pod("one", "m", &containers, address)),
             ("", "pods", &pod("p", "m", two, "127.0.0.1")),
@@ -286,6 +302,40 @@ async fn proxies_reach_nodes_pods_and_services() {
     let want = format!("PUT /put? uri={uri} for=198.51.100.7, 192.0.2.1 auth=- te=- content");
     // A token that nobody knows counts for nothing where anybody may do anything.
     assert_eq!(text, want);
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn writes_to_a_proxy_without_a_path_reach_the_root() {
+    let world = World::new().await;
+    for base in [
+        &format!("{PODS}/one"),
+        "/api/v1/namespaces/n/services/s:web",
+        "/api/v1/nodes/m",
+    ] {
+        for method in ["DELETE", "OPTIONS", "PATCH", "POST", "PUT"] {
+            let request = Request::builder()
+                .method(method)
+                .uri(format!("{base}/proxy?a=b"));
+            let request = request.body(Full::default()).unwrap();
+            let (code, _, text) = read(world.send(request).await).await;
+            assert_eq!(code, 200, "{method} {base}: {text}");
+            assert!(text.starts_with(&format!("{method} /?a=b ")), "{text}");
+        }
+    }
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn nodes_that_announce_a_serving_certificate_are_verified() {
+    let world = World::new().await;
+    let (code, _, text) = world.get("/api/v1/nodes/verified/proxy/pods").await;
+    assert_eq!(code, 200, "{text}");
+    let refusal = world.refusal("/api/v1/nodes/other/proxy/pods").await;
+    let want = r#"certificate is for "system:node:verified", not "system:node:other""#;
+    assert!(refusal.ends_with(want), "{refusal}");
+    let refusal = world.refusal("/api/v1/nodes/foreign/proxy/pods").await;
+    assert!(refusal.contains("invalid peer certificate"), "{refusal}");
     world.tasks.shutdown().await;
 }
 

@@ -16,7 +16,8 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use rcgen::{
-    BasicConstraints, CertificateParams, CertifiedIssuer, ExtendedKeyUsagePurpose, IsCa, KeyPair,
+    BasicConstraints, Certificate, CertificateParams, CertifiedIssuer, DnType,
+    ExtendedKeyUsagePurpose, IsCa, KeyPair,
 };
 use rustls::ServerConfig;
 use rustls::crypto::ring;
@@ -51,36 +52,59 @@ impl Net for NodeNet {
     }
 }
 
+type Authority = CertifiedIssuer<'static, KeyPair>;
+
+fn authority() -> Authority {
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap()
+}
+
+fn issue(issuer: &Authority, usage: ExtendedKeyUsagePurpose) -> (Certificate, KeyPair) {
+    let key = KeyPair::generate().unwrap();
+    let mut params = CertificateParams::new(vec![ADDRESS.to_string()]).unwrap();
+    params.extended_key_usages = vec![usage];
+    let subject = &mut params.distinguished_name;
+    subject.push(DnType::CommonName, "system:node:verified");
+    (params.signed_by(&key, issuer).unwrap(), key)
+}
+
 /// Authorities and certificates, in files.
 pub(super) struct Pki {
     pub(super) dir: tempfile::TempDir,
-    acceptor: TlsAcceptor,
+    pub(super) authority: Authority,
 }
 
 impl Pki {
     pub(super) fn new() -> Self {
-        let mut params = CertificateParams::default();
-        params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();
-        let issue = |usage: ExtendedKeyUsagePurpose| {
-            let key = KeyPair::generate().unwrap();
-            let mut params = CertificateParams::new(vec![ADDRESS.to_string()]).unwrap();
-            params.extended_key_usages = vec![usage];
-            (params.signed_by(&key, &ca).unwrap(), key)
-        };
-        let (client, client_key) = issue(ExtendedKeyUsagePurpose::ClientAuth);
-        let (server, server_key) = issue(ExtendedKeyUsagePurpose::ServerAuth);
+        let authority = authority();
+        let (client, client_key) = issue(&authority, ExtendedKeyUsagePurpose::ClientAuth);
         let dir = tempfile::tempdir().unwrap();
         for (name, text) in [
-            ("ca", ca.pem()),
+            ("ca", authority.pem()),
             ("crt", client.pem()),
             ("key", client_key.serialize_pem()),
         ] {
             #[expect(clippy::disallowed_methods, reason = "a file of a test")]
             std::fs::write(dir.path().join(name), text).unwrap();
         }
+        Self { dir, authority }
+    }
+
+    /// A kubelet with a certificate of this authority.
+    pub(super) fn kubelet(&self) -> TlsAcceptor {
+        self.acceptor(&self.authority)
+    }
+
+    /// A kubelet with a certificate of an unknown authority.
+    pub(super) fn foreign_kubelet(&self) -> TlsAcceptor {
+        self.acceptor(&authority())
+    }
+
+    fn acceptor(&self, issuer: &Authority) -> TlsAcceptor {
+        let (server, server_key) = issue(issuer, ExtendedKeyUsagePurpose::ServerAuth);
         let mut roots = rustls::RootCertStore::empty();
-        roots.add(ca.der().clone()).unwrap();
+        roots.add(self.authority.der().clone()).unwrap();
         let provider = Arc::new(ring::default_provider());
         let verifier =
             WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider.clone());
@@ -92,10 +116,7 @@ impl Pki {
             .with_client_cert_verifier(verifier.build().unwrap())
             .with_single_cert(vec![server.der().clone()], key)
             .unwrap();
-        Self {
-            dir,
-            acceptor: TlsAcceptor::from(Arc::new(config)),
-        }
+        TlsAcceptor::from(Arc::new(config))
     }
 
     pub(super) fn file(&self, name: &str) -> PathBuf {
@@ -104,10 +125,10 @@ impl Pki {
 }
 
 /// Serves the kubelet's endpoints over TLS, or those of a pod plain; returns the port.
-pub(super) async fn serve(tls: Option<&Pki>, tasks: &Tasks) -> u16 {
+pub(super) async fn serve(acceptor: Option<TlsAcceptor>, tasks: &Tasks) -> u16 {
     let mut listener = RealNet.listen("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
-    let (acceptor, owner) = (tls.map(|pki| pki.acceptor.clone()), tasks.clone());
+    let owner = tasks.clone();
     tasks.spawn("node", async move {
         loop {
             let accepted = tokio::select! {

@@ -1,0 +1,106 @@
+//! Verification of the serving certificates of Trireme's node agents.
+//!
+//! A node chooses the addresses in its certificate, so they prove nothing. The certificate must
+//! chain to a node serving authority and have the node's user name as its common name.
+
+use std::time::SystemTime;
+
+use api::doc::Doc;
+use rustls::RootCertStore;
+use rustls::client::verify_server_cert_signed_by_trust_anchor;
+use rustls::crypto::ring;
+use rustls::server::ParsedCertificate;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, UnixTime};
+
+use crate::authentication::certificate::common_name;
+use crate::storage::Objects;
+use crate::user::NODE_PREFIX;
+
+/// `true` on a Node whose agent serves a certificate of the node serving authority.
+const ANNOTATION: &str = "trireme.io/verified-serving-certificate";
+/// The ConfigMap in `kube-system` in which the controllers publish the authorities.
+const AUTHORITIES: &str = "trireme-node-serving-ca";
+
+/// The identity that a node's serving certificate must prove.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct NodeIdentity {
+    common_name: String,
+    /// PEM; empty if none are published, in which case no certificate is valid.
+    authorities: String,
+}
+
+impl NodeIdentity {
+    /// The identity of a Node, if it announces a verifiable certificate.
+    pub(super) fn announced(node: &Doc, objects: &dyn Objects) -> Option<Self> {
+        let node = node.root();
+        if node.text(&["metadata", "annotations", ANNOTATION]) != "true" {
+            return None;
+        }
+        let published = objects.get("", "configmaps", "kube-system", AUTHORITIES);
+        let published = published.map(|map| map.doc().root().text(&["data", "ca.crt"]).to_string());
+        Some(Self {
+            common_name: format!("{NODE_PREFIX}{}", node.text(&["metadata", "name"])),
+            authorities: published.unwrap_or_default(),
+        })
+    }
+
+    /// Verifies a chain whose first certificate is the node's.
+    pub(super) fn verify(
+        &self,
+        chain: &[CertificateDer<'_>],
+        now: SystemTime,
+    ) -> Result<(), String> {
+        let mut roots = RootCertStore::empty();
+        let authorities = CertificateDer::pem_slice_iter(self.authorities.as_bytes());
+        roots.add_parsable_certificates(authorities.flatten());
+        if roots.is_empty() {
+            return Err(format!(
+                "ConfigMap kube-system/{AUTHORITIES} holds no certificate authority"
+            ));
+        }
+        let (leaf, intermediates) = chain.split_first().ok_or("the node sent no certificate")?;
+        let now = now.duration_since(SystemTime::UNIX_EPOCH);
+        let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
+        let algorithms = ring::default_provider()
+            .signature_verification_algorithms
+            .all;
+        ParsedCertificate::try_from(leaf)
+            .and_then(|leaf| {
+                verify_server_cert_signed_by_trust_anchor(
+                    &leaf,
+                    &roots,
+                    intermediates,
+                    now,
+                    algorithms,
+                )
+            })
+            .map_err(|error| error.to_string())?;
+        let (_, leaf) =
+            x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
+        let (found, expected) = (common_name(&leaf).unwrap_or_default(), &self.common_name);
+        if found != *expected {
+            return Err(format!("certificate is for {found:?}, not {expected:?}"));
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::fake::Fake;
+
+    #[test]
+    fn a_node_is_not_trusted_while_no_authority_is_published() {
+        let node = |value: &str| {
+            let metadata = format!(r#"{{"name":"n","annotations":{{"{ANNOTATION}":"{value}"}}}}"#);
+            Doc::literal(&format!(r#"{{"metadata":{metadata}}}"#))
+        };
+        let objects = Fake::default();
+        assert_eq!(NodeIdentity::announced(&node(""), &objects), None);
+        let identity = NodeIdentity::announced(&node("true"), &objects).unwrap();
+        let error = identity.verify(&[], SystemTime::UNIX_EPOCH).unwrap_err();
+        assert!(error.ends_with("holds no certificate authority"), "{error}");
+    }
+}
