@@ -7,9 +7,11 @@ mod certificates;
 mod claim_resize;
 mod default_ingress_class;
 mod default_storage_class;
+mod kube_dns_takeover;
 mod limit_ranger;
 mod lookups;
 mod namespace_lifecycle;
+mod network_policy_warning;
 mod node_declared_features;
 mod node_restriction;
 mod pod_resize;
@@ -302,7 +304,7 @@ impl Stopwatch {
 }
 
 impl Admission {
-    /// The plugins that upstream turns on, in its order, behind one more.
+    /// The plugins that upstream turns on, in its order, behind one more; and two of our own.
     pub fn standard(first: Box<dyn Plugin>) -> Self {
         Self::new(vec![
             first,
@@ -325,6 +327,8 @@ impl Admission {
             Box::new(pod_topology_labels::PodTopologyLabels),
             Box::new(node_declared_features::NodeDeclaredFeatureValidator),
             Box::new(pod_resize::PodResize),
+            Box::new(kube_dns_takeover::KubeDnsTakeover),
+            Box::new(network_policy_warning::NetworkPolicyWarning),
             // Webhooks and policies belong here; quotas count what is left as it is in the end.
             Box::new(resource_quota::ResourceQuota::default()),
         ])

@@ -1,0 +1,135 @@
+//! KubeDnsTakeover: the built-in Service `kube-dns` gives way to a user's DNS Service.
+//!
+//! CoreDNS manifests create a Service in `kube-system` with its name, its address or both. The
+//! built-in one is deleted first. If the creation then fails, its controller creates it again.
+
+use api::doc::Doc;
+use async_trait::async_trait;
+
+use super::{Attempt, Operation, Plugin};
+use crate::registry::delete::DeleteOptions;
+use crate::registry::{Outcome, Own, metadata};
+use crate::validation::At;
+
+const NAMESPACE: &str = "kube-system";
+const NAME: &str = "kube-dns";
+/// `true` on the Service that the controller created.
+const ANNOTATION: &str = "trireme.io/built-in-dns";
+
+pub(super) struct KubeDnsTakeover;
+
+#[async_trait]
+impl Plugin for KubeDnsTakeover {
+    fn resources(&self) -> &'static [(&'static str, &'static str)] {
+        &[("", "services")]
+    }
+
+    async fn admit(
+        &self,
+        attempt: &mut Attempt<'_>,
+        new: Option<&mut Doc>,
+        _old: Option<&Doc>,
+    ) -> Outcome<()> {
+        let applies = attempt.operation == Operation::Create
+            && attempt.is_of("", "services")
+            && attempt.namespace() == NAMESPACE
+            && !attempt.call.dry_run;
+        let Some(new) = new.filter(|new| applies && !is_built_in(new)) else {
+            return Ok(());
+        };
+        let existing = attempt.get("", "services", NAMESPACE, NAME).await;
+        let existing = existing.map(|service| service.doc());
+        let Some(existing) = existing.filter(|old| is_built_in(old) && collides(new, old)) else {
+            return Ok(());
+        };
+        let api = attempt.call.api;
+        let request = Own::new(api, "delete", ("", "v1", "services"), (NAMESPACE, NAME))?;
+        let unchanged = DeleteOptions {
+            resource_version: Some(metadata::text(&existing, "resourceVersion").to_string()),
+            ..DeleteOptions::default()
+        };
+        match request.call(api)?.delete(&unchanged).await {
+            Err(status) if !matches!(status.reason, "NotFound" | "Conflict") => return Err(status),
+            _ => {}
+        }
+        // The allocator finds free addresses in the cache.
+        attempt.catch_up().await;
+        Ok(())
+    }
+}
+
+/// A selector means that a user has applied their own Service over the built-in one.
+fn is_built_in(service: &Doc) -> bool {
+    service
+        .root()
+        .text(&["metadata", "annotations", ANNOTATION])
+        == "true"
+        && At::root(service).path(&["spec", "selector"]).is_empty()
+}
+
+fn collides(new: &Doc, built_in: &Doc) -> bool {
+    let spec = At::root(new).get("spec");
+    let taken = At::root(built_in).path(&["spec", "clusterIPs"]);
+    let mut requested = spec
+        .get("clusterIPs")
+        .items()
+        .chain([spec.get("clusterIP")]);
+    metadata::text(new, "name") == NAME || requested.any(|address| taken.contains(address.str()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::testing::Server;
+
+    const SERVICES: &str = "/api/v1/namespaces/kube-system/services";
+    const ADDRESS: &str = "10.96.0.10";
+
+    fn built_in() -> String {
+        let metadata = json!({"name": NAME, "annotations": {ANNOTATION: "true"}});
+        let spec = json!({"clusterIP": ADDRESS, "ports": [{"port": 53}]});
+        json!({"metadata": metadata, "spec": spec}).to_string()
+    }
+
+    fn coredns(name: &str, address: &str) -> String {
+        let spec = json!({"clusterIP": address, "selector": {"a": "b"}, "ports": [{"port": 53}]});
+        json!({"metadata": {"name": name}, "spec": spec}).to_string()
+    }
+
+    #[tokio::test]
+    async fn a_service_with_the_name_or_the_address_replaces_the_built_in_one() {
+        let server = Server::start().await;
+        for (name, address) in [(NAME, ADDRESS), (NAME, ""), ("coredns", ADDRESS)] {
+            server.create(SERVICES, &built_in()).await.ok();
+            server.create(SERVICES, &coredns(name, address)).await.ok();
+            let path = format!("{SERVICES}/{name}");
+            server.ask("DELETE", &path, "").await.ok();
+            let cache = &server.api.storage.cache;
+            let deadline = tokio::time::Instant::now() + std::time::Duration::from_secs(20);
+            cache.catch_up(deadline).await.unwrap();
+        }
+    }
+
+    #[tokio::test]
+    async fn nothing_else_deletes_a_service() {
+        let server = Server::start().await;
+        let path = format!("{SERVICES}/{NAME}");
+        let original = server.create(SERVICES, &built_in()).await.ok();
+        server.create(SERVICES, &coredns("other", "")).await.ok();
+        let elsewhere = "/api/v1/namespaces/default/services";
+        assert_eq!(
+            server.create(elsewhere, &coredns(NAME, ADDRESS)).await.code,
+            422
+        );
+        let dry_run = format!("{SERVICES}?dryRun=All");
+        server.create(&dry_run, &coredns(NAME, "")).await;
+        assert_eq!(server.ask("GET", &path, "").await.ok(), original);
+
+        let mut adopted = original;
+        adopted.set_path(&["spec", "selector", "a"], "b");
+        server.ask("PUT", &path, &adopted.to_string()).await.ok();
+        assert_eq!(server.create(SERVICES, &coredns(NAME, "")).await.code, 409);
+    }
+}
