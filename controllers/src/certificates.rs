@@ -1,6 +1,8 @@
 //! CertificateSigningRequests: which are approved without a human, who signs them and when they go.
 //!
-//! - [`approving`]: nodes' client certificates, where a SubjectAccessReview allows it.
+//! - [`approving`]: nodes' client certificates, where a SubjectAccessReview allows it, and the
+//!   serving certificates of Trireme's node agents.
+//! - `node_serving_ca`: the separate authority of those serving certificates.
 //! - [`signing`]: the four signers of the cluster.
 //! - [`cleaner`]: requests that are done, or that nobody cared for.
 //! - `request`, `authority` and `der`: PKCS#10 in, X.509 out; pure.
@@ -12,6 +14,7 @@ pub mod approving;
 mod authority;
 pub mod cleaner;
 mod der;
+pub(crate) mod node_serving_ca;
 mod request;
 pub mod signing;
 
@@ -21,6 +24,10 @@ use client::{Informer, Key, Queue, Subscription};
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
+
+use crate::context::Context;
+use crate::controller::Error;
+use crate::settings::Signer;
 
 /// A request is approved.
 const APPROVED: &str = "Approved";
@@ -33,6 +40,34 @@ const KUBE_APISERVER_CLIENT: &str = "kubernetes.io/kube-apiserver-client";
 const KUBE_APISERVER_CLIENT_KUBELET: &str = "kubernetes.io/kube-apiserver-client-kubelet";
 const KUBELET_SERVING: &str = "kubernetes.io/kubelet-serving";
 const LEGACY_UNKNOWN: &str = "kubernetes.io/legacy-unknown";
+
+/// `true` on the serving request of a node agent.
+const NODE_SERVING_ANNOTATION: &str = "trireme.io/node-serving";
+/// The reason of its automatic approval.
+const NODE_SERVING_APPROVED: &str = "AutoApprovedNodeServing";
+
+/// Whether a request is for the node serving authority. The approval counts too: unlike the
+/// annotation it cannot be removed, so the cluster's authority never signs unreviewed names.
+fn is_node_serving(csr: &CertificateSigningRequest) -> bool {
+    let annotation = csr.metadata.annotations.as_ref();
+    let annotation = annotation.and_then(|all| all.get(NODE_SERVING_ANNOTATION));
+    let mut reasons = conditions(csr).iter().map(|found| found.reason.as_deref());
+    csr.spec.signer_name == KUBELET_SERVING
+        && (annotation.is_some_and(|value| value == "true")
+            || reasons.any(|why| why == Some(NODE_SERVING_APPROVED)))
+}
+
+/// Reads the certificate and the key of the cluster's authority. They are read for each use: they
+/// may have been replaced, and uses are few.
+async fn read_signer(context: &Context, signer: &Signer) -> Result<(Vec<u8>, Vec<u8>), Error> {
+    let (disk, files) = (context.seams.disk.clone(), signer.clone());
+    let read = context.tasks.blocking(move || {
+        let certificate = disk.read(&files.certificate)?;
+        Ok((certificate, disk.read(&files.key)?))
+    });
+    let read: std::io::Result<_> = read.await;
+    read.map_err(|why| Error::other(format!("cannot read the signing authority: {why}")))
+}
 
 /// Wakes every request that is there or changes.
 fn wake(requests: &Informer<CertificateSigningRequest>, queue: &Queue<Key>) -> Subscription {

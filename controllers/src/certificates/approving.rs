@@ -1,4 +1,5 @@
-//! Approves requests of nodes for their client certificates, where their authors may have them.
+//! Approves requests of nodes for their client certificates, where their authors may have them,
+//! and requests of node agents for their own serving certificates.
 
 mod plan;
 
@@ -14,6 +15,8 @@ use crate::controller::{Again, Controller, Error};
 /// The controller.
 pub struct Approving {
     client: kube::Client,
+    /// Without a signer here, another one might sign serving requests with the cluster's authority.
+    has_signer: bool,
     requests: Informer<CertificateSigningRequest>,
     _subscription: Subscription,
 }
@@ -26,6 +29,7 @@ impl Controller for Approving {
         let requests = context.informers.of::<CertificateSigningRequest>();
         Self {
             client: context.client.clone(),
+            has_signer: context.settings.signer.is_some(),
             _subscription: super::wake(&requests, queue),
             requests,
         }
@@ -35,6 +39,9 @@ impl Controller for Approving {
         let Some(csr) = self.requests.get("", &key.name) else {
             return Ok(Again::Done);
         };
+        if self.has_signer && plan::is_own_serving_request(&csr) {
+            return self.approve(&plan::approved_serving(&csr)).await;
+        }
         let recognisers = plan::recognise(&csr)
             .map_err(|why| Error::other(format!("unable to parse csr {:?}: {why}", &*key.name)))?;
         for recogniser in recognisers {
@@ -42,7 +49,7 @@ impl Controller for Approving {
             let reviews: Api<SubjectAccessReview> = Api::all(self.client.clone());
             let review = reviews.create(&PostParams::default(), &review).await?;
             if review.status.is_some_and(|status| status.allowed) {
-                return self.approve(&csr, recogniser).await;
+                return self.approve(&plan::approved(&csr, recogniser)).await;
             }
         }
         match recognisers {
@@ -54,17 +61,12 @@ impl Controller for Approving {
 }
 
 impl Approving {
-    async fn approve(
-        &self,
-        csr: &CertificateSigningRequest,
-        recogniser: &plan::Recogniser,
-    ) -> Result<Again, Error> {
-        let approved = plan::approved(csr, recogniser);
-        let name = csr.metadata.name.as_deref().unwrap_or_default();
+    async fn approve(&self, approved: &CertificateSigningRequest) -> Result<Again, Error> {
+        let name = approved.metadata.name.as_deref().unwrap_or_default();
         let requests: Api<CertificateSigningRequest> = Api::all(self.client.clone());
         let params = PostParams::default();
         requests
-            .replace_subresource("approval", name, &params, &approved)
+            .replace_subresource("approval", name, &params, approved)
             .await?;
         Ok(Again::Done)
     }

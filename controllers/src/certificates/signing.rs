@@ -1,4 +1,4 @@
-//! Signs approved requests with the cluster's authority.
+//! Signs approved requests with the cluster's authority, or with the node serving authority.
 
 mod plan;
 
@@ -10,6 +10,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::api::{Api, PostParams};
 
 use super::authority::{Authority, Terms};
+use super::node_serving_ca;
 use super::request::Request;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
@@ -64,7 +65,7 @@ impl Signing {
         csr: &CertificateSigningRequest,
         request: &Request,
     ) -> Result<CertificateSigningRequest, Error> {
-        let authority = self.authority(signer).await?;
+        let authority = self.authority(signer, csr).await?;
         let longest = SignedDuration::try_from(signer.life).unwrap_or(SignedDuration::MAX);
         let mut serial = [0; 16];
         self.context.seams.rng.fill(&mut serial);
@@ -83,16 +84,16 @@ impl Signing {
         Ok(csr)
     }
 
-    /// Reads the authority each time: it may have been replaced, and requests are few.
-    async fn authority(&self, signer: &Signer) -> Result<Authority, Error> {
-        let (disk, files) = (self.context.seams.disk.clone(), signer.clone());
-        let read = self.context.tasks.blocking(move || {
-            let certificate = disk.read(&files.certificate)?;
-            Ok((certificate, disk.read(&files.key)?))
-        });
-        let read: std::io::Result<(Vec<u8>, Vec<u8>)> = read.await;
-        let (certificate, key) =
-            read.map_err(|why| Error::other(format!("cannot read the signing authority: {why}")))?;
+    async fn authority(
+        &self,
+        signer: &Signer,
+        csr: &CertificateSigningRequest,
+    ) -> Result<Authority, Error> {
+        let (mut certificate, mut key) = super::read_signer(&self.context, signer).await?;
+        if super::is_node_serving(csr) {
+            let derived = node_serving_ca::derive(&key)?;
+            (certificate, key) = (derived.certificate.into_bytes(), derived.key.into_bytes());
+        }
         Authority::from_pem(&certificate, &key).map_err(|why| {
             let file = signer.certificate.display();
             Error::other(format!("error reading CA cert file {file}: {why}"))

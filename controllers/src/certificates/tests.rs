@@ -39,6 +39,20 @@ pub(super) fn csr(signer: &str, usages: &[&str], request: &str) -> CertificateSi
     csr
 }
 
+/// The serving request of a node agent.
+pub(super) fn serving_csr(node: &str) -> CertificateSigningRequest {
+    let request = pkcs10(
+        &format!("system:node:{node}"),
+        "system:nodes",
+        &["10.0.0.1"],
+    );
+    let usages = ["digital signature", "server auth"];
+    let mut csr = csr(super::KUBELET_SERVING, &usages, &request);
+    csr.metadata.annotations =
+        Some([(super::NODE_SERVING_ANNOTATION.into(), "true".into())].into());
+    csr
+}
+
 fn usages(names: &[&str]) -> Vec<String> {
     names.iter().map(ToString::to_string).collect()
 }
@@ -287,4 +301,75 @@ async fn a_node_gets_its_certificate_and_a_wrong_request_fails() {
         condition.message.as_deref(),
         Some("DNS subjectAltNames are not allowed")
     );
+}
+
+fn is_signed_by(certificate: &[u8], authority: &str) -> bool {
+    let first = |pem| Pem::iter_from_buffer(pem).next().unwrap().unwrap();
+    let (certificate, authority) = (first(certificate), first(authority.as_bytes()));
+    let (certificate, authority) = (certificate.parse_x509(), authority.parse_x509());
+    let (certificate, authority) = (certificate.unwrap(), authority.unwrap());
+    certificate
+        .verify_signature(Some(authority.public_key()))
+        .is_ok()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn node_agents_and_stock_kubelets_get_serving_certificates_of_different_authorities() {
+    let dir = tempfile::tempdir().unwrap();
+    let (cluster_ca, key) = authority();
+    let files = Signer::new(dir.path().join("ca.crt"), dir.path().join("ca.key"));
+    let cluster = Cluster::start().await;
+    for (path, pem) in [(&files.certificate, &cluster_ca), (&files.key, &key)] {
+        cluster
+            .seams
+            .disk
+            .write_atomic(path, pem.as_bytes())
+            .unwrap();
+    }
+    let mut rows = CONTROLLERS.to_vec();
+    rows.retain(|row| {
+        ["certificate-controller", "node-serving-ca-publisher"].contains(&row.identity)
+    });
+    let settings = Settings {
+        signer: Some(files),
+        ..Settings::default()
+    };
+    cluster.run_with(&rows, settings);
+    let path = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+    for name in ["kubelet", "agent"] {
+        let mut csr = serving_csr(name);
+        csr.metadata.name = Some(name.into());
+        csr.metadata.annotations.take_if(|_| name == "kubelet");
+        let node = apiserver::user::User::new(&format!("system:node:{name}"), &["system:nodes"]);
+        let body = serde_json::to_string(&csr).unwrap();
+        cluster.server.ask_as(&node, "POST", path, &body).await.ok();
+    }
+    let requests: Api<CertificateSigningRequest> = Api::all(cluster.admin.clone());
+    let certificate = async |name: &str| {
+        eventually(name, async || {
+            super::issued(&requests.get(name).await.unwrap()).map(<[u8]>::to_vec)
+        })
+        .await
+    };
+    let maps: Api<k8s_openapi::api::core::v1::ConfigMap> =
+        Api::namespaced(cluster.admin.clone(), "kube-system");
+    let node_ca = eventually("the authority is published", async || {
+        let map = maps.get_opt("trireme-node-serving-ca").await.unwrap();
+        map?.data?.remove("ca.crt")
+    })
+    .await;
+    let agent = certificate("agent").await;
+    assert!(is_signed_by(&agent, &node_ca) && !is_signed_by(&agent, &cluster_ca));
+
+    assert_eq!(
+        super::conditions(&requests.get("kubelet").await.unwrap()),
+        []
+    );
+    let approval = json!({"status": {"conditions": [{"type": "Approved", "status": "True"}]}});
+    let approval = kube::api::Patch::Merge(approval);
+    requests
+        .patch_subresource("approval", "kubelet", &Default::default(), &approval)
+        .await
+        .unwrap();
+    assert!(is_signed_by(&certificate("kubelet").await, &cluster_ca));
 }

@@ -8,7 +8,10 @@ use k8s_openapi::api::certificates::v1::{
 };
 
 use crate::certificates::request::{self, RequestError};
-use crate::certificates::{APPROVED, DENIED, KUBE_APISERVER_CLIENT_KUBELET, has_condition, issued};
+use crate::certificates::{
+    APPROVED, DENIED, KUBE_APISERVER_CLIENT_KUBELET, NODE_SERVING_APPROVED, has_condition,
+    is_node_serving, issued,
+};
 
 /// A kind of request that is approved if its author has a permission.
 #[derive(Debug, PartialEq, Eq)]
@@ -36,8 +39,7 @@ pub(super) fn recognise(
     csr: &CertificateSigningRequest,
 ) -> Result<&'static [Recogniser], RequestError> {
     const BOTH: &[Recogniser] = &[SELF_NODE_CLIENT, NODE_CLIENT];
-    let is_decided = has_condition(csr, APPROVED) || has_condition(csr, DENIED);
-    if issued(csr).is_some() || is_decided {
+    if is_decided(csr) {
         return Ok(&[]);
     }
     let request = request::parse(&csr.spec.request.0)?;
@@ -49,6 +51,23 @@ pub(super) fn recognise(
     }
     let is_self = csr.spec.username.as_deref().unwrap_or_default() == request.common_name;
     Ok(if is_self { BOTH } else { &BOTH[1..] })
+}
+
+fn is_decided(csr: &CertificateSigningRequest) -> bool {
+    issued(csr).is_some() || has_condition(csr, APPROVED) || has_condition(csr, DENIED)
+}
+
+/// Whether this is a pending request of a node agent for a serving certificate in its own name.
+pub(super) fn is_own_serving_request(csr: &CertificateSigningRequest) -> bool {
+    let mut groups = csr.spec.groups.iter().flatten();
+    if is_decided(csr) || !is_node_serving(csr) || !groups.any(|group| group == "system:nodes") {
+        return false;
+    }
+    let usages = csr.spec.usages.as_deref().unwrap_or_default();
+    request::parse(&csr.spec.request.0).is_ok_and(|request| {
+        request::check_kubelet_serving(&request, usages).is_ok()
+            && csr.spec.username.as_ref() == Some(&request.common_name)
+    })
 }
 
 /// The question whether the author of a request has the permission.
@@ -81,14 +100,29 @@ pub(super) fn approved(
     csr: &CertificateSigningRequest,
     recogniser: &Recogniser,
 ) -> CertificateSigningRequest {
+    with_approval(csr, "AutoApproved", recogniser.message)
+}
+
+/// The serving request of a node agent with its approval.
+pub(super) fn approved_serving(csr: &CertificateSigningRequest) -> CertificateSigningRequest {
+    let message =
+        "Auto approving the node's own serving certificate for the node serving authority.";
+    with_approval(csr, NODE_SERVING_APPROVED, message)
+}
+
+fn with_approval(
+    csr: &CertificateSigningRequest,
+    reason: &str,
+    message: &str,
+) -> CertificateSigningRequest {
     let mut csr = csr.clone();
     let status = csr.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();
     conditions.push(CertificateSigningRequestCondition {
         type_: APPROVED.into(),
         status: "True".into(),
-        reason: Some("AutoApproved".into()),
-        message: Some(recogniser.message.into()),
+        reason: Some(reason.into()),
+        message: Some(message.into()),
         ..CertificateSigningRequestCondition::default()
     });
     csr
@@ -104,7 +138,7 @@ pub(super) fn refused(name: &str, tried: &[Recogniser]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::certificates::tests::{NODE_USAGES, csr, pkcs10};
+    use crate::certificates::tests::{NODE_USAGES, csr, pkcs10, serving_csr};
 
     #[test]
     fn nodes_are_recognised_by_what_they_ask_for() {
@@ -123,5 +157,34 @@ mod tests {
         assert_eq!(recognise(&approved(&node, &NODE_CLIENT)).unwrap(), &[]);
         let garbage = csr(KUBE_APISERVER_CLIENT_KUBELET, &NODE_USAGES, "x");
         assert!(recognise(&garbage).is_err());
+    }
+
+    #[test]
+    fn only_a_node_s_own_annotated_serving_request_is_approved() {
+        let mut own = serving_csr("n");
+        own.spec.username = Some("system:node:n".into());
+        own.spec.groups = Some(vec!["system:nodes".into()]);
+        assert!(is_own_serving_request(&own));
+        let changes: [fn(&mut CertificateSigningRequest); 5] = [
+            |csr| csr.spec.username = Some("system:node:m".into()),
+            |csr| csr.spec.groups = None,
+            |csr| csr.metadata.annotations = None,
+            |csr| csr.spec.signer_name = "kubernetes.io/legacy-unknown".into(),
+            |csr| {
+                csr.spec
+                    .usages
+                    .get_or_insert_default()
+                    .push("client auth".into())
+            },
+        ];
+        for (index, change) in changes.iter().enumerate() {
+            let mut changed = own.clone();
+            change(&mut changed);
+            assert!(!is_own_serving_request(&changed), "change {index}");
+        }
+        let mut approved = approved_serving(&own);
+        assert!(!is_own_serving_request(&approved));
+        approved.metadata.annotations = None;
+        assert!(is_node_serving(&approved));
     }
 }
