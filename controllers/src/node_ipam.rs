@@ -56,6 +56,8 @@ pub struct NodeIpam {
     pools: Arc<Mutex<Vec<Pool>>>,
     /// The nodes that were given blocks which the cache does not show yet, by uid.
     given: Arc<Mutex<HashSet<String>>>,
+    /// The nodes for which no block was left, by name. They are synced again when one is released.
+    waiting: Arc<Mutex<HashSet<String>>>,
     is_filled: OnceCell<()>,
     _subscription: Subscription,
 }
@@ -72,7 +74,9 @@ impl Controller for NodeIpam {
         });
         let pools = Arc::new(Mutex::new(pools));
         let given = Arc::<Mutex<HashSet<String>>>::default();
+        let waiting = Arc::<Mutex<HashSet<String>>>::default();
         let subscription = nodes.on_change({
+            let waiting = waiting.clone();
             let (queue, pools, given) = (queue.clone(), pools.clone(), given.clone());
             move |old, new| {
                 if let Some(node) = new {
@@ -83,6 +87,11 @@ impl Controller for NodeIpam {
                     if let Err(error) = plan::release(&mut pools, node.name(), &node.pod_cidrs()) {
                         tracing::debug!(error, "cannot release the node's podCIDR");
                     }
+                    let mut waiting = lock(&waiting);
+                    waiting.remove(node.name());
+                    if !node.pod_cidrs().is_empty() {
+                        waiting.iter().for_each(|name| queue.add(name.clone()));
+                    }
                 }
             }
         });
@@ -92,6 +101,7 @@ impl Controller for NodeIpam {
             nodes,
             pools,
             given,
+            waiting,
             is_filled: OnceCell::new(),
             _subscription: subscription,
         }
@@ -109,13 +119,17 @@ impl Controller for NodeIpam {
         if blocks.is_empty() {
             // Another one for a node whose cache does not show the first yet would be missing elsewhere for a
             // while.
-            if !lock(&self.given).contains(node.uid()) {
-                self.give(&node).await?;
+            let is_given = lock(&self.given).contains(node.uid());
+            if !is_given && let Some(blocks) = self.allocate(&node) {
+                self.give(&node, &blocks).await?;
                 lock(&self.given).insert(node.uid().to_owned());
             }
         } else {
             lock(&self.given).remove(node.uid());
-            plan::occupy(&mut self.pools(), name, &blocks).map_err(Error::Other)?;
+            // A podCIDR from outside the cluster CIDR is immutable, so a retry cannot help.
+            if let Err(error) = plan::occupy(&mut self.pools(), name, &blocks) {
+                tracing::debug!(node = name, error, "cannot reserve the node's podCIDR");
+            }
         }
         Ok(Again::Done)
     }
@@ -146,12 +160,30 @@ impl NodeIpam {
         Ok(())
     }
 
-    async fn give(&self, node: &Node) -> Result<(), Error> {
-        let allocated = plan::allocate(&mut self.pools());
-        let blocks = allocated.map_err(|why| {
-            self.tell(node, "CIDRNotAvailable");
-            Error::Other(why)
-        })?;
+    /// Takes blocks for a node. If none are left it waits, with one event and no retries: thousands
+    /// of hollow nodes may be in that state.
+    fn allocate(&self, node: &Node) -> Option<Vec<Cidr>> {
+        // Held until the node is on the list, so that a release in between is not missed.
+        let mut pools = self.pools();
+        let mut waiting = lock(&self.waiting);
+        match plan::allocate(&mut pools) {
+            Ok(blocks) => {
+                waiting.remove(node.name());
+                Some(blocks)
+            }
+            Err(error) => {
+                if waiting.insert(node.name().to_owned()) {
+                    self.tell(node, "CIDRNotAvailable");
+                    if waiting.len() == 1 {
+                        tracing::warn!(node = node.name(), error, "the cluster CIDR is exhausted");
+                    }
+                }
+                None
+            }
+        }
+    }
+
+    async fn give(&self, node: &Node, blocks: &[Cidr]) -> Result<(), Error> {
         let texts: Vec<_> = blocks.iter().map(Cidr::canonical).collect();
         // Refused if the node got one meanwhile: they never change.
         let patch =
@@ -186,5 +218,37 @@ impl NodeIpam {
     fn tell(&self, node: &Node, status: &'static str) {
         let message = format!("Node {} status is now: {status}", node.name());
         note::tell(&self.recorder, node, [Note::normal(status, message)]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::controller::Row;
+    use crate::testing::{Cluster, eventually};
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_node_waits_for_a_block_until_one_is_released() {
+        let cluster = Cluster::start().await;
+        let mut settings = crate::Settings::default();
+        settings.node_ipam.cluster = vec![(Cidr::parse("10.244.0.0/24").unwrap(), 24)];
+        cluster.run_with(&[Row::of::<NodeIpam>("ipam", "node-controller")], settings);
+        let server = &cluster.server;
+        let create = async |name: &str| {
+            let node = json!({"metadata": {"name": name}}).to_string();
+            server.create("/api/v1/nodes", &node).await.ok();
+        };
+        let nodes: Api<Node> = Api::all(cluster.admin.clone());
+        let block = async |name: &str| {
+            eventually(name, async || nodes.get(name).await.unwrap().spec.pod_cidr).await
+        };
+        create("a").await;
+        assert_eq!(block("a").await, "10.244.0.0/24");
+        create("b").await;
+        server
+            .watch_until("/api/v1/events?watch=1", "CIDRNotAvailable")
+            .await;
+        server.ask("DELETE", "/api/v1/nodes/a", "").await.ok();
+        assert_eq!(block("b").await, "10.244.0.0/24");
     }
 }
