@@ -126,6 +126,8 @@ pub struct Row {
     pub identity: &'static str,
     /// It runs unless it is switched off.
     pub is_on_by_default: bool,
+    /// In a master it runs unless it is switched off, whatever `is_on_by_default` says.
+    pub is_on_in_masters: bool,
     pub(crate) warm: fn(&Context),
     pub(crate) run: fn(Context) -> BoxFuture<'static, ()>,
 }
@@ -138,6 +140,7 @@ impl Row {
             old_name: name,
             identity,
             is_on_by_default: true,
+            is_on_in_masters: false,
             warm: warm::<C>,
             run: |context| Box::pin(run::<C>(context)),
         }
@@ -153,6 +156,12 @@ impl Row {
     pub const fn off_by_default(mut self) -> Self {
         self.is_on_by_default = false;
         self
+    }
+
+    /// The same, on by default in a master only: a standalone manager has upstream's set.
+    pub const fn on_in_masters_only(mut self) -> Self {
+        self.is_on_in_masters = true;
+        self.off_by_default()
     }
 
     fn is_called(&self, name: &str) -> bool {
@@ -248,6 +257,15 @@ pub fn is_wanted(row: &Row, wanted: &[String]) -> bool {
         }
     }
     row.is_on_by_default && wanted.iter().any(|word| word == "*")
+}
+
+/// The `--controllers` of a master, in which `*` includes the controllers that only masters run by
+/// default.
+pub fn wanted_in_master(rows: &[Row], wanted: &[String]) -> Vec<String> {
+    let has_all = wanted.iter().any(|word| word == "*");
+    let added = rows.iter().filter(|row| has_all && row.is_on_in_masters);
+    let added = added.map(|row| row.name.to_string());
+    wanted.iter().cloned().chain(added).collect()
 }
 
 /// Words of `--controllers` that name no controller.

@@ -18,7 +18,7 @@
 //!   [`daemonset`], [`horizontal_pod_autoscaling`], [`disruption`]
 //! - Work that ends: [`job`], [`cronjob`], [`ttl_after_finished`]
 //! - Services: [`endpointslice`], [`endpoints`] and [`endpointslice_mirroring`], with what they share in
-//!   [`service_endpoints`]; [`service_cidr`]
+//!   [`service_endpoints`]; [`service_cidr`]; [`kube_dns`]
 //! - Nodes: how they join ([`certificates`], [`bootstrap`]), what they get ([`node_ipam`], [`ttl`]), and
 //!   what becomes of their pods ([`node_lifecycle`], [`taint_eviction`], with [`taint`]); [`cloud`]: the
 //!   place they run in
@@ -55,6 +55,7 @@ pub mod go;
 pub mod history;
 pub mod horizontal_pod_autoscaling;
 mod job;
+mod kube_dns;
 mod legacy_token_cleaner;
 pub mod manager;
 mod merge;

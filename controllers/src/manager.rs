@@ -21,6 +21,7 @@ use crate::endpointslice_mirroring::Mirroring;
 use crate::garbage_collector::GarbageCollector;
 use crate::horizontal_pod_autoscaling::Autoscaling;
 use crate::job::Jobs;
+use crate::kube_dns::KubeDnsService;
 use crate::legacy_token_cleaner::LegacyTokenCleaner;
 use crate::namespace::Namespaces;
 use crate::node_ipam::NodeIpam;
@@ -40,7 +41,7 @@ use crate::ttl_after_finished::TtlAfterFinished;
 use crate::validating_admission_policy_status::PolicyStatus;
 use crate::{bootstrap, certificates, devices, volumes};
 
-/// All controllers, with upstream's names and service accounts.
+/// All controllers, with upstream's names and service accounts where upstream has them.
 pub const CONTROLLERS: &[Row] = &[
     Row::of::<bootstrap::signer::Signer>("bootstrap-signer-controller", "bootstrap-signer")
         .once("bootstrapsigner"),
@@ -93,14 +94,22 @@ pub const CONTROLLERS: &[Row] = &[
     )
     .once("horizontalpodautoscaling"),
     Row::of::<Jobs>("job-controller", "job-controller").once("job"),
+    Row::of::<KubeDnsService>("kube-dns-service-controller", "kube-dns-service-controller")
+        .on_in_masters_only(),
     Row::of::<LegacyTokenCleaner>(
         "legacy-serviceaccount-token-cleaner-controller",
         "legacy-service-account-token-cleaner",
     )
     .once("legacy-service-account-token-cleaner"),
+    Row::of::<volumes::local_path::Provisioner>("local-path-provisioner", "local-path-provisioner")
+        .on_in_masters_only(),
     Row::of::<Namespaces>("namespace-controller", "namespace-controller").once("namespace"),
     Row::of::<NodeIpam>("node-ipam-controller", "node-controller").once("nodeipam"),
     Row::of::<NodeLifecycle>("node-lifecycle-controller", "node-controller").once("nodelifecycle"),
+    Row::of::<certificates::node_serving_ca::Publisher>(
+        "node-serving-ca-publisher-controller",
+        "node-serving-ca-publisher",
+    ),
     Row::of::<volumes::attach_detach::AttachDetach>(
         "persistentvolume-attach-detach-controller",
         "attachdetach-controller",

@@ -5,6 +5,7 @@
 //! - [`expand`]: tells who waits for a larger volume.
 //! - [`ephemeral`]: claims that live and die with a pod.
 //! - [`attach_detach`]: which volume shall be attached to which node.
+//! - `local_path`: the built-in provisioner of directories on nodes.
 //! - [`selinux`]: warns of pods that cannot share a volume on one node.
 //!
 //! This file has the views that they share. CSI sidecars do the work on volumes themselves, and
@@ -14,6 +15,7 @@ pub mod attach_detach;
 pub mod binder;
 pub mod ephemeral;
 pub mod expand;
+pub(crate) mod local_path;
 pub mod protection;
 pub mod selinux;
 
@@ -77,6 +79,8 @@ client::view!(Claim, k8s_openapi::api::core::v1::PersistentVolumeClaim);
 pub struct ClaimSpec {
     /// How it will be mounted.
     pub access_modes: Vec<String>,
+    /// Whether it shall start as a copy of a snapshot, a claim or another source.
+    pub data_source_ref: Option<Present>,
     /// How large it is.
     pub resources: Requests,
     /// Labels of the volumes it takes; absent takes all.
@@ -159,6 +163,8 @@ pub struct VolumeSpec {
     pub csi: Option<CsiSource>,
     /// The directory on some machine that it is.
     pub host_path: Option<HostPath>,
+    /// The directory or disk of one node that it is.
+    pub local: Option<HostPath>,
     /// The export of NFS that it is.
     pub nfs: Option<Export>,
     /// Whether it is a disk behind iSCSI.
@@ -218,6 +224,8 @@ pub struct Class {
     pub metadata: ObjectMeta,
     /// Who makes its volumes.
     pub provisioner: String,
+    /// The reclaim policy of its volumes.
+    pub reclaim_policy: Option<String>,
     /// `Immediate` or `WaitForFirstConsumer`.
     pub volume_binding_mode: Option<String>,
 }

@@ -181,3 +181,22 @@ async fn allow_everything(cluster: &Cluster) {
         .await
         .unwrap();
 }
+
+#[test]
+fn only_a_master_runs_the_built_in_add_ons_by_default() {
+    let mut rows = CONTROLLERS.iter();
+    let row = rows
+        .find(|row| row.name == "kube-dns-service-controller")
+        .unwrap();
+    for (wanted, standalone, in_master) in [
+        ("*", false, true),
+        ("*,-kube-dns-service-controller", false, false),
+        ("job", false, false),
+        ("job,kube-dns-service-controller", true, true),
+    ] {
+        let wanted: Vec<String> = wanted.split(',').map(String::from).collect();
+        assert_eq!(is_wanted(row, &wanted), standalone, "{wanted:?}");
+        let wanted = crate::controller::wanted_in_master(CONTROLLERS, &wanted);
+        assert_eq!(is_wanted(row, &wanted), in_master, "{wanted:?}");
+    }
+}

@@ -1,0 +1,178 @@
+//! The built-in local-path provisioner: each volume is a directory on one node.
+//!
+//! Nodes may neither list nor write PersistentVolumes, so directories are created and removed through
+//! annotations on the Node (`request`). `plan` decides the next step for a volume, and `class` creates
+//! the StorageClass. `docs/storage.md` describes it for users.
+
+mod class;
+mod plan;
+mod request;
+#[cfg(test)]
+mod tests;
+
+use std::time::Duration;
+
+use async_trait::async_trait;
+use client::{Index, Informer, Queue, Recorder, Subscription, View, errors};
+use k8s_openapi::api::core::v1::PersistentVolume;
+use kube::Api;
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use serde_json::{Value, json};
+
+use self::plan::{Observed, Step};
+use super::{Claim, Class, SELECTED_NODE, Volume};
+use crate::context::Context;
+use crate::controller::{Again, Controller, Error};
+use crate::node::Node;
+use crate::note;
+
+/// The `provisioner` of StorageClasses.
+const PROVISIONER: &str = "trireme.io/local-path";
+/// The interval of syncs, and of reminding events, while a volume waits.
+const RECHECK: Duration = Duration::from_secs(30);
+
+/// What is synced.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Key {
+    /// The default StorageClass.
+    Class,
+    /// A volume by name, whether it exists or not.
+    Volume(String),
+}
+
+/// The controller.
+pub(crate) struct Provisioner {
+    client: kube::Client,
+    recorder: Recorder,
+    /// Unbound claims of this provisioner, by the name of their future volume.
+    claims: Index<Claim>,
+    volumes: Informer<Volume>,
+    classes: Informer<Class>,
+    nodes: Informer<Node>,
+    /// Nodes by the volumes that they have requests for.
+    requested: Index<Node>,
+    _subscriptions: [Subscription; 3],
+}
+
+#[async_trait]
+impl Controller for Provisioner {
+    type Key = Key;
+
+    fn start(context: &Context, queue: &Queue<Key>) -> Self {
+        let claims = context.informers.of::<Claim>();
+        let volumes = context.informers.of::<Volume>();
+        let nodes = context.informers.of::<Node>();
+        queue.add(Key::Class);
+        let subscriptions = [
+            claims.wake(queue, |old, new| {
+                let both = old.into_iter().chain(new);
+                let names = both.filter_map(|claim| plan::pending_volume(claim));
+                names.map(Key::Volume).collect::<Vec<_>>()
+            }),
+            volumes.wake(queue, |old, new| {
+                let volume = new.or(old).filter(|volume| plan::is_ours(volume));
+                volume.map(|volume| Key::Volume(volume.name().into()))
+            }),
+            nodes.wake(queue, |old, new| {
+                let changed = request::changed(old.map(|old| &**old), new.map(|new| &**new));
+                changed.into_iter().map(Key::Volume)
+            }),
+        ];
+        Self {
+            client: context.client.clone(),
+            recorder: context.recorder(PROVISIONER),
+            claims: claims.index("local-path", |claim| {
+                plan::pending_volume(claim).into_iter().collect()
+            }),
+            volumes,
+            classes: context.informers.of::<Class>(),
+            requested: nodes.index("local-path", |node| {
+                request::all(node)
+                    .map(|(volume, _)| volume.into())
+                    .collect()
+            }),
+            nodes,
+            _subscriptions: subscriptions,
+        }
+    }
+
+    async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        match key {
+            Key::Volume(name) => self.sync_volume(name).await,
+            Key::Class => {
+                class::create_once(&self.client, &self.classes.list(), &self.volumes.list())
+                    .await?;
+                Ok(Again::Done)
+            }
+        }
+    }
+}
+
+impl Provisioner {
+    async fn sync_volume(&self, name: &str) -> Result<Again, Error> {
+        let claim = self.claims.get(name).pop();
+        let class = claim
+            .as_ref()
+            .and_then(|claim| self.classes.get("", claim.class()));
+        let volume = self.volumes.get("", name);
+        let node = plan::node_name(claim.as_deref(), volume.as_deref());
+        let node = node.and_then(|node| self.nodes.get("", node));
+        let observed = Observed {
+            name,
+            claim: claim.as_deref(),
+            class: class.as_deref(),
+            volume: volume.as_deref(),
+            node: node.as_deref(),
+            requested: &self.requested.get(name),
+        };
+        let mut again = Again::Done;
+        for step in plan::plan(&observed) {
+            if matches!(step, Step::Recheck) {
+                again = Again::After(RECHECK);
+            }
+            self.apply(name, step).await?;
+        }
+        Ok(again)
+    }
+
+    async fn apply(&self, name: &str, step: Step<'_>) -> Result<(), Error> {
+        let params = PatchParams::default();
+        let volumes = Api::<PersistentVolume>::all(self.client.clone());
+        match step {
+            Step::Request(node, value) => {
+                let patch = annotation_patch(&request::key(name), value);
+                let nodes = Api::<Node>::all(self.client.clone());
+                errors::if_found(nodes.patch(node, &params, &patch).await)?;
+            }
+            Step::Reschedule(claim) => {
+                let patch = annotation_patch(SELECTED_NODE, None);
+                let claims = Api::<Claim>::namespaced(self.client.clone(), claim.namespace());
+                errors::if_found(claims.patch(claim.name(), &params, &patch).await)?;
+            }
+            Step::Create(volume) => match volumes.create(&PostParams::default(), &volume).await {
+                Err(error) if !errors::is_already_exists(&error) => return Err(error.into()),
+                _ => {}
+            },
+            Step::Delete(volume) => {
+                let this = DeleteParams::default().preconditions(volume.only_this());
+                errors::if_found(volumes.delete(name, &this).await)?;
+            }
+            Step::RemoveFinalizer(volume) => {
+                let mut finalizers = volume.metadata.finalizers.clone().unwrap_or_default();
+                finalizers.retain(|finalizer| finalizer != PROVISIONER);
+                let version = &volume.metadata.resource_version;
+                let patch =
+                    json!({"metadata": {"finalizers": finalizers, "resourceVersion": version}});
+                errors::if_found(volumes.patch(name, &params, &Patch::Merge(patch)).await)?;
+            }
+            Step::NoteClaim(claim, note) => note::tell(&self.recorder, claim, [note]),
+            Step::NoteVolume(volume, note) => note::tell(&self.recorder, volume, [note]),
+            Step::Recheck => {}
+        }
+        Ok(())
+    }
+}
+
+fn annotation_patch(key: &str, value: Option<&str>) -> Patch<Value> {
+    Patch::Merge(json!({"metadata": {"annotations": {key: value}}}))
+}

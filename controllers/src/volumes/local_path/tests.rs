@@ -1,0 +1,235 @@
+//! The plan, and the controller with the binder against an API server.
+
+use std::sync::Arc;
+
+use serde::de::DeserializeOwned;
+
+use super::*;
+use crate::manager::CONTROLLERS;
+use crate::testing::{Cluster, eventually, gone};
+
+const NAME: &str = "pvc-1";
+
+fn object<T: DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+/// A node of our agent with this annotation for the volume.
+fn agent(state: Option<&str>) -> Node {
+    let mut node = kubelet();
+    let annotations = node.metadata.annotations.get_or_insert_default();
+    annotations.insert(PROVISIONER.into(), "true".into());
+    annotations.extend(state.map(|state| (request::key(NAME), state.into())));
+    node
+}
+
+fn kubelet() -> Node {
+    object(json!({"metadata": {"name": "n", "labels": {"kubernetes.io/hostname": "host"}}}))
+}
+
+fn claim() -> Claim {
+    object(json!({
+        "metadata": {"name": "c", "uid": "1", "annotations": {SELECTED_NODE: "n"}},
+        "spec": {"accessModes": ["ReadWriteOnce"]},
+    }))
+}
+
+fn volume(phase: &str, policy: &str) -> Volume {
+    let annotations =
+        json!({crate::volumes::PROVISIONED_BY: PROVISIONER, "trireme.io/local-path-node": "n"});
+    object(json!({
+        "metadata": {"name": NAME, "annotations": annotations, "finalizers": [PROVISIONER]},
+        "spec": {"persistentVolumeReclaimPolicy": policy, "local": {"path": "/var/lib/trireme-volumes/pvc-1"}},
+        "status": {"phase": phase},
+    }))
+}
+
+/// The planned steps, a word each.
+fn steps(claim: Option<&Claim>, volume: Option<&Volume>, node: Option<Node>) -> String {
+    let class: Class = object(json!({"volumeBindingMode": "WaitForFirstConsumer"}));
+    let requested = node
+        .iter()
+        .filter(|node| request::all(node).next().is_some());
+    let requested: Vec<_> = requested.cloned().map(Arc::new).collect();
+    let observed = Observed {
+        name: NAME,
+        claim,
+        class: Some(&class),
+        volume,
+        node: plan::node_name(claim, volume).and(node.as_ref()),
+        requested: &requested,
+    };
+    let words = plan::plan(&observed).into_iter().map(|step| match step {
+        Step::Request(_, value) => format!("request={}", value.unwrap_or_default()),
+        Step::Reschedule(_) => "reschedule".into(),
+        Step::Create(volume) if volume.spec.as_ref().unwrap().local.is_some() => "local".into(),
+        Step::Create(_) => "hostPath".into(),
+        Step::Delete(_) => "delete".into(),
+        Step::RemoveFinalizer(_) => "finalize".into(),
+        Step::NoteClaim(_, note) | Step::NoteVolume(_, note) => note.reason.into(),
+        Step::Recheck => "recheck".into(),
+    });
+    words.collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn a_volume_is_created_after_its_directory() {
+    let mut busy = agent(None);
+    let others = (0..128).map(|index| (request::key(&format!("pvc-x{index}")), "delete".into()));
+    busy.metadata
+        .annotations
+        .get_or_insert_default()
+        .extend(others);
+    for (node, expected) in [
+        (Some(agent(None)), "request=create recheck"),
+        (Some(agent(Some("create"))), "recheck"),
+        (
+            Some(agent(Some("create: disk full"))),
+            "recheck ProvisioningFailed",
+        ),
+        (Some(agent(Some("created"))), "local ProvisioningSucceeded"),
+        (Some(kubelet()), "hostPath ProvisionedAsHostPath"),
+        (None, "ProvisioningFailed reschedule"),
+    ] {
+        assert_eq!(steps(Some(&claim()), None, node), expected);
+    }
+    assert_eq!(steps(Some(&claim()), None, Some(busy)), "recheck");
+}
+
+#[test]
+fn unsupported_claims_get_an_event() {
+    for spec in [
+        json!({"accessModes": ["ReadWriteMany"]}),
+        json!({"volumeMode": "Block"}),
+        json!({"selector": {}}),
+        json!({"dataSourceRef": {"kind": "PersistentVolumeClaim", "name": "a"}}),
+    ] {
+        let claim = Claim {
+            spec: object(spec),
+            ..claim()
+        };
+        assert_eq!(
+            steps(Some(&claim), None, Some(agent(None))),
+            "ProvisioningFailed"
+        );
+    }
+}
+
+#[test]
+fn a_released_volume_is_deleted_after_its_directory() {
+    let mut released = volume("Released", "Delete");
+    for (node, expected) in [
+        (Some(agent(None)), "request=delete recheck WaitingForNode"),
+        (
+            Some(agent(Some("delete: busy"))),
+            "recheck VolumeFailedDelete",
+        ),
+        (Some(agent(Some("deleted"))), "finalize delete"),
+        (Some(kubelet()), "DirectoryNotRemoved finalize delete"),
+        (None, "DirectoryNotRemoved finalize delete"),
+    ] {
+        assert_eq!(steps(None, Some(&released), node), expected);
+    }
+    released.spec.local = Some(object(json!({"path": "/data"})));
+    let foreign = steps(None, Some(&released), Some(agent(None)));
+    assert_eq!(foreign, "DirectoryNotRemoved finalize delete");
+}
+
+#[test]
+fn data_is_never_deleted_without_a_released_volume_that_says_so() {
+    for (phase, policy) in [("Bound", "Delete"), ("Released", "Retain")] {
+        let mut kept = volume(phase, policy);
+        assert_eq!(steps(None, Some(&kept), Some(agent(None))), "");
+        assert_eq!(
+            steps(None, Some(&kept), Some(agent(Some("delete")))),
+            "request="
+        );
+        kept.metadata.deletion_timestamp = Some(object(json!("2026-01-01T00:00:00Z")));
+        let expected = if phase == "Bound" { "" } else { "finalize" };
+        assert_eq!(steps(None, Some(&kept), Some(agent(None))), expected);
+    }
+    assert_eq!(
+        steps(None, None, Some(agent(Some("created")))),
+        "request=cancel"
+    );
+    assert_eq!(steps(None, None, Some(agent(Some("deleted")))), "request=");
+}
+
+#[test]
+fn the_class_does_not_become_the_default_where_that_changes_claims() {
+    let mark = json!({"storageclass.kubernetes.io/is-default-class": "true"});
+    let default = Arc::new(object(json!({"metadata": {"annotations": mark}})));
+    assert!(class::becomes_default(&[Arc::default()], &[]));
+    assert!(!class::becomes_default(&[default], &[]));
+    assert!(!class::becomes_default(&[], &[Arc::default()]));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_deleted_class_stays_deleted() {
+    let cluster = Cluster::start().await;
+    let path = "/apis/storage.k8s.io/v1/storageclasses/local-path";
+    class::create_once(&cluster.admin, &[], &[]).await.unwrap();
+    cluster.server.ask("DELETE", path, "").await.ok();
+    class::create_once(&cluster.admin, &[], &[]).await.unwrap();
+    assert_eq!(cluster.server.ask("GET", path, "").await.code, 404);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_claim_is_bound_and_reclaimed_through_its_node() {
+    let cluster = Cluster::start().await;
+    let mut settings = crate::Settings::default();
+    let wanted = "local-path-provisioner persistentvolume-binder pv-protection pvc-protection";
+    settings.controllers = wanted.split(' ').map(String::from).collect();
+    cluster.run_with(CONTROLLERS, settings);
+    let server = &cluster.server;
+    let node = json!({"metadata": agent(None).metadata});
+    server.create("/api/v1/nodes", &node.to_string()).await.ok();
+    let claim = json!({
+        "metadata": {"name": "c", "annotations": {SELECTED_NODE: "n"}},
+        "spec": {"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}},
+    });
+    let path = "/api/v1/namespaces/default/persistentvolumeclaims";
+    let created = server.create(path, &claim.to_string()).await.ok();
+    let name = format!("pvc-{}", created.root().text(&["metadata", "uid"]));
+
+    let nodes = Api::<Node>::all(cluster.admin.clone());
+    let wait_for = async |state: &str| {
+        eventually(&format!("the request is {state:?}"), async || {
+            let node = nodes.get("n").await.unwrap();
+            (request::state(&node, &name).0 == state).then_some(())
+        })
+        .await;
+    };
+    let answer = async |value| {
+        let patch = annotation_patch(&request::key(&name), Some(value));
+        nodes
+            .patch("n", &PatchParams::default(), &patch)
+            .await
+            .unwrap();
+    };
+    wait_for("create").await;
+    answer("created").await;
+    let claims = Api::<Claim>::namespaced(cluster.admin.clone(), "default");
+    eventually("the claim is bound", async || {
+        (claims.get("c").await.unwrap().status.phase == "Bound").then_some(())
+    })
+    .await;
+    wait_for("").await;
+
+    let volumes = Api::<PersistentVolume>::all(cluster.admin.clone());
+    claims.delete("c", &DeleteParams::default()).await.unwrap();
+    wait_for("delete").await;
+    let spec = volumes.get(&name).await.unwrap().spec.unwrap();
+    assert_eq!(
+        spec.local.unwrap().path,
+        format!("/var/lib/trireme-volumes/{name}")
+    );
+    assert!(
+        json!(spec.node_affinity)
+            .to_string()
+            .contains(r#"["host"]"#)
+    );
+    answer("deleted").await;
+    gone(&volumes, &name).await;
+    wait_for("").await;
+}
