@@ -119,11 +119,7 @@ impl ControlPlane {
         tasks: &Tasks,
     ) -> Result<ControlPlane> {
         let tasks = tasks.child();
-        let ServerConfig {
-            api: serving,
-            control_plane,
-            ..
-        } = config;
+        let control_plane = &config.control_plane;
         settings::check(CONTROLLERS, &control_plane.controllers.controllers)?;
         let dead = dead(member, &tasks);
         let candidate = |component| Candidate {
@@ -136,8 +132,7 @@ impl ControlPlane {
             tasks: tasks.clone(),
         };
         if control_plane.enable_controllers {
-            let key = serving.service_account_key_file.as_deref();
-            let settings = settings::controllers(&control_plane.controllers, key, seams)?;
+            let settings = settings::master_controllers(config, api, seams)?;
             candidate(CONTROLLER_MANAGER).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
         }
         if control_plane.enable_scheduler {

@@ -47,6 +47,10 @@ pub trait Settings: Serialize + DeserializeOwned + Default {
     /// Other names of settings: `(alias, key)`.
     const ALIASES: &'static [(&'static str, &'static str)] = &[];
 
+    /// Sets the defaults that depend on the role or on other settings. `is_given` tells whether a
+    /// source has set a key.
+    fn set_defaults(&mut self, _is_given: &dyn Fn(&str) -> bool) {}
+
     /// Fills in what follows from other settings.
     fn resolve(&mut self) {}
 
@@ -166,11 +170,14 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
         }
     }
     let mut settings: S =
-        serde_yaml_ng::from_value(Value::Mapping(merged)).map_err(|error| ConfigError::Value {
-            key: "configuration".into(),
-            origin: "all sources together".into(),
-            message: error.to_string(),
+        serde_yaml_ng::from_value(Value::Mapping(merged.clone())).map_err(|error| {
+            ConfigError::Value {
+                key: "configuration".into(),
+                origin: "all sources together".into(),
+                message: error.to_string(),
+            }
         })?;
+    settings.set_defaults(&|key| merged.contains_key(key));
     settings.resolve();
     let problems = settings.problems();
     if problems.is_empty() {

@@ -237,7 +237,7 @@ struct ApiFlags {
     #[arg(long, value_name = "FILE", help_heading = "API")]
     kubelet_certificate_authority: Option<String>,
     /// Node address types to reach kubelets by, in order of preference [default:
-    /// Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP]
+    /// Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP; InternalIP first in a master]
     #[arg(long, value_name = "TYPE,...", help_heading = "API")]
     kubelet_preferred_address_types: Vec<String>,
 }

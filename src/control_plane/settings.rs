@@ -6,11 +6,13 @@ use std::sync::Arc;
 use anyhow::{Context, Result, anyhow};
 use api::codec::json;
 use api::values::ip::Cidr;
+use apiserver::instance::Api;
 use apiserver::service_account_tokens::SigningKey;
+use controllers::manager::CONTROLLERS;
 use controllers::settings::{Signer, TokenSigner};
 use controllers::{Row, Settings, cloud, controller, node_ipam};
 use deploy::config::values::CloudProvider;
-use deploy::config::{CloudConfig, ConfigError, ControllersConfig, Problem};
+use deploy::config::{CloudConfig, ConfigError, ControllersConfig, Problem, ServerConfig};
 use seams::Seams;
 
 /// Names of controllers that do not exist are mistakes.
@@ -25,6 +27,19 @@ pub(super) fn check(rows: &[Row], wanted: &[String]) -> Result<(), ConfigError> 
         "controllers",
         format!("there is no {unknown}; there are {known}"),
     ))
+}
+
+/// Of the controllers of a master.
+pub(super) fn master_controllers(
+    config: &ServerConfig,
+    api: &Api,
+    seams: &Seams,
+) -> Result<Settings> {
+    let key = config.api.service_account_key_file.as_deref();
+    let mut settings = controllers(&config.control_plane.controllers, key, seams)?;
+    settings.controllers = controller::wanted_in_master(CONTROLLERS, &settings.controllers);
+    settings.node_ipam.services = api.allocator.settings().blocks.clone();
+    Ok(settings)
 }
 
 /// Of the controllers. `key` signs tokens where no other key is named.

@@ -18,6 +18,10 @@ const ADDRESS_TYPES: [&str; 5] = [
     "ExternalIP",
 ];
 
+/// A master's default `cluster-cidr`, by family. Each has room for 256 nodes.
+const CLUSTER_CIDR_V4: &str = "10.244.0.0/16";
+const CLUSTER_CIDR_V6: &str = "fd00:10:244::/56";
+
 /// Who may be asked what users may do.
 const MODES: [&str; 5] = ["AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"];
 
@@ -153,7 +157,8 @@ pub struct ApiConfig {
     pub kubelet_client_key: Option<PathBuf>,
     /// The authorities of kubelets' certificates. Without any, all certificates will do.
     pub kubelet_certificate_authority: Option<PathBuf>,
-    /// By which of their addresses nodes are reached. Default: as kube-apiserver.
+    /// By which of their addresses nodes are reached. Default: as kube-apiserver; in a master
+    /// `InternalIP` comes first.
     #[serde(with = "texts")]
     pub kubelet_preferred_address_types: Vec<String>,
 }
@@ -305,6 +310,30 @@ pub struct ServerConfig {
 }
 
 impl Settings for ServerConfig {
+    /// What real nodes need. These are defaults, not lines that `init` writes, so that existing
+    /// masters get them with an upgrade.
+    fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        let (api, controllers) = (&mut self.api, &mut self.control_plane.controllers);
+        // Certificates that are verified against the dialed address may name the hostname only.
+        if !is_given("kubelet-preferred-address-types")
+            && api.kubelet_certificate_authority.is_none()
+        {
+            let types = &mut api.kubelet_preferred_address_types;
+            types.sort_by_key(|kind| kind != "InternalIP");
+        }
+        if !is_given("allocate-node-cidrs") {
+            controllers.allocate_node_cidrs = true;
+        }
+        if !is_given("cluster-cidr") {
+            let families = api.service_cluster_ip_range.split(',');
+            let of_family = |range: &str| match range.contains(':') {
+                true => CLUSTER_CIDR_V6.to_string(),
+                false => CLUSTER_CIDR_V4.to_string(),
+            };
+            controllers.cluster_cidr = families.map(of_family).collect();
+        }
+    }
+
     fn resolve(&mut self) {
         self.store.resolve();
     }
@@ -376,7 +405,7 @@ impl Settings for ApiServerConfig {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Sources, load};
+    use super::super::{ControllerManagerConfig, Sources, load};
     use super::*;
 
     #[test]
@@ -396,6 +425,89 @@ mod tests {
         let unknown = load::<ServerConfig>(&Sources::of_flags(&[("listen-api-urls", "x")]));
         let error = unknown.unwrap_err().to_string();
         assert!(error.contains("did you mean `listen-api-url`"), "{error}");
+    }
+
+    /// The file that `trireme init` wrote at commit 56325f7.
+    const OLD_MASTER: &str = "\
+name: a
+data-dir: /var/lib/trireme
+listen-client-urls: [https://0.0.0.0:2379]
+advertise-client-urls: [https://10.0.0.1:2379]
+listen-peer-urls: [https://0.0.0.0:2380]
+initial-advertise-peer-urls: [https://10.0.0.1:2380]
+initial-cluster: [a=https://10.0.0.1:2380]
+cert-file: /etc/trireme/pki/store.crt
+key-file: /etc/trireme/pki/store.key
+trusted-ca-file: /etc/trireme/pki/ca.crt
+peer-cert-file: /etc/trireme/pki/peer.crt
+peer-key-file: /etc/trireme/pki/peer.key
+peer-trusted-ca-file: /etc/trireme/pki/peer-ca.crt
+advertise-api-urls: [https://10.0.0.1:6443]
+tls-cert-file: /etc/trireme/pki/api.crt
+tls-private-key-file: /etc/trireme/pki/api.key
+api-client-ca-file: /etc/trireme/pki/api-ca.crt
+service-account-key-file: /etc/trireme/pki/service-accounts.key
+goaway-chance: '0.001'
+kubelet-client-certificate: /etc/trireme/pki/kubelet-client.crt
+kubelet-client-key: /etc/trireme/pki/kubelet-client.key
+root-ca-file: /etc/trireme/pki/api-ca.crt
+cluster-signing-cert-file: /etc/trireme/pki/api-ca.crt
+cluster-signing-key-file: /etc/trireme/pki/api-ca.key
+";
+
+    /// The preferred address type, whether node CIDRs are allocated, and the cluster CIDR.
+    fn node_settings(added: &str) -> String {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("server.yaml");
+        std::fs::write(&path, format!("{OLD_MASTER}{added}")).unwrap();
+        let sources = Sources {
+            file: Some(path),
+            ..Sources::default()
+        };
+        let config: ServerConfig = load(&sources).unwrap();
+        let controllers = config.control_plane.controllers;
+        format!(
+            "{} {} {}",
+            config.api.kubelet_preferred_address_types[0],
+            controllers.allocate_node_cidrs,
+            controllers.cluster_cidr.join(",")
+        )
+    }
+
+    #[test]
+    fn an_old_master_gets_the_defaults_for_real_nodes_and_keeps_explicit_settings() {
+        for (added, expected) in [
+            ("", "InternalIP true 10.244.0.0/16"),
+            (
+                "allocate-node-cidrs: false",
+                "InternalIP false 10.244.0.0/16",
+            ),
+            ("cluster-cidr: 10.0.0.0/12", "InternalIP true 10.0.0.0/12"),
+            (
+                "kubelet-preferred-address-types: Hostname,InternalIP",
+                "Hostname true 10.244.0.0/16",
+            ),
+            (
+                "kubelet-certificate-authority: ca.crt",
+                "Hostname true 10.244.0.0/16",
+            ),
+            (
+                "service-cluster-ip-range: fd00:96::/112,10.96.0.0/12",
+                "InternalIP true fd00:10:244::/56,10.244.0.0/16",
+            ),
+        ] {
+            assert_eq!(node_settings(added), expected, "{added}");
+        }
+    }
+
+    #[test]
+    fn standalone_components_keep_upstream_s_defaults() {
+        let tls = [("tls-cert-file", "c"), ("tls-private-key-file", "k")];
+        let server: ApiServerConfig = load(&Sources::of_flags(&tls)).unwrap();
+        assert_eq!(server.api.kubelet_preferred_address_types, ADDRESS_TYPES);
+        let manager: ControllerManagerConfig =
+            load(&Sources::of_flags(&[("kubeconfig", "k")])).unwrap();
+        assert!(!manager.controllers.allocate_node_cidrs);
     }
 
     #[test]

@@ -80,7 +80,7 @@ pub struct ControllersConfig {
     /// So many pods that have ended are kept; 0 keeps all. Default: 12500.
     #[serde(with = "text")]
     pub terminated_pod_gc_threshold: usize,
-    /// Whether nodes are given blocks of `cluster-cidr` for their pods. Default: false.
+    /// Whether nodes are given blocks of `cluster-cidr` for their pods. Default: false; true in a master.
     #[serde(with = "text")]
     pub allocate_node_cidrs: bool,
     /// The network of pods, one block per family of addresses.

@@ -3,6 +3,7 @@
 mod autoscalers;
 mod cronjobs;
 mod daemonsets;
+mod defaults;
 mod deployments;
 mod jobs;
 mod nodes;
@@ -34,6 +35,8 @@ fn workloads_are_run_as_users_ask() {
             ("ordered", statefulsets::come_and_go_in_order),
             ("partitions", statefulsets::update_from_the_last_one_on),
             ("claims", statefulsets::keep_a_claim_for_each_replica),
+            ("defaults", defaults::are_ready_for_real_nodes),
+            ("local-path", defaults::bind_a_claim_on_a_hollow_node),
             ("daemons", daemonsets::follow_the_nodes),
             ("completions", jobs::complete_as_often_as_asked),
             ("indexes", jobs::number_their_pods),

@@ -80,6 +80,8 @@ impl Layout {
         }
         let admin = Request::client("kubernetes-admin", "system:masters");
         maintain(&authority, &pki, "api-admin", &admin)?;
+        let to_kubelets = Request::client("kube-apiserver-kubelet-client", "system:masters");
+        maintain(&authority, &pki, "kubelet-client", &to_kubelets)?;
         for node in self.nodes().filter(|node| !self.impersonates(*node)) {
             let request = Request::client(&format!("system:node:{node}"), "system:nodes");
             maintain(&authority, &pki, &node.to_string(), &request)?;
@@ -236,6 +238,8 @@ impl Layout {
             tls_private_key_file: Some(pki.join(format!("{name}-api.key"))),
             api_client_ca_file: Some(self.api_authority()),
             service_account_key_file: Some(pki.join("service-accounts.key")),
+            kubelet_client_certificate: Some(pki.join("kubelet-client.crt")),
+            kubelet_client_key: Some(pki.join("kubelet-client.key")),
             advertise_api_urls: self.advertised().into_iter().collect(),
             ..ApiConfig::default()
         })
