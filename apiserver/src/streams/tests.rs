@@ -643,8 +643,14 @@ async fn ports_are_forwarded_through_tunnels() {
 async fn browsers_watch_over_websockets() {
     let world = World::new().await;
     for (uri, protocol) in [
-        ("/api/v1/nodes?watch=1&timeoutSeconds=1", ""),
-        ("/api/v1/watch/nodes?timeoutSeconds=1", "x"),
+        (
+            "/api/v1/nodes?watch=1&timeoutSeconds=1&fieldSelector=metadata.name%3Dm",
+            "",
+        ),
+        (
+            "/api/v1/watch/nodes?timeoutSeconds=1&fieldSelector=metadata.name%3Dm",
+            "x",
+        ),
     ] {
         let headers = match protocol {
             "" => WEBSOCKET.to_vec(),

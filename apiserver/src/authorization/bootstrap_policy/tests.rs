@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use api::codec::yaml;
 
 use super::*;
+use crate::authorization::Attributes;
 use crate::storage::fake::Fake;
+use crate::testing::{Server, until};
+use crate::user::{NODES, User};
 
 fn one(resource: &str, name: &str) -> Wanted {
     let found = wanted()
@@ -157,32 +160,52 @@ fn aggregated_roles_keep_what_they_gathered() {
     assert!(step.doc.find_path(&["aggregationRule"]).is_some());
 }
 
-#[tokio::test]
-async fn nodes_of_an_upgraded_cluster_read_what_the_proxy_needs_but_not_all_pods() {
-    use crate::testing::{Server, until};
-    use crate::user::{NODES, User};
-
-    let old = Server::start().await;
+async fn node_may(server: &Server, verb: &str, group: &str, resource: &str) -> bool {
     let node = User::new("system:node:n", &[NODES]);
+    let attributes = Attributes::resource(&node, verb, group, resource);
+    server
+        .api
+        .authorizer
+        .authorize(&attributes)
+        .await
+        .is_allowed()
+}
+
+#[tokio::test]
+async fn nodes_of_an_upgraded_cluster_may_do_what_the_agent_needs_but_not_list_all_pods() {
+    let old = Server::start().await;
     let binding = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings/trireme:node-proxier";
     old.ask("DELETE", binding, "").await.ok();
     until("nodes have upstream's permissions only", || async {
-        old.ask_as(&node, "GET", "/api/v1/nodes", "").await.code == 403
+        !node_may(&old, "list", "", "nodes").await
     })
     .await;
 
     let upgraded = old.another("upgraded").await;
-    let code = async |path| upgraded.ask_as(&node, "GET", path, "").await.code;
-    for path in [
-        "/api/v1/nodes",
-        "/api/v1/services",
-        "/apis/discovery.k8s.io/v1/endpointslices",
-        "/apis/networking.k8s.io/v1/servicecidrs",
-        "/apis/node.k8s.io/v1/runtimeclasses",
+    for (verbs, group, resource) in [
+        ("list watch", "", "nodes"),
+        ("list watch", "", "services"),
+        ("list watch", "discovery.k8s.io", "endpointslices"),
+        ("list watch", "networking.k8s.io", "servicecidrs"),
+        ("get list watch", "node.k8s.io", "runtimeclasses"),
+        (
+            "create get watch",
+            "certificates.k8s.io",
+            "certificatesigningrequests",
+        ),
+        ("create", "authentication.k8s.io", "tokenreviews"),
+        ("create", "authorization.k8s.io", "subjectaccessreviews"),
+        ("create patch", "", "events"),
+        ("create delete", "", "pods"),
     ] {
-        until(path, || async { code(path).await == 200 }).await;
+        for verb in verbs.split(' ') {
+            until(resource, || node_may(&upgraded, verb, group, resource)).await;
+        }
     }
-    for path in ["/api/v1/pods", "/api/v1/secrets"] {
-        assert_eq!(code(path).await, 403, "{path}");
+    for resource in ["pods", "secrets", "persistentvolumes"] {
+        assert!(
+            !node_may(&upgraded, "list", "", resource).await,
+            "{resource}"
+        );
     }
 }
