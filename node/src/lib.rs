@@ -1,6 +1,7 @@
 //! The node agent: the work of kubelet, kube-proxy and cluster DNS in one process.
 //!
 //! - [`config`]: the settings of a real node.
+//! - `checkpoint`: small state that survives restarts; `test_node`: a context for tests.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale.
@@ -17,6 +18,7 @@
 )]
 
 pub mod announcer;
+mod checkpoint;
 mod conditions;
 pub mod config;
 mod context;
@@ -36,3 +38,5 @@ mod runtime;
 mod server;
 mod spec;
 mod stats;
+#[cfg(test)]
+mod test_node;
