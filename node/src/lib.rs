@@ -1,6 +1,7 @@
 //! The node agent: the work of kubelet, kube-proxy and cluster DNS in one process.
 //!
 //! - [`config`]: the settings of a real node.
+//! - `pod`: the pod lifecycle; `images`: pulls and garbage collection; `probes`: probes and hooks.
 //! - `checkpoint`: small state that survives restarts; `test_node`: a context for tests.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
@@ -26,6 +27,7 @@ mod dns;
 mod eviction;
 mod heartbeat;
 pub mod hollow;
+mod images;
 mod logs;
 mod machine;
 mod network;

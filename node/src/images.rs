@@ -1,0 +1,214 @@
+//! Container images: pull policies, credentials, back-off and garbage collection.
+//!
+//! `reference`, `credentials`, `access`, `backoff` and `usage` hold the rules; `pull` and `gc` call
+//! the runtime.
+
+mod access;
+mod backoff;
+mod credentials;
+mod gc;
+mod pull;
+mod reference;
+#[cfg(test)]
+mod tests;
+mod usage;
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use api::values::go::quote;
+use client::EventType;
+use k8s_openapi::api::core::v1::{ObjectReference, Pod, Secret};
+use seams::lock;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::checkpoint::Checkpoint;
+use crate::context::Context;
+use crate::pod_table::PodTable;
+use crate::runtime::{Capabilities, Runtime, cri};
+use access::PullRecords;
+use backoff::PullBackoff;
+use reference::Reference;
+use usage::Usage;
+
+const MAX_PARALLEL_PULLS: u32 = 8;
+/// The delay after errors that have no back-off: a retry costs one local call at most.
+const RETRY_DELAY: Duration = Duration::from_secs(10);
+
+/// An image that a container or an image volume needs.
+pub(crate) struct ImageRequest<'a> {
+    pub(crate) pod: &'a Pod,
+    /// The subject of events.
+    pub(crate) subject: ObjectReference,
+    pub(crate) image: &'a str,
+    /// `Always`, `IfNotPresent` or `Never`.
+    pub(crate) policy: &'a str,
+    /// The pod's image pull Secrets.
+    pub(crate) secrets: &'a [Arc<Secret>],
+    pub(crate) sandbox: &'a cri::PodSandboxConfig,
+    /// The pod's runtime handler.
+    pub(crate) handler: &'a str,
+}
+
+impl ImageRequest<'_> {
+    fn spec(&self, image: &str) -> cri::ImageSpec {
+        cri::ImageSpec {
+            image: image.into(),
+            annotations: self.pod.metadata.annotations.clone().unwrap_or_default(),
+            user_specified_image: self.image.into(),
+            runtime_handler: self.handler.into(),
+            ..Default::default()
+        }
+    }
+}
+
+/// Why an image is not available: the reason and message of a waiting container.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub(crate) struct ImageError {
+    pub(crate) reason: &'static str,
+    pub(crate) message: String,
+    /// The time after which another call can have a different result.
+    pub(crate) retry_after: Duration,
+}
+
+/// The image manager. Clones share its state.
+#[derive(Clone)]
+pub(crate) struct Images {
+    ctx: Context,
+    runtime: Arc<dyn Runtime>,
+    capabilities: Arc<Capabilities>,
+    pods: PodTable,
+    state: Arc<State>,
+}
+
+struct State {
+    docker_configs: Vec<PathBuf>,
+    slots: Semaphore,
+    image_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    backoff: Mutex<PullBackoff>,
+    usage: Mutex<Usage>,
+    records: Checkpoint<PullRecords>,
+}
+
+impl State {
+    fn new(ctx: &Context, docker_configs: Vec<PathBuf>) -> Arc<Self> {
+        Arc::new(Self {
+            docker_configs,
+            slots: Semaphore::new(MAX_PARALLEL_PULLS as usize),
+            image_locks: Mutex::default(),
+            backoff: Mutex::default(),
+            usage: Mutex::default(),
+            records: Checkpoint::new(ctx, "image-pulls"),
+        })
+    }
+}
+
+impl Images {
+    /// Starts garbage collection.
+    pub(crate) fn new(
+        ctx: &Context,
+        runtime: Arc<dyn Runtime>,
+        capabilities: Arc<Capabilities>,
+        pods: PodTable,
+    ) -> Self {
+        let images = Self {
+            ctx: ctx.clone(),
+            runtime,
+            capabilities,
+            pods,
+            state: State::new(ctx, credentials::node_config_paths(&ctx.config.root_dir)),
+        };
+        ctx.spawn("image gc", images.clone().run_gc());
+        images
+    }
+
+    /// Returns the image, pulling it if the policy requires that. Dropping the future cancels the
+    /// pull.
+    pub(crate) async fn ensure(&self, request: ImageRequest<'_>) -> Result<cri::Image, ImageError> {
+        let name = quote(request.image);
+        let reference = Reference::parse(request.image).map_err(|error| {
+            let message = format!(
+                "Failed to apply default image tag {name}: couldn't parse image name {name}: {error}"
+            );
+            self.fail(&request, "InspectFailed", "InvalidImageName", message)
+        })?;
+        let image = match self.find_present(&request, &reference).await? {
+            Some(image) => image,
+            None if request.policy == "Never" => {
+                let message =
+                    format!("Container image {name} is not present with pull policy of Never");
+                let reason = "ErrImageNeverPull";
+                return Err(self.fail(&request, reason, reason, message));
+            }
+            None => self.pull(&request, &reference).await?,
+        };
+        lock(&self.state.usage).touch(&image.id, self.now());
+        Ok(image)
+    }
+
+    /// Drops the back-off of a pod that is gone.
+    pub(crate) fn forget(&self, uid: &str) {
+        lock(&self.state.backoff).forget(uid);
+    }
+
+    /// The image, if it is on the node and the pod may use it without a pull.
+    async fn find_present(
+        &self,
+        request: &ImageRequest<'_>,
+        reference: &Reference,
+    ) -> Result<Option<cri::Image>, ImageError> {
+        if request.policy == "Always" && !reference.is_local_only() {
+            return Ok(None);
+        }
+        let name = quote(request.image);
+        let failed = |error: String| {
+            let message = format!("Failed to inspect image {name}: {error}");
+            self.fail(request, "InspectFailed", "ImageInspectError", message)
+        };
+        let spec = request.spec(&reference.with_default_tag);
+        let status = self.runtime.image_status(spec).await;
+        let Some(image) = status.map_err(|error| failed(error.to_string()))? else {
+            return Ok(None);
+        };
+        let (id, repository) = (image.id.clone(), reference.repository.clone());
+        let credentials = self.pod_credentials(request, reference);
+        let records = &self.state.records;
+        let allowed = records.update(move |records| records.allows(&id, &repository, &credentials));
+        if !allowed.await.map_err(|error| failed(error.to_string()))? {
+            return Ok(None);
+        }
+        let message = format!(
+            "Container image {name} already present on machine and can be accessed by the pod"
+        );
+        self.event(request, EventType::Normal, "Pulled", message);
+        Ok(Some(image))
+    }
+
+    fn fail(
+        &self,
+        request: &ImageRequest<'_>,
+        event: &str,
+        reason: &'static str,
+        message: String,
+    ) -> ImageError {
+        self.event(request, EventType::Warning, event, message.clone());
+        ImageError {
+            reason,
+            message,
+            retry_after: RETRY_DELAY,
+        }
+    }
+
+    fn event(&self, request: &ImageRequest<'_>, kind: EventType, reason: &str, message: String) {
+        let recorder = &self.ctx.recorder;
+        recorder.event(&request.subject, kind, reason, message);
+    }
+
+    fn now(&self) -> Instant {
+        self.ctx.seams.clock.now()
+    }
+}

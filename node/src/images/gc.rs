@@ -1,0 +1,148 @@
+//! Image garbage collection: by disk usage every five minutes, and on demand under disk pressure.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use client::EventType;
+use k8s_openapi::api::core::v1::ObjectReference;
+use seams::lock;
+use tokio::time::sleep;
+use tracing::{info, warn};
+
+use super::usage::{self, InUse};
+use super::{Images, MAX_PARALLEL_PULLS};
+use crate::runtime::{RuntimeError, cri};
+
+const PERIOD: Duration = Duration::from_secs(300);
+
+#[derive(Debug, thiserror::Error)]
+enum GcError {
+    #[error(transparent)]
+    Runtime(#[from] RuntimeError),
+    #[error("cannot measure the image filesystem: {0}")]
+    Filesystem(io::Error),
+    #[error(
+        "Insufficient free disk space on the node's image filesystem: wanted to free {wanted} \
+         bytes, but unused images held only {freed} bytes"
+    )]
+    Insufficient { wanted: u64, freed: u64 },
+}
+
+impl Images {
+    /// Removes every image that is not needed.
+    pub(crate) async fn remove_unused(&self) {
+        if let Err(error) = self.free(u64::MAX).await {
+            warn!(%error, "cannot remove unused images");
+        }
+    }
+
+    pub(super) async fn run_gc(self) {
+        let name = &self.ctx.config.name;
+        let node = ObjectReference {
+            kind: Some("Node".into()),
+            name: Some(name.clone()),
+            uid: Some(name.clone()),
+            ..Default::default()
+        };
+        loop {
+            sleep(self.ctx.seams.clock.until_tick(PERIOD)).await;
+            let Err(error) = self.collect().await else {
+                continue;
+            };
+            warn!(%error, "image garbage collection failed");
+            let reason = match error {
+                GcError::Insufficient { .. } => "FreeDiskSpaceFailed",
+                _ => "ImageGCFailed",
+            };
+            let recorder = &self.ctx.recorder;
+            recorder.event(&node, EventType::Warning, reason, error.to_string());
+        }
+    }
+
+    async fn collect(&self) -> Result<(), GcError> {
+        let (capacity, available) = self.filesystem().await?;
+        let config = &self.ctx.config;
+        let (high, low) = (config.image_gc_high_percent, config.image_gc_low_percent);
+        let wanted = usage::bytes_to_free(capacity, available, high, low);
+        // This also runs with nothing to free, to note which images are in use.
+        match self.free(wanted).await? {
+            freed if freed < wanted => Err(GcError::Insufficient { wanted, freed }),
+            _ => Ok(()),
+        }
+    }
+
+    /// The capacity and the available bytes of the image filesystem.
+    async fn filesystem(&self) -> Result<(u64, u64), GcError> {
+        let filesystems = self.runtime.image_fs_info().await?.image_filesystems;
+        let id = filesystems.into_iter().find_map(|usage| usage.fs_id);
+        let id =
+            id.ok_or_else(|| GcError::Filesystem(io::Error::other("the runtime names none")))?;
+        let stat = self
+            .ctx
+            .tasks
+            .blocking(|| rustix::fs::statvfs(id.mountpoint));
+        let stat = stat
+            .await
+            .map_err(|error| GcError::Filesystem(error.into()))?;
+        Ok((stat.f_blocks * stat.f_frsize, stat.f_bavail * stat.f_frsize))
+    }
+
+    /// Removes unused images until their sizes add up to `wanted`; returns that sum.
+    pub(super) async fn free(&self, wanted: u64) -> Result<u64, RuntimeError> {
+        let images = self.list_and_prune_records().await?;
+        let in_use = self.in_use().await?;
+        let removable = lock(&self.state.usage).removable(images, &in_use, self.now());
+        let mut freed = 0;
+        for image in removable {
+            if freed >= wanted {
+                break;
+            }
+            // A pod may have requested it while others were being removed.
+            if !lock(&self.state.usage).is_idle(&image.id, self.now()) {
+                continue;
+            }
+            match self.runtime.remove_image(&image.id).await {
+                Ok(()) => {
+                    info!(image = image.id, tags = ?image.repo_tags, "removed an unused image");
+                    freed += image.size;
+                }
+                Err(error) => warn!(image = image.id, %error, "cannot remove an unused image"),
+            }
+        }
+        Ok(freed)
+    }
+
+    async fn in_use(&self) -> Result<InUse, RuntimeError> {
+        let mut in_use = InUse::default();
+        // containerd 1.6 does not pin its sandbox image.
+        if let Some(name) = self.capabilities.config["sandboxImage"].as_str() {
+            in_use.add_name(name);
+        }
+        for container in self.runtime.list_containers(None).await? {
+            in_use.add_container(&container);
+        }
+        for entry in self.pods.list().iter().filter(|entry| entry.is_active) {
+            in_use.add_pod(&entry.pod);
+        }
+        Ok(in_use)
+    }
+
+    /// Lists the images. If no pull is in progress, it also drops the pull records of images that
+    /// are gone, and holds all pull slots meanwhile so that the list stays complete.
+    async fn list_and_prune_records(&self) -> Result<Vec<cri::Image>, RuntimeError> {
+        let all_slots = self.state.slots.try_acquire_many(MAX_PARALLEL_PULLS);
+        let images = self.runtime.list_images().await?;
+        if all_slots.is_ok() {
+            let ids = images.iter().map(|image| image.id.clone()).collect();
+            let names = images.iter().flat_map(usage::names);
+            let repositories: BTreeSet<_> = names.map(|name| name.repository).collect();
+            let records = &self.state.records;
+            let pruned = records.update(move |records| records.retain(&ids, &repositories));
+            if let Err(error) = pruned.await {
+                warn!(%error, "cannot prune the image pull records");
+            }
+        }
+        Ok(images)
+    }
+}
