@@ -33,6 +33,7 @@ mod machine;
 mod network;
 mod node_objects;
 mod paths;
+mod pod;
 mod pod_table;
 mod proxy;
 mod resources;
