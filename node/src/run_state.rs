@@ -1,0 +1,69 @@
+//! JSON files in `run_dir`, which let a restarted agent continue without the API server.
+
+use std::io;
+use std::path::Path;
+use std::time::Duration;
+
+use client::{Informer, View};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use crate::context::Context;
+use crate::files;
+
+/// A new informer gets this long before a saved copy is used instead. It counts from the
+/// informer's start, so an outage delays only the first readers.
+const SYNC_GRACE: Duration = Duration::from_secs(1);
+/// The wait for an informer when there is no saved copy.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The source that a reader should use.
+pub(crate) enum Source<T> {
+    /// The informer has synced.
+    Informer,
+    Saved(T),
+    Unavailable,
+}
+
+/// Prefers an informer that was started at `started`, and falls back on the copy that `load` reads.
+pub(crate) async fn choose<V, T>(
+    ctx: &Context,
+    informer: &Informer<V>,
+    started: Instant,
+    load: impl FnOnce() -> io::Result<Option<T>> + Send + 'static,
+) -> Source<T>
+where
+    V: View,
+    T: Send + 'static,
+{
+    let early = timeout_at(started + SYNC_GRACE, informer.synced());
+    if early.await.is_ok() {
+        return Source::Informer;
+    }
+    match ctx.tasks.blocking(load).await {
+        Ok(Some(saved)) => return Source::Saved(saved),
+        Ok(None) => {}
+        Err(error) => tracing::warn!(%error, "cannot read the saved copy of an API object"),
+    }
+    match timeout(SYNC_TIMEOUT, informer.synced()).await {
+        Ok(()) => Source::Informer,
+        Err(_) => Source::Unavailable,
+    }
+}
+
+/// `None` only if the file does not exist.
+pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
+    let Some(bytes) = files::if_exists(std::fs::read(path))? else {
+        return Ok(None);
+    };
+    Ok(Some(serde_json::from_slice(&bytes)?))
+}
+
+/// Replaces a file atomically. Only root can read it. Callers serialize writes to one path.
+pub(crate) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
+    files::create_dirs(&seams::disk::parent(path), 0o700)?;
+    let temporary = path.with_extension("tmp");
+    files::write(&temporary, &serde_json::to_vec(value)?, 0o600)?;
+    std::fs::rename(temporary, path)
+}
