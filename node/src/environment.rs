@@ -1,0 +1,262 @@
+//! A container's environment: `envFrom`, then `env`, then service links where a name is still unset.
+
+mod env_file;
+mod expansion;
+mod service_links;
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use client::View;
+use k8s_openapi::api::core::v1::{
+    ConfigMap, Container, EnvFromSource, EnvVarSource, FileKeySelector, Pod, Secret,
+};
+
+use crate::context::{Amounts, Context};
+use crate::downward::{self, DownwardError};
+use crate::objects::{ObjectError, Objects, require};
+use crate::volumes::Volumes;
+pub(crate) use expansion::{expand, expand_command, substitute};
+use service_links::ServiceLinks;
+
+/// The bound on a container's variables and on its command. Linux passes at most 6 MiB to a
+/// process, and references could otherwise exhaust the agent's memory.
+const MAX_ENVIRONMENT_BYTES: usize = 6 << 20;
+
+/// The cause of a `CreateContainerConfigError`.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum EnvError {
+    #[error("services have not yet been read at least once, cannot construct envvars")]
+    ServicesUnknown,
+    #[error(transparent)]
+    Object(#[from] ObjectError),
+    #[error(transparent)]
+    Downward(#[from] DownwardError),
+    #[error("couldn't find key {key} in {kind} {object}")]
+    MissingKey {
+        key: String,
+        kind: &'static str,
+        object: String,
+    },
+    #[error("key {key} in Secret {object} is not valid UTF-8")]
+    NotText { key: String, object: String },
+    #[error("cannot find the volume {0:?} referenced by FileKeyRef")]
+    MissingVolume(String),
+    #[error("couldn't parse env file: {0}")]
+    File(io::Error),
+    #[error("environment variable key {key:?} not found in file {path:?}")]
+    MissingFileKey { key: String, path: PathBuf },
+    #[error("the environment is larger than {MAX_ENVIRONMENT_BYTES} bytes")]
+    TooLarge,
+    #[error("the expanded command is larger than {MAX_ENVIRONMENT_BYTES} bytes")]
+    CommandTooLarge,
+}
+
+/// The variables defined so far.
+#[derive(Default)]
+struct Variables {
+    values: BTreeMap<String, String>,
+    bytes: usize,
+}
+
+impl Variables {
+    fn set(&mut self, name: String, value: String) -> Result<(), EnvError> {
+        let name_bytes = name.len();
+        self.bytes += name_bytes + value.len();
+        if let Some(replaced) = self.values.insert(name, value) {
+            self.bytes -= name_bytes + replaced.len();
+        }
+        if self.bytes > MAX_ENVIRONMENT_BYTES {
+            return Err(EnvError::TooLarge);
+        }
+        Ok(())
+    }
+}
+
+/// Resolves containers' variables. Clones are cheap.
+#[derive(Clone)]
+pub(crate) struct Environment {
+    ctx: Context,
+    objects: Objects,
+    volumes: Volumes,
+    allocatable: Arc<Amounts>,
+    links: ServiceLinks,
+}
+
+impl Environment {
+    pub(crate) fn new(
+        ctx: &Context,
+        objects: Objects,
+        volumes: Volumes,
+        allocatable: Amounts,
+    ) -> Self {
+        Self {
+            ctx: ctx.clone(),
+            objects,
+            volumes,
+            allocatable: Arc::new(allocatable),
+            links: ServiceLinks::start(ctx),
+        }
+    }
+
+    /// The variables of a container, sorted by name. The pod's volumes must be set up.
+    pub(crate) async fn variables(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        pod_ips: &[IpAddr],
+    ) -> Result<Vec<(String, String)>, EnvError> {
+        self.objects.register(pod);
+        let mut links = self.links.variables(pod).await?;
+        let mut variables = Variables::default();
+        for source in container.env_from.iter().flatten() {
+            self.import(pod, source, &mut variables).await?;
+        }
+        for variable in container.env.iter().flatten() {
+            let literal = variable.value.as_deref().unwrap_or_default();
+            let value = match &variable.value_from {
+                Some(source) if literal.is_empty() => {
+                    self.resolve(pod, container, pod_ips, source).await?
+                }
+                _ => Some(substitute(literal, |name| {
+                    let value = variables.values.get(name).or_else(|| links.get(name));
+                    value.map(String::as_str)
+                })),
+            };
+            if let Some(value) = value {
+                variables.set(variable.name.clone(), value)?;
+            }
+        }
+        links.append(&mut variables.values);
+        Ok(links.into_iter().collect())
+    }
+
+    /// Adds the variables of one `envFrom` entry.
+    async fn import(
+        &self,
+        pod: &Pod,
+        source: &EnvFromSource,
+        variables: &mut Variables,
+    ) -> Result<(), EnvError> {
+        let prefix = source.prefix.as_deref().unwrap_or_default();
+        if let Some(from) = &source.config_map_ref
+            && let Some(config_map) = self.config_map(pod, &from.name, from.optional).await?
+        {
+            for (key, value) in config_map.data.iter().flatten() {
+                variables.set(format!("{prefix}{key}"), value.clone())?;
+            }
+        }
+        if let Some(from) = &source.secret_ref
+            && let Some(secret) = self.secret(pod, &from.name, from.optional).await?
+        {
+            for (key, value) in secret.data.iter().flatten() {
+                variables.set(format!("{prefix}{key}"), text(&secret, key, &value.0)?)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The value of a `valueFrom`; `None` if it is optional and absent.
+    async fn resolve(
+        &self,
+        pod: &Pod,
+        container: &Container,
+        pod_ips: &[IpAddr],
+        source: &EnvVarSource,
+    ) -> Result<Option<String>, EnvError> {
+        let missing = |kind, name: &str, key: &str, optional| match optional {
+            Some(true) => Ok(None),
+            _ => Err(EnvError::MissingKey {
+                key: key.into(),
+                kind,
+                object: format!("{}/{name}", pod.namespace()),
+            }),
+        };
+        if let Some(from) = &source.field_ref {
+            let value = downward::field(pod, &from.field_path, self.ctx.node_ips(), pod_ips)?;
+            Ok(Some(value))
+        } else if let Some(from) = &source.resource_field_ref {
+            let value = downward::resource(pod, Some(container), from, &self.allocatable)?;
+            Ok(Some(value))
+        } else if let Some(from) = &source.config_map_key_ref {
+            let config_map = self.config_map(pod, &from.name, from.optional).await?;
+            match config_map.and_then(|one| one.data.as_ref()?.get(&from.key).cloned()) {
+                Some(value) => Ok(Some(value)),
+                None => missing("ConfigMap", &from.name, &from.key, from.optional),
+            }
+        } else if let Some(from) = &source.secret_key_ref {
+            let secret = self.secret(pod, &from.name, from.optional).await?;
+            let value = secret.and_then(|secret| {
+                let value = secret.data.as_ref()?.get(&from.key)?;
+                Some(text(&secret, &from.key, &value.0))
+            });
+            match value {
+                Some(value) => value.map(Some),
+                None => missing("Secret", &from.name, &from.key, from.optional),
+            }
+        } else if let Some(from) = &source.file_key_ref {
+            self.file_value(pod, from).await
+        } else {
+            Ok(Some(String::new()))
+        }
+    }
+
+    async fn file_value(
+        &self,
+        pod: &Pod,
+        from: &FileKeySelector,
+    ) -> Result<Option<String>, EnvError> {
+        let Some(volume) = self
+            .volumes
+            .local_paths(pod.uid())
+            .remove(&from.volume_name)
+        else {
+            return Err(EnvError::MissingVolume(from.volume_name.clone()));
+        };
+        let path = volume.join(&from.path);
+        let (file, key) = (from.path.clone(), from.key.clone());
+        let read = move || env_file::read(&volume, &file, &key);
+        let value = self.ctx.tasks.blocking(read).await;
+        // As upstream, an empty value counts as missing.
+        match value.map_err(EnvError::File)?.filter(|one| !one.is_empty()) {
+            None if from.optional != Some(true) => Err(EnvError::MissingFileKey {
+                key: from.key.clone(),
+                path,
+            }),
+            value => Ok(value),
+        }
+    }
+
+    async fn config_map(
+        &self,
+        pod: &Pod,
+        name: &str,
+        optional: Option<bool>,
+    ) -> Result<Option<Arc<ConfigMap>>, ObjectError> {
+        let found = self.objects.config_map(pod.namespace(), name).await?;
+        require(found, name, optional == Some(true))
+    }
+
+    async fn secret(
+        &self,
+        pod: &Pod,
+        name: &str,
+        optional: Option<bool>,
+    ) -> Result<Option<Arc<Secret>>, ObjectError> {
+        let found = self.objects.secret(pod.namespace(), name).await?;
+        require(found, name, optional == Some(true))
+    }
+}
+
+fn text(secret: &Secret, key: &str, value: &[u8]) -> Result<String, EnvError> {
+    String::from_utf8(value.into()).map_err(|_| EnvError::NotText {
+        key: key.into(),
+        object: client::Key::of(secret).to_string(),
+    })
+}
+
+#[cfg(test)]
+mod tests;
