@@ -4,6 +4,9 @@
 //! - `pod`: the pod lifecycle; `images`: pulls and garbage collection; `probes`: probes and hooks.
 //! - `checkpoint`: small state that survives restarts; `test_node`: a context for tests.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
+//! - `volumes`: pod volumes; `objects`: the ConfigMaps and Secrets of pods; `environment`,
+//!   `downward` and `identity`: a container's variables, hostname and resolver.
+//! - `files`: file modes; `run_state`: copies for a restart without the API server.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
@@ -24,22 +27,29 @@ mod conditions;
 pub mod config;
 mod context;
 mod dns;
+mod downward;
+mod environment;
 mod eviction;
+mod files;
 mod heartbeat;
 pub mod hollow;
+mod identity;
 mod images;
 mod logs;
 mod machine;
 mod network;
 mod node_objects;
+mod objects;
 mod paths;
 mod pod;
 mod pod_table;
 mod proxy;
 mod resources;
+mod run_state;
 mod runtime;
 mod server;
 mod spec;
 mod stats;
 #[cfg(test)]
 mod test_node;
+mod volumes;

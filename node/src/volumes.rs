@@ -1,0 +1,148 @@
+//! Pod volumes: set-up, refresh of projected files, container mounts and clean-up.
+//!
+//! Volumes live in `pods/UID/volumes/PLUGIN/NAME`, as the kubelet's do. A record in `run_dir` lists
+//! those that are ready, so a restarted agent adopts them without the API server. It is lost with
+//! the mounts at a reboot. Clean-up needs no record: it works from the directories alone.
+
+mod affinity;
+mod atomic_writer;
+mod claims;
+pub(crate) mod cleanup;
+mod directory;
+mod error;
+pub(crate) mod handles;
+mod host_path;
+mod image;
+mod mounts;
+mod ownership;
+mod payload;
+mod plan;
+mod projection;
+mod requests;
+mod root;
+mod set_up;
+mod state;
+mod subpath;
+mod tokens;
+mod walk;
+
+use std::collections::{BTreeMap, HashMap};
+use std::io;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+
+use client::View;
+use k8s_openapi::api::core::v1::Pod;
+use seams::lock;
+
+use crate::context::{Amounts, Context};
+use crate::objects::Objects;
+use crate::runtime::Capabilities;
+use error::Cause;
+pub(crate) use error::VolumeError;
+pub(crate) use image::image_volumes;
+pub(crate) use root::prepare_root;
+use state::PodState;
+
+/// The volumes of all pods. Clones share them. Calls for one pod must not overlap, except for
+/// `mounts` and the methods that are not async.
+#[derive(Clone)]
+pub(crate) struct Volumes {
+    ctx: Context,
+    objects: Objects,
+    capabilities: Arc<Capabilities>,
+    allocatable: Arc<Amounts>,
+    pods: Arc<Mutex<HashMap<String, Arc<PodState>>>>,
+}
+
+impl Volumes {
+    pub(crate) fn new(
+        ctx: &Context,
+        objects: Objects,
+        capabilities: Arc<Capabilities>,
+        allocatable: Amounts,
+    ) -> Self {
+        let pods = Arc::<Mutex<HashMap<String, Arc<PodState>>>>::default();
+        let listening = pods.clone();
+        objects.on_change(move |uid| {
+            if let Some(state) = lock(&listening).get(uid) {
+                state.changed.notify_one();
+            }
+        });
+        Self {
+            ctx: ctx.clone(),
+            objects,
+            capabilities,
+            allocatable: Arc::new(allocatable),
+            pods,
+        }
+    }
+
+    /// Refreshes the downward API files after a change of labels, annotations or resources.
+    pub(crate) fn update(&self, pod: &Arc<Pod>) {
+        if let Some(state) = self.state(pod.uid()) {
+            state.update(pod);
+        }
+    }
+
+    /// The groups that the pod's PersistentVolumes ask for by annotation.
+    pub(crate) fn supplemental_groups(&self, uid: &str) -> Vec<i64> {
+        let ready = self.state(uid).map(|state| state.volumes());
+        let ready = ready.unwrap_or_default().into_values();
+        let mut groups: Vec<_> = ready.filter_map(|volume| volume.group).collect();
+        groups.sort_unstable();
+        groups.dedup();
+        groups
+    }
+
+    /// The ready volumes by name, without host paths and images.
+    pub(crate) fn local_paths(&self, uid: &str) -> BTreeMap<String, PathBuf> {
+        let ready = self.state(uid).map(|state| state.volumes());
+        let ready = ready.unwrap_or_default().into_iter();
+        let managed = ready.filter(|(_, volume)| volume.is_managed);
+        managed.map(|(name, volume)| (name, volume.path)).collect()
+    }
+
+    /// Unmounts and removes a pod's volumes. Its containers must have stopped. Idempotent.
+    pub(crate) async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
+        // An empty UID would name the directory of all pods.
+        plan::file_name(uid).map_err(|cause| VolumeError::TearDown(io::Error::other(cause)))?;
+        let disk = match self.state(uid) {
+            Some(state) => Some(state.close().await),
+            None => None,
+        };
+        let config = &self.ctx.config;
+        let (pod_dir, record) = (config.pod_dir(uid), state::record_path(config, uid));
+        let subpaths = pod_dir.join(subpath::DIRECTORY);
+        let first = move || {
+            let result = cleanup::remove(&record).and_then(|()| cleanup::remove(&subpaths));
+            result.map(|()| disk)
+        };
+        let disk = self.ctx.tasks.blocking(first).await;
+        let disk = disk.map_err(VolumeError::TearDown)?;
+        self.release_images(uid).await;
+        let rest = move || {
+            let _disk = disk;
+            cleanup::remove(&pod_dir.join(plan::DIRECTORY))
+        };
+        let removed = self.ctx.tasks.blocking(rest).await;
+        removed.map_err(VolumeError::TearDown)?;
+        lock(&self.pods).remove(uid);
+        Ok(())
+    }
+
+    /// Tears the volumes down and removes the rest of the pod's directory.
+    pub(crate) async fn remove_pod_dir(&self, uid: &str) -> Result<(), VolumeError> {
+        self.tear_down(uid).await?;
+        let pod_dir = self.ctx.config.pod_dir(uid);
+        let removed = self.ctx.tasks.blocking(move || cleanup::remove(&pod_dir));
+        removed.await.map_err(VolumeError::TearDown)
+    }
+
+    fn state(&self, uid: &str) -> Option<Arc<PodState>> {
+        lock(&self.pods).get(uid).cloned()
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests;

@@ -1,0 +1,56 @@
+//! Preparation of the agent's directories at start-up.
+
+use std::io;
+use std::path::Path;
+
+use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
+use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
+
+use super::{directory, handles};
+use crate::config::Config;
+use crate::files::{self, POD_DIR_MODE};
+
+/// Creates the directories, makes `root_dir` a shared mount, as mount propagation requires, and
+/// puts `run_dir` on a tmpfs. Blocks. Idempotent.
+pub(crate) fn prepare_root(config: &Config) -> io::Result<()> {
+    let located = |path: &Path| {
+        let path = path.display().to_string();
+        move |error: io::Error| io::Error::new(error.kind(), format!("prepare {path}: {error}"))
+    };
+    files::create_dirs(&config.pods_dir(), POD_DIR_MODE)
+        .and_then(|()| make_shared(&config.root_dir))
+        .map_err(located(&config.root_dir))?;
+    make_volatile(&config.run_dir).map_err(located(&config.run_dir))
+}
+
+fn make_shared(path: &Path) -> io::Result<()> {
+    let id = statx(CWD, path, AtFlags::empty(), StatxFlags::MNT_ID)?.stx_mnt_id;
+    let table = std::fs::read("/proc/thread-self/mountinfo")?;
+    if is_shared(&String::from_utf8_lossy(&table), id) {
+        return Ok(());
+    }
+    if !handles::is_mount_point(path)? {
+        mount_bind_recursive(path, path)?;
+    }
+    let shared = MountPropagationFlags::SHARED | MountPropagationFlags::REC;
+    Ok(mount_change(path, shared)?)
+}
+
+/// Whether the mount has a `shared:N` tag. Tags follow the six fixed fields and end at `-`.
+fn is_shared(mountinfo: &str, id: u64) -> bool {
+    let prefix = format!("{id} ");
+    let line = mountinfo.lines().find(|line| line.starts_with(&prefix));
+    let fields = line.unwrap_or_default().split(' ').skip(6);
+    let mut tags = fields.take_while(|field| *field != "-");
+    tags.any(|tag| tag.starts_with("shared:"))
+}
+
+fn make_volatile(path: &Path) -> io::Result<()> {
+    use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+
+    files::create_dirs(path, 0o755)?;
+    if statfs(path)?.filesystem_type() != TMPFS_MAGIC {
+        directory::mount_tmpfs(path, "mode=700")?;
+    }
+    files::set_mode(path, 0o700)
+}

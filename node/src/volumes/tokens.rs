@@ -1,0 +1,92 @@
+//! Service account tokens that are bound to a pod, and the time to renew them.
+
+use client::View;
+use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
+use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
+use kube::Api;
+use kube::api::PostParams;
+use serde::{Deserialize, Serialize};
+
+use super::{Cause, requests};
+use crate::context::Context;
+use crate::spec::PodExt;
+
+const DEFAULT_LIFETIME_SECONDS: i64 = 3600;
+/// Even a long-lived token is replaced daily.
+const MAX_AGE_SECONDS: i64 = 24 * 3600;
+/// Keeps a node whose clock is far ahead from renewing in a loop.
+const MIN_AGE_SECONDS: i64 = 60;
+/// Spreads the renewals of pods that started together.
+const JITTER_SECONDS: u64 = 10;
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(super) struct Token {
+    pub(super) value: String,
+    /// Seconds since the epoch.
+    pub(super) renew_at: i64,
+}
+
+/// Projections of one pod with the same key share a token.
+pub(super) fn key(source: &ServiceAccountTokenProjection) -> String {
+    let audience = source.audience.as_deref().unwrap_or_default();
+    format!("{}/{audience}", lifetime(source))
+}
+
+fn lifetime(source: &ServiceAccountTokenProjection) -> i64 {
+    let requested = source.expiration_seconds;
+    requested.unwrap_or(DEFAULT_LIFETIME_SECONDS)
+}
+
+/// The age at which a token is renewed: 80 % of its life.
+fn renewal_age(lifetime: i64) -> i64 {
+    (lifetime - lifetime / 5).clamp(MIN_AGE_SECONDS, MAX_AGE_SECONDS)
+}
+
+pub(super) async fn request(
+    ctx: &Context,
+    pod: &Pod,
+    source: &ServiceAccountTokenProjection,
+) -> Result<Token, Cause> {
+    let audience = source.audience.clone().filter(|one| !one.is_empty());
+    let request = TokenRequest {
+        spec: Some(TokenRequestSpec {
+            audiences: audience.map(|audience| vec![audience]),
+            expiration_seconds: Some(lifetime(source)),
+            bound_object_ref: Some(BoundObjectReference {
+                api_version: Some("v1".into()),
+                kind: Some("Pod".into()),
+                name: Some(pod.name().into()),
+                uid: Some(pod.uid().into()),
+            }),
+        }),
+        ..Default::default()
+    };
+    let accounts = Api::<ServiceAccount>::namespaced(ctx.client.clone(), pod.namespace());
+    let account = pod.pod_spec().service_account_name.as_deref();
+    let (account, params) = (account.unwrap_or("default"), PostParams::default());
+    let create = || accounts.create_token_request(account, &params, &request);
+    let response = requests::fetch(ctx, "token", create).await?;
+    let status = response.status.unwrap_or_default();
+    let (Some(value), Some(expiry)) = (status.token, status.expiration_timestamp) else {
+        return Err(Cause::Invalid("the API server returned no token".into()));
+    };
+    let now = ctx.now().as_second();
+    // The server may grant less than was requested. A slow local clock must not extend the life.
+    let lifetime = lifetime(source).min(expiry.0.as_second() - now);
+    let jitter = ctx.seams.rng.below(JITTER_SECONDS).cast_signed();
+    let renew_at = now + renewal_age(lifetime) - jitter;
+    Ok(Token { value, renew_at })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tokens_are_renewed_at_four_fifths_of_their_life_or_daily() {
+        assert_eq!(
+            [600, 3600, 1 << 32, -5].map(renewal_age),
+            [480, 2880, 86_400, 60]
+        );
+    }
+}
