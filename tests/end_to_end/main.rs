@@ -5,6 +5,7 @@
 //! - [`needs_etcdctl`]: everything that is looked at through etcdctl; counted as skipped where it is
 //!   missing (`deploy/skips.sh`).
 //! - [`needs_kubectl`]: whole masters, looked at through an unmodified kubectl; likewise.
+//! - [`needs_containerd`]: real nodes that run containers; likewise.
 //! - [`needs_kube_apiserver`]: upstream's own API server on our store; likewise.
 #![allow(
     clippy::disallowed_methods,
@@ -13,6 +14,7 @@
 )]
 
 mod command_line;
+mod needs_containerd;
 mod needs_etcdctl;
 mod needs_kube_apiserver;
 mod needs_kubectl;

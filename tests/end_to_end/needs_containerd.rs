@@ -1,0 +1,9 @@
+//! Real nodes with containerd. Each test runs its cluster in network, mount and PID namespaces of its
+//! own, with no route to the outside.
+
+mod clean_up;
+mod cluster;
+mod failures;
+mod joining;
+mod outside;
+mod stories;

@@ -1,0 +1,74 @@
+//! `trireme join` makes a real node of a machine with a runtime, and a hollow node of one without.
+
+use std::fs;
+use std::process::{Command, Output};
+
+use super::cluster::{Cluster, READY, isolated, pod};
+use crate::support::machine::Machine;
+use crate::support::sandbox::system;
+use crate::support::{Talk, refused, succeeded, text, trireme};
+
+/// `trireme` on the machine of a local cluster's first node.
+fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
+    let holder = cluster.pid("node-1/holder.pid").unwrap().to_string();
+    let mut command = Command::new("nsenter");
+    command.args(["--target", &holder, "--mount", "--net", "--uts", "--pid"]);
+    command.arg(env!("CARGO_BIN_EXE_trireme")).args(arguments);
+    command
+}
+
+fn failure(output: &Output) -> String {
+    assert!(!output.status.success(), "{}", text(&output.stdout));
+    text(&output.stderr)
+}
+
+#[test]
+fn a_joined_machine_runs_pods() {
+    isolated("joining::a_joined_machine_runs_pods", |dir| {
+        let master = Machine::new(dir, "master", "192.0.2.1");
+        let _server = master.start_master(&master.must(&["init".into()]));
+        // A local cluster supplies the machine, with containerd and images.
+        let options = "--masters 1 --nodes 1 --port-base 3000";
+        let lender = Cluster::start(&dir.join("lender"), options);
+        let kubectl = master.is_served();
+        let invitation = master.invite(&[]);
+        let join = |name: &str| {
+            let dir = format!("--dir={}", dir.join(name).display());
+            [invitation.clone(), vec![dir, format!("--name={name}")]].concat()
+        };
+        let file = |path: &str| fs::read_to_string(dir.join(path)).unwrap();
+
+        let error = failure(&on_node(&lender, &join("real")).output().unwrap());
+        assert!(error.contains("port 10250"), "{error}");
+        lender.control("stop", "node-1");
+        succeeded("join", &on_node(&lender, &join("real")).output().unwrap());
+        assert!(!file("real/trireme-node.service").contains("\nProtect"));
+        let lent = file("lender/node-1/node.yaml");
+        let (_, cgroup) = lent.split_once("cgroup-root: ").unwrap();
+        let start = [
+            "node".into(),
+            format!("--config={}", dir.join("real/node.yaml").display()),
+            format!("--cgroup-root={}", cgroup.lines().next().unwrap()),
+            "--eviction-hard=memory.available<100Mi".into(),
+        ];
+        let _agent = Talk::start(on_node(&lender, &start));
+        kubectl.shows(&["node", "real"], READY, "True");
+        kubectl.prints(&["get", "serviceaccounts"], "default");
+        kubectl.apply(&pod("greeter", "echo hello; exec sleep 3600").to_string());
+        kubectl.prints(&["logs", "greeter"], "hello");
+        // A second agent cannot have the port, and must not pretend to run.
+        let error = failure(&on_node(&lender, &start).output().unwrap());
+        assert!(error.contains("10250"), "{error}");
+
+        // The test's own machine has no runtime.
+        system("mount", &["-t", "tmpfs", "tmpfs", "/run"]);
+        let endpoint = "--container-runtime-endpoint=/run/containerd/containerd.sock";
+        let error = refused(&[join("hollow"), vec![endpoint.into()]].concat());
+        assert!(error.contains("apt-get install containerd"), "{error}");
+        assert!(!dir.join("hollow").exists());
+        let output = trireme(&join("hollow")).output().unwrap();
+        assert!(succeeded("join", &output).contains("as a hollow node"));
+        assert!(text(&output.stderr).contains("no container runtime"));
+        assert!(!file("hollow/node.yaml").contains("container-runtime-endpoint"));
+    });
+}
