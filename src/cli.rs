@@ -187,6 +187,8 @@ impl Connection {
 #[derive(Debug, Args)]
 #[command(
     args_conflicts_with_subcommands = false,
+    // `make run ARGS="--nodes 3"` repeats a flag.
+    args_override_self = true,
     after_help = "\
 Examples:
   trireme dev

@@ -41,7 +41,7 @@ pub(crate) fn default_dir() -> Result<PathBuf> {
         Some(PathBuf::from(home).join(".local/state"))
     });
     let state =
-        state.context("neither XDG_STATE_HOME nor HOME is set: give a directory by --data")?;
+        state.context("neither XDG_STATE_HOME nor HOME is set: give a directory with --data")?;
     Ok(state.join("trireme/dev"))
 }
 
@@ -110,7 +110,7 @@ fn clean_up(layout: &Layout, merged: Option<&Path>) -> Result<()> {
 
 /// Members run the binary that this process was started from.
 fn launch() -> Result<Launch> {
-    let program = std::env::current_exe().context("cannot find the program itself")?;
+    let program = std::env::current_exe().context("cannot find the path of this executable")?;
     Ok(Arc::new(move |config: &Path| {
         let mut command = Command::new(&program);
         // The file is named after the role.
@@ -208,7 +208,7 @@ fn ready(layout: &Layout) {
     if let Some(api) = layout.balancer() {
         let masters = match endpoints.len() {
             1 => "one master".to_string(),
-            count => format!("whichever of {count} masters is up"),
+            count => format!("{count} masters"),
         };
         say(&format!(
             "\nThe Kubernetes API is served at {api} by {masters}. Try:\n\n  export KUBECONFIG={}",

@@ -55,7 +55,7 @@ pub enum LocalError {
     },
     /// Another program listens where the cluster would.
     #[error(
-        "{address} is taken by another program: stop that, or give a new cluster other ports by --port-base"
+        "{address} is taken by another program: stop it, or give a new cluster other ports with --port-base"
     )]
     Taken {
         /// Address and port.

@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
@@ -109,12 +108,11 @@ impl Probe {
         Ok(rows.unwrap_or_default().iter().filter(is_ready).count())
     }
 
-    /// The IPv4 pod range of a node, once it has one.
-    pub(super) async fn pod_cidr(&self, url: &Url, node: &str) -> Option<Ipv4Net> {
-        let path = format!("/api/v1/nodes/{node}?includeObject=Object");
-        let table = self.table(url, &path).await.ok()?;
-        let ranges = table["rows"][0]["object"]["spec"]["podCIDRs"].as_array()?;
-        ranges.iter().find_map(|range| range.as_str()?.parse().ok())
+    /// The object at a path; `Null` if it cannot be read.
+    pub(super) async fn object(&self, url: &Url, path: &str) -> serde_json::Value {
+        let path = format!("{path}?includeObject=Object");
+        let table = self.table(url, &path).await.unwrap_or_default();
+        table["rows"][0]["object"].clone()
     }
 
     async fn table(&self, url: &Url, path: &str) -> Result<serde_json::Value, String> {

@@ -371,14 +371,14 @@ pub(super) fn cluster_id(dir: &Path) -> String {
 /// The directory as processes elsewhere find it.
 fn manifests_dir(dir: &Path, definition: &Definition) -> Result<PathBuf, LocalError> {
     if definition.store_only {
-        let why = "a store alone has no API: leave out --store-only or --manifests";
+        let why = "--store-only serves no API: remove it or --manifests";
         return Err(LocalError::Options(why.into()));
     }
     let found = dir.canonicalize().map_err(LocalError::io("open", dir))?;
     match found.is_dir() {
         true => Ok(found),
         false => Err(LocalError::Options(format!(
-            "{} is no directory",
+            "--manifests {} is not a directory",
             dir.display()
         ))),
     }

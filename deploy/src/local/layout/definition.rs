@@ -65,7 +65,7 @@ impl Definition {
             serde_yaml_ng::from_str(text).map_err(|error| wrong(error.to_string()))?;
         if definition.format != FORMAT {
             return Err(wrong(format!(
-                "format {} is not known to this version, which reads format {FORMAT}",
+                "format {} is unsupported: this version reads format {FORMAT}; upgrade trireme",
                 definition.format
             )));
         }
@@ -109,8 +109,8 @@ impl Definition {
                 .is_none_or(|only| only == definition.store_only);
         if !fits {
             return Err(LocalError::Options(format!(
-                "{} holds a cluster of {} {} with port base {} and {}: ask for the same, or use \
-                 another directory",
+                "{} holds a cluster of {} {} with port base {} and {}: give the same options, or \
+                 another directory with --data",
                 dir.display(),
                 definition.masters,
                 if definition.store_only {
@@ -161,9 +161,9 @@ impl Definition {
         let ports = u32::from(PORTS_PER_MASTER) * (u32::from(masters) + 1);
         let port_bases = 1..=65536_u32.saturating_sub(ports);
         let problem = if self.store_only && self.hollow > 0 {
-            "a store alone has no nodes: leave out --store-only or --hollow".into()
+            "--store-only runs no nodes: remove it or --hollow".into()
         } else if self.store_only && self.nodes > 0 {
-            "a store alone has no nodes: leave out --store-only or --nodes".into()
+            "--store-only runs no nodes: remove it or --nodes".into()
         } else if self.nodes > NODES_MAX {
             format!(
                 "--nodes {} is too many: use up to {NODES_MAX}, and --hollow N for more",
@@ -171,11 +171,11 @@ impl Definition {
             )
         } else if !(1..=MASTERS_MAX).contains(&masters) {
             format!(
-                "{masters} masters: use 1 to {MASTERS_MAX}, an odd number for the same safety at less cost"
+                "--masters {masters} is out of range: use 1 to {MASTERS_MAX}, preferably an odd number"
             )
         } else if !port_bases.contains(&self.port_base.into()) {
             format!(
-                "there is no room for port base {}: use 1 to {}",
+                "--port-base {} leaves no room for the masters' ports: use 1 to {}",
                 self.port_base,
                 port_bases.end()
             )
@@ -189,7 +189,7 @@ impl Definition {
 /// Refuses what no endpoint of a service may be.
 fn check_advertised(address: IpAddr, definition: &Definition) -> Result<(), LocalError> {
     if definition.store_only {
-        let why = "a store alone has no API: leave out --store-only or --advertise-address";
+        let why = "--store-only serves no API: remove it or --advertise-address";
         return Err(LocalError::Options(why.into()));
     }
     let is_link_local = match address {

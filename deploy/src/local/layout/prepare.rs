@@ -141,12 +141,11 @@ impl Layout {
             settings.extend(differing(&controllers, &ControllersConfig::default())?);
         }
         if let Some(Subnets { pods, services, .. }) = self.definition.subnets {
-            for (key, value) in [
-                ("allocate-node-cidrs", true.to_string()),
-                ("cluster-cidr", pods.to_string()),
-                ("service-cluster-ip-range", services.to_string()),
+            for (key, range) in [
+                ("cluster-cidr", pods),
+                ("service-cluster-ip-range", services),
             ] {
-                settings.insert(key.into(), value.into());
+                settings.insert(key.into(), range.to_string().into());
             }
         }
         if let Some(dir) = &self.manifests {

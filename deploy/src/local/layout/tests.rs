@@ -137,6 +137,14 @@ fn impossible_clusters_are_refused() {
             ..options(dir.path())
         },
         Options {
+            nodes: Some(33),
+            ..options(dir.path())
+        },
+        Options {
+            images: vec!["/dev/null".into()],
+            ..options(dir.path())
+        },
+        Options {
             port_base: Some(0),
             ..options(dir.path())
         },
@@ -184,6 +192,74 @@ fn an_advertised_address_is_in_settings_and_certificates() {
         );
         assert_ne!(certificate(), before);
     }
+}
+
+fn load<S: config::Settings>(layout: &Layout, unit: Unit) -> S {
+    let sources = Sources {
+        file: Some(layout.config_file(unit)),
+        ..Sources::default()
+    };
+    config::load(&sources).unwrap()
+}
+
+fn with_nodes(dir: &Path) -> Options {
+    Options {
+        nodes: Some(2),
+        ..options(dir)
+    }
+}
+
+#[test]
+fn real_nodes_precede_hollow_ones_and_use_the_bridge() {
+    let dir = tempfile::tempdir().unwrap();
+    let mixed = Options {
+        hollow: Some(20),
+        ..with_nodes(dir.path())
+    };
+    let mut layout = Layout::open(&mixed).unwrap();
+    layout.choose_subnets(&[]).unwrap();
+    layout.prepare().unwrap();
+    assert_eq!(layout.nodes().count(), 3);
+    let real: config::NodeConfig = load(&layout, Unit::Node(2));
+    assert_eq!((real.hollow, real.impersonate), (0, false));
+    assert_eq!(real.agent.node_ip[0].to_string(), "10.243.0.12");
+    assert_eq!(real.process.servers, [layout.advertised().unwrap()]);
+    assert_eq!(real.process.servers[0].host, "10.243.0.1");
+    let hollow: config::NodeConfig = load(&layout, Unit::Node(3));
+    assert_eq!((hollow.first_node, hollow.hollow), (3, 20));
+    assert_eq!(hollow.agent.runtime_socket(), None);
+}
+
+#[test]
+fn a_new_cluster_avoids_the_hosts_routes_and_keeps_its_ranges() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut layout = Layout::open(&with_nodes(dir.path())).unwrap();
+    let lan = "10.96.1.0/24".parse().unwrap();
+    let chosen = layout.choose_subnets(&[lan]).unwrap();
+    layout.prepare().unwrap();
+    let master: ServerConfig = load(&layout, Unit::Master(1));
+    assert_eq!(master.api.service_cluster_ip_range, "10.112.0.0/16");
+    let reopened = || Layout::open(&options(dir.path())).unwrap();
+    assert_eq!(reopened().choose_subnets(&[]).unwrap(), chosen);
+    let error = reopened().choose_subnets(&[chosen.pods]).unwrap_err();
+    assert!(error.to_string().contains("10.245.0.0/16"), "{error}");
+}
+
+#[test]
+fn a_cluster_from_before_real_nodes_keeps_its_file_and_service_range() {
+    let dir = tempfile::tempdir().unwrap();
+    let old = "format: 1\nmasters: 1\nport-base: 20000\ninsecure: false\nstore-only: false\n\
+               hollow: 2\nsettings: {}\nnode-settings: {}\n";
+    let path = directory(&dir.path().join("c")).unwrap().join(DEFINITION);
+    fs::write(&path, old).unwrap();
+    let layout = Layout::open(&options(dir.path())).unwrap();
+    layout.prepare().unwrap();
+    assert_eq!(fs::read_to_string(&path).unwrap(), old);
+    let mut layout = Layout::open(&with_nodes(dir.path())).unwrap();
+    let other_bridge = "10.243.0.0/24".parse().unwrap();
+    let chosen = layout.choose_subnets(&[other_bridge]).unwrap();
+    assert_eq!(chosen.services.to_string(), "10.96.0.0/12");
+    assert_eq!(chosen.nodes.to_string(), "10.243.1.0/24");
 }
 
 #[test]

@@ -4,6 +4,8 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use seams::lock;
+use time::OffsetDateTime;
+use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep};
 
@@ -34,6 +36,8 @@ pub(super) struct Readiness {
     layout: Layout,
     store: Probe,
     api: Option<Probe>,
+    /// The start, in the API's time format up to the seconds, which sorts as text.
+    started: String,
 }
 
 impl Readiness {
@@ -45,7 +49,11 @@ impl Readiness {
                 .map_err(LocalError::Options)?,
         };
         let api = layout.balancer().map(|_| api_probe(layout)).transpose()?;
+        let started = OffsetDateTime::now_utc().format(&Rfc3339);
+        let mut started = started.unwrap_or_default();
+        started.truncate("2000-01-01T00:00:00".len());
         Ok(Self {
+            started,
             layout: layout.clone(),
             store,
             api,
@@ -91,10 +99,38 @@ impl Readiness {
         }
         if let (Some(api), Some(url), true) = (&self.api, served_by, reasons.is_empty()) {
             let has_nodes = units.iter().any(|unit| matches!(unit, Unit::Node(_)));
-            let contents = self.contents(api, &url, has_nodes).await;
+            let mut contents = self.contents(api, &url, has_nodes).await;
+            let is_real = |unit: &&Unit| self.layout.real_node(**unit).is_some();
+            for node in units.iter().filter(is_real) {
+                if let Err(why) = self.check_real_node(api, &url, *node).await {
+                    contents = Err((node.to_string(), why));
+                }
+            }
             reasons.extend(contents.err());
         }
         reasons
+    }
+
+    /// A resumed cluster has Nodes that are Ready from its previous run, so the Lease counts too.
+    async fn check_real_node(&self, api: &Probe, url: &Url, name: Unit) -> Result<(), String> {
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        let lease = api.object(url, &format!("{leases}/{name}")).await;
+        if lease["spec"]["renewTime"].as_str() < Some(&self.started) {
+            let log = self.layout.log_file(name);
+            return Err(format!("no heartbeat yet; its log is {}", log.display()));
+        }
+        let node = api.object(url, &format!("/api/v1/nodes/{name}")).await;
+        let mut conditions = node["status"]["conditions"]
+            .as_array()
+            .into_iter()
+            .flatten();
+        match conditions.find(|condition| condition["type"] == "Ready") {
+            Some(ready) if ready["status"] == "True" => Ok(()),
+            ready => {
+                let message = ready.and_then(|ready| ready["message"].as_str());
+                Err(message.unwrap_or("no status yet").into())
+            }
+        }
     }
 
     /// Whether the API has what every cluster has, and all nodes.

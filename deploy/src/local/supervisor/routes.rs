@@ -38,8 +38,10 @@ impl PodRoutes {
             return;
         };
         for number in self.layout.real_nodes() {
-            let name = Unit::Node(number).to_string();
-            if let Some(pods) = self.api.pod_cidr(&url, &name).await
+            let path = format!("/api/v1/nodes/{}", Unit::Node(number));
+            let node = self.api.object(&url, &path).await;
+            let mut ranges = node["spec"]["podCIDRs"].as_array().into_iter().flatten();
+            if let Some(pods) = ranges.find_map(|range| range.as_str()?.parse().ok())
                 && self.routed.get(&number) != Some(&pods)
                 && (self.route)(number, pods).is_ok()
             {
