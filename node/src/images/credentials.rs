@@ -8,7 +8,6 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::Secret;
-use regex::Regex;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
@@ -191,13 +190,29 @@ fn covers(location: &str, repository: &str) -> bool {
     port == wanted_port && path.starts_with(prefix) && matches_host(pattern, host)
 }
 
-/// `*` matches within one label.
 fn matches_host(pattern: &str, host: &str) -> bool {
-    if !pattern.contains('*') {
-        return pattern == host;
-    }
-    let literals: Vec<_> = pattern.split('*').map(regex::escape).collect();
-    Regex::new(&format!("^{}$", literals.join("[^.]*"))).is_ok_and(|regex| regex.is_match(host))
+    let (globs, labels) = (pattern.split('.'), host.split('.'));
+    globs.clone().count() == labels.clone().count()
+        && globs
+            .zip(labels)
+            .all(|(glob, label)| matches_glob(glob, label))
+}
+
+/// `*` matches any text.
+fn matches_glob(glob: &str, text: &str) -> bool {
+    let Some((prefix, glob)) = glob.split_once('*') else {
+        return glob == text;
+    };
+    let (middle, suffix) = glob.rsplit_once('*').unwrap_or(("", glob));
+    let between = text
+        .strip_prefix(prefix)
+        .and_then(|rest| rest.strip_suffix(suffix));
+    let mut literals = middle.split('*');
+    between
+        .and_then(|between| {
+            literals.try_fold(between, |rest, literal| Some(rest.split_once(literal)?.1))
+        })
+        .is_some()
 }
 
 #[cfg(test)]
@@ -241,6 +256,9 @@ pub(super) mod tests {
             ("*.example", "a.example/x", true),
             ("*.example", "a.b.example/x", false),
             ("eu-*.example", "eu-1.example/x", true),
+            ("eu-*.example", "us-1.example/x", false),
+            ("*b*d.example", "abcd.example/x", true),
+            ("*c*b*.example", "abcd.example/x", false),
             ("[::1]:5000", "[::1]:5000/x", true),
             ("https://index.docker.io/v1/", "docker.io/library/x", true),
             ("https://index.docker.io/v1/", "a.example/x", false),

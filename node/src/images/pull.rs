@@ -20,6 +20,8 @@ use crate::runtime::cri;
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The time for which a failed pull is reported as such, before it becomes `ImagePullBackOff`.
 const FAILURE_VISIBLE_FOR: Duration = Duration::from_secs(2);
+/// Each credential costs a request to the registry while the pull holds a slot.
+const MAX_POD_CREDENTIALS: usize = 32;
 /// Errors that CRI defines. A runtime puts them first in its message, and they become the reason.
 const CRI_REASONS: [&str; 2] = ["RegistryUnavailable", "SignatureValidationFailed"];
 
@@ -187,7 +189,9 @@ impl Images {
                 self.event(request, EventType::Warning, reason, message);
             }
         }
-        keyring.lookup(&reference.repository)
+        let mut credentials = keyring.lookup(&reference.repository);
+        credentials.truncate(MAX_POD_CREDENTIALS);
+        credentials
     }
 
     async fn node_credentials(&self, reference: &Reference) -> Vec<Credential> {
