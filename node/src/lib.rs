@@ -43,6 +43,7 @@ mod objects;
 mod paths;
 mod pod;
 mod pod_table;
+mod probes;
 mod proxy;
 mod resources;
 mod run_state;
