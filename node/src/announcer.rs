@@ -94,7 +94,7 @@ impl Announcer {
                 Some((address, is_ours)) = OptionFuture::from(self.asked.as_mut()) => {
                     self.asked = None;
                     if is_ours {
-                        tracing::warn!(%address, "somebody else claims an address that is this node's");
+                        tracing::warn!(%address, "another host announces one of this node's load balancer addresses");
                         self.held.confirm(address, Instant::now());
                     }
                 }
@@ -125,7 +125,7 @@ impl Announcer {
     /// Opens what is needed on the interfaces whose networks have the addresses.
     fn connect(&mut self) {
         let interfaces = Interface::all().unwrap_or_else(|error| {
-            tracing::warn!(%error, "the interfaces of this machine are not known");
+            tracing::warn!(%error, "cannot list the network interfaces");
             Vec::new()
         });
         let held = &self.held;
@@ -145,14 +145,14 @@ impl Announcer {
                     self.links.push(link);
                 }
                 Err(error) if self.mute.insert(name.clone()) => {
-                    tracing::warn!(interface = name, %error, "load balancers are not announced");
+                    tracing::warn!(interface = name, %error, "cannot announce load balancer addresses on an interface");
                 }
                 Err(_) => {}
             }
         }
         for link in &mut self.links {
             if let Err(error) = link.listen(self.held.addresses()) {
-                tracing::warn!(interface = link.interface.name, %error, "questions may not arrive");
+                tracing::warn!(interface = link.interface.name, %error, "cannot join the multicast groups for neighbor discovery");
             }
         }
     }
@@ -179,7 +179,7 @@ impl Announcer {
             Ok(frame) => frame,
             Err(error) => {
                 // It is opened anew once the interface is up again.
-                tracing::info!(interface = link.interface.name, %error, "an interface is gone");
+                tracing::info!(interface = link.interface.name, %error, "stopped announcing on an interface");
                 self.links.remove(at);
                 return;
             }

@@ -134,7 +134,7 @@ impl Link {
     /// Sends a frame. One that finds no room is lost, as in any network.
     pub(super) fn tell(&self, frame: &[u8]) {
         if let Err(error) = SockRef::from(&self.arp).send(frame) {
-            tracing::debug!(interface = self.interface.name, %error, "a frame is lost");
+            tracing::debug!(interface = self.interface.name, %error, "cannot send an ARP or neighbor discovery frame");
         }
     }
 }

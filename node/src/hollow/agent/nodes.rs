@@ -37,7 +37,7 @@ impl Shared {
             has_changed
         };
         if has_changed {
-            tracing::info!(node = name, ?failure, "behaves otherwise from now on");
+            tracing::info!(node = name, ?failure, "the simulated failure changed");
             self.wake_pods(node);
             self.work.add(Work::Lease(node));
         }
@@ -62,7 +62,7 @@ impl Shared {
                 let mut state = self.nodes[node].state();
                 state.failures = state.failures.saturating_add(1);
                 let (name, failures) = (&self.nodes[node].identity.name, state.failures);
-                tracing::debug!(node = name, %error, failures, ?work, "was not written");
+                tracing::debug!(node = name, %error, failures, ?work, "cannot update the Node or its Lease");
                 self.pause(failures)
             }
         };

@@ -93,7 +93,7 @@ impl Shared {
             Err(error) if errors::is_not_found(&error) || errors::is_conflict(&error) => {}
             Err(error) => {
                 let failures = self.failed(key);
-                tracing::debug!(pod = %key, %error, failures, "a pod's status was not written");
+                tracing::debug!(pod = %key, %error, failures, "cannot update the pod's status");
                 self.pods.add_after(key.clone(), self.pause(failures));
             }
         }
