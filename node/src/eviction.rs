@@ -7,6 +7,8 @@
 
 mod limits;
 mod pressure;
+#[cfg(test)]
+mod tests;
 mod victim;
 
 use std::sync::Arc;

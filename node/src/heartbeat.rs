@@ -9,6 +9,8 @@ mod lease;
 mod plan;
 mod reporter;
 mod runtime_sync;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -3,6 +3,8 @@
 
 pub(crate) mod amounts;
 pub(crate) mod cgroups;
+#[cfg(test)]
+pub(crate) mod fixture;
 pub(crate) mod kernel_files;
 pub(crate) mod thresholds;
 pub(crate) mod values;

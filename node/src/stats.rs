@@ -13,6 +13,8 @@ pub(crate) mod sample;
 pub(crate) mod signals;
 pub(crate) mod storage;
 mod summary;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;

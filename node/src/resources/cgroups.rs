@@ -4,6 +4,8 @@
 mod hierarchy;
 mod names;
 mod systemd;
+#[cfg(test)]
+mod tests;
 pub(crate) mod usage;
 
 use std::collections::BTreeMap;

@@ -1,0 +1,118 @@
+//! The eviction loops on a node with a fake cgroup tree.
+
+use std::sync::Mutex;
+
+use apiserver::testing::until;
+use seams::lock;
+use serde_json::{Value, json};
+
+use super::*;
+use crate::resources::amounts::tests::container;
+use crate::resources::fixture::FakeNode;
+use crate::resources::thresholds::{Signal, Threshold};
+
+/// Records its calls. An eviction removes the pod and frees all of the node's memory.
+struct Recording {
+    node: FakeNode,
+    calls: Mutex<Vec<String>>,
+}
+
+#[async_trait]
+impl Reclaimer for Recording {
+    async fn evict(&self, uid: &str, message: String, _: Duration) {
+        let entry = self.node.pods.find("web", uid).unwrap();
+        let cgroup = self.node.cgroups.parent(&entry.pod);
+        std::fs::remove_dir_all(self.node.cgroup_file(&cgroup, "")).unwrap();
+        self.node.pods.remove(uid);
+        self.node.set_usage("/", 0);
+        lock(&self.calls).push(format!("{uid}: {message}"));
+    }
+
+    async fn reclaim_disk(&self) {
+        lock(&self.calls).push("garbage collection".into());
+    }
+}
+
+impl Recording {
+    fn start(node: FakeNode) -> (Arc<Self>, watch::Receiver<Pressure>) {
+        let calls = Mutex::default();
+        let recording = Arc::new(Self { node, calls });
+        let (node, reclaimer) = (&recording.node, recording.clone());
+        let (stats, pods) = (node.stats(), node.pods.clone());
+        let pressure = start(&node.ctx, &node.machine, stats, pods, reclaimer);
+        (recording, pressure)
+    }
+
+    async fn first_calls(&self, count: usize) -> Vec<String> {
+        let is_called = || async { lock(&self.calls).len() >= count };
+        until("the reclaimer is called", is_called).await;
+        lock(&self.calls)[..count].to_vec()
+    }
+}
+
+fn spec(priority: i32) -> Value {
+    json!({
+        "containers": [container("app", json!({ "memory": "10Mi" }), json!({}))],
+        "volumes": [{ "name": "data", "emptyDir": {} }],
+        "priority": priority,
+    })
+}
+
+#[tokio::test(start_paused = true)]
+async fn memory_pressure_evicts_one_pod_and_ends_after_the_transition_period() {
+    let mut node = FakeNode::new().await;
+    node.machine.thresholds = [(Signal::Memory, Threshold::Absolute(100 << 20))].into();
+    node.run("critical", spec(2_000_000_000), 800).await;
+    node.run("large", spec(0), 100).await;
+    node.run("small", spec(0), 50).await;
+    node.set_usage("/", 950);
+    let (recording, mut pressure) = Recording::start(node);
+    for expected in [true, false] {
+        let reached = pressure.wait_for(|one| one.memory == expected);
+        let reached = timeout(Duration::from_secs(3600), reached).await;
+        reached.unwrap().unwrap();
+    }
+    let message = "large: The node was low on resource: memory. Threshold quantity: 100Mi, \
+        available: 50Mi. Container app was using 100Mi, request is 10Mi, has larger consumption \
+        of memory. ";
+    assert_eq!(*lock(&recording.calls), [message]);
+}
+
+#[tokio::test]
+async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
+    let mut node = FakeNode::new().await;
+    node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
+    node.fill_volume(
+        &*node.run("critical", spec(2_000_000_000), 1).await,
+        2 << 20,
+    );
+    node.fill_volume(&*node.run("idle", spec(0), 1).await, 1);
+    node.fill_volume(&*node.run("writer", spec(0), 1).await, 1 << 20);
+    let (recording, pressure) = Recording::start(node);
+    let calls = recording.first_calls(5).await;
+    let subjects: Vec<_> = calls
+        .iter()
+        .filter_map(|one| one.split(':').next())
+        .collect();
+    let collection = "garbage collection";
+    assert_eq!(
+        subjects,
+        [collection, "writer", collection, "idle", collection]
+    );
+    assert!(calls[1].contains("low on resource: ephemeral-storage"));
+    assert!(pressure.borrow().disk);
+    assert!(recording.node.pods.find("web", "critical").is_some());
+}
+
+#[tokio::test]
+async fn a_pod_over_its_size_limit_is_evicted_without_pressure() {
+    let node = FakeNode::new().await;
+    let mut limited = spec(0);
+    limited["volumes"][0]["emptyDir"]["sizeLimit"] = "1Mi".into();
+    node.fill_volume(&*node.run("modest", limited.clone(), 1).await, 1);
+    node.fill_volume(&*node.run("writer", limited, 1).await, 2 << 20);
+    let (recording, pressure) = Recording::start(node);
+    let message = "writer: Usage of EmptyDir volume \"data\" exceeds the limit \"1Mi\". ";
+    assert_eq!(recording.first_calls(1).await, [message]);
+    assert_eq!(*pressure.borrow(), Pressure::default());
+}
