@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use tokio::time::{sleep, timeout};
 use zbus::wire::{OwnedObjectPath, Variant};
-use zbus::{Connection, Error, Result};
+use zbus::{Connection, Error, Result, fdo};
 
 use super::hierarchy::cpu_weight;
 use crate::resources::values::{CPU_PERIOD, Limits};
@@ -110,13 +110,16 @@ async fn wait_for_job(bus: &Connection, job: OwnedObjectPath) -> Result<()> {
         let state = bus.call_method(SERVICE, job.as_str(), interface, "Get", &body);
         match state.await {
             Ok(_) => sleep(interval).await,
-            Err(error) if is_named(&error, "UnknownObject") => return Ok(()),
+            Err(Error::FDO(error)) if matches!(*error, fdo::Error::UnknownObject(_)) => {
+                return Ok(());
+            }
             Err(error) => return Err(error),
         }
         interval = MAX_JOB_POLL_INTERVAL.min(interval * 2);
     }
 }
 
+/// Whether systemd answered with one of its own errors.
 fn is_named(error: &Error, name: &str) -> bool {
     matches!(error, Error::MethodError(full, ..) if full.as_str().ends_with(name))
 }
