@@ -84,7 +84,8 @@ pub(crate) fn start(ctx: &Context, inputs: Inputs) {
         runtime_sync::set_pod_cidrs(ctx.clone(), runtime.clone(), health.clone(), registered);
     ctx.spawn("pod CIDRs", cidrs);
     let reporter = reporter::Reporter::new(ctx, inputs, listed_images, registration);
-    ctx.spawn("node status", reporter.run(verify));
+    // Boxed, because the future holds several Nodes and unoptimized code copies it on the stack.
+    ctx.spawn("node status", Box::pin(reporter.run(verify)));
 }
 
 /// The cap is low, because the node must be back soon after the masters are.

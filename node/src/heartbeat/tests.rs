@@ -87,7 +87,6 @@ impl Cluster {
         let user = User::new("system:node:n", &["system:nodes"]);
         let (server, is_away) = (transport(self.server.service(user)), self.is_away.clone());
         let (has_watches, failed_renewals) = (self.has_watches, self.failed_renewals.clone());
-        let tasks = self.server.tasks.clone();
         let send = move |request: http::Request<kube::client::Body>| {
             let is_watch = request
                 .uri()
@@ -96,12 +95,11 @@ impl Cluster {
             let is_lost = is_away.load(Ordering::Relaxed) || (is_watch && !has_watches);
             let is_renewal = request.uri().path().contains("leases");
             failed_renewals.fetch_add((is_lost && is_renewal).into(), Ordering::Relaxed);
-            let (server, tasks) = (server.clone(), tasks.clone());
+            let server = server.clone();
             async move {
                 match is_lost {
                     true => Err("no master".into()),
-                    // In its own task: unoptimized, both sides together overflow a test's stack.
-                    false => tasks.spawn("request", server.oneshot(request)).await?,
+                    false => server.oneshot(request).await,
                 }
             }
         };
