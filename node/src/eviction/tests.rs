@@ -82,10 +82,11 @@ async fn memory_pressure_evicts_one_pod_and_ends_after_the_transition_period() {
 async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
     let mut node = FakeNode::new().await;
     node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
-    node.fill_volume(
-        &*node.run("critical", spec(2_000_000_000), 1).await,
-        2 << 20,
-    );
+    node.fill_volume(&*node.run("critical", spec(0), 1).await, 2 << 20);
+    let mut entry = node.pods.find("web", "critical").unwrap();
+    let source = ("kubernetes.io/config.source".into(), "file".into());
+    Arc::make_mut(&mut entry.pod).metadata.annotations = Some([source].into());
+    node.pods.publish(entry);
     node.fill_volume(&*node.run("idle", spec(0), 1).await, 1);
     node.fill_volume(&*node.run("writer", spec(0), 1).await, 1 << 20);
     let (recording, pressure) = Recording::start(node);
