@@ -1,8 +1,8 @@
 //! The files of container logs: rotated copies, the links that log collectors read, and removal.
 
-use std::fs::{self, DirBuilder};
+use std::fs;
 use std::io;
-use std::os::unix::fs::{DirBuilderExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 
 use client::View;
@@ -11,6 +11,7 @@ use seams::disk::parent;
 
 use crate::config::Config;
 use crate::context::Context;
+use crate::files::{create_dirs, if_exists};
 
 const MAX_FILE_NAME_BYTES: usize = 255;
 const LINK_SUFFIX: &str = ".log";
@@ -61,8 +62,7 @@ fn create_link(log: &Path, link: &Path) -> io::Result<()> {
     if link_target(link)?.as_deref() == Some(log) {
         return Ok(());
     }
-    let mut directory = DirBuilder::new();
-    directory.recursive(true).mode(0o755).create(parent(link))?;
+    create_dirs(&parent(link), 0o755)?;
     if_exists(fs::remove_file(link))?;
     symlink(log, link)
 }
@@ -116,14 +116,6 @@ fn entries(directory: &Path, select: impl Fn(&str) -> bool) -> io::Result<Vec<Pa
     }
     paths.sort();
     Ok(paths)
-}
-
-/// Maps "not found" to `None`; other errors stay errors.
-pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
 }
 
 #[cfg(test)]

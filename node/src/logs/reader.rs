@@ -6,8 +6,9 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use super::decoder::{Decoder, Options};
-use super::files::{if_exists, rotated_files};
+use super::files::rotated_files;
 use crate::context::Context;
+use crate::files::if_exists;
 
 const CHUNK_BYTES: u64 = 64 << 10;
 

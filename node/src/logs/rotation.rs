@@ -13,9 +13,10 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use seams::Tasks;
 use tokio::time::{sleep, timeout};
 
-use super::files::{if_exists, rotated_files};
+use super::files::rotated_files;
 use crate::config::Config;
 use crate::context::Context;
+use crate::files::if_exists;
 use crate::pod_table::PodTable;
 use crate::runtime::{Runtime, cri, labels};
 
@@ -125,7 +126,11 @@ fn remove_oldest(log: &Path, max_files: u32) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use k8s_openapi::api::core::v1::Pod;
+
     use super::*;
+    use crate::pod_table::PodEntry;
+    use crate::runtime::scripted::ScriptedRuntime;
 
     async fn rotate_at(log: &Path, second: i64, can_reopen: bool) -> io::Result<()> {
         let mut config = Config::new("node");
@@ -167,6 +172,43 @@ mod tests {
         fs::write(&log, "1111").unwrap();
         rotate_at(&log, 0, false).await.unwrap_err();
         assert_eq!(contents(&log), ["1111"]);
+    }
+
+    #[tokio::test]
+    async fn only_the_logs_of_running_containers_are_rotated() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut ctx = crate::volumes::tests::offline(dir.path());
+        let config = Arc::make_mut(&mut ctx.config);
+        (config.log_dir, config.log_max_bytes) = (dir.path().into(), 4);
+        let (runtime, pods) = (ScriptedRuntime::default(), PodTable::default());
+        let mut pod = Pod::default();
+        pod.metadata.uid = Some("uid".into());
+        let logs = ["running", "exited"].map(|name| {
+            let status = cri::ContainerStatus {
+                id: name.into(),
+                metadata: Some(cri::ContainerMetadata {
+                    name: name.into(),
+                    attempt: 2,
+                }),
+                state: cri::ContainerState::ContainerRunning.into(),
+                labels: [(labels::POD_UID.into(), "uid".into())].into(),
+                ..Default::default()
+            };
+            let containers = &mut runtime.state().containers;
+            containers.insert(name.into(), (String::new(), status));
+            let log = ctx.config.container_log(&pod, name, 2);
+            fs::create_dir_all(log.parent().unwrap()).unwrap();
+            fs::write(&log, "1111").unwrap();
+            log
+        });
+        pods.publish(PodEntry {
+            pod: Arc::new(pod),
+            ..Default::default()
+        });
+        runtime.exit("exited", 0);
+        rotate_all(&ctx, &runtime, &pods).await;
+        assert_eq!(runtime.state().journal, ["reopen the log of running"]);
+        assert_eq!(logs.map(|log| rotated_files(&log).unwrap().len()), [1, 0]);
     }
 
     #[tokio::test]

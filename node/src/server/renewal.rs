@@ -25,6 +25,7 @@ use tokio::time::{sleep, timeout};
 
 use super::certificate::{self, CertificateError, Issued, Resolver};
 use crate::context::Context;
+use crate::files::if_exists;
 
 /// Makes API servers verify this node's certificate.
 pub(super) const VERIFIED_ANNOTATION: &str = "trireme.io/verified-serving-certificate";
@@ -209,10 +210,7 @@ async fn next_key(ctx: &Context) -> Result<KeyPair, RenewalError> {
 }
 
 async fn read(ctx: &Context, name: &str) -> io::Result<Option<Vec<u8>>> {
-    match with_file(ctx, name, |disk, path| disk.read(&path)).await {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        result => result.map(Some),
-    }
+    if_exists(with_file(ctx, name, |disk, path| disk.read(&path)).await)
 }
 
 async fn write(ctx: &Context, name: &str, contents: Vec<u8>) -> io::Result<()> {
