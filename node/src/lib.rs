@@ -1,19 +1,19 @@
 //! The node agent: the work of kubelet, kube-proxy and cluster DNS in one process.
 //!
-//! - [`config`]: the settings of a real node.
-//! - `pod`: the pod lifecycle; `images`: pulls and garbage collection; `probes`: probes and hooks.
-//! - `checkpoint`: small state that survives restarts; `test_node`: a context for tests.
-//! - `server`: the kubelet API; `logs`: reading and rotating container logs.
+//! - [`agent`]: a real node, composed of the parts below; [`config`]: its settings.
+//! - `pod`: the pod lifecycle; `runtime`: CRI; `images`: pulls and garbage collection; `probes`:
+//!   probes and hooks.
 //! - `volumes`: pod volumes; `objects`: the ConfigMaps and Secrets of pods; `environment`,
 //!   `downward` and `identity`: a container's variables, hostname and resolver.
-//! - `files`: file modes; `run_state`: copies for a restart without the API server.
-//! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
-//!   for tests of scale.
-//! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
-//! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
-//!   `eviction`: pods that must go under pressure.
-//! - `heartbeat`: the Node and its Lease; `node_objects`: the parts of them that hollow nodes share.
+//!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
+//! - `server`: the kubelet API; `logs`: reading and rotating container logs.
+//! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
+//! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
+//! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
+//!   for tests of scale. They share `conditions` and `node_objects` with real nodes.
+//! - Shared by the parts: `context`, `pod_table`, `spec`, `paths`, `files`, `checkpoint` and
+//!   `run_state` (state that survives a restart), `test_node` (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
 #![allow(
@@ -21,6 +21,7 @@
     reason = "the agent drives a real kernel (mounts, cgroups, sockets), which no simulation replaces"
 )]
 
+pub mod agent;
 pub mod announcer;
 mod checkpoint;
 mod conditions;

@@ -1,7 +1,75 @@
-//! The pods of this node.
+//! The pod lifecycle. Each pod has a worker, which repeats one cycle:
+//!
+//! ```text
+//! observation ─► lifecycle (record → record) ─► plan (record → actions) ─► jobs ─► actions
+//!                                            └► status ─► writer ─► API
+//! ```
+//!
+//! - Pure: `record` (a pod's state), `roles` (restart policies), `lifecycle`, `plan`, `resize`,
+//!   `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
+//! - Per pod: `worker`, its mailbox `signals`, `observation`, `jobs`, `actions`, `writer`,
+//!   `record_file`.
+//! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
+//!   `user_namespaces`; `host` is the interface to volumes, images and cgroups.
 
+mod actions;
+mod admission;
 pub(crate) mod admit;
 pub(crate) mod config;
+mod host;
+mod jobs;
+mod lifecycle;
+mod manager;
+mod observation;
+mod plan;
+mod record;
+mod record_file;
+mod relist;
+mod resize;
+mod roles;
 pub(crate) mod runtime_class;
+mod signals;
 pub(crate) mod static_pods;
+mod status;
+mod status_patch;
+#[cfg(test)]
+mod stories;
 pub(crate) mod user_namespaces;
+mod worker;
+mod workers;
+mod writer;
+
+use std::sync::Arc;
+
+use client::{Informer, Selection};
+use k8s_openapi::api::core::v1::Pod;
+
+use crate::context::Context;
+use crate::pod_table::PodTable;
+use crate::probes::Prober;
+use crate::runtime::Runtime;
+pub(crate) use admission::Admission;
+pub(crate) use host::{Host, HostError, NewContainer};
+pub(crate) use manager::Manager;
+pub(crate) use workers::Workers;
+
+/// Everything that workers and their actions share.
+pub(crate) struct Services {
+    pub(crate) ctx: Context,
+    pub(crate) runtime: Arc<dyn Runtime>,
+    /// The scheme of container IDs in statuses.
+    pub(crate) runtime_name: String,
+    pub(crate) host: Arc<dyn Host>,
+    pub(crate) prober: Prober,
+    pub(crate) admission: Admission,
+    pub(crate) table: PodTable,
+    pub(crate) boot_id: String,
+}
+
+/// The pods that are bound to this node.
+pub(crate) fn api_pods(ctx: &Context) -> Informer<Pod> {
+    ctx.informers.selected(Selection {
+        fields: Some(format!("spec.nodeName={}", ctx.config.name)),
+        ..Selection::default()
+    })
+}

@@ -1,0 +1,264 @@
+//! A real node: builds the parts of the agent and connects them.
+
+mod health;
+mod machine_host;
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::io;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use client::{Informers, Recorder};
+use seams::{Seams, Tasks};
+use tokio::sync::watch;
+
+use crate::config::{Config, PodNetwork};
+use crate::context::Context;
+use crate::environment::Environment;
+use crate::eviction::{self, Reclaimer};
+use crate::images::Images;
+use crate::machine::Machine;
+use crate::objects::Objects;
+use crate::pod::runtime_class::RuntimeClasses;
+use crate::pod::user_namespaces::UserNamespaces;
+use crate::pod::{self, Admission, Manager, Services, Workers};
+use crate::pod_table::PodTable;
+use crate::probes::Prober;
+use crate::resources::cgroups::Cgroups;
+use crate::runtime::{Capabilities, CriRuntime, Runtime};
+use crate::server::{self, Pages};
+use crate::stats::Stats;
+use crate::volumes::{self, Volumes};
+use crate::{dns, heartbeat, logs, network, proxy};
+use machine_host::MachineHost;
+
+/// Tells the API server that NetworkPolicies are not enforced on this node.
+const POD_NETWORK_ANNOTATION: &str = "trireme.io/pod-network";
+const APPARMOR_SWITCH: &str = "/sys/module/apparmor/parameters/enabled";
+
+type Annotations = BTreeMap<String, String>;
+
+/// The reason why the agent cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The node has no address.
+    #[error("cannot find the node's address; set node-ip")]
+    Address(#[source] io::Error),
+    /// CPUs, memory or disks cannot be read.
+    #[error("cannot determine the machine's capacity")]
+    Machine(#[source] io::Error),
+    /// The agent's directories cannot be set up.
+    #[error("cannot prepare root-dir and run-dir; a real node must run as root")]
+    Directories(#[source] io::Error),
+}
+
+/// Starts a node that runs on `tasks`. It needs neither the API nor the runtime to be up.
+/// An error later on fails the tasks.
+///
+/// # Errors
+/// If the machine cannot be a node.
+pub async fn start(
+    mut config: Config,
+    client: kube::Client,
+    seams: &Seams,
+    tasks: &Tasks,
+) -> Result<(), StartError> {
+    if config.node_ips.is_empty() {
+        config.node_ips = network::default_node_ips().map_err(StartError::Address)?;
+    }
+    volumes::prepare_root(&config).map_err(StartError::Directories)?;
+    let machine = Machine::detect(&config).map_err(StartError::Machine)?;
+    let ctx = Context {
+        informers: Informers::new(client.clone(), seams, tasks),
+        recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
+        config: Arc::new(config),
+        client,
+        seams: seams.clone(),
+        tasks: tasks.clone(),
+    };
+    network::start(&ctx);
+    proxy::start(&ctx);
+    dns::start(&ctx);
+
+    let (parts, tasks) = (start_pods(ctx.clone(), machine), tasks.clone());
+    ctx.spawn("node start", async move {
+        if let Err(error) = parts.await {
+            tasks.fail(error.to_string());
+        }
+    });
+    Ok(())
+}
+
+/// Starts the parts that depend on the runtime's features, once it has answered.
+async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
+    let mut monitor = health::start(&ctx, runtime.clone());
+    let known = monitor
+        .capabilities
+        .wait_for(Option::is_some)
+        .await?
+        .clone();
+    let capabilities = known.unwrap_or_default();
+    let Capabilities {
+        name,
+        version,
+        cgroup_driver,
+        ..
+    } = &*capabilities;
+    tracing::info!(
+        name,
+        version,
+        ?cgroup_driver,
+        "connected to the container runtime"
+    );
+
+    let table = PodTable::default();
+    let allocatable = &machine.allocatable;
+    let cgroups = Cgroups::new(&ctx, &machine, *cgroup_driver).await?;
+    let objects = Objects::new(&ctx);
+    let volumes = Volumes::new(
+        &ctx,
+        objects.clone(),
+        capabilities.clone(),
+        allocatable.clone(),
+    );
+    let images = Images::new(&ctx, runtime.clone(), capabilities.clone(), table.clone());
+    let prober = Prober::new(&ctx, runtime.clone());
+    let mounted = volumes.clone();
+    let volume_paths = Arc::new(move |uid: &str| mounted.local_paths(uid));
+    let stats = Stats::new(
+        &ctx,
+        machine.clone(),
+        cgroups.clone(),
+        runtime.clone(),
+        table.clone(),
+        volume_paths,
+    );
+    let workers = Workers::default();
+    let reclaimer = Arc::new(Reclaim {
+        workers: workers.clone(),
+        images: images.clone(),
+    });
+    let pressure = eviction::start(&ctx, &machine, stats.clone(), table.clone(), reclaimer);
+
+    logs::start_rotation(&ctx, runtime.clone(), table.clone());
+    let pages = Arc::new(Metrics {
+        stats,
+        prober: prober.clone(),
+    });
+    let annotations = server::start(&ctx, runtime.clone(), table.clone(), pages).await?;
+    let inputs = heartbeat::Inputs {
+        machine: machine.clone(),
+        runtime: runtime.clone(),
+        capabilities: monitor.capabilities,
+        health: monitor.health.clone(),
+        pressure: pressure.clone(),
+        annotations: with_pod_network(&ctx, annotations),
+    };
+    heartbeat::start(&ctx, inputs);
+
+    let (api_pods, node) = (pod::api_pods(&ctx), heartbeat::own_node(&ctx));
+    let static_pods = pod::static_pods::start(&ctx, api_pods.clone(), node.clone());
+    let host = MachineHost {
+        ctx: ctx.clone(),
+        machine: machine.clone(),
+        environment: Environment::new(&ctx, objects.clone(), volumes.clone(), allocatable.clone()),
+        runtime_classes: RuntimeClasses::new(&ctx),
+        user_namespaces: UserNamespaces::new(&ctx),
+        health: monitor.health,
+        cluster_dns: dns::cluster_dns(&ctx),
+        cgroups,
+        objects,
+        volumes,
+        images,
+    };
+    let admission = Admission {
+        ctx: ctx.clone(),
+        table: table.clone(),
+        allocatable: allocatable.clone(),
+        capabilities: capabilities.clone(),
+        has_apparmor: std::fs::read(APPARMOR_SWITCH).is_ok_and(|text| text.starts_with(b"Y")),
+        turn: Mutex::default(),
+        api_pods,
+        node,
+        pressure,
+    };
+    let services = Services {
+        ctx: ctx.clone(),
+        runtime_name: name.clone(),
+        host: Arc::new(host),
+        boot_id: machine.boot_id,
+        runtime,
+        prober,
+        admission,
+        table,
+    };
+    ctx.spawn("pods", Manager::new(services, workers).run(static_pods));
+    Ok(())
+}
+
+/// Adds the pod network to the Node's other annotations.
+fn with_pod_network(
+    ctx: &Context,
+    mut others: watch::Receiver<Annotations>,
+) -> watch::Receiver<Annotations> {
+    let network = match ctx.config.pod_network {
+        PodNetwork::Vxlan => "vxlan",
+        PodNetwork::Direct => "direct",
+        PodNetwork::None => "",
+    };
+    let merged = move |others: &mut watch::Receiver<Annotations>| {
+        let mut all = others.borrow_and_update().clone();
+        all.insert(POD_NETWORK_ANNOTATION.into(), network.into());
+        all
+    };
+    let (sender, receiver) = watch::channel(merged(&mut others));
+    ctx.spawn("node annotations", async move {
+        while others.changed().await.is_ok() {
+            sender.send_replace(merged(&mut others));
+        }
+    });
+    receiver
+}
+
+struct Reclaim {
+    workers: Workers,
+    images: Images,
+}
+
+#[async_trait]
+impl Reclaimer for Reclaim {
+    async fn evict(&self, uid: &str, message: String, grace: Duration) {
+        self.workers.evict(uid, message, grace).await;
+    }
+
+    async fn reclaim_disk(&self) {
+        self.images.remove_unused().await;
+    }
+}
+
+struct Metrics {
+    stats: Stats,
+    prober: Prober,
+}
+
+#[async_trait]
+impl Pages for Metrics {
+    async fn summary(&self, only_cpu_and_memory: bool) -> Vec<u8> {
+        self.stats.summary(only_cpu_and_memory).await
+    }
+
+    async fn resource_metrics(&self) -> String {
+        self.stats.resource_metrics().await
+    }
+
+    async fn cadvisor_metrics(&self) -> String {
+        self.stats.cadvisor_metrics().await
+    }
+
+    fn probe_metrics(&self) -> String {
+        self.prober.metrics()
+    }
+}

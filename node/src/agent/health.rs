@@ -1,0 +1,94 @@
+//! Watches the runtime's health and features.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::context::Context;
+use crate::heartbeat::Health;
+use crate::runtime::{Capabilities, Runtime, cri};
+
+const HEALTHY_INTERVAL: Duration = Duration::from_secs(5);
+/// Short, so that a node is Ready soon after its network is.
+const UNHEALTHY_INTERVAL: Duration = Duration::from_millis(500);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
+/// The kubelet's tolerance: a restart of the runtime does not make the node NotReady.
+const DOWN_TOLERANCE: Duration = Duration::from_secs(30);
+
+/// Both are `None` until they are known.
+pub(super) struct Monitor {
+    pub(super) health: watch::Receiver<Option<Health>>,
+    pub(super) capabilities: watch::Receiver<Option<Arc<Capabilities>>>,
+}
+
+pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
+    let (health_sender, health) = watch::channel(None);
+    let (capabilities_sender, capabilities) = watch::channel(None);
+    let socket = ctx.config.runtime_socket.clone();
+    ctx.spawn("runtime health", async move {
+        let mut down_since: Option<Instant> = None;
+        loop {
+            let check = async {
+                // A runtime that was away may have been upgraded.
+                if down_since.is_some() || capabilities_sender.borrow().is_none() {
+                    let announced = Capabilities::of(&*runtime).await?;
+                    capabilities_sender.send_replace(Some(Arc::new(announced)));
+                }
+                runtime.status(false).await
+            };
+            let status = match timeout(CHECK_TIMEOUT, check).await {
+                Ok(status) => status.map_err(|error| error.message),
+                Err(_) => Err("the request timed out".into()),
+            };
+            let health = match status {
+                Ok(status) => {
+                    if down_since.take().is_some() {
+                        tracing::info!("the container runtime is reachable");
+                    }
+                    Some(health_of(&status))
+                }
+                Err(error) => {
+                    if down_since.is_none() {
+                        let socket = socket.display();
+                        tracing::warn!(%socket, error, "cannot reach the container runtime; check that it is running with its CRI plugin enabled");
+                    }
+                    let since = down_since.get_or_insert_with(Instant::now);
+                    (since.elapsed() >= DOWN_TOLERANCE).then(|| Health {
+                        runtime_error: Some("container runtime is down".into()),
+                        network_error: None,
+                    })
+                }
+            };
+            let is_healthy = health == Some(Health::default());
+            if health.is_some() && health != *health_sender.borrow() {
+                health_sender.send_replace(health);
+            }
+            sleep(if is_healthy { HEALTHY_INTERVAL } else { UNHEALTHY_INTERVAL }).await;
+        }
+    });
+    Monitor {
+        health,
+        capabilities,
+    }
+}
+
+fn health_of(response: &cri::StatusResponse) -> Health {
+    let error = |kind: &str, prefix: &str| {
+        let mut conditions = response.status.iter().flat_map(|status| &status.conditions);
+        match conditions.find(|condition| condition.r#type == kind) {
+            Some(condition) if condition.status => None,
+            Some(cri::RuntimeCondition {
+                reason, message, ..
+            }) => Some(format!(
+                "{prefix}: {kind}=false reason:{reason} message:{message}"
+            )),
+            None => Some(format!("{prefix}: {kind} is not reported")),
+        }
+    };
+    Health {
+        runtime_error: error("RuntimeReady", "container runtime not ready"),
+        network_error: error("NetworkReady", "container runtime network not ready"),
+    }
+}

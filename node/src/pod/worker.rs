@@ -1,0 +1,401 @@
+//! The loop of one pod: observe, advance the record, save it, publish the status, act.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{EventType, View};
+use futures::FutureExt;
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Pod;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::actions::{Job, Outcome};
+use super::jobs::Jobs;
+use super::lifecycle::{Notice, Transition, grace_period};
+use super::observation::{Observation, observe};
+use super::plan::{Action, Plan, Situation};
+use super::record::{PendingStart, Record, after, seconds, terminal_phase, until};
+use super::resize::{self, Allocation, PendingResize};
+use super::signals::{Mail, Signals, Source};
+use super::status::{NodeView, status};
+use super::writer::{self, Report};
+use super::{Services, record_file};
+use crate::pod_table::PodEntry;
+use crate::server::count_terminations;
+use crate::spec::PodExt;
+
+/// A hung runtime must not hold up probe verdicts for longer.
+const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The interval at which a failed observation or a deferred resize is retried.
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// Wall-clock deadlines are checked at least this often, since the clock may jump.
+const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
+
+pub(super) struct Worker {
+    services: Arc<Services>,
+    signals: Arc<Signals>,
+    record: Arc<Record>,
+    saved: Option<Arc<Record>>,
+    seen: Observation,
+    /// `seen` may lack the effect of an action that has ended.
+    is_stale: bool,
+    is_prepared: bool,
+    jobs: Jobs,
+    reports: watch::Sender<Option<Report>>,
+}
+
+impl Worker {
+    pub(super) fn new(services: Arc<Services>, signals: Arc<Signals>, record: Record) -> Self {
+        let (reports, receiver) = watch::channel(None);
+        let ctx = &services.ctx;
+        ctx.spawn("pod status", writer::run(ctx.clone(), receiver));
+        Self {
+            services,
+            signals,
+            record: Arc::new(record),
+            saved: None,
+            seen: Observation::default(),
+            is_stale: true,
+            is_prepared: false,
+            jobs: Jobs::default(),
+            reports,
+        }
+    }
+
+    /// Runs until the pod is gone from its source and from the machine.
+    pub(super) async fn run(mut self) {
+        let ctx = self.services.ctx.clone();
+        loop {
+            let wake_at = self.sync().await;
+            let mut ended = tokio::select! {
+                () = self.signals.posted() => None,
+                () = sleep_until(wake_at) => None,
+                ended = self.jobs.next(&ctx) => Some(ended),
+            };
+            while let Some((action, outcome)) = ended {
+                if matches!((&action, &outcome), (Action::Purge, Outcome::Done)) {
+                    return;
+                }
+                self.ended(action, outcome);
+                ended = self.jobs.next(&ctx).now_or_never();
+            }
+        }
+    }
+
+    /// Returns the time of the next sync.
+    async fn sync(&mut self) -> Instant {
+        let mail = self.signals.take();
+        self.is_stale |= mail.has_runtime_changed;
+        if self.is_stale {
+            self.observe().await;
+        }
+        let source = mail.source.clone();
+        self.take_in(mail);
+        let now = self.services.ctx.now();
+        let plan = self.plan(&source, now);
+        self.update_status(&source, now);
+        self.save().await;
+        self.publish(&source);
+
+        let job = |failures, cancel| Job {
+            services: self.services.clone(),
+            record: self.record.clone(),
+            sandbox_attempt: self
+                .seen
+                .sandboxes
+                .last()
+                .map_or(0, |sandbox| sandbox.attempt),
+            failures,
+            signals: self.signals.clone(),
+            cancel,
+        };
+        // Probes go on while the runtime is down; anything else would act on an old observation.
+        let may_start = |action: &Action| !self.is_stale || matches!(action, Action::Probe(..));
+        let retry_at = self
+            .jobs
+            .reconcile(&self.services.ctx, &plan.actions, may_start, job);
+
+        let is_deferred = self
+            .record
+            .pending_resize
+            .as_ref()
+            .is_some_and(|one| one.reason == "Deferred");
+        let interval = if self.is_stale || is_deferred {
+            RETRY_INTERVAL
+        } else {
+            RESYNC_INTERVAL
+        };
+        let delay = plan.wake_at.map_or(interval, |at| {
+            until(self.services.ctx.now(), at).min(interval)
+        });
+        let wake_at = Instant::now() + delay;
+        retry_at.map_or(wake_at, |retry_at| retry_at.min(wake_at))
+    }
+
+    async fn observe(&mut self) {
+        let Services { ctx, runtime, .. } = &*self.services;
+        // The node's Ready condition reports a runtime that is down.
+        let Ok(Ok(seen)) = timeout(OBSERVE_TIMEOUT, observe(ctx, &**runtime, &self.record)).await
+        else {
+            return;
+        };
+        let max_backoff = ctx.config.max_restart_backoff;
+        let is_creating = self
+            .jobs
+            .running()
+            .iter()
+            .any(|action| matches!(action, Action::RunSandbox { .. }));
+        self.change(|next| next.observed(&seen, is_creating, max_backoff));
+        (self.seen, self.is_stale) = (seen, false);
+    }
+
+    fn take_in(&mut self, mail: Mail) {
+        if let Source::Present { pod, .. } = &mail.source {
+            self.take_spec(pod);
+        }
+        let (grace, is_stale) = (grace_period(&self.record), self.is_stale);
+        let is_static = super::static_pods::is_static(&self.record.pod);
+        self.change(|next| {
+            match &mail.source {
+                Source::Unknown => {}
+                Source::Gone if is_static => next.terminate(grace, None, None),
+                Source::Gone => next.terminate(Duration::ZERO, None, None),
+                Source::Present { pod, .. } => {
+                    if pod.is_deleted() || terminal_phase(pod).is_some() {
+                        let grace = pod
+                            .metadata
+                            .deletion_grace_period_seconds
+                            .map_or(grace, seconds);
+                        next.terminate(grace, None, terminal_phase(pod));
+                    }
+                }
+            }
+            if let Some((grace, failure)) = mail.eviction {
+                next.terminate(grace, Some(failure), None);
+            }
+            for ((run, kind), passed) in mail.verdicts {
+                next.probed(&run.container, &run.id, kind, passed);
+            }
+            if !is_stale {
+                next.advance();
+            }
+        });
+    }
+
+    /// Adopts the source's spec, with its resources if the node can grant them.
+    fn take_spec(&mut self, desired: &Arc<Pod>) {
+        let allocated = Allocation::of(&self.record.pod);
+        let mut pending = None;
+        let mut pod = desired.clone();
+        if Allocation::of(desired) != allocated {
+            let grant = self
+                .record
+                .termination
+                .is_none()
+                .then(|| self.services.admission.resize(desired));
+            match grant {
+                Some(Ok(())) => self.event(
+                    EventType::Normal,
+                    "ResizeStarted",
+                    resize::describe("started", desired, None),
+                ),
+                denied => {
+                    pod = allocated.apply_to(desired);
+                    pending = denied.and_then(Result::err);
+                }
+            }
+        }
+        let reason =
+            |pending: &Option<PendingResize>| pending.as_ref().map(|one| one.reason.clone());
+        if let Some(new) = pending
+            .as_ref()
+            .filter(|_| reason(&pending) != reason(&self.record.pending_resize))
+        {
+            let message = resize::describe(&new.reason, desired, Some(&new.message));
+            self.event(
+                EventType::Warning,
+                &format!("Resize{}", new.reason),
+                message,
+            );
+        }
+        // The version changes with every status write, and would cause a save each time.
+        let mut metadata = pod.metadata.clone();
+        metadata.resource_version.iter_mut().for_each(String::clear);
+        if metadata != self.record.pod.metadata || pod.spec != self.record.pod.spec {
+            let status = self.record.pod.status.clone();
+            Arc::make_mut(&mut self.record).pod = Arc::new(Pod {
+                metadata,
+                spec: pod.spec.clone(),
+                status,
+            });
+            self.update_host();
+        }
+        if pending != self.record.pending_resize {
+            Arc::make_mut(&mut self.record).pending_resize = pending;
+        }
+    }
+
+    fn update_host(&self) {
+        if self.is_prepared && !self.record.is_stopped {
+            self.services.host.update(&self.record.applied_pod());
+        }
+    }
+
+    fn plan(&mut self, source: &Source, now: Timestamp) -> Plan {
+        let running = self.jobs.running();
+        let situation = Situation {
+            record: &self.record,
+            seen: &self.seen,
+            running: &running,
+            is_prepared: self.is_prepared,
+            is_gone: matches!(source, Source::Gone),
+            now,
+        };
+        if self.is_stale || self.record.is_stopped || !situation.has_stopped() {
+            return situation.plan();
+        }
+        Arc::make_mut(&mut self.record).is_stopped = true;
+        self.plan(source, now)
+    }
+
+    fn ended(&mut self, action: Action, outcome: Outcome) {
+        let now = self.services.ctx.now();
+        self.is_stale |= action.affects_runtime();
+        let record = Arc::make_mut(&mut self.record);
+        match (action, outcome) {
+            (_, Outcome::Cancelled) => {}
+            (Action::Prepare, Outcome::Done) => {
+                self.is_prepared = true;
+                self.update_host();
+            }
+            (
+                Action::Start {
+                    container,
+                    attempt,
+                    image,
+                },
+                Outcome::StartFailed(error),
+            ) => {
+                let history = record.containers.entry(container).or_default();
+                let earlier = history
+                    .start_error
+                    .as_ref()
+                    .filter(|earlier| earlier.attempt == attempt);
+                let delay = PendingStart::next_delay(earlier);
+                history.start_error = Some(PendingStart {
+                    attempt,
+                    image,
+                    reason: error.reason.into(),
+                    message: error.message,
+                    delay,
+                    retry_at: after(now, error.retry_after.unwrap_or(delay)),
+                });
+            }
+            (Action::PostStart(run), outcome) => {
+                let succeeded = matches!(outcome, Outcome::Done);
+                self.change(|next| next.ran_post_start(&run.container, &run.id, succeeded));
+            }
+            (Action::PreStop(run), _) => {
+                if let Some(run) = record
+                    .live_mut(&run.container)
+                    .filter(|live| live.id == run.id)
+                {
+                    run.ran_pre_stop = true;
+                }
+            }
+            (Action::StopSandbox { id }, Outcome::Done) => {
+                record.stopped_sandboxes.insert(id);
+            }
+            (Action::Release, Outcome::Done) => record.is_released = true,
+            (Action::Resize, Outcome::Resized(allocation, error)) => {
+                self.change(|next| next.resized(allocation, error));
+                self.update_host();
+            }
+            _ => {}
+        }
+    }
+
+    fn change(&mut self, change: impl FnOnce(&mut Transition<'_>)) {
+        let mut transition =
+            Transition::new(Arc::make_mut(&mut self.record), self.services.ctx.now());
+        change(&mut transition);
+        for Notice {
+            container,
+            kind,
+            reason,
+            message,
+        } in transition.notices
+        {
+            let pod = &self.record.pod;
+            let subject =
+                container.map_or_else(|| pod.reference(), |name| pod.container_reference(&name));
+            self.services
+                .ctx
+                .recorder
+                .event(&subject, kind, reason, message);
+        }
+    }
+
+    fn event(&self, kind: EventType, reason: &str, message: String) {
+        self.services
+            .ctx
+            .recorder
+            .event(&self.record.pod.reference(), kind, reason, message);
+    }
+
+    fn update_status(&mut self, source: &Source, now: Timestamp) {
+        let Services {
+            ctx,
+            host,
+            runtime_name,
+            ..
+        } = &*self.services;
+        let node = NodeView {
+            ips: ctx.node_ips(),
+            runtime_name,
+            has_recursive_read_only: host.has_recursive_read_only(&self.record.pod),
+        };
+        let stored = source.stored().and_then(|stored| stored.status.as_ref());
+        let others = stored.and_then(|status| status.conditions.as_deref());
+        let status = status(&self.record, others.unwrap_or_default(), &node, now);
+        if self.record.status() != Some(&status) {
+            let old = self.record.pod.clone();
+            Arc::make_mut(&mut Arc::make_mut(&mut self.record).pod).status = Some(status);
+            count_terminations(&old, &self.record.pod);
+        }
+    }
+
+    /// A full disk must not keep pods from stopping, so a failure is only logged.
+    async fn save(&mut self) {
+        if self.saved.as_ref() == Some(&self.record) || self.jobs.running().contains(&Action::Purge)
+        {
+            return;
+        }
+        match record_file::save(&self.services.ctx, &self.record).await {
+            Ok(()) => self.saved = Some(self.record.clone()),
+            Err(error) => {
+                let pod = client::Key::of(&*self.record.pod);
+                tracing::warn!(%pod, %error, "cannot save the pod's record; check the node's disk");
+            }
+        }
+    }
+
+    fn publish(&self, source: &Source) {
+        let record = &self.record;
+        let mirror = source
+            .stored()
+            .filter(|stored| stored.uid() != record.pod.uid());
+        self.services.table.publish(PodEntry {
+            mirror_uid: mirror.map(|mirror| mirror.uid().into()),
+            ..record.entry()
+        });
+        self.signals.is_stopped.send_replace(record.is_stopped);
+        let report = source.stored().map(|stored| Report {
+            stored: stored.clone(),
+            own: record.pod.clone(),
+            may_delete: record.is_released && mirror.is_none(),
+        });
+        self.reports.send_replace(report);
+    }
+}

@@ -1,0 +1,46 @@
+//! The mailboxes of all workers, through which the manager and eviction reach them.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use seams::lock;
+
+use super::record::Failure;
+use super::signals::Signals;
+
+/// Workers by pod UID. Clones share them.
+#[derive(Clone, Default)]
+pub(crate) struct Workers(pub(super) Arc<Mutex<BTreeMap<String, Handle>>>);
+
+#[derive(Clone)]
+pub(super) struct Handle {
+    pub(super) signals: Arc<Signals>,
+    /// The name of a static pod. Its next version starts only when this worker has ended.
+    pub(super) static_name: Option<client::Key>,
+}
+
+impl Workers {
+    /// Stops a pod and fails it. Returns once it has stopped.
+    pub(crate) async fn evict(&self, uid: &str, message: String, grace: Duration) {
+        let failure = Failure {
+            reason: "Evicted".into(),
+            message,
+            is_disruption: true,
+        };
+        self.stop(uid, grace, failure).await;
+    }
+
+    pub(super) async fn stop(&self, uid: &str, grace: Duration, failure: Failure) {
+        let Some(signals) = self.signals(uid) else {
+            return;
+        };
+        signals.evict(grace, failure);
+        // `signals` owns the sender, so the wait cannot fail.
+        let _ = signals.is_stopped.subscribe().wait_for(|is| *is).await;
+    }
+
+    pub(super) fn signals(&self, uid: &str) -> Option<Arc<Signals>> {
+        lock(&self.0).get(uid).map(|handle| handle.signals.clone())
+    }
+}
