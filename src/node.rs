@@ -1,6 +1,7 @@
-//! `trireme node`: hollow nodes, which say they run pods and run nothing, and the announcer of load balancers.
-//! [`certificate`] is how a node that joined proves who it is.
+//! `trireme node`: a real node or hollow nodes, and the announcer of load balancers. [`agent`] has the
+//! configuration of a real node; [`certificate`] renews the client certificate of a node that joined.
 
+mod agent;
 pub(crate) mod certificate;
 
 use std::path::Path;
@@ -31,7 +32,8 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         flags: arguments.flags(),
     })?;
     let hollow = hollow_config(&config)?;
-    process::run(&config.process, KUBELET, |process: &Process| {
+    let real = agent::config(&config)?;
+    process::run_async(&config.process, KUBELET, async |process: &Process| {
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
         if let Some(node) = config.announce_as.clone() {
@@ -39,7 +41,11 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
             let ends = tasks.clone();
             tasks.spawn("announcer", async move { announcer.run(&ends).await });
         }
-        if config.hollow > 0 {
+        if let (Some(mut real), Some(kubeconfig)) = (real, &config.process.kubeconfig) {
+            let file = config.agent.client_ca_file.as_deref();
+            real.client_ca = agent::client_ca(file, kubeconfig, &*seams.disk)?;
+            node::agent::start(real, client, seams, tasks).await?;
+        } else if config.hollow > 0 {
             let voices = match config.impersonate {
                 true => Voices::Impersonating(client),
                 false => Voices::Own(vec![client]),
@@ -70,7 +76,7 @@ fn remember_masters(path: &Path, process: &Process) {
             let (path, known) = (path.clone(), masters.borrow_and_update().clone());
             let written = tasks.blocking(move || kubeconfig::set_servers(&path, &known));
             if let Err(error) = written.await {
-                tracing::warn!(%error, "the masters cannot be remembered");
+                tracing::warn!(%error, "cannot save the master addresses in the kubeconfig");
             }
         }
     });

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use axum::Router;
 use axum::routing::get;
 use client::Access;
@@ -14,6 +14,7 @@ use seams::{Seams, Tasks};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
+use crate::exit::Said;
 use crate::notify;
 use crate::run::{self, Signals};
 use crate::telemetry;
@@ -30,11 +31,20 @@ pub(crate) struct Process {
     pub(crate) tasks: Tasks,
 }
 
-/// Runs a component until it is told to stop. `start` starts it, on the process's tasks.
+/// Runs a component until it is told to stop or its tasks fail. `start` starts it, on the process's tasks.
 pub(crate) fn run(
     config: &ProcessConfig,
     agent: &'static str,
     start: impl FnOnce(&Process) -> Result<()>,
+) -> Result<()> {
+    run_async(config, agent, async |process: &Process| start(process))
+}
+
+/// Like [`run`], for a component whose start is asynchronous.
+pub(crate) fn run_async(
+    config: &ProcessConfig,
+    agent: &'static str,
+    start: impl AsyncFnOnce(&Process) -> Result<()>,
 ) -> Result<()> {
     let settings = telemetry::Settings::for_process(config, agent);
     run::serving(
@@ -47,7 +57,7 @@ pub(crate) fn run(
 async fn alone(
     config: &ProcessConfig,
     agent: &'static str,
-    start: impl FnOnce(&Process) -> Result<()>,
+    start: impl AsyncFnOnce(&Process) -> Result<()>,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = Seams::real();
@@ -68,17 +78,27 @@ async fn alone(
     for url in &config.listen_metrics_urls {
         serve(&url.authority(), &links).await?;
     }
-    start(&process)?;
-    notify::ready();
-    let signal = signals.next().await;
-    tracing::info!(signal, "stopping");
+    let serving = async {
+        start(&process).await?;
+        notify::ready();
+        process.tasks.cancelled().await;
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        served = serving => served?,
+        signal = signals.next() => tracing::info!(signal, "stopping"),
+    }
     notify::stopping();
     let end = async {
         process.tasks.shutdown().await;
         links.shutdown().await;
     };
     signals.drain(Duration::MAX, end).await;
-    Ok(())
+    match process.tasks.failure() {
+        // `Tasks::fail` has logged it.
+        Some(reason) => Err(Said::new(&anyhow!("{reason}")).into()),
+        None => Ok(()),
+    }
 }
 
 /// The way to all masters: those that the settings name, or the kubeconfig, and those that come later.

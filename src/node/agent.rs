@@ -1,0 +1,202 @@
+//! Translates the settings of a real node into the agent's configuration.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::path::Path;
+
+use anyhow::{Context, Result};
+use api::values::Quantity;
+use client::remote::{self, Source};
+use deploy::config::{ConfigError, Label, NodeConfig, values};
+use node::config::{Config, PodNetwork};
+use seams::Disk;
+
+use super::{read, taint};
+
+const EVICTION_SIGNALS: [&str; 6] = [
+    "memory.available",
+    "nodefs.available",
+    "nodefs.inodesFree",
+    "imagefs.available",
+    "imagefs.inodesFree",
+    "pid.available",
+];
+
+/// The agent's configuration, without `client_ca`; `None` unless the settings select a real node.
+pub(super) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigError> {
+    let agent = settings.agent.clone();
+    let (Some(runtime_socket), Some(name)) = (agent.runtime_socket(), &settings.hostname_override)
+    else {
+        return Ok(None);
+    };
+    let taints = settings.register_with_taints.iter().map(|text| {
+        serde_json::from_value(taint(text)?).map_err(|error| format!("`{text}`: {error}"))
+    });
+    let labels = settings.node_labels.iter().cloned();
+    let reserved = agent.system_reserved.iter().map(reservation);
+    let thresholds = agent.eviction_hard.iter().map(|text| threshold(text));
+    Ok(Some(Config {
+        name: name.clone(),
+        node_ips: agent.node_ip,
+        labels: labels.map(|label| (label.key, label.value)).collect(),
+        taints: read("register-with-taints", taints.collect())?,
+        report_interval: settings.node_status_report_frequency.0,
+        lease_duration: settings.node_lease_duration.0,
+        runtime_socket,
+        root_dir: agent.root_dir,
+        run_dir: agent.run_dir,
+        log_dir: agent.log_dir,
+        static_pod_dir: agent.pod_manifest_path,
+        cgroup_root: agent.cgroup_root,
+        max_pods: agent.max_pods,
+        system_reserved: read("system-reserved", reserved.collect())?,
+        eviction_hard: read("eviction-hard", thresholds.collect())?,
+        image_gc_high_percent: agent.image_gc_high_threshold,
+        image_gc_low_percent: agent.image_gc_low_threshold,
+        max_restart_backoff: agent.max_container_restart_period.0,
+        allowed_unsafe_sysctls: agent.allowed_unsafe_sysctls,
+        log_max_bytes: agent.container_log_max_size.0,
+        log_max_files: agent.container_log_max_files,
+        address: agent.address,
+        port: agent.port,
+        client_ca: Vec::new(),
+        pod_network: match agent.pod_network {
+            values::PodNetwork::Vxlan => PodNetwork::Vxlan,
+            values::PodNetwork::Direct => PodNetwork::Direct,
+            values::PodNetwork::None => PodNetwork::None,
+        },
+        cni_conf_dir: agent.cni_conf_dir,
+        cluster_cidrs: agent.cluster_cidr,
+        service_proxy: agent.service_proxy,
+        dns: agent.dns,
+        cluster_dns: agent.cluster_dns,
+        cluster_domain: agent.cluster_domain,
+        dns_stub_domains: read("dns-stub-domains", stub_domains(&agent.dns_stub_domains))?,
+        resolv_conf: agent.resolv_conf,
+    }))
+}
+
+/// The authorities of the kubelet API's clients: `client-ca-file`, else those of the kubeconfig.
+pub(super) fn client_ca(
+    file: Option<&Path>,
+    kubeconfig: &Path,
+    disk: &dyn Disk,
+) -> Result<Vec<u8>> {
+    let source = match file {
+        Some(path) => Some(Source::File(path.into())),
+        None => remote::Config::kubeconfig(kubeconfig, None, disk)?.ca,
+    };
+    let absent = || {
+        let path = kubeconfig.display();
+        format!("{path} names no certificate authority: set client-ca-file")
+    };
+    match source.with_context(absent)? {
+        Source::Bytes(pem) => Ok(pem),
+        Source::File(path) => disk
+            .read(&path)
+            .with_context(|| format!("cannot read the client CA {}", path.display())),
+    }
+}
+
+fn is_quantity(text: &str) -> bool {
+    Quantity::parse(text).is_ok_and(|quantity| quantity.signum() >= 0)
+}
+
+fn reservation(Label { key, value }: &Label) -> Result<(String, String), String> {
+    match is_quantity(value) {
+        true => Ok((key.clone(), value.clone())),
+        false => Err(format!("`{value}` is not a quantity such as 500m or 1Gi")),
+    }
+}
+
+/// Parses `SIGNAL<QUANTITY` or `SIGNAL<PERCENT%`.
+fn threshold(text: &str) -> Result<(String, String), String> {
+    let is_amount = |amount: &str| match amount.strip_suffix('%') {
+        Some(percent) => percent.parse().is_ok_and(|p| (0.0..=100.0).contains(&p)),
+        None => is_quantity(amount),
+    };
+    let parts = text.split_once('<').filter(|(_, amount)| is_amount(amount));
+    let (signal, amount) = parts.ok_or_else(|| {
+        format!(
+            "`{text}` is not a threshold such as memory.available<100Mi or nodefs.available<10%"
+        )
+    })?;
+    if !EVICTION_SIGNALS.contains(&signal) {
+        let known = EVICTION_SIGNALS.join(", ");
+        return Err(format!("`{signal}` is none of: {known}"));
+    }
+    Ok((signal.into(), amount.into()))
+}
+
+fn stub_domains(pairs: &[Label]) -> Result<BTreeMap<String, Vec<IpAddr>>, String> {
+    let mut domains = BTreeMap::<_, Vec<_>>::new();
+    for Label { key, value } in pairs {
+        let invalid = |_| format!("`{value}` is not the IP address of a name server");
+        let server = value.parse().map_err(invalid)?;
+        domains.entry(key.clone()).or_default().push(server);
+    }
+    Ok(domains)
+}
+
+#[cfg(test)]
+mod tests {
+    use deploy::config::{Sources, load};
+
+    use super::*;
+
+    fn from_flags(flags: &[(&str, &str)]) -> Result<Config, ConfigError> {
+        let required = [
+            ("kubeconfig", "k"),
+            ("hostname-override", "n"),
+            (
+                "container-runtime-endpoint",
+                "unix:///run/containerd/containerd.sock",
+            ),
+        ];
+        let flag = |&(key, value): &(&str, &str)| (key.into(), vec![value.into()]);
+        let settings = load(&Sources {
+            flags: required.iter().chain(flags).map(flag).collect(),
+            ..Sources::default()
+        })?;
+        config(&settings).map(Option::unwrap)
+    }
+
+    #[test]
+    fn defaults_match_the_agents() {
+        assert_eq!(from_flags(&[]).unwrap(), Config::new("n"));
+    }
+
+    #[test]
+    fn kubelet_syntax_is_accepted() {
+        let config = from_flags(&[
+            ("eviction-hard", "memory.available<1Gi,pid.available<2.5%"),
+            ("container-log-max-size", "1Mi"),
+            ("register-with-taints", "a=b:NoSchedule"),
+            ("dns-stub-domains", "corp=192.0.2.1,corp=192.0.2.2"),
+        ])
+        .unwrap();
+        assert_eq!(config.eviction_hard.len(), 2);
+        assert_eq!(config.eviction_hard["pid.available"], "2.5%");
+        assert_eq!(config.log_max_bytes, 1 << 20);
+        assert_eq!(config.taints[0].effect, "NoSchedule");
+        assert_eq!(config.dns_stub_domains["corp"].len(), 2);
+    }
+
+    #[test]
+    fn invalid_values_name_their_setting() {
+        for (key, value) in [
+            ("container-runtime-endpoint", "tcp://localhost:1"),
+            ("eviction-hard", "memory.available>1Gi"),
+            ("eviction-hard", "memory.free<1Gi"),
+            ("eviction-hard", "nodefs.available<101%"),
+            ("system-reserved", "cpu=-1"),
+            ("dns-stub-domains", "corp=ns.example"),
+            ("node-ip", "192.0.2.1,192.0.2.2"),
+            ("root-dir", "relative"),
+            ("hollow", "1"),
+        ] {
+            let error = from_flags(&[(key, value)]).unwrap_err().to_string();
+            assert!(error.contains(&format!("{key}: ")), "{error}");
+        }
+    }
+}
