@@ -85,3 +85,8 @@ fn service_addresses(ctx: &Context) -> watch::Receiver<Vec<IpAddr>> {
     });
     receiver
 }
+
+#[cfg(test)]
+mod needs_netns;
+#[cfg(test)]
+mod tests;

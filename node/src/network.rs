@@ -82,3 +82,10 @@ where
         tokio::time::sleep(backoff.next(&*ctx.seams.rng)).await;
     }
 }
+
+#[cfg(test)]
+mod needs_netns;
+#[cfg(test)]
+pub(crate) mod testing;
+#[cfg(test)]
+mod tests;

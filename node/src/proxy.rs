@@ -1,11 +1,12 @@
 //! The service proxy: Services as nftables maps, with no chain per Service.
 //!
-//! - `service`: from a Service and its EndpointSlices to frontends and their backends
+//! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
 //! - `sync`: the loop that feeds `nft`; `conntrack`: stale UDP flows
 //! - `masters`: liveness of the API servers; `health`: HTTP health checks
 
 mod conntrack;
+mod endpoints;
 mod health;
 mod layout;
 mod masters;
@@ -31,3 +32,8 @@ pub(crate) fn start(ctx: &Context) {
         }
     });
 }
+
+#[cfg(test)]
+mod needs_netns;
+#[cfg(test)]
+mod tests;

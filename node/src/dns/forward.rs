@@ -52,7 +52,10 @@ impl Forwarder {
     /// Reads `resolv.conf`, leaving out the `own` addresses. After a failure the servers stay.
     pub(super) async fn reload(&self, own: &[IpAddr]) -> io::Result<()> {
         let path = self.ctx.config.resolv_conf.clone();
-        let bytes = self.ctx.tasks.blocking(|| std::fs::read(path)).await?;
+        let bytes = match self.ctx.tasks.blocking(|| std::fs::read(path)).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            result => result?,
+        };
         let mut servers = name_servers(&String::from_utf8_lossy(&bytes));
         servers.retain(|server| !own.contains(server));
         *lock(&self.servers) = servers;

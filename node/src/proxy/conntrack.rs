@@ -17,7 +17,8 @@ use seams::{Tasks, lock};
 use tokio::sync::Notify;
 use tokio::time::sleep;
 
-use super::service::{Endpoints, Frontend};
+use super::endpoints::Endpoints;
+use super::service::Frontend;
 use crate::context::Context;
 use crate::network::netfilter::{Netfilter, Request};
 use crate::network::views::Protocol;

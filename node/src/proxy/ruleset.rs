@@ -7,8 +7,9 @@ use std::fmt::Write;
 use client::Key;
 use jiff::Timestamp;
 
+use super::endpoints::Endpoints;
 use super::layout::{self, Element, Object, Ranges};
-use super::service::{Backend, Endpoints, Frontend};
+use super::service::{Backend, Frontend};
 use crate::network::Family;
 use crate::network::nft::Table;
 

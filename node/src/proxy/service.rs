@@ -1,5 +1,4 @@
-//! Translates one Service into frontends and the endpoints behind them, as one node sees it:
-//! traffic policies, terminating endpoints and topology hints are decided here.
+//! Translates one Service into frontends and the endpoints behind them, as one node sees it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -9,9 +8,10 @@ use client::Key;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
+use super::endpoints::{Candidates, Choice, Endpoints, Locality, candidates};
 use crate::network::Family;
 use crate::network::views::{
-    Endpoint, HEADLESS_LABEL, Hints, Protocol, SliceView, cluster_ips, parsed, port_number,
+    HEADLESS_LABEL, Protocol, SliceView, cluster_ips, parsed, port_number,
 };
 
 const PROXY_NAME_LABEL: &str = "service.kubernetes.io/service-proxy-name";
@@ -25,9 +25,6 @@ const MAX_SLOTS: usize = 100_000;
 /// With affinity, every endpoint needs a chain and a set.
 const MAX_AFFINITY_SLOTS: usize = 2_000;
 const MAX_SOURCE_RANGES: usize = 5_000;
-
-/// Sorted, without duplicates.
-pub(super) type Endpoints = Arc<[SocketAddr]>;
 
 /// Where clients connect.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -90,17 +87,6 @@ pub(super) struct Translation {
     /// Frontends, endpoints or source ranges were left out because of a limit.
     pub(super) is_truncated: bool,
 }
-
-/// The facts about this node that a translation depends on.
-pub(super) struct Locality<'a> {
-    pub(super) node: &'a str,
-    pub(super) zone: Option<&'a str>,
-    pub(super) node_ips: &'a [IpAddr],
-    /// Whether the agent answers on the addresses of `kube-dns`.
-    pub(super) serves_dns: bool,
-}
-
-type Candidates<'a> = BTreeMap<SocketAddr, &'a Endpoint>;
 
 /// Translates a Service, ignoring the `excluded` endpoints.
 pub(super) fn translate(
@@ -167,32 +153,6 @@ pub(super) fn translate(
     }
     translation.health_check = health_check(spec, &by_port, locality);
     translation
-}
-
-/// The endpoints by port name, protocol and family.
-fn candidates<'a>(
-    slices: &'a [Arc<SliceView>],
-    excluded: &BTreeSet<SocketAddr>,
-) -> BTreeMap<(&'a str, Protocol, Family), Candidates<'a>> {
-    let mut by_port = BTreeMap::<_, Candidates>::new();
-    for slice in slices.iter().filter(|slice| !slice.is_headless) {
-        for port in &slice.ports {
-            for endpoint in &slice.endpoints {
-                let address = SocketAddr::new(endpoint.address, port.number);
-                if excluded.contains(&address) {
-                    continue;
-                }
-                let key = (&*port.name, port.protocol, Family::of(endpoint.address));
-                // An address can be in two slices, or belong to an old pod and a new one.
-                let known = by_port.entry(key).or_default().entry(address);
-                let known = known.or_insert(endpoint);
-                if (endpoint.is_ready, endpoint.is_serving) > (known.is_ready, known.is_serving) {
-                    *known = endpoint;
-                }
-            }
-        }
-    }
-    by_port
 }
 
 fn external_addresses(
@@ -286,59 +246,7 @@ fn health_check<K>(
     Some((port, v4.max(addresses.len() - v4)))
 }
 
-/// The endpoints of one port under either traffic policy.
-struct Choice {
-    cluster: Endpoints,
-    local: Endpoints,
-    serving: Endpoints,
-    hairpins: Arc<[IpAddr]>,
-    is_truncated: bool,
-}
-
 impl Choice {
-    fn new(candidates: &Candidates, locality: &Locality, limit: usize) -> Self {
-        let select = |wanted: &dyn Fn(&Endpoint) -> bool| -> Vec<SocketAddr> {
-            let selected = candidates.iter().filter(|(_, endpoint)| wanted(endpoint));
-            selected.map(|(address, _)| *address).collect()
-        };
-        let or_terminating = |ready: Vec<_>, within: &dyn Fn(&Endpoint) -> bool| match ready[..] {
-            [] => select(&|one| within(one) && one.is_serving && one.is_terminating),
-            _ => ready,
-        };
-        // Hints count only if every ready endpoint has some and at least one names this node.
-        let hinted = |names: fn(&Hints) -> &Vec<String>, own: Option<&str>| {
-            let has = |one: &Endpoint, wanted: &dyn Fn(&String) -> bool| {
-                (one.hints.iter()).any(|hints| names(hints).iter().any(wanted))
-            };
-            let mut ready = candidates.values().filter(|one| one.is_ready);
-            let matching = |one: &Endpoint| has(one, &|name| Some(name.as_str()) == own);
-            (ready.all(|one| has(one, &|_| true)))
-                .then(|| select(&|one| one.is_ready && matching(one)))
-                .filter(|selected| !selected.is_empty())
-        };
-        let ready = hinted(|hints| &hints.nodes, Some(locality.node))
-            .or_else(|| hinted(|hints| &hints.zones, locality.zone))
-            .unwrap_or_else(|| select(&|one| one.is_ready));
-        let is_local = |one: &Endpoint| one.node.as_deref() == Some(locality.node);
-        let mut cluster = or_terminating(ready, &|_| true);
-        let mut local = or_terminating(select(&|one| one.is_ready && is_local(one)), &is_local);
-        let is_truncated = cluster.len().max(local.len()) > limit;
-        cluster.truncate(limit);
-        local.truncate(limit);
-        let may_be_local = |address: &&SocketAddr| {
-            (candidates.get(address)).is_some_and(|one| one.node.is_none() || is_local(one))
-        };
-        let hairpins = cluster.iter().chain(&local).filter(may_be_local);
-        let hairpins: BTreeSet<_> = hairpins.map(SocketAddr::ip).collect();
-        Self {
-            hairpins: hairpins.into_iter().collect(),
-            cluster: cluster.into(),
-            local: local.into(),
-            serving: select(&|one| one.is_ready || one.is_serving).into(),
-            is_truncated,
-        }
-    }
-
     fn backend(&self, spec: &ServiceSpec, kind: Kind, protocol: Protocol) -> Backend {
         let is_local = |policy: &Option<String>| policy.as_deref() == Some("Local");
         let (endpoints, local) = match kind {

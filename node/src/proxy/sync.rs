@@ -16,11 +16,12 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::conntrack::{self, Cleaner};
+use super::endpoints::Locality;
 use super::health::Health;
 use super::layout::Ranges;
 use super::masters::{self, Masters};
 use super::ruleset::Ruleset;
-use super::service::{Locality, Translation, translate};
+use super::service::{Translation, translate};
 use crate::context::Context;
 use crate::network::changes::ServiceChanges;
 use crate::network::views::{NodeView, parsed};

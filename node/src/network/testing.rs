@@ -1,0 +1,58 @@
+//! Test fixtures: API objects, and a cluster of network namespaces with real rules and traffic.
+
+mod cluster;
+mod host;
+
+use std::sync::Arc;
+
+use k8s_openapi::api::core::v1::Service;
+use serde_json::{Value, json};
+
+pub(crate) use self::cluster::{Cluster, Node, Pod};
+pub(crate) use self::host::Host;
+use super::views::SliceView;
+
+/// A Service in `default` with the port `http` (80/TCP), and with `spec` on top.
+pub(crate) fn service_json(name: &str, spec: Value) -> Value {
+    let mut service = json!({
+        "metadata": { "name": name, "namespace": "default" },
+        "spec": { "ports": [{ "name": "http", "port": 80 }] },
+    });
+    for (field, value) in spec.as_object().unwrap() {
+        service["spec"][field] = value.clone();
+    }
+    service
+}
+
+/// An EndpointSlice in `default` with port 8080 as `http` (TCP), `echo` (UDP) and `sctp`.
+pub(crate) fn slice_json(service: &str, endpoints: &[Value]) -> Value {
+    let is_v6 = |endpoint: &Value| endpoint["addresses"][0].as_str().unwrap().contains(':');
+    let family = if endpoints.iter().any(is_v6) { 6 } else { 4 };
+    json!({
+        "metadata": {
+            "name": format!("{service}-{family}"),
+            "namespace": "default",
+            "labels": { "kubernetes.io/service-name": service },
+        },
+        "addressType": format!("IPv{family}"),
+        "ports": [
+            { "name": "http", "port": 8080 },
+            { "name": "echo", "port": 8080, "protocol": "UDP" },
+            { "name": "sctp", "port": 8080, "protocol": "SCTP" },
+        ],
+        "endpoints": endpoints,
+    })
+}
+
+/// A ready endpoint.
+pub(crate) fn endpoint(address: impl ToString, node: &str) -> Value {
+    json!({ "addresses": [address.to_string()], "nodeName": node })
+}
+
+pub(crate) fn service(name: &str, spec: Value) -> Service {
+    serde_json::from_value(service_json(name, spec)).unwrap()
+}
+
+pub(crate) fn slice(service: &str, endpoints: &[Value]) -> Arc<SliceView> {
+    Arc::new(serde_json::from_value(slice_json(service, endpoints)).unwrap())
+}

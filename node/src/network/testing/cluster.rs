@@ -1,0 +1,241 @@
+//! An API server and dual-stack nodes, each in a network namespace on the bridge of another, which
+//! also plays the world outside. Pods are attached by the real CNI plugins.
+
+use std::sync::Arc;
+
+use apiserver::allocation::Settings;
+use apiserver::testing::{Server, eventually, until};
+use apiserver::user::{MASTERS, User};
+use client::transport::transport;
+use client::{Informers, Recorder};
+use seams::Seams;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use super::{Host, endpoint, service_json, slice_json};
+use crate::config::Config;
+use crate::context::Context;
+
+const CNI_PATH: &str = "/usr/lib/cni:/opt/cni/bin";
+const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
+const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+
+pub(crate) struct Cluster {
+    pub(crate) server: Server,
+    /// Has 192.168.7.100 and fd07::100.
+    pub(crate) outside: Host,
+}
+
+/// Node N is `nN`, has 192.168.7.N and fd07::N, and the pod ranges 10.244.N.0/24 and fd44:N::/64.
+pub(crate) struct Node {
+    pub(crate) host: Host,
+    pub(crate) config: Config,
+    agent: Option<Context>,
+    _dir: TempDir,
+}
+
+/// Answers on port 8080; see [`Host::serve`].
+pub(crate) struct Pod {
+    pub(crate) host: Host,
+    pub(crate) v4: String,
+    pub(crate) v6: String,
+    node: String,
+}
+
+impl Cluster {
+    pub(crate) async fn start() -> Self {
+        let first = Server::start().await;
+        let dual_stack = Settings::of_blocks("10.96.0.0/12,fd96::/112").unwrap();
+        let server = first.another_with("two", |parts| parts.services = dual_stack);
+        let server = server.await;
+        first.tasks.cancel();
+        let outside = Host::new().await;
+        let bridge = "ip link add br0 type bridge mcast_snooping 0; ip link set br0 up
+            ip addr add 192.168.7.100/24 dev br0; ip addr add fd07::100/64 dev br0";
+        outside.sh(bridge).await;
+        let cluster = Self { server, outside };
+        let range = json!({ "metadata": { "name": "v6" }, "spec": { "cidrs": ["fd96::/112"] } });
+        cluster.write("POST", SERVICE_CIDRS, &range).await;
+        let probe = service_json("probe", json!({ "clusterIP": "fd96::2" })).to_string();
+        until("IPv6 addresses can be allocated", || async {
+            let path = "/api/v1/namespaces/default/services";
+            cluster.server.ask("POST", path, &probe).await.code == 201
+        })
+        .await;
+        cluster
+    }
+
+    /// A node whose agent runs.
+    pub(crate) async fn node(&self, n: u8, configure: impl FnOnce(&mut Config)) -> Node {
+        let host = Host::new().await;
+        let link = format!(
+            "ip link add eth0 type veth peer name n{n} netns {}; ip link set eth0 up
+            ip addr add 192.168.7.{n}/24 dev eth0; ip addr add fd07::{n}/64 dev eth0
+            ip route add default via 192.168.7.100; ip route add default via fd07::100",
+            self.outside.netns
+        );
+        host.sh(&link).await;
+        let port = format!("ip link set n{n} master br0 up");
+        self.outside.sh(&port).await;
+
+        let dir = tempfile::tempdir().unwrap();
+        let mut config = Config::new(&format!("n{n}"));
+        let addresses = [format!("192.168.7.{n}"), format!("fd07::{n}")];
+        config.node_ips = addresses.iter().map(|it| it.parse().unwrap()).collect();
+        config.run_dir = dir.path().into();
+        config.cni_conf_dir = dir.path().join("net.d");
+        config.resolv_conf = dir.path().join("resolv.conf");
+        std::fs::write(&config.resolv_conf, "nameserver 192.168.7.100\n").unwrap();
+        configure(&mut config);
+        let cidrs = [format!("10.244.{n}.0/24"), format!("fd44:{n}::/64")];
+        let addresses = addresses.map(|it| json!({ "type": "InternalIP", "address": it }));
+        let object = json!({
+            "metadata": { "name": config.name },
+            "spec": { "podCIDR": cidrs[0], "podCIDRs": cidrs },
+            "status": { "addresses": addresses },
+        });
+        self.write("POST", "/api/v1/nodes", &object).await;
+        let mut node = Node {
+            host,
+            config,
+            agent: None,
+            _dir: dir,
+        };
+        node.restart(Some(self)).await;
+        node
+    }
+
+    pub(crate) async fn write(&self, method: &str, path: &str, object: &Value) {
+        (self.server.ask(method, path, &object.to_string()).await).ok();
+    }
+
+    pub(crate) async fn delete(&self, path: &str) {
+        self.server.ask("DELETE", path, "").await.ok();
+    }
+
+    pub(crate) async fn create_service(&self, name: &str, spec: Value) {
+        let path = "/api/v1/namespaces/default/services";
+        self.write("POST", path, &service_json(name, spec)).await;
+    }
+
+    pub(crate) async fn patch_service(&self, name: &str, patch: Value) {
+        let path = format!("/api/v1/namespaces/default/services/{name}");
+        self.write("PATCH", &path, &patch).await;
+    }
+
+    /// Creates or replaces the Service's slice of the endpoints' family.
+    pub(crate) async fn set_endpoints(&self, service: &str, endpoints: &[Value]) {
+        let slice = slice_json(service, endpoints);
+        let path = format!("{SLICES}/{}", slice["metadata"]["name"].as_str().unwrap());
+        match self.server.ask("GET", &path, "").await.code {
+            404 => self.write("POST", SLICES, &slice).await,
+            _ => self.write("PATCH", &path, &slice).await,
+        }
+    }
+}
+
+impl Node {
+    pub(crate) async fn stop(&mut self) {
+        if let Some(ctx) = self.agent.take() {
+            assert_eq!(ctx.tasks.failure(), None);
+            self.host
+                .run(async move { ctx.tasks.shutdown().await })
+                .await;
+        }
+    }
+
+    /// Starts the agent anew. Without a cluster, all its API requests fail.
+    pub(crate) async fn restart(&mut self, cluster: Option<&Cluster>) {
+        self.stop().await;
+        let user = match cluster {
+            Some(cluster) => transport(cluster.server.service(User::new("admin", &[MASTERS]))),
+            None => transport(tower::service_fn(|_| async {
+                Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no master"))
+            })),
+        };
+        let config = Arc::new(self.config.clone());
+        let start = async move {
+            let (client, seams) = (kube::Client::new(user, "default"), Seams::real());
+            let tasks = seams.tasks();
+            let ctx = Context {
+                informers: Informers::new(client.clone(), &seams, &tasks),
+                recorder: Recorder::start(&client, "kubelet", &config.name, &seams, &tasks),
+                config,
+                client,
+                seams,
+                tasks,
+            };
+            crate::network::start(&ctx);
+            crate::proxy::start(&ctx);
+            crate::dns::start(&ctx);
+            ctx
+        };
+        self.agent = Some(self.host.run(start).await);
+    }
+
+    pub(crate) async fn cluster_dns(&self) -> Vec<std::net::IpAddr> {
+        let ctx = self.agent.clone().unwrap();
+        let addresses = self.host.run(async move { crate::dns::cluster_dns(&ctx) });
+        let addresses = addresses.await;
+        eventually("the DNS addresses are known", || async {
+            Some(addresses.borrow().clone()).filter(|it| !it.is_empty())
+        })
+        .await
+    }
+
+    pub(crate) async fn pod(&self, name: &str) -> Pod {
+        self.pod_with_ports(name, json!([])).await
+    }
+
+    /// Attaches a pod as a runtime would, with the plugins of the agent's configuration.
+    pub(crate) async fn pod_with_ports(&self, name: &str, host_ports: Value) -> Pod {
+        let path = self.config.cni_conf_dir.join("99-trireme.conflist");
+        let read = || async { std::fs::read(&path).ok() };
+        let list = eventually("the CNI configuration is written", read).await;
+        let list: Value = serde_json::from_slice(&list).unwrap();
+        let host = Host::new().await;
+        let mut result = Value::Null;
+        for mut plugin in list["plugins"].as_array().unwrap().clone() {
+            plugin["name"] = list["name"].clone();
+            plugin["cniVersion"] = list["cniVersion"].clone();
+            plugin["prevResult"] = result;
+            if plugin["capabilities"]["portMappings"] == true {
+                plugin["runtimeConfig"] = json!({ "portMappings": host_ports });
+            }
+            let add = format!(
+                "export CNI_PATH={CNI_PATH} PATH={CNI_PATH}:$PATH CNI_NETNS={}
+                echo '{plugin}' | CNI_COMMAND=ADD CNI_CONTAINERID={name} CNI_IFNAME=eth0 {}",
+                host.netns, plugin["type"]
+            );
+            result = serde_json::from_str(&self.host.sh(&add).await).unwrap();
+        }
+        let address = |index: usize| {
+            let cidr = result["ips"][index]["address"].as_str().unwrap();
+            cidr.split_once('/').unwrap().0.to_owned()
+        };
+        host.serve(name).await;
+        Pod {
+            host,
+            v4: address(0),
+            v6: address(1),
+            node: self.config.name.clone(),
+        }
+    }
+}
+
+impl Pod {
+    pub(crate) fn endpoint(&self) -> Value {
+        endpoint(&self.v4, &self.node)
+    }
+
+    pub(crate) fn endpoint_v6(&self) -> Value {
+        endpoint(&self.v6, &self.node)
+    }
+
+    /// Waits until this pod reaches another directly in both families, with its own address.
+    pub(crate) async fn reaches_pod(&self, other: &Pod, name: &str) {
+        let (v4, v6) = (format!("{}:8080", other.v4), format!("[{}]:8080", other.v6));
+        self.host.reaches(&v4, &format!("{name} {}", self.v4)).await;
+        self.host.reaches(&v6, &format!("{name} {}", self.v6)).await;
+    }
+}

@@ -1,0 +1,395 @@
+//! Traffic through the proxy's rules in the kernel.
+
+use std::collections::BTreeSet;
+use std::io::ErrorKind::{ConnectionRefused, TimedOut};
+
+use apiserver::testing::until;
+use client::Key;
+use proptest::prelude::*;
+use proptest::strategy::ValueTree;
+use proptest::test_runner::TestRunner;
+use serde_json::{Value, json};
+
+use super::layout::Ranges;
+use super::ruleset::Ruleset;
+use super::tests::translated;
+use crate::network::testing::{Cluster, Host, Node, Pod, endpoint, service};
+use crate::network::{Family, nft};
+
+const WEB: &str = "10.96.0.80:80";
+
+/// Pod `a` is on the first node, `b` on the second.
+struct World {
+    cluster: Cluster,
+    n1: Node,
+    n2: Node,
+    a: Pod,
+    b: Pod,
+}
+
+impl World {
+    async fn start() -> Self {
+        let cluster = Cluster::start().await;
+        let (n1, n2) = (cluster.node(1, |_| {}).await, cluster.node(2, |_| {}).await);
+        let (a, b) = (n1.pod("a").await, n2.pod("b").await);
+        let route = "ip route add 198.51.100.0/24 via 192.168.7.1";
+        cluster.outside.sh(route).await;
+        Self {
+            cluster,
+            n1,
+            n2,
+            a,
+            b,
+        }
+    }
+
+    async fn web(&self, mut spec: Value, endpoints: &[Value]) {
+        spec["clusterIP"] = "10.96.0.80".into();
+        self.cluster.create_service("web", spec).await;
+        self.cluster.set_endpoints("web", endpoints).await;
+    }
+}
+
+/// The servers that answer 40 connections.
+async fn servers(client: &Host, address: &str) -> String {
+    let mut names = BTreeSet::new();
+    for _ in 0..40 {
+        let reply = client.exchange(address, "").await;
+        names.insert(reply.map_or('!', |reply| reply.chars().next().unwrap_or('!')));
+    }
+    String::from_iter(names)
+}
+
+async fn spreads(client: &Host, address: &str, expected: &str) {
+    let what = format!("{address} is served by {expected}");
+    until(&what, || async {
+        servers(client, address).await == expected
+    })
+    .await;
+}
+
+async fn answers_http(client: &Host, address: &str, path: &str, parts: &[&str]) {
+    let request = format!("GET {path} HTTP/1.1\r\nHost: node\r\n\r\n");
+    until(&format!("{address} answers {parts:?}"), || async {
+        let response = client.exchange(address, &request).await;
+        response.is_ok_and(|response| parts.iter().all(|part| response.contains(part)))
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn cluster_ips_follow_their_endpoints() {
+    let world = World::start().await;
+    let World { cluster, a, b, .. } = &world;
+    let spec = json!({
+        "ipFamilyPolicy": "RequireDualStack",
+        "clusterIPs": ["10.96.0.80", "fd96::80"],
+    });
+    world.web(spec, &[b.endpoint()]).await;
+    cluster.set_endpoints("web", &[b.endpoint_v6()]).await;
+    a.host.reaches(WEB, &format!("b {}", a.v4)).await;
+    (a.host.reaches("[fd96::80]:80", &format!("b {}", a.v6))).await;
+    for client in [&world.n1.host, &world.n2.host, &b.host] {
+        client.reaches(WEB, "b").await;
+        client.reaches("[fd96::80]:80", "b").await;
+    }
+    a.host.fails("10.96.0.80:81", ConnectionRefused).await;
+    a.host.fails("[fd96::80]:81", ConnectionRefused).await;
+
+    let both = [a.endpoint(), b.endpoint()];
+    cluster.set_endpoints("web", &both).await;
+    spreads(&a.host, WEB, "ab").await;
+    cluster.set_endpoints("web", &[]).await;
+    a.host.fails(WEB, ConnectionRefused).await;
+    world.n1.host.fails(WEB, ConnectionRefused).await;
+
+    cluster.set_endpoints("web", &both).await;
+    let local = json!({ "spec": { "internalTrafficPolicy": "Local" } });
+    cluster.patch_service("web", local).await;
+    spreads(&a.host, WEB, "a").await;
+    spreads(&b.host, WEB, "b").await;
+
+    world.n1.host.serve("n1").await;
+    let on_host = [endpoint("192.168.7.1", "n1")];
+    cluster.set_endpoints("web", &on_host).await;
+    a.host.reaches(WEB, "n1").await;
+    world.n1.host.reaches(WEB, "n1").await;
+    b.host.fails(WEB, TimedOut).await;
+}
+
+#[tokio::test]
+async fn external_frontends_obey_policy_and_source_ranges() {
+    let world = World::start().await;
+    let World { cluster, a, b, .. } = &world;
+    let outside = &cluster.outside;
+    let spec = json!({
+        "type": "LoadBalancer",
+        "ipFamilyPolicy": "RequireDualStack",
+        "ports": [{ "name": "http", "port": 80, "nodePort": 30080 }],
+        "externalIPs": ["198.51.100.1"],
+    });
+    world.web(spec, &[b.endpoint()]).await;
+    cluster.set_endpoints("web", &[b.endpoint_v6()]).await;
+    let status = json!({ "status": { "loadBalancer": { "ingress": [{ "ip": "198.51.100.2" }] } } });
+    cluster.patch_service("web/status", status).await;
+    let on_n1 = ["192.168.7.1:30080", "198.51.100.1:80", "198.51.100.2:80"];
+    for address in on_n1 {
+        outside.reaches(address, "b 10.244.1.0").await;
+        for client in [&a.host, &b.host, &world.n1.host] {
+            client.reaches(address, "b").await;
+        }
+    }
+    outside.reaches("[fd07::1]:30080", "b fd44:1::").await;
+    let loopback = world.n1.host.exchange("127.0.0.1:30080", "").await;
+    assert_eq!(loopback.unwrap_err().kind(), ConnectionRefused);
+
+    let local = json!({ "externalTrafficPolicy": "Local", "healthCheckNodePort": 30081 });
+    cluster.patch_service("web", json!({ "spec": local })).await;
+    (outside.reaches("192.168.7.2:30080", "b 192.168.7.100")).await;
+    outside.fails(on_n1[0], TimedOut).await;
+    a.host.reaches(on_n1[1], &format!("b {}", a.v4)).await;
+    world.n1.host.reaches(on_n1[0], "b").await;
+    let (none, one) = ("\"localEndpoints\":0", "\"localEndpoints\":1");
+    answers_http(outside, "192.168.7.1:30081", "/", &[" 503 ", none]).await;
+    answers_http(outside, "[fd07::2]:30081", "/", &[" 200 ", one]).await;
+    let healthy = [" 200 ", "lastUpdated"];
+    answers_http(outside, "192.168.7.1:10256", "/healthz", &healthy).await;
+
+    cluster.set_endpoints("web", &[a.endpoint()]).await;
+    let allow = |range| json!({ "spec": { "loadBalancerSourceRanges": [range] } });
+    outside.reaches(on_n1[2], "a 192.168.7.100").await;
+    cluster.patch_service("web", allow("10.0.0.0/8")).await;
+    outside.fails(on_n1[2], TimedOut).await;
+    outside.reaches(on_n1[1], "a").await;
+    cluster.patch_service("web", allow("192.168.7.64/26")).await;
+    outside.reaches(on_n1[2], "a").await;
+
+    cluster
+        .delete("/api/v1/namespaces/default/services/web")
+        .await;
+    outside.fails(on_n1[0], ConnectionRefused).await;
+    outside.fails("192.168.7.1:30081", ConnectionRefused).await;
+}
+
+#[tokio::test]
+async fn affinity_keeps_a_client_on_one_endpoint() {
+    let world = World::start().await;
+    let World { cluster, a, b, .. } = &world;
+    let both = [a.endpoint(), b.endpoint()];
+    let spec = json!({
+        "type": "NodePort",
+        "ports": [{ "name": "http", "port": 80, "nodePort": 30080 }],
+        "sessionAffinity": "ClientIP",
+    });
+    world.web(spec, &both[1..]).await;
+    let clients = [(&a.host, WEB), (&cluster.outside, "192.168.7.1:30080")];
+    for (client, address) in clients {
+        client.reaches(address, "b").await;
+    }
+    cluster.set_endpoints("web", &both).await;
+    until("the second endpoint is in the rules", || async {
+        let rules = world.n1.host.sh("nft list table ip trireme-proxy").await;
+        rules.contains(&format!("dnat to {}:8080", a.v4))
+    })
+    .await;
+    for (client, address) in clients {
+        assert_eq!(servers(client, address).await, "b");
+    }
+    cluster.set_endpoints("web", &both[..1]).await;
+    spreads(&a.host, WEB, "a").await;
+    cluster.set_endpoints("web", &both).await;
+    let none = json!({ "spec": { "sessionAffinity": "None" } });
+    cluster.patch_service("web", none).await;
+    spreads(&a.host, WEB, "ab").await;
+}
+
+#[tokio::test]
+async fn udp_flows_leave_removed_endpoints_only() {
+    let world = World::start().await;
+    let World { cluster, a, b, .. } = &world;
+    let flows = [
+        (&a.host, "10.96.0.80:80"),
+        (&cluster.outside, "192.168.7.1:30080"),
+    ];
+    let flows_reach = async |name: &str| {
+        for (client, address) in flows {
+            until(&format!("the flow to {address} reaches {name}"), || async {
+                let reply = client.datagram(4000, address, b"?").await;
+                reply.is_ok_and(|reply| reply.starts_with(name.as_bytes()))
+            })
+            .await;
+        }
+    };
+    // A flow from before the Service has a conntrack entry without translation.
+    assert!(flows[1].0.datagram(4000, flows[1].1, b"?").await.is_err());
+    let port = json!({ "name": "echo", "port": 80, "protocol": "UDP", "nodePort": 30080 });
+    let spec = json!({ "type": "NodePort", "ports": [port] });
+    world.web(spec, &[b.endpoint()]).await;
+    flows_reach("b").await;
+
+    let mut terminating = b.endpoint();
+    terminating["conditions"] = json!({ "ready": false, "serving": true, "terminating": true });
+    let replaced = [a.endpoint(), terminating];
+    cluster.set_endpoints("web", &replaced).await;
+    until("new flows reach the new endpoint", || async {
+        let reply = a.host.datagram(0, WEB, b"?").await;
+        reply.is_ok_and(|reply| reply.starts_with(b"a"))
+    })
+    .await;
+    flows_reach("b").await;
+    cluster.set_endpoints("web", &replaced[..1]).await;
+    flows_reach("a").await;
+    cluster.set_endpoints("web", &[]).await;
+    until("the flow is rejected", || async {
+        let reply = a.host.datagram(4000, WEB, b"?").await;
+        reply.is_err_and(|error| error.kind() == ConnectionRefused)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn rules_return_after_a_flush_and_outlast_the_agent() {
+    let mut world = World::start().await;
+    world.web(json!({}), &[world.b.endpoint()]).await;
+    world.a.host.reaches(WEB, "b").await;
+    world.n1.host.sh("nft flush table ip trireme-proxy").await;
+    world.a.host.reaches(WEB, "b").await;
+
+    world.n1.restart(None).await;
+    answers_http(
+        &world.n1.host,
+        "127.0.0.1:10249",
+        "/proxyMode",
+        &["nftables"],
+    )
+    .await;
+    assert_eq!(servers(&world.a.host, WEB).await, "b");
+    (world
+        .cluster
+        .delete("/api/v1/namespaces/default/services/web"))
+    .await;
+    world.n1.restart(Some(&world.cluster)).await;
+    world.a.host.fails(WEB, ConnectionRefused).await;
+}
+
+#[tokio::test]
+async fn a_dead_master_leaves_the_kubernetes_service() {
+    let world = World::start().await;
+    let World { cluster, a, b, .. } = &world;
+    let master = cluster.outside.serve("m").await;
+    let masters = [b.endpoint(), endpoint("192.168.7.100", "m")];
+    let mut slice = crate::network::testing::slice_json("kubernetes", &masters);
+    slice["ports"] = json!([{ "name": "https", "port": 8080 }]);
+    let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
+    cluster.write("POST", slices, &slice).await;
+    spreads(&a.host, "10.96.0.1:443", "bm").await;
+    master.abort();
+    spreads(&a.host, "10.96.0.1:443", "b").await;
+    cluster.outside.serve("m").await;
+    spreads(&a.host, "10.96.0.1:443", "bm").await;
+}
+
+fn address(family: Family, network: u8, host: u8) -> std::net::IpAddr {
+    match family {
+        Family::V4 => [10, network, 0, host].into(),
+        Family::V6 => [0xfd00, network.into(), 0, 0, 0, 0, 0, u16::from(host)].into(),
+    }
+}
+
+/// A Service out of few enough addresses that Services conflict and share chains.
+fn any_service(family: Family) -> impl Strategy<Value = Option<(Value, Vec<Value>)>> {
+    let protocol = prop::sample::select(vec![("http", "TCP"), ("echo", "UDP"), ("sctp", "SCTP")]);
+    let endpoints = prop::collection::btree_set(1..6u8, 0..5);
+    let service = (protocol, any::<[bool; 3]>(), 1..3u8, endpoints);
+    prop::option::weighted(0.85, service).prop_map(move |service| {
+        let ((name, protocol), [is_local, is_sticky, is_restricted], n, endpoints) = service?;
+        let spec = json!({
+            "type": "LoadBalancer",
+            "ports": [{ "name": name, "port": 80, "protocol": protocol, "nodePort": 30000 + u16::from(n) }],
+            "externalIPs": [address(family, 1, n)],
+            "externalTrafficPolicy": if is_local { "Local" } else { "Cluster" },
+            "sessionAffinity": if is_sticky { "ClientIP" } else { "None" },
+            "loadBalancerSourceRanges": is_restricted.then(|| [ipnet::IpNet::from(address(family, 2, n)).to_string()]),
+        });
+        let endpoint = |n: u8| endpoint(address(family, 3, n), ["n1", "n2"][usize::from(n % 2)]);
+        Some((spec, endpoints.into_iter().map(endpoint).collect()))
+    })
+}
+
+/// The table's content, regardless of order.
+async fn content(host: &Host) -> Vec<String> {
+    let listing = host.sh("nft list ruleset").await;
+    let parts = listing.split(['\n', ',', '{', '}']);
+    let mut parts: Vec<_> = parts.map(|part| part.trim().to_owned()).collect();
+    parts.retain(|part| !part.is_empty());
+    parts.sort();
+    parts
+}
+
+#[tokio::test]
+async fn diffs_add_up_to_a_full_load() {
+    for family in Family::ALL {
+        compare_diffs_with_full_loads(family).await;
+    }
+}
+
+async fn compare_diffs_with_full_loads(family: Family) {
+    let host = Host::new().await;
+    let apply = async |script: String| {
+        let applied = host.run(async move { nft::apply(&script).await });
+        applied.await.unwrap();
+    };
+    let (mut ruleset, ranges) = (Ruleset::new(family), Ranges::default());
+    apply(ruleset.reload(&ranges).script).await;
+    let mut runner = TestRunner::deterministic();
+    for round in 0..60 {
+        let batch = prop::collection::vec((1..5u8, any_service(family)), 1..3);
+        for (n, change) in batch.new_tree(&mut runner).unwrap().current() {
+            let frontends = change.map(|(mut spec, endpoints)| {
+                spec["clusterIP"] = json!(address(family, 4, n));
+                let mut service = service("web", spec);
+                let ingress =
+                    json!({ "loadBalancer": { "ingress": [{ "ip": address(family, 1, 9) }] } });
+                service.status = serde_json::from_value(ingress).unwrap();
+                translated(&service, &endpoints).frontends
+            });
+            let key = Key::new("default", &format!("s{n}"));
+            ruleset.set(&key, None, &frontends.unwrap_or_default());
+        }
+        apply(ruleset.diff().script).await;
+        if round % 20 == 19 {
+            // Two more transactions that cancel out, and carry the deferred deletions.
+            let idle = service("idle", json!({ "clusterIP": address(family, 4, 9) }));
+            for frontends in [translated(&idle, &[]).frontends, Default::default()] {
+                ruleset.set(&Key::new("default", "idle"), None, &frontends);
+                apply(ruleset.diff().script).await;
+            }
+            let incremental = content(&host).await;
+            apply(ruleset.reload(&ranges).script).await;
+            assert_eq!(incremental, content(&host).await);
+        }
+    }
+}
+
+#[tokio::test]
+#[ignore = "a measurement: prints the cost of one change among 10 and among 10 000 Services"]
+async fn measure_one_change() {
+    for count in [10, 10_000] {
+        let host = Host::new().await;
+        let mut ruleset = Ruleset::new(Family::V4);
+        super::tests::fill(&mut ruleset, count);
+        let mut scripts = vec![("load", ruleset.reload(&Ranges::default()).script)];
+        for (name, endpoints) in [("new chain", 6), ("shrink", 5), ("new chain", 4)] {
+            super::tests::set_numbered(&mut ruleset, 3, endpoints);
+            scripts.push((name, ruleset.diff().script));
+        }
+        super::tests::set_numbered(&mut ruleset, count, 5);
+        scripts.push(("create", ruleset.diff().script));
+        for (name, script) in scripts {
+            let began = std::time::Instant::now();
+            let applied = host.run(async move { nft::apply(&script).await });
+            applied.await.unwrap();
+            println!("{count} Services, {name}: {:?}", began.elapsed());
+        }
+    }
+}
