@@ -29,6 +29,7 @@ use crate::probes::Prober;
 use crate::resources::cgroups::Cgroups;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};
 use crate::server::{self, Pages};
+use crate::spec::terminated_ids;
 use crate::stats::Stats;
 use crate::volumes::{self, Volumes};
 use crate::{dns, heartbeat, logs, network, proxy};
@@ -140,6 +141,8 @@ async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error 
     let reclaimer = Arc::new(Reclaim {
         workers: workers.clone(),
         images: images.clone(),
+        runtime: runtime.clone(),
+        table: table.clone(),
     });
     let pressure = eviction::start(&ctx, &machine, stats.clone(), table.clone(), reclaimer);
 
@@ -226,15 +229,29 @@ fn with_pod_network(
 struct Reclaim {
     workers: Workers,
     images: Images,
+    runtime: Arc<dyn Runtime>,
+    table: PodTable,
 }
 
 #[async_trait]
 impl Reclaimer for Reclaim {
     async fn evict(&self, uid: &str, message: String, grace: Duration) {
-        self.workers.evict(uid, message, grace).await;
+        self.workers.evict(uid, message, grace, true).await;
+    }
+
+    async fn evict_over_limit(&self, uid: &str, message: String, grace: Duration) {
+        self.workers.evict(uid, message, grace, false).await;
     }
 
     async fn reclaim_disk(&self) {
+        // Their exits are on record, and their logs stay.
+        for entry in self.table.list() {
+            for id in terminated_ids(&entry.pod) {
+                if let Err(error) = self.runtime.remove_container(id).await {
+                    tracing::warn!(id, %error, "cannot remove a dead container");
+                }
+            }
+        }
         self.images.remove_unused().await;
     }
 }

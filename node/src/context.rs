@@ -42,7 +42,8 @@ impl Context {
         name: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) {
-        let stop = self.tasks.token();
+        // Boxed, since the wrappers around it would each copy a large future on the stack.
+        let (stop, task) = (self.tasks.token(), Box::pin(task));
         self.tasks.core(name, stop.run_until_cancelled_owned(task));
     }
 }

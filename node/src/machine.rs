@@ -7,12 +7,13 @@ use api::values::quantity::Quantity;
 
 use crate::config::Config;
 use crate::context::Amounts;
+use crate::files::if_exists;
 use crate::resources::amounts::{
     CPU, EPHEMERAL_STORAGE, HUGEPAGES, MEMORY, PODS, amount, amount_of, quantity,
 };
 use crate::resources::cgroups::Hierarchy;
 use crate::resources::kernel_files::{
-    at, field, if_exists, read, read_number, required_field, subdirectories,
+    at, field, read, read_number, required_field, subdirectories,
 };
 use crate::resources::thresholds::{self, Signal, Thresholds};
 

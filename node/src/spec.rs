@@ -2,7 +2,7 @@
 
 use std::sync::LazyLock;
 
-use k8s_openapi::api::core::v1::{Container, ObjectReference, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{Container, ContainerStatus, ObjectReference, Pod, PodSpec};
 
 /// Accessors that hide the optional fields of k8s-openapi.
 pub(crate) trait PodExt {
@@ -61,4 +61,32 @@ impl PodExt for Pod {
 /// Whether an init container keeps running beside the regular ones.
 pub(crate) fn is_sidecar(init_container: &Container) -> bool {
     init_container.restart_policy.as_deref() == Some("Always")
+}
+
+/// The statuses of all containers, each with its kind as metrics name it.
+pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &ContainerStatus)> {
+    let lists = pod.status.iter().flat_map(|status| {
+        [
+            ("container", &status.container_statuses),
+            ("init_container", &status.init_container_statuses),
+            ("ephemeral_container", &status.ephemeral_container_statuses),
+        ]
+    });
+    lists.flat_map(|(kind, list)| list.iter().flatten().map(move |status| (kind, status)))
+}
+
+/// The runtime's IDs of the runs that a status shows as terminated.
+pub(crate) fn terminated_ids(pod: &Pod) -> impl Iterator<Item = &str> {
+    let states =
+        statuses(pod).flat_map(|(_, status)| status.state.iter().chain(&status.last_state));
+    states.filter_map(|state| {
+        Some(runtime_id(
+            state.terminated.as_ref()?.container_id.as_ref()?,
+        ))
+    })
+}
+
+/// A status's container ID without the runtime's scheme.
+pub(crate) fn runtime_id(id: &str) -> &str {
+    id.split_once("://").map_or(id, |(_, id)| id)
 }

@@ -65,7 +65,9 @@ impl Jobs {
             let job = job(retry.map_or(0, |retry| retry.failures), cancel.clone());
             self.running
                 .insert(action.clone(), Some(cancel.drop_guard()));
-            let task = ctx.tasks.spawn("pod action", job.run(action.clone()));
+            let task = ctx
+                .tasks
+                .spawn("pod action", job.run(action.clone()).boxed());
             let action = action.clone();
             self.results.push(
                 task.map(|outcome| (action, outcome.unwrap_or(Outcome::Failed)))

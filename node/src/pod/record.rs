@@ -16,7 +16,7 @@ use super::resize::{Allocation, PendingResize};
 use super::roles::{Member, OnExit};
 use crate::conditions::is_terminal;
 use crate::pod_table::PodEntry;
-use crate::spec::PodExt;
+use crate::spec::{PodExt, runtime_id, statuses};
 
 const MIN_START_RETRY: Duration = Duration::from_millis(500);
 const MAX_START_RETRY: Duration = Duration::from_secs(10);
@@ -140,13 +140,8 @@ impl Record {
     /// restart counts never fall and finished containers do not run again.
     pub(super) fn new(pod: Arc<Pod>, boot_id: &str, now: Timestamp) -> Self {
         let status = pod.status.clone().unwrap_or_default();
-        let lists = [
-            &status.init_container_statuses,
-            &status.container_statuses,
-            &status.ephemeral_container_statuses,
-        ];
-        let containers = lists.into_iter().flatten().flatten();
-        let containers = containers.map(|one| (one.name.clone(), History::reported(one, now)));
+        let containers =
+            statuses(&pod).map(|(_, one)| (one.name.clone(), History::reported(one, now)));
         let pod_ips = status.pod_ips.iter().flatten();
         Self {
             boot_id: boot_id.into(),
@@ -223,7 +218,7 @@ impl History {
     fn reported(status: &ContainerStatus, now: Timestamp) -> Self {
         let attempt = u32::try_from(status.restart_count).unwrap_or(0);
         let base = Run {
-            id: runtime_id(status.container_id.as_deref()),
+            id: runtime_id(status.container_id.as_deref().unwrap_or_default()).into(),
             attempt,
             image: status.image.clone(),
             image_id: status.image_id.clone(),
@@ -233,7 +228,7 @@ impl History {
             ..Run::default()
         };
         let ended = |state: &ContainerStateTerminated, attempt| Run {
-            id: runtime_id(state.container_id.as_deref()),
+            id: runtime_id(state.container_id.as_deref().unwrap_or_default()).into(),
             attempt,
             started_at: state.started_at.as_ref().map(|time| time.0),
             exit: Some(Exit {
@@ -325,12 +320,6 @@ mod shared {
     pub(super) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<Pod>, D::Error> {
         Pod::deserialize(from).map(Arc::new)
     }
-}
-
-/// A container ID without the runtime's scheme.
-fn runtime_id(id: Option<&str>) -> String {
-    let id = id.and_then(|id| id.split_once("://"));
-    id.map(|(_, id)| id.to_string()).unwrap_or_default()
 }
 
 pub(super) fn phase(pod: &Pod) -> &str {

@@ -22,11 +22,17 @@ pub(super) struct Handle {
 
 impl Workers {
     /// Stops a pod and fails it. Returns once it has stopped.
-    pub(crate) async fn evict(&self, uid: &str, message: String, grace: Duration) {
+    pub(crate) async fn evict(
+        &self,
+        uid: &str,
+        message: String,
+        grace: Duration,
+        is_disruption: bool,
+    ) {
         let failure = Failure {
             reason: "Evicted".into(),
             message,
-            is_disruption: true,
+            is_disruption,
         };
         self.stop(uid, grace, failure).await;
     }

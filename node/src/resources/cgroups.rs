@@ -23,9 +23,9 @@ pub(crate) use hierarchy::Hierarchy;
 use names::Name;
 
 use super::amounts::{MEMORY, Qos, all_containers, qos_class};
-use super::kernel_files::if_exists;
 use super::values::{Limits, MIN_SHARES, container_limits};
 use crate::context::Context;
+use crate::files::if_exists;
 use crate::machine::Machine;
 use crate::runtime::CgroupDriver;
 

@@ -4,6 +4,8 @@ use std::fmt::Display;
 use std::path::Path;
 use std::{fs, io};
 
+use crate::files::if_exists;
+
 /// Adds the path to an error and keeps its kind.
 pub(crate) fn at(path: &Path) -> impl Fn(io::Error) -> io::Error {
     move |error| io::Error::new(error.kind(), format!("{}: {error}", path.display()))
@@ -15,14 +17,6 @@ pub(crate) fn read(path: impl AsRef<Path>) -> io::Result<String> {
 
 pub(crate) fn write(path: impl AsRef<Path>, value: impl Display) -> io::Result<()> {
     fs::write(&path, value.to_string()).map_err(at(path.as_ref()))
-}
-
-/// `None` if the file does not exist; every other error stays one.
-pub(crate) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
-    match result {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
-        other => other.map(Some),
-    }
 }
 
 /// A file that holds one number.

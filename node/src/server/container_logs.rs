@@ -16,6 +16,7 @@ use super::route::{Query, Target};
 use super::{Server, pods};
 use crate::logs::{self, Follow, Options, Reader, Stream};
 use crate::runtime::{RuntimeError, cri};
+use crate::spec::{runtime_id, statuses};
 
 /// Short, because logs are most needed while the runtime hangs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -63,7 +64,7 @@ async fn runtime_status(
     server: &Server,
     id: &str,
 ) -> std::result::Result<cri::ContainerStatus, RuntimeError> {
-    let id = id.split_once("://").map_or(id, |(_, id)| id);
+    let id = runtime_id(id);
     let response = timeout(STATUS_TIMEOUT, server.runtime.container_status(id, false)).await;
     let expired = |_| RuntimeError::new(tonic::Code::DeadlineExceeded, "no response");
     Ok(response.map_err(expired)??.status.unwrap_or_default())
@@ -75,7 +76,7 @@ async fn is_running(server: Arc<Server>, id: String) -> bool {
         Ok(status) => status.state() == cri::ContainerState::ContainerRunning,
         Err(error) if error.is_not_found() => false,
         Err(_) => server.pods.list().iter().any(|entry| {
-            pods::statuses(&entry.pod).any(|(_, status)| {
+            statuses(&entry.pod).any(|(_, status)| {
                 let is_running = |state: &ContainerState| state.running.is_some();
                 status.container_id.as_ref() == Some(&id)
                     && status.state.as_ref().is_some_and(is_running)
@@ -134,7 +135,7 @@ struct Run {
 /// The latest run, or the one in `lastState`. Errors are the kubelet's messages.
 fn select_run(pod: &Pod, container: &str, previous: bool) -> std::result::Result<Run, String> {
     let subject = format!("container {container:?} in pod {:?}", pod.name());
-    let mut statuses = pods::statuses(pod).map(|(_, status)| status);
+    let mut statuses = statuses(pod).map(|(_, status)| status);
     let status = statuses.find(|status| status.name == container);
     let status = status.ok_or_else(|| format!("{subject} is not available"))?;
     let state = status.state.clone().unwrap_or_default();

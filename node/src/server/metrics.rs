@@ -9,8 +9,9 @@ use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use seams::lock;
 use tokio::time::timeout;
 
-use super::{Server, pods};
+use super::Server;
 use crate::runtime::cri::{self, ContainerState};
+use crate::spec::statuses;
 
 /// Below Prometheus's default scrape timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,7 +40,7 @@ fn new_terminations(old: &Pod, new: &Pod) -> Vec<String> {
 
 /// The terminated runs in a status, by container ID.
 fn terminations(pod: &Pod) -> BTreeMap<&str, (&str, &ContainerStateTerminated)> {
-    let runs = pods::statuses(pod).flat_map(|(kind, status)| {
+    let runs = statuses(pod).flat_map(|(kind, status)| {
         let states = status.state.iter().chain(&status.last_state);
         let terminated = states.filter_map(|state| state.terminated.as_ref());
         terminated.filter_map(move |run| Some((run.container_id.as_deref()?, (kind, run))))

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use client::View;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, Pod};
+use k8s_openapi::api::core::v1::{Container, Pod};
 use serde::Serialize;
 
 use super::Server;
@@ -101,16 +101,4 @@ pub(super) fn has_tty(pod: &Pod, container: &str) -> Option<bool> {
         .map(|one| (&one.name, one.tty))
         .chain(ephemeral.map(|one| (&one.name, one.tty)))
         .find_map(|(name, tty)| (name == container).then_some(tty == Some(true)))
-}
-
-/// The statuses of all containers, each with its kind as metrics name it.
-pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &ContainerStatus)> {
-    let lists = pod.status.iter().flat_map(|status| {
-        [
-            ("container", &status.container_statuses),
-            ("init_container", &status.init_container_statuses),
-            ("ephemeral_container", &status.ephemeral_container_statuses),
-        ]
-    });
-    lists.flat_map(|(kind, list)| list.iter().flatten().map(move |status| (kind, status)))
 }

@@ -189,7 +189,7 @@ pub(super) fn statuses(pod: &Pod) -> impl Iterator<Item = &ContainerStatus> {
 
 /// The runtime's ID of a container, without the scheme.
 pub(super) fn container_id(status: &ContainerStatus) -> Option<&str> {
-    Some(status.container_id.as_ref()?.split_once("://")?.1)
+    status.container_id.as_deref().map(crate::spec::runtime_id)
 }
 
 /// The memory cgroup in the text of `/proc/PID/cgroup`, unless it is the root.

@@ -162,7 +162,7 @@ async fn eviction_fails_a_pod_as_a_disruption() {
     world.ready("p").await;
     world
         .workers
-        .evict(&uid, "low on memory".into(), Duration::ZERO)
+        .evict(&uid, "low on memory".into(), Duration::ZERO, true)
         .await;
     assert_eq!(world.count("stop sandbox"), 1);
     let status = world.phase("p", "Failed").await;

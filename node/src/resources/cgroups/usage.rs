@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::Hierarchy;
 use super::hierarchy::read_limit;
-use crate::resources::kernel_files::{field, if_exists, read, read_number, required_field};
+use crate::files::if_exists;
+use crate::resources::kernel_files::{field, read, read_number, required_field};
 
 /// Cumulative CPU use; times are in nanoseconds.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
