@@ -170,6 +170,7 @@ async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error 
         environment: Environment::new(&ctx, objects.clone(), volumes.clone(), allocatable.clone()),
         runtime_classes: RuntimeClasses::new(&ctx),
         user_namespaces: UserNamespaces::new(&ctx),
+        capabilities: capabilities.clone(),
         health: monitor.health,
         cluster_dns: dns::cluster_dns(&ctx),
         cgroups,

@@ -4,6 +4,9 @@ use std::sync::LazyLock;
 
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ObjectReference, Pod, PodSpec};
 
+/// Has the value `file` on static pods.
+pub(crate) const SOURCE_ANNOTATION: &str = "kubernetes.io/config.source";
+
 /// Accessors that hide the optional fields of k8s-openapi.
 pub(crate) trait PodExt {
     fn pod_spec(&self) -> &PodSpec;
@@ -56,6 +59,13 @@ impl PodExt for Pod {
             ..self.reference()
         }
     }
+}
+
+/// Whether a pod comes from a manifest. The annotation alone does not tell, since users can set it.
+pub(crate) fn is_static(pod: &Pod) -> bool {
+    let annotations = pod.metadata.annotations.as_ref();
+    let source = annotations.and_then(|all| all.get(SOURCE_ANNOTATION));
+    source.is_some_and(|source| source == "file") && pod.metadata.resource_version.is_none()
 }
 
 /// Whether an init container keeps running beside the regular ones.

@@ -19,13 +19,14 @@ use crate::heartbeat::Health;
 use crate::images::{ImageRequest, Images};
 use crate::machine::Machine;
 use crate::objects::Objects;
+use crate::pod::admit::check_handler;
 use crate::pod::config::{ContainerInputs, SandboxInputs, container_config, sandbox_config};
 use crate::pod::runtime_class::RuntimeClasses;
 use crate::pod::user_namespaces::UserNamespaces;
 use crate::pod::{Host, HostError, NewContainer};
 use crate::resources::cgroups::Cgroups;
 use crate::resources::values::{container_resources, sandbox_resources};
-use crate::runtime::cri;
+use crate::runtime::{Capabilities, cri};
 use crate::spec::PodExt;
 use crate::volumes::{Volumes, image_volumes};
 use crate::{files, identity, logs};
@@ -40,6 +41,7 @@ const CONFIG_ERROR: &str = "CreateContainerConfigError";
 pub(super) struct MachineHost {
     pub(super) ctx: Context,
     pub(super) machine: Machine,
+    pub(super) capabilities: Arc<Capabilities>,
     pub(super) cgroups: Cgroups,
     pub(super) objects: Objects,
     pub(super) volumes: Volumes,
@@ -245,6 +247,13 @@ impl Host for MachineHost {
         attempt: u32,
     ) -> Result<cri::RunPodSandboxRequest, HostError> {
         let config = &self.ctx.config;
+        let runtime_handler = self
+            .runtime_classes
+            .handler(pod)
+            .await
+            .map_err(config_error)?;
+        check_handler(pod, &self.capabilities, &runtime_handler)
+            .map_err(|rejection| config_error(rejection.message))?;
         let cluster_dns = self.cluster_dns.borrow().clone();
         let (overhead, resources) = sandbox_resources(pod);
         let inputs = SandboxInputs {
@@ -266,23 +275,27 @@ impl Host for MachineHost {
         };
         Ok(cri::RunPodSandboxRequest {
             config: Some(sandbox_config(pod, inputs).map_err(config_error)?),
-            runtime_handler: self
-                .runtime_classes
-                .handler(pod)
-                .await
-                .map_err(config_error)?,
+            runtime_handler,
         })
     }
 
     async fn container(&self, new: NewContainer<'_>) -> Result<cri::ContainerConfig, HostError> {
-        let image = self.pull(&new).await?;
-        self.configure(&new, &image).await.inspect_err(|error| {
+        let report = |text: &str| {
             let subject = new.pod.container_reference(&new.container.name);
-            let message = format!("Error: {}", error.message);
-            self.ctx
-                .recorder
-                .event(&subject, EventType::Warning, "Failed", message);
-        })
+            self.ctx.recorder.event(
+                &subject,
+                EventType::Warning,
+                "Failed",
+                format!("Error: {text}"),
+            );
+        };
+        let image = self
+            .pull(&new)
+            .await
+            .inspect_err(|error| report(error.reason))?;
+        self.configure(&new, &image)
+            .await
+            .inspect_err(|error| report(&error.message))
     }
 
     fn resources(&self, pod: &Pod, container: &Container) -> cri::LinuxContainerResources {

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 
 use super::EnvError;
 use crate::context::Context;
-use crate::pod::static_pods::is_static;
 use crate::run_state::{self, Source};
 use crate::spec::PodExt;
+use crate::spec::is_static;
 
 /// The least time between two writes of the saved copy, which holds all Services.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);

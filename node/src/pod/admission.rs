@@ -18,6 +18,7 @@ use crate::eviction::Pressure;
 use crate::pod_table::{PodEntry, PodTable};
 use crate::resources::amounts::amounts;
 use crate::runtime::Capabilities;
+use crate::spec::is_static;
 
 const NODE_READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -122,6 +123,6 @@ impl Admission {
         let is_bound = stored.is_some_and(|stored| {
             stored.uid() == pod.uid() && super::record::terminal_phase(&stored).is_none()
         });
-        is_bound || super::static_pods::is_static(pod) || !self.api_pods.is_synced()
+        is_bound || is_static(pod) || !self.api_pods.is_synced()
     }
 }

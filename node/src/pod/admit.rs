@@ -14,11 +14,11 @@ use std::sync::Arc;
 use client::View;
 use k8s_openapi::api::core::v1::{Node, Pod};
 
-use super::static_pods::is_static;
 use crate::config::Config;
 use crate::context::Amounts;
 use crate::resources::amounts::{CPU, MEMORY, is_critical};
 use crate::runtime::Capabilities;
+use crate::spec::is_static;
 
 pub(crate) use features::{check_handler, unsupported};
 

@@ -18,11 +18,11 @@ use super::admit::{self, Rejection};
 use super::lifecycle::Transition;
 use super::record::{Failure, Record, phase, seconds};
 use super::signals::{Signals, Source};
-use super::static_pods::{StaticPod, is_mirror, is_static};
+use super::static_pods::{StaticPod, is_mirror};
 use super::worker::Worker;
 use super::workers::{Handle, Workers};
 use super::{Services, record_file, relist};
-use crate::spec::PodExt;
+use crate::spec::{PodExt, is_static};
 
 /// The interval of the search for directories and cgroups without a pod.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(60);

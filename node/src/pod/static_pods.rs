@@ -15,8 +15,8 @@ use k8s_openapi::api::core::v1::{Node, Pod};
 use tokio::sync::watch;
 
 use crate::context::Context;
+use crate::spec::SOURCE_ANNOTATION;
 
-const SOURCE_ANNOTATION: &str = "kubernetes.io/config.source";
 const HASH_ANNOTATION: &str = "kubernetes.io/config.hash";
 const SEEN_ANNOTATION: &str = "kubernetes.io/config.seen";
 const MIRROR_ANNOTATION: &str = "kubernetes.io/config.mirror";
@@ -53,11 +53,6 @@ pub(crate) fn start(
 
 pub(crate) fn is_mirror(pod: &Pod) -> bool {
     annotation(pod, MIRROR_ANNOTATION).is_some()
-}
-
-/// Whether a pod comes from a manifest. The annotations alone do not tell, since users can set them.
-pub(crate) fn is_static(pod: &Pod) -> bool {
-    annotation(pod, SOURCE_ANNOTATION) == Some("file") && pod.metadata.resource_version.is_none()
 }
 
 fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {

@@ -23,7 +23,7 @@ use super::writer::{self, Report};
 use super::{Services, record_file};
 use crate::pod_table::PodEntry;
 use crate::server::count_terminations;
-use crate::spec::PodExt;
+use crate::spec::{PodExt, is_static};
 
 /// A hung runtime must not hold up probe verdicts for longer.
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -155,7 +155,7 @@ impl Worker {
             self.take_spec(pod);
         }
         let (grace, is_stale) = (grace_period(&self.record), self.is_stale);
-        let is_static = super::static_pods::is_static(&self.record.pod);
+        let is_static = is_static(&self.record.pod);
         self.change(|next| {
             match &mail.source {
                 Source::Unknown => {}

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::context::Amounts;
-use crate::spec::{PodExt, is_sidecar};
+use crate::spec::{PodExt, is_sidecar, is_static};
 
 pub(crate) const CPU: &str = "cpu";
 pub(crate) const MEMORY: &str = "memory";
@@ -181,12 +181,9 @@ fn computed_qos_class(pod: &Pod) -> Qos {
     }
 }
 
-/// Whether a pod is exempt from eviction: static pods, their mirrors, and system priorities.
+/// Whether a pod is exempt from eviction: static pods and system priorities.
 pub(crate) fn is_critical(pod: &Pod) -> bool {
-    let annotation = |key| pod.metadata.annotations.as_ref()?.get(key);
-    annotation("kubernetes.io/config.source").is_some_and(|source| source != "api")
-        || annotation("kubernetes.io/config.mirror").is_some()
-        || pod.pod_spec().priority >= Some(CRITICAL_PRIORITY)
+    is_static(pod) || pod.pod_spec().priority >= Some(CRITICAL_PRIORITY)
 }
 
 #[cfg(test)]

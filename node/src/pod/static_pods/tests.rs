@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::spec::PodExt;
+use crate::spec::is_static;
 use crate::test_node::TestNode;
 
 pub(super) fn manifest(name: &str, image: &str) -> String {
