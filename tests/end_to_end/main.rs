@@ -2,6 +2,7 @@
 //!
 //! - [`support`]: clusters, members, etcdctl; everything ends with the test that started it.
 //! - [`command_line`]: what the binary does alone.
+//! - [`manual`]: the commands in the README and `docs/`.
 //! - [`needs_etcdctl`]: everything that is looked at through etcdctl; counted as skipped where it is
 //!   missing (`deploy/skips.sh`).
 //! - [`needs_kubectl`]: whole masters, looked at through an unmodified kubectl; likewise.
@@ -14,6 +15,7 @@
 )]
 
 mod command_line;
+mod manual;
 mod needs_containerd;
 mod needs_etcdctl;
 mod needs_kube_apiserver;

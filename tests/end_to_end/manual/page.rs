@@ -1,0 +1,144 @@
+//! Turns a Markdown page into the steps that test it. CONTRIBUTING.md describes the directives.
+
+/// Languages of fenced blocks that hold data. Any other but `sh` is an error, so that no block of
+/// commands escapes the test by its label.
+const DATA: [&str; 4] = ["json", "text", "toml", "yaml"];
+
+/// The condition under which `trireme dev` has started.
+const READY: &str = r#"grep -qx ready "$OUTPUT""#;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Runs a command that must succeed.
+    Run(String),
+    /// Repeats a command until it succeeds.
+    Until(String),
+    /// Starts a command in the background and waits for the condition.
+    Start { command: String, until: String },
+    /// Sends SIGTERM to the command that was started last, which must exit with 0.
+    Stop,
+    /// As the first step: the page continues the session of another, whose cluster it shares.
+    After(String),
+}
+
+/// How the commands of the next block are run.
+#[derive(Default)]
+enum Mode {
+    #[default]
+    Run,
+    Skip,
+    Foreground(String),
+}
+
+/// The steps of a page, in order; or what is wrong with its markup.
+pub(super) fn steps(page: &str) -> Result<Vec<Step>, String> {
+    let (mut steps, mut mode) = (Vec::new(), Mode::default());
+    let mut lines = page.lines();
+    while let Some(line) = lines.next() {
+        let text = line.trim();
+        if let Some(comment) = text.strip_prefix("<!-- test:") {
+            let directive = comment.strip_suffix("-->");
+            let directive = directive.ok_or(format!("a directive must be one line: {text}"))?;
+            follow(directive.trim(), &mut steps, &mut mode)?;
+        } else if let Some(language) = text.strip_prefix("```") {
+            let indent = &line[..line.len() - line.trim_start().len()];
+            let block = lines.by_ref().take_while(|line| line.trim() != "```");
+            let block: Vec<&str> = block
+                .map(|line| line.strip_prefix(indent).unwrap_or(line))
+                .collect();
+            if language == "sh" {
+                let mode = std::mem::take(&mut mode);
+                steps.extend(commands(&block).into_iter().flat_map(|one| mode.of(one)));
+            } else if !DATA.contains(&language) {
+                return Err(format!(
+                    "label the block ```sh or one of {DATA:?}: {block:?}"
+                ));
+            }
+        }
+    }
+    Ok(steps)
+}
+
+fn follow(directive: &str, steps: &mut Vec<Step>, mode: &mut Mode) -> Result<(), String> {
+    match directive.split_once(' ').unwrap_or((directive, "")) {
+        ("skip,", _reason) if directive != "skip," => *mode = Mode::Skip,
+        ("foreground", "") => *mode = Mode::Foreground(READY.into()),
+        ("foreground,", rest) if rest.starts_with("until ") => {
+            *mode = Mode::Foreground(rest["until ".len()..].into());
+        }
+        ("serve", command) => steps.push(Step::Start {
+            command: command.into(),
+            until: READY.into(),
+        }),
+        ("after", page) if steps.is_empty() => steps.push(Step::After(page.into())),
+        ("stop", "") => steps.push(Step::Stop),
+        ("run", command) => steps.push(Step::Run(command.into())),
+        ("until", command) => steps.push(Step::Until(command.into())),
+        _ => return Err(format!("unknown directive: {directive}")),
+    }
+    Ok(())
+}
+
+impl Mode {
+    fn of(&self, command: String) -> Vec<Step> {
+        match self {
+            Mode::Run => vec![Step::Run(command)],
+            Mode::Foreground(until) => {
+                let until = until.clone();
+                vec![Step::Start { command, until }, Step::Stop]
+            }
+            // The parser rejects unknown subcommands and flags before it reaches `--help`, and
+            // nothing is executed.
+            Mode::Skip if command.starts_with("trireme ") => {
+                let code = command.split(['#', '|', '&', ';', '<', '>']).next();
+                let code = code.unwrap_or_default().trim_end();
+                vec![Step::Run(format!("{code} --help >/dev/null"))]
+            }
+            Mode::Skip => Vec::new(),
+        }
+    }
+}
+
+/// One command per line, except for continuation lines and here-documents that end with `EOF`.
+fn commands(block: &[&str]) -> Vec<String> {
+    let (mut commands, mut lines) = (Vec::new(), block.iter());
+    while let Some(first) = lines.next() {
+        let mut command = first.to_string();
+        let has_document = first.contains("<<") && first.contains("EOF");
+        while command.ends_with('\\') || (has_document && !command.ends_with("\nEOF")) {
+            let Some(line) = lines.next() else { break };
+            command = format!("{command}\n{line}");
+        }
+        if !command.is_empty() && !command.starts_with('#') {
+            commands.push(command);
+        }
+    }
+    commands
+}
+
+#[test]
+fn unmarked_blocks_are_run() {
+    let page = "- item\n  ```sh\n  a \\\n    b\n  c <<EOF\n  d\n  EOF\n  ```\n```yaml\ne: f\n```";
+    let expected = ["a \\\n  b", "c <<EOF\nd\nEOF"].map(|command| Step::Run(command.into()));
+    assert_eq!(steps(page).unwrap(), expected);
+}
+
+#[test]
+fn a_skip_covers_one_block_and_still_checks_flags() {
+    let page = "<!-- test: skip, why -->\n```sh\nmake\ntrireme init && reboot  # first\n```\n```sh\nb\n```";
+    let expected = ["trireme init --help >/dev/null", "b"].map(|command| Step::Run(command.into()));
+    assert_eq!(steps(page).unwrap(), expected);
+}
+
+#[test]
+fn markup_that_would_hide_commands_is_rejected() {
+    for page in [
+        "```bash\na\n```",
+        "```\na\n```",
+        "<!-- test: skip -->",
+        "<!-- test: skip, -->",
+        "<!-- test: skip, for\na reason -->",
+    ] {
+        assert!(steps(page).is_err(), "{page}");
+    }
+}

@@ -1,0 +1,55 @@
+# The functions that a page's steps call (see manual.rs, which appends the steps). The shell is the
+# first process of new network, PID and mount namespaces, so nothing outlives it.
+set -euo pipefail
+
+started=()
+
+run() { # COMMAND
+    echo "[$SECONDS s] \$ $1"
+    eval "$1"
+}
+
+poll() { # COMMAND
+    echo "[$SECONDS s] until $1"
+    local deadline=$((SECONDS + BOUND))
+    until eval "$1" >"$HOME/poll.log" 2>&1; do
+        if ((SECONDS >= deadline)); then
+            cat "$HOME/poll.log"
+            return 1
+        fi
+        sleep 0.1
+    done
+}
+
+start() { # COMMAND CONDITION
+    echo "[$SECONDS s] \$ $1 &"
+    OUTPUT=$(mktemp "$HOME/started-XXXX.log")
+    eval "exec $1" >"$OUTPUT" 2>&1 &
+    started+=($!)
+    poll "! kill -0 $! || { $2; }"
+    kill -0 $!
+}
+
+stop() {
+    local pid=${started[-1]}
+    unset 'started[-1]'
+    echo "[$SECONDS s] stop"
+    kill -TERM "$pid"
+    wait "$pid"
+}
+
+# After a failure too: real nodes leave cgroups behind unless they are stopped.
+finish() {
+    local status=$?
+    while ((${#started[@]})); do stop || status=1; done
+    ((status == 0)) || tail -n 30 "$HOME"/started-*.log
+    exit "$status"
+}
+trap finish EXIT
+
+ip link set lo up
+
+# A block for a real machine that was not marked as skipped must fail, not configure this one.
+mount --rbind /etc /etc
+mount -o remount,bind,ro /etc
+[ ! -d /run/systemd ] || mount -t tmpfs tmpfs /run/systemd
