@@ -5,6 +5,7 @@
 //!   probes and hooks.
 //! - `volumes`: pod volumes; `objects`: the ConfigMaps and Secrets of pods; `environment`,
 //!   `downward` and `identity`: a container's variables, hostname and resolver.
+//! - `local_path`: the directories of provisioned volumes.
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
@@ -36,6 +37,7 @@ mod heartbeat;
 pub mod hollow;
 mod identity;
 mod images;
+mod local_path;
 mod logs;
 mod machine;
 mod network;
