@@ -459,7 +459,11 @@ cluster-signing-key-file: /etc/trireme/pki/api-ca.key
     fn node_settings(added: &str) -> String {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("server.yaml");
-        std::fs::write(&path, format!("{OLD_MASTER}{added}")).unwrap();
+        let text = OLD_MASTER.replace("/etc/trireme/pki", dir.path().to_str().unwrap());
+        std::fs::write(&path, text + added).unwrap();
+        for name in "ca.crt store.crt store.key peer-ca.crt peer.crt peer.key".split(' ') {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
         let sources = Sources {
             file: Some(path),
             ..Sources::default()
