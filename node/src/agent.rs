@@ -32,7 +32,7 @@ use crate::server::{self, Pages};
 use crate::spec::terminated_ids;
 use crate::stats::Stats;
 use crate::volumes::{self, Volumes};
-use crate::{dns, heartbeat, logs, network, proxy};
+use crate::{dns, heartbeat, local_path, logs, network, proxy};
 use machine_host::MachineHost;
 
 /// Tells the API server that NetworkPolicies are not enforced on this node.
@@ -82,6 +82,7 @@ pub async fn start(
     network::start(&ctx);
     proxy::start(&ctx);
     dns::start(&ctx);
+    local_path::start(&ctx, heartbeat::own_node(&ctx));
 
     let (parts, tasks) = (start_pods(ctx.clone(), machine), tasks.clone());
     ctx.spawn("node start", async move {

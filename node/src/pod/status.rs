@@ -444,7 +444,11 @@ fn waiting(
         return Some(state("CrashLoopBackOff", Some(message)));
     }
     let restarting = || state(RESTARTING_ALL, Some(RESTARTING_ALL_MESSAGE.into()));
-    error.or_else(|| (exit.reason == RESTARTING_ALL).then(restarting))
+    // The API rejects a step from terminated to running that the restart policy does not explain.
+    let is_replaced = run.must_restart && run.kill_deadline.is_some();
+    error
+        .or_else(|| (exit.reason == RESTARTING_ALL).then(restarting))
+        .or_else(|| is_replaced.then(|| state("ContainerCreating", None)))
 }
 
 fn terminated(

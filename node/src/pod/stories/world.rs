@@ -135,7 +135,9 @@ impl World {
     pub(super) async fn start() -> Self {
         let server = Server::start().await;
         server.namespace("web").await;
-        let node = json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "n" } });
+        let node = json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "n" },
+            "status": { "allocatable": { "cpu": "2", "memory": "1Gi", "pods": "10" } },
+        });
         server.create("/api/v1/nodes", &node.to_string()).await.ok();
         let admin = transport(server.service(User::new("admin", &[MASTERS])));
         let mut world = Self {
