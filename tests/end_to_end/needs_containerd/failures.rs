@@ -38,6 +38,7 @@ fn pods_survive_agents_runtimes_and_masters() {
         client["spec"]["dnsConfig"] = json!({ "options": [{ "name": "attempts", "value": "5" }] });
         run_pod(kubectl, &client);
         let initial = state(kubectl);
+        assert_eq!(initial.matches("containerd://").count(), 3, "{initial}");
         let check = |step: &str| {
             load.check(step);
             wait_until_agents_work(kubectl);

@@ -59,6 +59,8 @@ fn a_joined_machine_runs_pods() {
         // A second agent cannot have the port, and must not pretend to run.
         let error = failure(&on_node(&lender, &start).output().unwrap());
         assert!(error.contains("10250"), "{error}");
+        // While `nsenter` is still there to reap the agent: a zombie would keep the holder from exiting.
+        drop(lender);
 
         // The test's own machine has no runtime.
         system("mount", &["-t", "tmpfs", "tmpfs", "/run"]);

@@ -61,14 +61,15 @@ fn respond(query: &[u8]) -> Vec<u8> {
     response
 }
 
-/// Serves a cluster's demo image under every name, over TLS and with basic authentication, and makes
-/// the cluster's nodes trust the certificate.
+/// Serves a variant of a cluster's demo image under every name, over TLS and with basic
+/// authentication, and makes the cluster's nodes trust the certificate.
 pub(super) fn serve_registry(cluster: &Path) {
     let image = cluster.join("served-image");
     fs::create_dir(&image).unwrap();
     let archive = cluster.join("images/demo.tar");
     let [from, to] = [&archive, &image].map(|path| path.to_str().unwrap());
     system("tar", &["-xf", from, "-C", to]);
+    let manifest = derive_image(&image);
 
     let issued = rcgen::generate_simple_self_signed([REGISTRY.into()]).unwrap();
     let hosts = cluster.join("registries").join(REGISTRY);
@@ -82,6 +83,7 @@ pub(super) fn serve_registry(cluster: &Path) {
     let registry = Arc::new(Registry {
         tls: Arc::new(tls.unwrap()),
         image,
+        manifest,
     });
     let listener = TcpListener::bind((SERVERS, 443)).unwrap();
     thread::spawn(move || {
@@ -92,10 +94,38 @@ pub(super) fn serve_registry(cluster: &Path) {
     });
 }
 
+/// Adds a copy of the image in an OCI layout, with another ID, and returns its manifest's descriptor.
+/// Once a node has pulled an ID with credentials, it requires them for that ID under every name.
+fn derive_image(layout: &Path) -> Value {
+    let read = |path| serde_json::from_slice::<Value>(&fs::read(path).unwrap()).unwrap();
+    let path = |descriptor: &Value| blob(layout, descriptor["digest"].as_str().unwrap());
+    let store = |descriptor: &mut Value, contents: &Value| {
+        let (file, text) = (layout.join("new"), contents.to_string());
+        fs::write(&file, &text).unwrap();
+        let hash = system("sha256sum", &[file.to_str().unwrap()]);
+        descriptor["digest"] = format!("sha256:{}", &hash[..64]).into();
+        descriptor["size"] = text.len().into();
+        fs::rename(file, path(descriptor)).unwrap();
+    };
+    let mut descriptor = read(layout.join("index.json"))["manifests"][0].take();
+    let mut manifest = read(path(&descriptor));
+    let mut config = read(path(&manifest["config"]));
+    config["author"] = USER.into();
+    store(&mut manifest["config"], &config);
+    store(&mut descriptor, &manifest);
+    descriptor
+}
+
+fn blob(layout: &Path, digest: &str) -> PathBuf {
+    layout.join("blobs").join(digest.replace(':', "/"))
+}
+
 struct Registry {
     tls: Arc<ServerConfig>,
     /// An OCI layout.
     image: PathBuf,
+    /// The descriptor of the served manifest.
+    manifest: Value,
 }
 
 impl Registry {
@@ -126,13 +156,12 @@ impl Registry {
 
     /// The status with its headers, and the manifest or blob that a path names.
     fn content(&self, path: &str) -> io::Result<(String, Vec<u8>)> {
-        let index: Value = serde_json::from_slice(&fs::read(self.image.join("index.json"))?)?;
-        let manifest = |field: &str| index["manifests"][0][field].as_str().unwrap();
+        let manifest = |field: &str| self.manifest[field].as_str().unwrap();
         let (kind, digest) = match path.split_once("/blobs/") {
             Some((_, rest)) => ("application/octet-stream", rest.split('?').next().unwrap()),
             None => (manifest("mediaType"), manifest("digest")),
         };
-        let body = fs::read(self.image.join("blobs").join(digest.replace(':', "/")))?;
+        let body = fs::read(blob(&self.image, digest))?;
         let status = format!("200 OK\r\nContent-Type: {kind}\r\nDocker-Content-Digest: {digest}");
         Ok((status, body))
     }

@@ -190,8 +190,17 @@ fn claims(kubectl: &Kubectl) {
         kubectl.must(&["delete", "pod", name, "--timeout=60s"]);
     }
     let volume = kubectl.path(&["pvc", "data"], "{.spec.volumeName}");
+    let exists = || {
+        let node_dirs = ["node-1", "node-2"].map(|node| kubectl.kubeconfig().with_file_name(node));
+        let mut roots = node_dirs
+            .iter()
+            .map(|dir| dir.join("var/lib/trireme-volumes"));
+        roots.any(|root| root.join(&volume).exists())
+    };
+    assert!(exists());
     kubectl.must(&["delete", "pvc", "data", "--timeout=60s"]);
     kubectl.is_gone(&format!("pv/{volume}"));
+    assert!(!exists(), "the volume's directory is left");
 }
 
 fn pulls(kubectl: &Kubectl) {
@@ -212,7 +221,8 @@ fn pulls(kubectl: &Kubectl) {
     authorized["spec"]["imagePullSecrets"] = json!([{ "name": "login" }]);
     run_pod(kubectl, &authorized);
     event_says(kubectl, "authorized", "Pulled", "Successfully pulled");
-    event_says(kubectl, "anonymous", "Failed", "authorization failed");
+    // "401 Unauthorized" or "authorization failed", by the version of containerd.
+    event_says(kubectl, "anonymous", "Failed", "uthoriz");
     kubectl.shows(&["pod", "anonymous"], WAITING_REASON, "ImagePullBackOff");
 }
 
