@@ -2,7 +2,8 @@
 //!
 //! - [`masters`]: masters under `trireme dev`: started, measured, killed, started again.
 //! - [`etcd`]: members of etcd, to compare with.
-//! - [`gaps`]: how long something stood still.
+//! - [`http`]: requests and watches; [`events`]: the fields of watch events.
+//! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
 //! - [`only`]: which measurements are wanted.
 #![allow(
     clippy::disallowed_methods,
@@ -10,6 +11,9 @@
 )]
 
 pub mod etcd;
+pub mod events;
 pub mod gaps;
+pub mod http;
+pub mod latency;
 pub mod masters;
 pub mod only;

@@ -1,25 +1,22 @@
 //! Masters under load: many requests at once, and watches that count.
 
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail};
+use bench::http::{Connection, Request, send_all};
 use bench::masters::{self, Cluster};
-use futures::future::try_join_all;
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
 use crate::Options;
-use crate::http::{Connection, Request};
 use crate::objects;
 
 /// A measurement without any progress for so long has failed.
 const STALL: Duration = Duration::from_secs(60);
 /// How long a new cluster may take to make what pods need.
 const SETTLE_TIME: Duration = Duration::from_secs(60);
-/// How often a request is tried that a server could not take at the moment.
-const TRIES: u32 = 50;
 const RETRY: Duration = Duration::from_millis(100);
 
 /// Nodes of the load generator have nobody behind them who renews Leases.
@@ -104,20 +101,7 @@ impl Masters {
 
     /// Sends all requests as fast as they are answered, so many at a time.
     pub(crate) async fn send_all(&self, requests: impl Iterator<Item = Request>) -> Result<()> {
-        let requests = RefCell::new(requests);
-        let workers = (0..self.in_flight).map(|worker| {
-            let connection = &self.connections[worker % self.connections.len()];
-            let requests = &requests;
-            async move {
-                loop {
-                    let Some(request) = requests.borrow_mut().next() else {
-                        return anyhow::Ok(());
-                    };
-                    insist(connection, &request).await?;
-                }
-            }
-        });
-        try_join_all(workers).await.map(drop)
+        send_all(&self.connections, self.in_flight, requests).await
     }
 
     /// Counts what a watch shows: `count` tells the new total from an event and the old one.
@@ -148,20 +132,6 @@ impl Masters {
         });
         Ok(Tally { counted, task })
     }
-}
-
-/// Sends a request until a server takes it.
-pub(crate) async fn insist(connection: &Connection, request: &Request) -> Result<()> {
-    for tries in 1.. {
-        let answer = connection.call(request).await?;
-        let is_busy = answer.status == 429 || answer.status.is_server_error();
-        if !is_busy || tries == TRIES {
-            answer.success()?;
-            break;
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-    Ok(())
 }
 
 #[derive(Default)]

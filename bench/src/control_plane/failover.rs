@@ -10,14 +10,15 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, bail, ensure};
+use bench::events;
 use bench::gaps::{longest, spawn};
+use bench::http::{Connection, Request, insist};
 use bench::masters::{Cluster, Target};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
 use crate::Options;
-use crate::drive::{Masters, Setting, insist};
-use crate::http::{Connection, Request};
+use crate::drive::{Masters, Setting};
 use crate::objects::{self, DEPLOYMENTS, Kind, PODS};
 use crate::report::{Results, Wanted};
 
@@ -241,7 +242,7 @@ async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Resu
         Request::patch(&format!("{DEPLOYMENTS}/beat"), body)
     };
     tasks.push(spawn(beat(CHANGES, slots, change, None)));
-    let is_bound = |event: &[u8]| objects::is(event, "ADDED");
+    let is_bound = |event: &[u8]| events::is(event, "ADDED");
     let selector = "labelSelector=color%3Dcolor-0&fieldSelector=spec.nodeName!%3D";
     tasks.push(spawn(notice(
         watching.clone(),
@@ -252,7 +253,7 @@ async fn one(cluster: &Cluster, leader: u16, signal: Signal, round: u16) -> Resu
     )));
     let mut newest = 0;
     let is_news = move |event: &[u8]| {
-        let observed = objects::field(event, "observedGeneration").unwrap_or(0);
+        let observed = events::field(event, "observedGeneration").unwrap_or(0);
         let is_newer = observed > newest;
         newest = newest.max(observed);
         is_newer

@@ -4,7 +4,7 @@
 //! time of all masters per pod, and beside every figure the load of the machine. The generator is kept
 //! cheap for the same reason: one thread, bodies made as text, events looked at without parsing them.
 //!
-//! - [`drive`]: masters under load; [`http`]: requests and watches; [`objects`]: what is written.
+//! - [`drive`]: masters under load; [`objects`]: what is written.
 //! - [`scheduling`], [`workloads`], [`idle`], [`failover`]: the measurements.
 //! - [`report`]: the table beside what is wanted, and the JSON file.
 #![allow(
@@ -14,7 +14,6 @@
 
 mod drive;
 mod failover;
-mod http;
 mod idle;
 mod objects;
 mod report;

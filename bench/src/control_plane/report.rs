@@ -4,6 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use anyhow::Result;
+use bench::latency::percentile;
 use serde::Serialize;
 
 /// What is wanted of a figure.
@@ -144,13 +145,6 @@ fn line(figure: &Figure) -> String {
         figure.wanted.shown(figure.value),
         figure.load,
     )
-}
-
-/// A percentile of sorted times; zero of none.
-fn percentile(sorted: &[Duration], share: f64) -> Duration {
-    let last = sorted.len().saturating_sub(1);
-    let at = (last as f64 * share).round() as usize;
-    sorted.get(at).copied().unwrap_or_default()
 }
 
 /// The machine's load average of the last minute.

@@ -4,11 +4,12 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use bench::events;
+use bench::http::Request;
 use bench::masters::{Cluster, processor_time};
 
 use crate::Options;
 use crate::drive::{Masters, Setting, Tally};
-use crate::http::Request;
 use crate::objects::{self, Kind, PODS};
 use crate::report::{Results, Wanted};
 
@@ -139,7 +140,7 @@ fn pods(options: &Options, kind: Kind) -> impl Iterator<Item = Request> {
 /// Counts pods as they come to have a node.
 async fn bound(masters: &Masters) -> Result<Tally> {
     let selector = "fieldSelector=spec.nodeName!%3D";
-    let count = |event: &[u8], total| total + usize::from(objects::is(event, "ADDED"));
+    let count = |event: &[u8], total| total + usize::from(events::is(event, "ADDED"));
     masters.tally(PODS, selector, count).await
 }
 

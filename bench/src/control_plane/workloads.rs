@@ -6,10 +6,11 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, bail};
+use bench::events;
+use bench::http::{Request, insist};
 
 use crate::Options;
-use crate::drive::{Masters, Setting, Tally, insist};
-use crate::http::Request;
+use crate::drive::{Masters, Setting, Tally};
 use crate::objects::{self, DEPLOYMENTS, Kind, PODS};
 use crate::report::{Results, Wanted};
 
@@ -31,7 +32,7 @@ async fn masters(options: &Options) -> Result<Masters> {
 /// One large Deployment, up and down.
 pub(crate) async fn one_large(options: &Options, name: &str, results: &mut Results) -> Result<()> {
     let masters = masters(options).await?;
-    let count = |event: &[u8], _| objects::field(event, "readyReplicas").unwrap_or(0);
+    let count = |event: &[u8], _| events::field(event, "readyReplicas").unwrap_or(0);
     let ready = masters.tally(DEPLOYMENTS, "", count).await?;
     let gone = gone(&masters).await?;
     let stretch = Stretch::begin(&masters, options.pods);
@@ -54,8 +55,8 @@ pub(crate) async fn many_small(options: &Options, name: &str, results: &mut Resu
     let count = options.pods / REPLICAS;
     let mut complete = HashSet::new();
     let ready = move |event: &[u8], _| {
-        if objects::field(event, "readyReplicas") == Some(REPLICAS) {
-            complete.extend(objects::number(event, "small-"));
+        if events::field(event, "readyReplicas") == Some(REPLICAS) {
+            complete.extend(events::number(event, "small-"));
         }
         complete.len()
     };
@@ -78,7 +79,7 @@ pub(crate) async fn many_small(options: &Options, name: &str, results: &mut Resu
 }
 
 async fn gone(masters: &Masters) -> Result<Tally> {
-    let count = |event: &[u8], total| total + usize::from(objects::is(event, "DELETED"));
+    let count = |event: &[u8], total| total + usize::from(events::is(event, "DELETED"));
     masters.tally(PODS, "", count).await
 }
 
@@ -127,7 +128,7 @@ pub(crate) async fn start_latency(
     let times = Rc::new(RefCell::new(vec![(None, None); count]));
     let seen = times.clone();
     let ready = masters.tally(PODS, "", move |event, total| {
-        let number = objects::number(event, "start-").filter(|_| objects::is_ready(event));
+        let number = events::number(event, "start-").filter(|_| events::is_ready(event));
         let mut seen = seen.borrow_mut();
         match number.and_then(|number| seen.get_mut(number)) {
             Some((_, ready @ None)) => {

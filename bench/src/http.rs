@@ -1,11 +1,12 @@
 //! HTTP/2 over TLS: requests side by side on one connection, and watches.
 
+use std::cell::RefCell;
 use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use bench::masters::Target;
 use bytes::{Bytes, BytesMut};
+use futures::future::try_join_all;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::StatusCode;
@@ -13,35 +14,43 @@ use rustls_pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
+use crate::masters::Target;
+
 /// Windows large enough that flow control is never what is measured.
 const STREAM_WINDOW_BYTES: u32 = 16 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 1 << 30;
 /// How long connecting may take.
 const CONNECT_TIME: Duration = Duration::from_secs(2);
+/// Attempts at a request while the server is overloaded, and the pause between them.
+const TRIES: u32 = 50;
+const RETRY: Duration = Duration::from_millis(100);
 
 /// A request that can be sent again.
 #[derive(Clone)]
-pub(crate) struct Request {
-    pub(crate) method: &'static str,
-    pub(crate) path: String,
-    pub(crate) body: String,
+pub struct Request {
+    method: &'static str,
+    path: String,
+    body: String,
 }
 
 impl Request {
-    pub(crate) fn get(path: &str) -> Self {
+    /// A read.
+    pub fn get(path: &str) -> Self {
         Self::of("GET", path, String::new())
     }
 
-    pub(crate) fn post(path: &str, body: String) -> Self {
+    /// A create.
+    pub fn post(path: &str, body: String) -> Self {
         Self::of("POST", path, body)
     }
 
     /// A merge patch.
-    pub(crate) fn patch(path: &str, body: String) -> Self {
+    pub fn patch(path: &str, body: String) -> Self {
         Self::of("PATCH", path, body)
     }
 
-    pub(crate) fn delete(path: &str) -> Self {
+    /// A delete of an object or a collection.
+    pub fn delete(path: &str) -> Self {
         Self::of("DELETE", path, String::new())
     }
 
@@ -52,14 +61,16 @@ impl Request {
 }
 
 /// What came back.
-pub(crate) struct Answer {
-    pub(crate) status: StatusCode,
-    pub(crate) body: Bytes,
+pub struct Answer {
+    /// The HTTP status.
+    pub status: StatusCode,
+    /// The whole body.
+    pub body: Bytes,
 }
 
 impl Answer {
     /// The body of a success; an error says what the server said.
-    pub(crate) fn success(self) -> Result<Bytes> {
+    pub fn success(self) -> Result<Bytes> {
         if self.status.is_success() {
             return Ok(self.body);
         }
@@ -69,13 +80,13 @@ impl Answer {
 
 /// One connection; its task ends when the last clone and stream are dropped.
 #[derive(Clone)]
-pub(crate) struct Connection {
+pub struct Connection {
     send: SendRequest<Bytes>,
 }
 
 impl Connection {
     /// Connects. Must be called within a `LocalSet`.
-    pub(crate) async fn open(target: &Target) -> Result<Self> {
+    pub async fn open(target: &Target) -> Result<Self> {
         let opened = tokio::time::timeout(CONNECT_TIME, Self::connect(target)).await;
         opened.with_context(|| format!("connect to {}", target.address))?
     }
@@ -99,12 +110,12 @@ impl Connection {
     }
 
     /// Connections to all of them.
-    pub(crate) async fn open_all(targets: &[Target]) -> Result<Vec<Self>> {
-        futures::future::try_join_all(targets.iter().map(Self::open)).await
+    pub async fn open_all(targets: &[Target]) -> Result<Vec<Self>> {
+        try_join_all(targets.iter().map(Self::open)).await
     }
 
     /// Sends a request and reads the answer.
-    pub(crate) async fn call(&self, request: &Request) -> Result<Answer> {
+    pub async fn call(&self, request: &Request) -> Result<Answer> {
         let response = self.send(request).await?;
         let status = response.status();
         let mut stream = response.into_body();
@@ -119,7 +130,7 @@ impl Connection {
     }
 
     /// Opens a watch: what is there already comes first.
-    pub(crate) async fn watch(&self, path: &str, selector: &str) -> Result<Events> {
+    pub async fn watch(&self, path: &str, selector: &str) -> Result<Events> {
         let path = format!("{path}?watch=1&resourceVersion=0&timeoutSeconds=7200&{selector}");
         let response = self.send(&Request::get(&path)).await?;
         if !response.status().is_success() {
@@ -139,7 +150,7 @@ impl Connection {
         let head = http::Request::builder()
             .method(request.method)
             .uri(format!("https://localhost{}", request.path))
-            .header("user-agent", "control-plane-bench/1.0")
+            .header("user-agent", "trireme-bench/1.0")
             .header("accept", "application/json")
             .header("content-type", content_type)
             .body(())?;
@@ -152,15 +163,48 @@ impl Connection {
     }
 }
 
+/// Sends a request until a server takes it.
+pub async fn insist(connection: &Connection, request: &Request) -> Result<()> {
+    for tries in 1.. {
+        let answer = connection.call(request).await?;
+        let is_busy = answer.status == 429 || answer.status.is_server_error();
+        if !is_busy || tries == TRIES {
+            answer.success()?;
+            break;
+        }
+        tokio::time::sleep(RETRY).await;
+    }
+    Ok(())
+}
+
+/// Sends all requests over the connections, `in_flight` at a time.
+pub async fn send_all(
+    connections: &[Connection],
+    in_flight: usize,
+    requests: impl Iterator<Item = Request>,
+) -> Result<()> {
+    let requests = &RefCell::new(requests);
+    let worker = |connection| async move {
+        loop {
+            let Some(request) = requests.borrow_mut().next() else {
+                return anyhow::Ok(());
+            };
+            insist(connection, &request).await?;
+        }
+    };
+    let workers = connections.iter().cycle().take(in_flight).map(worker);
+    try_join_all(workers).await.map(drop)
+}
+
 /// The events of a watch, each a line of JSON.
-pub(crate) struct Events {
+pub struct Events {
     body: RecvStream,
     rest: BytesMut,
 }
 
 impl Events {
     /// Waits for more and hands over every complete line. False at the end of the stream.
-    pub(crate) async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
+    pub async fn next(&mut self, mut see: impl FnMut(&[u8])) -> Result<bool> {
         let Some(chunk) = self.body.data().await else {
             return Ok(false);
         };
