@@ -55,7 +55,7 @@ test: setup-test ## everything that must hold before a change is merged
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked -E "$$filter" $(ARGS)
 
 .PHONY: bench
-bench: bench-store bench-api bench-control-plane ## every measurement
+bench: bench-store bench-api bench-control-plane bench-node ## every measurement
 
 .PHONY: bench-api
 bench-api: setup-test ## the API of three masters on this machine
@@ -66,6 +66,15 @@ bench-api: setup-test ## the API of three masters on this machine
 bench-control-plane: setup-test ## whole masters: pods per second, start latency, memory, failover
 	cargo build --release --locked --package trireme --package bench
 	exec "$$CARGO_TARGET_DIR/release/control-plane-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
+
+.PHONY: bench-node
+bench-node: setup-test ## the node agent, as root: memory, idle CPU, pod start, Service changes
+	cargo build --release --locked --package trireme --package bench
+ifdef CAN_RUN_PODS
+	exec "$$CARGO_TARGET_DIR/release/node-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
+else
+	@echo "Skipped: real nodes need root: sudo $$CARGO_TARGET_DIR/release/node-bench --trireme $$CARGO_TARGET_DIR/release/trireme" >&2
+endif
 
 .PHONY: bench-store
 bench-store: setup-test ## the store against Debian's etcd, in one run on this machine

@@ -1,4 +1,4 @@
-//! Masters under `trireme dev`, and hollow nodes beside them.
+//! Masters under `trireme dev`, and nodes beside them.
 
 use std::fs;
 use std::io::{BufRead, BufReader};
@@ -13,7 +13,7 @@ use nix::unistd::Pid;
 use rustls::{ClientConfig, RootCertStore};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
-use tempfile::TempDir;
+use tempfile::{NamedTempFile, TempDir};
 
 /// How long a process may take to end, or to be known to have ended.
 const END_TIME: Duration = Duration::from_secs(30);
@@ -35,6 +35,8 @@ pub struct Options<'a> {
     pub program: &'a Path,
     /// How many masters.
     pub masters: u16,
+    /// How many real nodes.
+    pub nodes: u16,
     /// How many hollow nodes.
     pub hollow: u32,
     /// Settings of every master, as `KEY=VALUE`.
@@ -49,6 +51,7 @@ impl<'a> Options<'a> {
         Self {
             program,
             masters: 3,
+            nodes: 0,
             hollow: 0,
             settings: &[],
             node_settings: &[],
@@ -86,6 +89,9 @@ impl Cluster {
         command.arg("dev").arg("--data").arg(dir.path());
         command.args(["--port-base", &base.to_string()]);
         command.args(["--masters", &options.masters.to_string()]);
+        if options.nodes > 0 {
+            command.args(["--nodes", &options.nodes.to_string()]);
+        }
         command.args(["--hollow", &options.hollow.to_string()]);
         for setting in options.settings {
             command.args(["--set", setting]);
@@ -93,9 +99,10 @@ impl Cluster {
         for setting in options.node_settings {
             command.args(["--node-set", setting]);
         }
+        let errors = NamedTempFile::new()?;
         let mut supervisor = command
             .stdout(Stdio::piped())
-            .stderr(Stdio::null())
+            .stderr(errors.reopen()?)
             .spawn()
             .context("start trireme dev")?;
         let out = supervisor.stdout.take().context("no output")?;
@@ -108,7 +115,9 @@ impl Cluster {
         };
         let mut lines = BufReader::new(out).lines().map_while(Result::ok);
         if !lines.any(|line| line == "ready") {
-            bail!("the masters did not become ready");
+            drop(cluster);
+            let errors = fs::read_to_string(errors)?;
+            bail!("the cluster did not become ready: {}", errors.trim());
         }
         // What it says of processes that end is read, so that it is never held up.
         std::thread::spawn(move || lines.for_each(drop));
@@ -262,23 +271,43 @@ pub fn free_ports(masters: u16) -> Result<u16> {
 
 /// Processor time of a process, in the hundredths of a second that Linux counts in.
 pub fn processor_time(pid: i32) -> Option<Duration> {
+    stat_time(pid, 2)
+}
+
+/// CPU time of a process and of the children that it has reaped.
+pub fn cpu_with_children(pid: i32) -> Option<Duration> {
+    stat_time(pid, 4)
+}
+
+/// The sum of the first `count` of `utime`, `stime`, `cutime` and `cstime`.
+fn stat_time(pid: i32, count: usize) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let rest = stat.rsplit_once(')')?.1;
-    let fields: Vec<&str> = rest.split_whitespace().collect();
-    let ticks = fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?;
+    let fields = rest.split_whitespace().skip(11).take(count);
+    let ticks: u64 = fields
+        .map(|field| field.parse::<u64>().ok())
+        .sum::<Option<_>>()?;
     Some(Duration::from_millis(10 * ticks))
 }
 
 /// Memory of a process.
 pub fn memory(pid: i32) -> Option<Memory> {
     let text = fs::read_to_string(format!("/proc/{pid}/smaps_rollup")).ok()?;
-    let of = |name: &str| {
-        let line = text.lines().find(|line| line.starts_with(name))?;
-        let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
-        Some(kilobytes * 1024)
-    };
     Some(Memory {
-        resident: of("Rss:")?,
-        proportional: of("Pss:")?,
+        resident: size_field(&text, "Rss:")?,
+        proportional: size_field(&text, "Pss:")?,
     })
+}
+
+/// The resident anonymous memory of a process in bytes; `None` once it has exited.
+pub fn anonymous_memory(pid: i32) -> Option<u64> {
+    let text = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    size_field(&text, "RssAnon:")
+}
+
+/// The bytes of a line `NAME N kB` in a file of `/proc`.
+fn size_field(text: &str, name: &str) -> Option<u64> {
+    let line = text.lines().find(|line| line.starts_with(name))?;
+    let kilobytes: u64 = line.split_whitespace().nth(1)?.parse().ok()?;
+    Some(kilobytes * 1024)
 }

@@ -1,0 +1,105 @@
+//! A real node of the local cluster: its files, settings, namespaces and cgroups.
+
+use std::ffi::OsStr;
+use std::fs::{self, File};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result, ensure};
+use bench::masters::Cluster;
+use deploy::config::{self, AgentConfig, NodeConfig, Sources};
+use nix::sched::{CloneFlags, setns};
+use tokio::net::TcpSocket;
+
+/// A node's machine, whichever agent runs on it.
+pub(crate) struct Machine {
+    pub(crate) name: &'static str,
+    /// The node's directory, which has the same path on the node.
+    pub(crate) dir: PathBuf,
+    /// The settings that `trireme dev` gives the node's agent.
+    pub(crate) config: AgentConfig,
+    holder: i32,
+}
+
+impl Machine {
+    pub(crate) fn open(cluster: &Cluster, name: &'static str) -> Result<Self> {
+        let dir = cluster.dir().join(name);
+        let config: NodeConfig = config::load(&Sources {
+            file: Some(dir.join("node.yaml")),
+            ..Sources::default()
+        })?;
+        Ok(Self {
+            name,
+            holder: read_pid(&dir.join("holder.pid"))?,
+            dir,
+            config: config.agent,
+        })
+    }
+
+    /// The process ID in a file of the node's directory.
+    pub(crate) fn pid(&self, file: &str) -> Result<i32> {
+        read_pid(&self.dir.join(file))
+    }
+
+    /// The cgroup of the agent or the kubelet, beside that of its pods.
+    pub(crate) fn agent_cgroup(&self) -> String {
+        format!("{}/agent", self.config.cgroup_root)
+    }
+
+    /// Gives a process the CPU weight that the kubelet has in [`Self::agent_cgroup`].
+    pub(crate) fn move_to_agent_cgroup(&self, pid: i32) -> Result<()> {
+        let hierarchy = match Path::new("/sys/fs/cgroup/cpu").exists() {
+            true => "/sys/fs/cgroup/cpu",
+            false => "/sys/fs/cgroup",
+        };
+        let dir = format!("{hierarchy}{}", self.agent_cgroup());
+        fs::create_dir(&dir)
+            .and_then(|()| fs::write(format!("{dir}/cgroup.procs"), pid.to_string()))
+            .with_context(|| format!("cannot move process {pid} to {dir}"))
+    }
+
+    /// A command in the node's namespaces, except for its PID namespace.
+    pub(crate) fn command(&self, program: impl AsRef<OsStr>) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &self.holder.to_string()]);
+        command.args(["--net", "--mount", "--uts", "--ipc", "--"]);
+        command.arg(program).stdin(Stdio::null());
+        command
+    }
+
+    /// Starts a [`Self::command`] in the node's PID namespace. `nsenter --pid` would fork, so that
+    /// the child would not be the program.
+    pub(crate) fn spawn(&self, command: &mut Command) -> Result<Child> {
+        self.within("pid", || command.spawn())
+    }
+
+    /// A socket whose connections originate on the node.
+    pub(crate) fn socket(&self) -> Result<TcpSocket> {
+        self.within("net", TcpSocket::new_v4)
+    }
+
+    /// Runs a closure with the calling thread in one of the node's namespaces.
+    fn within<T>(&self, kind: &str, work: impl FnOnce() -> io::Result<T>) -> Result<T> {
+        let own = File::open(format!("/proc/thread-self/ns/{kind}"))?;
+        let node = File::open(format!("/proc/{}/ns/{kind}", self.holder));
+        let node = node.with_context(|| format!("{} is down", self.name))?;
+        setns(node, CloneFlags::empty())?;
+        let result = work();
+        setns(own, CloneFlags::empty())?;
+        Ok(result?)
+    }
+}
+
+fn read_pid(path: &Path) -> Result<i32> {
+    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
+    Ok(text.trim().parse()?)
+}
+
+/// Runs a command to its end. The error holds its stderr.
+pub(crate) fn run(command: &mut Command) -> Result<()> {
+    let output = command.output().with_context(|| format!("{command:?}"))?;
+    let errors = String::from_utf8_lossy(&output.stderr);
+    ensure!(output.status.success(), "{command:?}: {}", errors.trim());
+    Ok(())
+}

@@ -1,0 +1,150 @@
+//! `node-bench`: the node agent beside a stock kubelet and kube-proxy, on identical nodes of one
+//! local cluster. `docs/performance.md` describes the method.
+//!
+//! - [`testbed`]: the cluster; [`machine`]: one of its nodes; [`stock`]: kubelet and kube-proxy.
+//! - [`idle`], [`pod_start`], [`services`]: the measurements; [`pods`]: their workload.
+//! - [`report`]: the table with ratios.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "it drives real processes in real time; nothing here is ever simulated"
+)]
+
+mod idle;
+mod machine;
+mod pod_start;
+mod pods;
+mod report;
+mod services;
+mod stock;
+mod testbed;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result, bail};
+use bench::only;
+use clap::{Parser, value_parser};
+use tokio::signal::unix::{SignalKind, signal};
+
+use report::Report;
+use testbed::Testbed;
+
+/// Measure the node agent on this machine. Needs root.
+///
+/// Examples:
+///   node-bench --trireme target/release/trireme
+///   node-bench --trireme target/release/trireme --kubelet ./kubelet --kube-proxy ./kube-proxy
+///   node-bench --trireme target/release/trireme --only services --services 10,1000
+#[derive(Parser, Debug)]
+#[command(verbatim_doc_comment)]
+pub(crate) struct Options {
+    /// The trireme binary.
+    #[arg(long)]
+    pub(crate) trireme: PathBuf,
+    /// A stock kubelet to compare with.
+    #[arg(long, requires = "kube_proxy")]
+    pub(crate) kubelet: Option<PathBuf>,
+    /// A stock kube-proxy to compare with.
+    #[arg(long, requires = "kubelet")]
+    pub(crate) kube_proxy: Option<PathBuf>,
+    /// Only these measurements: idle, pod-start, services.
+    #[arg(long, value_delimiter = ',')]
+    only: Vec<String>,
+    /// The number of masters.
+    #[arg(long, default_value_t = 3)]
+    pub(crate) masters: u16,
+    /// Pods per node while idle, and in a burst.
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..=110))]
+    pub(crate) pods: u16,
+    /// Seconds between the start of the pods and the idle window.
+    #[arg(long, default_value_t = 15)]
+    pub(crate) settle_seconds: u64,
+    /// Seconds of the idle window.
+    #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..))]
+    pub(crate) seconds: u64,
+    /// Bursts per node.
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
+    pub(crate) rounds: u16,
+    /// The numbers of Services at which changes are timed.
+    #[arg(long, value_delimiter = ',', default_value = "10,10000", value_parser = value_parser!(u32).range(1..=60_000))]
+    pub(crate) services: Vec<u32>,
+    /// Endpoints of each Service that does not change.
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..=100))]
+    pub(crate) endpoints: u32,
+    /// Timed changes per node and number of Services.
+    #[arg(long, default_value_t = 9, value_parser = value_parser!(u16).range(1..))]
+    pub(crate) changes: u16,
+    /// The largest number of Services at which kube-proxy is measured.
+    #[arg(long, default_value_t = 1000)]
+    pub(crate) stock_max_services: u32,
+    /// Seconds that any one step may take: a burst, a proxy's full load, a change.
+    #[arg(long, default_value_t = 120)]
+    pub(crate) deadline_seconds: u64,
+}
+
+/// The measurements in the order in which they run.
+const MEASUREMENTS: &[(&str, &str)] = &[
+    ("idle", "memory and CPU with running pods"),
+    ("pod-start", "creation to Ready in a burst of pods"),
+    ("services", "an EndpointSlice change until it is in effect"),
+];
+
+fn main() -> ExitCode {
+    let mut report = Report::default();
+    let result = run(&Options::parse(), &mut report);
+    print!("{report}");
+    match result {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("error: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn run(options: &Options, report: &mut Report) -> Result<()> {
+    if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
+        bail!("unknown measurement {unknown}; --help lists them");
+    }
+    testbed::isolate()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        let mut interrupt = signal(SignalKind::interrupt())?;
+        let mut terminate = signal(SignalKind::terminate())?;
+        // A signal drops the testbed, which removes the cluster.
+        tokio::select! {
+            result = measure(options, report) => result,
+            _ = interrupt.recv() => bail!("interrupted"),
+            _ = terminate.recv() => bail!("terminated"),
+        }
+    })
+}
+
+async fn measure(options: &Options, report: &mut Report) -> Result<()> {
+    let mut testbed = Testbed::start(options).await?;
+    let result = measure_on(&mut testbed, options, report).await;
+    if result.is_err() {
+        testbed.print_logs();
+    }
+    result
+}
+
+async fn measure_on(testbed: &mut Testbed, options: &Options, report: &mut Report) -> Result<()> {
+    pods::warm_up(testbed).await.context("warm-up")?;
+    for (name, what) in MEASUREMENTS {
+        if !only::wants(&options.only, name) {
+            continue;
+        }
+        eprintln!("{name}: {what}");
+        let measured = match *name {
+            "idle" => idle::measure(testbed, options, report).await,
+            "pod-start" => pod_start::measure(testbed, options, report).await,
+            "services" => services::measure(testbed, options, report).await,
+            _ => bail!("nothing measures {name}"),
+        };
+        measured.context(name)?;
+    }
+    Ok(())
+}

@@ -1,0 +1,124 @@
+//! The cluster under test, in a network namespace with no route to the outside. `node-1` runs
+//! Trireme's agent; `node-2` exists only for the stock pair.
+
+use std::fs;
+use std::process::Command;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use bench::http::{Connection, Request, insist};
+use bench::masters::{self, Cluster};
+use nix::sched::{CloneFlags, unshare};
+
+use crate::Options;
+use crate::machine::{Machine, run};
+use crate::stock::Stock;
+
+const SERVICE_RANGE: &str = "10.96.0.0/16";
+/// The address of `kube-dns` in that range.
+pub(crate) const CLUSTER_DNS: &str = "10.96.0.10";
+
+/// The lines of each log that are shown after a failure.
+const LOG_LINES: usize = 10;
+
+/// Moves the process into a new network namespace. Call it before any thread starts.
+pub(crate) fn isolate() -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace; run as root")?;
+    ip("link set lo up")
+}
+
+/// Runs `ip` in the benchmark's network namespace.
+pub(crate) fn ip(arguments: &str) -> Result<()> {
+    run(Command::new("ip").args(arguments.split(' ')))
+}
+
+/// A running cluster. Dropping it removes its processes, cgroups and files.
+pub(crate) struct Testbed {
+    /// Dropped before the cluster: a node cannot end until its processes have been reaped.
+    pub(crate) stock: Option<Stock>,
+    pub(crate) ours: Machine,
+    /// A connection to each master.
+    pub(crate) connections: Vec<Connection>,
+    deadline: Duration,
+    _cluster: Cluster,
+}
+
+impl Testbed {
+    pub(crate) async fn start(options: &Options) -> Result<Self> {
+        let programs = options.kubelet.as_ref().zip(options.kube_proxy.as_ref());
+        for program in [&options.kubelet, &options.kube_proxy]
+            .into_iter()
+            .flatten()
+        {
+            ensure!(program.is_file(), "{} is not a file", program.display());
+        }
+        let cluster = Cluster::start(&masters::Options {
+            masters: options.masters,
+            nodes: if programs.is_some() { 2 } else { 1 },
+            settings: &[&format!("service-cluster-ip-range={SERVICE_RANGE}")],
+            ..masters::Options::new(&options.trireme)
+        })?;
+        eprintln!("cluster: {}", cluster.dir().display());
+        // This route leads to node-1, whose rules would hide those missing on node-2.
+        ip(&format!("route delete {SERVICE_RANGE}"))?;
+        let connections = Connection::open_all(&cluster.targets()?).await?;
+        let ours = Machine::open(&cluster, "node-1")?;
+        ours.move_to_agent_cgroup(ours.pid("pid")?)?;
+        let mut stock = None;
+        if let Some((kubelet, kube_proxy)) = programs {
+            let machine = Machine::open(&cluster, "node-2")?;
+            remove_agent(&cluster, &machine, &connections[0]).await?;
+            stock = Some(Stock::start(&cluster, machine, kubelet, kube_proxy)?);
+        }
+        Ok(Self {
+            stock,
+            ours,
+            connections,
+            deadline: Duration::from_secs(options.deadline_seconds),
+            _cluster: cluster,
+        })
+    }
+
+    /// The measured nodes, Trireme's first.
+    pub(crate) fn machines(&self) -> Vec<&Machine> {
+        let stock = self.stock.iter().map(|stock| &stock.machine);
+        [&self.ours].into_iter().chain(stock).collect()
+    }
+
+    /// The connection for requests and watches that are timed.
+    pub(crate) fn api(&self) -> &Connection {
+        &self.connections[0]
+    }
+
+    /// Runs one step of a measurement within the deadline.
+    pub(crate) async fn step<T>(
+        &self,
+        action: &str,
+        work: impl Future<Output = Result<T>>,
+    ) -> Result<T> {
+        let timed = tokio::time::timeout(self.deadline, work).await;
+        let result = timed.with_context(|| format!("not done within {:?}", self.deadline));
+        result.flatten().with_context(|| action.to_owned())
+    }
+
+    /// Prints the ends of the nodes' logs, which are removed with the cluster.
+    pub(crate) fn print_logs(&self) {
+        let stock = self.stock.iter().flat_map(Stock::logs);
+        for path in [self.ours.dir.join("log")].into_iter().chain(stock) {
+            let text = fs::read_to_string(&path).unwrap_or_default();
+            let lines: Vec<_> = text.lines().collect();
+            let tail = &lines[lines.len().saturating_sub(LOG_LINES)..];
+            eprintln!("{}:\n  {}", path.display(), tail.join("\n  "));
+        }
+    }
+}
+
+/// Stops a node's agent and removes its rules. The CNI configuration and the routes stay.
+async fn remove_agent(cluster: &Cluster, machine: &Machine, api: &Connection) -> Result<()> {
+    run(&mut cluster.command(&["dev", "stop", machine.name]))?;
+    run(machine.command("nft").args(["flush", "ruleset"]))?;
+    // A stock kubelet signs its own serving certificate.
+    let patch = r#"{"metadata":{"annotations":{"trireme.io/verified-serving-certificate":null}}}"#;
+    let path = format!("/api/v1/nodes/{}", machine.name);
+    insist(api, &Request::patch(&path, patch.into())).await
+}
