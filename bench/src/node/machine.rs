@@ -42,7 +42,7 @@ impl Machine {
         read_pid(&self.dir.join(file))
     }
 
-    /// The cgroup of the agent or the kubelet, beside that of its pods.
+    /// The cgroup of the agent or the stock pair, beside that of the pods.
     pub(crate) fn agent_cgroup(&self) -> String {
         format!("{}/agent", self.config.cgroup_root)
     }
@@ -54,7 +54,7 @@ impl Machine {
             false => "/sys/fs/cgroup",
         };
         let dir = format!("{hierarchy}{}", self.agent_cgroup());
-        fs::create_dir(&dir)
+        fs::create_dir_all(&dir)
             .and_then(|()| fs::write(format!("{dir}/cgroup.procs"), pid.to_string()))
             .with_context(|| format!("cannot move process {pid} to {dir}"))
     }

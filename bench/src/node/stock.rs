@@ -66,7 +66,9 @@ impl Stock {
         command.args(["--proxy-mode=nftables", "--detect-local-mode=NodeCIDR"]);
         // The size of the conntrack table is the host's.
         command.args(["--conntrack-max-per-core=0", "--oom-score-adj=0"]);
-        self.proxy = Some(Daemon::start(&self.machine, command, PROXY_LOG)?);
+        let proxy = Daemon::start(&self.machine, command, PROXY_LOG)?;
+        self.machine.move_to_agent_cgroup(proxy.pid())?;
+        self.proxy = Some(proxy);
         Ok(())
     }
 
@@ -76,7 +78,7 @@ impl Stock {
 
     pub(crate) fn pids(&self) -> Vec<i32> {
         let daemons = [&self.kubelet].into_iter().chain(&self.proxy);
-        daemons.map(|daemon| daemon.0.id().cast_signed()).collect()
+        daemons.map(Daemon::pid).collect()
     }
 
     pub(crate) fn logs(&self) -> [PathBuf; 2] {
@@ -143,6 +145,10 @@ impl Daemon {
         let log = File::create(machine.dir.join(log))?;
         command.stdout(log.try_clone()?).stderr(log);
         Ok(Self(machine.spawn(&mut command)?))
+    }
+
+    fn pid(&self) -> i32 {
+        self.0.id().cast_signed()
     }
 }
 
