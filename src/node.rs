@@ -136,7 +136,7 @@ fn block(key: &'static str, text: &str) -> Result<Cidr, ConfigError> {
     let block = Cidr::parse(text);
     read(
         key,
-        block.ok_or_else(|| format!("`{text}` is not a block such as 10.0.0.0/8")),
+        block.ok_or_else(|| format!("`{text}` is not a CIDR such as 10.0.0.0/8")),
     )
 }
 

@@ -19,31 +19,31 @@ pub(crate) struct MachineArguments {
     /// The name of this machine; unique in the cluster [default: its host name]
     #[arg(long, value_name = "NAME")]
     pub(crate) name: Option<String>,
-    /// The address or host name under which other machines reach this one
+    /// The address or host name at which other machines reach this one
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
     /// The directory of certificates and configuration
     #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
     pub(crate) dir: PathBuf,
-    /// Where the store keeps its data
+    /// The store's data directory
     #[arg(long, value_name = "DIR", default_value = "/var/lib/trireme/store")]
     pub(crate) data_dir: PathBuf,
-    /// Further names of the API, such as that of a load balancer
+    /// Additional names in the API's serving certificate, such as a load balancer's
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) names: Vec<String>,
-    /// Where clients reach the API whichever master is up [default: this master]
+    /// The API's stable URL, such as a load balancer's [default: this master]
     #[arg(long, value_name = "URL")]
     pub(crate) control_plane: Option<Url>,
     /// The port of the API
     #[arg(long, value_name = "PORT", default_value_t = 6443)]
     pub(crate) api_port: u16,
-    /// The port of the store for clients
+    /// The store's client port
     #[arg(long, value_name = "PORT", default_value_t = 2379)]
     pub(crate) client_port: u16,
-    /// The port of the store for its peers
+    /// The store's peer port
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     pub(crate) peer_port: u16,
-    /// Write the administrator's way in to this kubeconfig as well, beside what it holds
+    /// Also merge the admin credentials into this kubeconfig
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }
@@ -66,23 +66,23 @@ Examples:
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef --address 10.0.0.2 --certificate-key 0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")]
 pub(crate) struct JoinArguments {
-    /// The API of any master
+    /// The API URL of any master
     #[arg(value_name = "URL")]
     pub(crate) server: Url,
     /// The token, as `trireme token create` printed it
     #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true)]
     pub(crate) token: String,
-    /// The pin of the cluster's authority; repeatable
+    /// The SHA-256 pin of the cluster's CA; repeatable
     #[arg(
         long = "pin",
         required_unless_present = "without_pin",
         value_name = "sha256:HEX"
     )]
     pub(crate) pins: Vec<Pin>,
-    /// Believe every cluster that knows the token
+    /// Skip the CA pin and trust any cluster that knows the token
     #[arg(long, conflicts_with = "pins")]
     pub(crate) without_pin: bool,
-    /// Become a master: the key, as `trireme token create --master` printed it
+    /// Join as a master, with the key that `trireme token create --master` printed
     #[arg(
         long,
         env = "TRIREME_CERTIFICATE_KEY",
@@ -123,27 +123,27 @@ pub(crate) struct TokenArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum TokenCommand {
-    /// Make a token, and print the command that joins with it
+    /// Create a token and print its join command
     Create {
-        /// For how long it is good; 0 for ever
+        /// The token's lifetime; 0 for no expiry
         #[arg(long, value_name = "TIME", default_value = "24h")]
         ttl: deploy::config::values::Span,
-        /// What it is for
+        /// A description of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
         description: String,
-        /// Also store what a master needs, sealed with a key that is printed and kept nowhere
+        /// Also upload the CAs that a master needs, encrypted with a key that is printed and not stored
         #[arg(long)]
         master: bool,
     },
-    /// Show all tokens
+    /// List the tokens
     List {
-        /// How to print them
+        /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
     /// Delete tokens
     Delete {
-        /// Tokens, or their first six letters
+        /// Tokens, or their IDs (the first six characters)
         #[arg(required = true, value_name = "TOKEN")]
         tokens: Vec<String>,
     },
@@ -170,12 +170,12 @@ pub(crate) struct CertsArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
-    /// Show the certificates of this machine, and until when they are good
+    /// List this machine's certificates and their expiry dates
     List {
-        /// How to print them
+        /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Renew what is due; a master that runs does so by itself
+    /// Renew the certificates that are due; a running master does this by itself
     Renew,
 }

@@ -18,7 +18,7 @@ Examples:
   trireme node --config /etc/trireme/node.yaml
   trireme node --announce-as $(hostname) --kubeconfig /etc/kubernetes/kubelet.conf")]
 pub(crate) struct NodeArguments {
-    /// A YAML file with settings
+    /// YAML configuration file
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]

@@ -237,7 +237,10 @@ mod tests {
         // In YAML 1.1 this is no text.
         write(dir.path(), "b.yaml", &MAP.replace("ns", "n"));
         let said = read(dir.path());
-        assert_eq!(said.troubles, ["b.yaml: metadata.namespace is not a string"]);
+        assert_eq!(
+            said.troubles,
+            ["b.yaml: metadata.namespace is not a string"]
+        );
         write(dir.path(), "b.yaml", &MAP.replace("name: a", "name: y"));
         let said = read(dir.path());
         assert_eq!(said.troubles, ["b.yaml: metadata.name is not a string"]);

@@ -146,7 +146,10 @@ mod tests {
             ("README.md", "[l](docs/m.md)"),
             ("docs/a.md", text),
             ("docs/b.md", ""),
-            ("docs/x/y.md", "[n](../b.md), [o](../../README.md), [p](../README.md)"),
+            (
+                "docs/x/y.md",
+                "[n](../b.md), [o](../../README.md), [p](../README.md)",
+            ),
         ]);
         assert_eq!(
             files(&tree),

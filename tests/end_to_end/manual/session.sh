@@ -42,7 +42,7 @@ stop() {
 finish() {
     local status=$?
     while ((${#started[@]})); do stop || status=1; done
-    ((status == 0)) || tail -n 30 "$HOME"/started-*.log
+    ((status == 0)) || tail -n 30 "$HOME"/started-*.log 2>/dev/null
     exit "$status"
 }
 trap finish EXIT
