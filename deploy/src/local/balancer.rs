@@ -152,10 +152,10 @@ impl Target {
 
     async fn check(&self, probe: &Probe) {
         let answer = timeout(CHECK_TIMEOUT, probe.check_api(&self.url)).await;
-        let mut state = self.state();
-        state.is_ready = matches!(answer, Ok(Ok(())));
-        if answer.is_err() {
-            std::mem::take(&mut state.connections).cancel();
+        self.state().is_ready = matches!(answer, Ok(Ok(())));
+        // Readiness waits for the store, so a slow disk delays it on a master that is alive.
+        if answer.is_err() && timeout(CHECK_TIMEOUT, probe.ping(&self.url)).await.is_err() {
+            std::mem::take(&mut self.state().connections).cancel();
         }
     }
 }

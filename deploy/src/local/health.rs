@@ -93,6 +93,11 @@ impl Probe {
         }
     }
 
+    /// Returns once the API server has responded to a request that needs no store, or has failed to.
+    pub(super) async fn ping(&self, url: &Url) {
+        let _ = self.ask(url, "/livez/ping").await;
+    }
+
     /// How many nodes an API server knows to be ready.
     ///
     /// # Errors
