@@ -65,11 +65,12 @@ impl Manager {
             .on_change(move |_, _| changed.notify_one());
         let changed = self.changed.clone();
         let _node = admission.node.on_change(move |_, _| changed.notify_one());
-        let manager = self.clone();
-        let (in_runtime, listed) = watch::channel(BTreeSet::new());
-        let wake = move |uid: &str| match manager.workers.signals(uid) {
-            Some(signals) => signals.runtime_changed(),
-            None => manager.changed.notify_one(),
+        let workers = self.workers.clone();
+        let (in_runtime, mut listed) = watch::channel(BTreeSet::new());
+        let wake = move |uid: &str| {
+            if let Some(signals) = workers.signals(uid) {
+                signals.runtime_changed();
+            }
         };
         ctx.spawn(
             "relist",
@@ -81,13 +82,13 @@ impl Manager {
             let sources = self.sources(static_pods.borrow_and_update().as_deref());
             self.dispatch(&sources);
             if sources.has_api && sources.has_static {
-                leftovers.extend(listed.borrow().iter().cloned());
                 self.remove_orphans(&sources, std::mem::take(&mut leftovers));
             }
             tokio::select! {
                 () = self.changed.notified() => {}
                 () = admission.api_pods.synced(), if !sources.has_api => {}
                 Ok(()) = static_pods.changed() => {}
+                Ok(()) = listed.changed() => leftovers.extend(listed.borrow().iter().cloned()),
                 _ = sweep.tick() => leftovers.extend(self.services.host.pod_uids().await),
             }
         }

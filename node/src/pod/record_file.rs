@@ -83,3 +83,34 @@ pub(super) async fn uids(ctx: &Context) -> io::Result<Vec<String>> {
     let uids = names.iter().filter_map(|name| name.strip_suffix(".json"));
     Ok(uids.map(String::from).collect())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FORMAT_1: &str = include_str!("record_file/format-1.json");
+
+    #[test]
+    fn format_1_opens_whole() {
+        let record = decode(FORMAT_1.as_bytes()).unwrap();
+        assert_eq!(record.run("web").unwrap().attempt, 1);
+        let saved = serde_json::to_value(File {
+            format: FORMAT,
+            record,
+        })
+        .unwrap();
+        assert_eq!(
+            saved,
+            serde_json::from_str::<serde_json::Value>(FORMAT_1).unwrap()
+        );
+    }
+
+    #[test]
+    fn a_later_format_is_rejected() {
+        let later = FORMAT_1.replace("\"format\": 1", "\"format\": 2");
+        assert_eq!(
+            decode(later.as_bytes()).unwrap_err().to_string(),
+            "unknown format 2"
+        );
+    }
+}

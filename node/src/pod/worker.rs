@@ -386,10 +386,13 @@ impl Worker {
         let mirror = source
             .stored()
             .filter(|stored| stored.uid() != record.pod.uid());
-        self.services.table.publish(PodEntry {
-            mirror_uid: mirror.map(|mirror| mirror.uid().into()),
-            ..record.entry()
-        });
+        // An orphan has only a UID.
+        if !record.pod.name().is_empty() {
+            self.services.table.publish(PodEntry {
+                mirror_uid: mirror.map(|mirror| mirror.uid().into()),
+                ..record.entry()
+            });
+        }
         self.signals.is_stopped.send_replace(record.is_stopped);
         let report = source.stored().map(|stored| Report {
             stored: stored.clone(),
