@@ -4,7 +4,7 @@
 //! - [`Supervisor`] starts the processes, tells when they serve, and stops them.
 //! - [`control`]: what another process may ask of a running supervisor.
 //! - [`health`]: whether a master serves; [`process`]: one child process.
-//! - `nodes`: the machines of real nodes; [`holder`]: the first process of each.
+//! - `nodes`: the machines of real nodes; [`holder`]: the first process of each; [`images`]: their built-in images.
 //! - [`temporary`]: directories that go when their clusters stop.
 //! - `balancer`: one address for the APIs of all masters; `kubeconfig`: how kubectl gets there.
 //!
@@ -52,6 +52,7 @@ pub mod temporary;
 
 pub use error::LocalError;
 pub use layout::{DEFAULT_PORT_BASE, Layout, Options, PORTS_PER_MASTER, Subnets, Unit};
+pub use nodes::images;
 pub use supervisor::{Event, Launch, Supervisor};
 
 /// The supervisor's lock in a cluster's directory.

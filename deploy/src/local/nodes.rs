@@ -5,7 +5,7 @@
 mod cgroups;
 mod containerd;
 mod egress;
-mod images;
+pub mod images;
 mod namespaces;
 mod network;
 

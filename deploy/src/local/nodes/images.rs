@@ -12,7 +12,7 @@ use super::namespaces::run;
 use crate::{files, preflight};
 
 /// The sandbox image.
-pub(super) const PAUSE: &str = "trireme.local/pause:1";
+pub const PAUSE: &str = "trireme.local/pause:1";
 
 /// A shell and a web server. The tag is not `latest`, which would default to the pull policy `Always`.
 const DEMO: &str = "trireme.local/demo:1";
@@ -27,7 +27,10 @@ httpd -f -p 8080 -h /www &
 wait $!"#;
 
 /// Writes `pause.tar` into a directory.
-pub(super) fn write_pause(dir: &Path) -> io::Result<PathBuf> {
+///
+/// # Errors
+/// If it cannot be written.
+pub fn write_pause(dir: &Path) -> io::Result<PathBuf> {
     let mut layer = Archive::new();
     layer.file("pause", 0o755, PAUSE_PROGRAM)?;
     let config = json!({ "Entrypoint": ["/pause"], "User": "65535:65535" });
@@ -35,7 +38,10 @@ pub(super) fn write_pause(dir: &Path) -> io::Result<PathBuf> {
 }
 
 /// Writes `demo.tar` into a directory; `None` if the host has no statically linked busybox.
-pub(super) fn write_demo(dir: &Path) -> io::Result<Option<PathBuf>> {
+///
+/// # Errors
+/// If busybox cannot be read or run, or the archive cannot be written.
+pub fn write_demo(dir: &Path) -> io::Result<Option<PathBuf>> {
     let program = preflight::find_program("busybox").map(fs::read);
     let Some(program) = program.transpose()?.filter(|elf| is_static(elf)) else {
         return Ok(None);
