@@ -11,6 +11,8 @@ export CARGO_TARGET_DIR ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/trireme/target
 # RocksDB likewise, compiled by deploy/rocksdb.sh, which names its version.
 export ROCKSDB_STATIC := 1
 export ROCKSDB_LIB_DIR := $(abspath $(CARGO_TARGET_DIR)/../$(shell deploy/rocksdb.sh name))
+# qemu and the kernel of the virtual machine in `make soak`, unpacked by deploy/setup.sh.
+export VM_PACKAGES_DIR := $(abspath $(CARGO_TARGET_DIR)/../vm)
 
 # rustup puts cargo where only new login shells look.
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
@@ -82,14 +84,14 @@ bench-store: setup-test ## the store against Debian's etcd, in one run on this m
 	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
 
 .PHONY: soak
-soak: setup-test ## the long repetitions, large data and endurance runs that `make test` leaves out
+soak: setup-soak ## the long repetitions, large data and endurance runs that `make test` leaves out
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked --release --profile soak --run-ignored only -E "$$filter" $(ARGS)
 	cargo build --release --locked --package trireme --package bench
 	"$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --only kill-leader,stop-leader --rounds 1 --failovers 100
 
 .PHONY: env
 env: setup-build ## settings for cargo by itself: eval "$$(make env)"
-	@for name in CARGO_TARGET_DIR ROCKSDB_STATIC ROCKSDB_LIB_DIR; do echo "export $$name=$${!name}"; done
+	@for name in CARGO_TARGET_DIR ROCKSDB_STATIC ROCKSDB_LIB_DIR VM_PACKAGES_DIR; do echo "export $$name=$${!name}"; done
 
 .PHONY: fmt
 fmt: ## formats the source
@@ -109,3 +111,7 @@ setup-build:
 .PHONY: setup-test
 setup-test:
 	@deploy/setup.sh test
+
+.PHONY: setup-soak
+setup-soak:
+	@deploy/setup.sh soak

@@ -1,14 +1,14 @@
 #!/usr/bin/env bash
-# Installs what is needed to build (`setup.sh build`), to run real nodes (`setup.sh nodes`), or to do
-# both and test (`setup.sh test`) on Debian 12, as root or with sudo. It needs neither where nothing is
-# missing. Building needs a Rust toolchain.
+# Installs what is needed to build (`setup.sh build`), to run real nodes (`setup.sh nodes`), to do both
+# and test (`setup.sh test`), or also to run the long tests (`setup.sh soak`) on Debian 12, as root or with
+# sudo. It needs neither where nothing is missing. Building needs a Rust toolchain.
 set -euo pipefail
 
 level=${1:-build}
 case "$level" in
-build | nodes | test) ;;
+build | nodes | test | soak) ;;
 *)
-    echo "usage: $0 build|nodes|test" >&2
+    echo "usage: $0 build|nodes|test|soak" >&2
     exit 2
     ;;
 esac
@@ -19,6 +19,7 @@ fail() {
     exit 1
 }
 has() { command -v "$1" >/dev/null 2>&1; }
+is_testing() { [ "$level" = test ] || [ "$level" = soak ]; }
 root() {
     if [ "$(id -u)" = 0 ]; then "$@"; else sudo "$@"; fi
 }
@@ -70,13 +71,20 @@ if [ "$level" != build ]; then
     want iptables "implements host ports" has iptables
     want busybox-static "the contents of the demo image" has_static_busybox
 fi
-if [ "$level" = test ]; then
+if is_testing; then
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
     want kubernetes-client "kubectl, which the tests run against the API" has kubectl
     want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
     want procps "finds and measures processes" has ps
+fi
+# The virtual machine runs this machine's /usr. It is an amd64 machine.
+needs_vm() { [ "$level" = soak ] && [ "$(dpkg --print-architecture 2>/dev/null)" = amd64 ]; }
+if needs_vm; then
+    want systemd "the init system of the virtual machine" test -x /lib/systemd/systemd
+    want dbus "its system bus" test -e /lib/systemd/system/dbus.service
+    want kmod "loads its kernel modules" has modprobe
 fi
 
 # Debian starts a service as soon as its package is installed. The tests want etcd's binary only,
@@ -117,13 +125,35 @@ fi
 
 [ "$level" != nodes ] || exit 0
 
+# These packages are unpacked, not installed: a kernel would change how this machine boots, and qemu would
+# remove a qemu-utils of another version.
+unpack_vm() ( # DIR
+    say "unpacking qemu and a kernel into $1"
+    root apt-get update -qq
+    mkdir -p "$(dirname "$1")"
+    work=$(mktemp -d "$1-XXXX")
+    trap 'rm -rf "$work"' EXIT
+    cd "$work"
+    {
+        echo qemu-system-x86 qemu-system-data seabios
+        apt-get install --simulate --no-install-recommends qemu-system-x86 | awk '$1 == "Inst" { print $2 }'
+        apt-cache depends linux-image-amd64 | awk '$1 == "Depends:" { print $2 }'
+    } | xargs apt-get download -qq
+    for package in *.deb; do dpkg-deb --extract "$package" root; done
+    depmod --basedir root "$(ls root/lib/modules)"
+    mv root "$1"
+)
+if needs_vm && [ ! -d "${VM_PACKAGES_DIR:?says where to unpack the virtual machine; see the Makefile}" ]; then
+    unpack_vm "$VM_PACKAGES_DIR" >&2
+fi
+
 if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
     has rustup || fail "cargo fmt and cargo clippy are missing; install these components of your Rust toolchain"
     say "installing rustfmt and clippy with rustup"
     rustup component add rustfmt clippy >&2
 fi
 
-if [ "$level" = test ] && ! cargo nextest --version >/dev/null 2>&1; then
+if is_testing && ! cargo nextest --version >/dev/null 2>&1; then
     say "installing cargo-nextest with cargo (this takes some minutes)"
     # From / so that this repository's build settings do not apply to it.
     (cd / && env -u CARGO_TARGET_DIR cargo install cargo-nextest --locked) >&2 ||

@@ -4,7 +4,7 @@
 #
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
-# `needs_kubectl`, `needs_containerd`, `needs_kube_apiserver`, `needs_kube_scheduler`.
+# `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`.
 set -euo pipefail
 
 filter="all()"
@@ -34,6 +34,8 @@ skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
+skip needs_qemu "they need /dev/net/tun and the virtual machine of deploy/setup.sh soak" \
+    test -c /dev/net/tun -a -d "${VM_PACKAGES_DIR:-}"
 skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" test -x "${KUBE_APISERVER:-}"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
 
