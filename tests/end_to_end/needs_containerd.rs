@@ -5,5 +5,6 @@ mod clean_up;
 mod cluster;
 mod failures;
 mod joining;
+mod needs_qemu;
 mod outside;
 mod stories;
