@@ -8,7 +8,6 @@ mod backoff;
 mod credentials;
 mod gc;
 mod pull;
-mod reference;
 #[cfg(test)]
 mod tests;
 mod usage;
@@ -27,11 +26,11 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Checkpoint;
 use crate::context::Context;
+use crate::image_reference::Reference;
 use crate::pod_table::PodTable;
 use crate::runtime::{Capabilities, Runtime, cri};
 use access::PullRecords;
 use backoff::PullBackoff;
-use reference::Reference;
 use usage::Usage;
 
 const MAX_PARALLEL_PULLS: u32 = 8;

@@ -13,8 +13,9 @@
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions` and `node_objects` with real nodes.
-//! - Shared by the parts: `context`, `pod_table`, `spec`, `paths`, `files`, `checkpoint` and
-//!   `run_state` (state that survives a restart), `test_node` (a context for tests).
+//! - Shared by the parts: `context`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
+//!   `image_reference`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
+//!   (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
 #![allow(
@@ -36,12 +37,14 @@ mod files;
 mod heartbeat;
 pub mod hollow;
 mod identity;
+mod image_reference;
 mod images;
 mod local_path;
 mod logs;
 mod machine;
 mod network;
 mod node_objects;
+mod node_selector;
 mod objects;
 mod paths;
 mod pod;

@@ -4,7 +4,6 @@
 //! those that are ready, so a restarted agent adopts them without the API server. It is lost with
 //! the mounts at a reboot. Clean-up needs no record: it works from the directories alone.
 
-mod affinity;
 mod atomic_writer;
 mod claims;
 pub(crate) mod cleanup;

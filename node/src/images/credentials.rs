@@ -11,7 +11,7 @@ use k8s_openapi::api::core::v1::Secret;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
-use super::reference::{DEFAULT_REGISTRY, LEGACY_REGISTRY};
+use crate::image_reference::{DEFAULT_REGISTRY, LEGACY_REGISTRY};
 use crate::runtime::cri;
 
 /// A login to a registry. It has no `Debug`, so that it cannot reach a log.

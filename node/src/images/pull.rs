@@ -12,8 +12,8 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::credentials::{Credential, Keyring};
-use super::reference::Reference;
 use super::{ImageError, ImageRequest, Images};
+use crate::image_reference::Reference;
 use crate::runtime::cri;
 
 /// Frees the slot of a stalled pull; containerd 1.6 has no progress timeout of its own.

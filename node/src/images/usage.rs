@@ -6,7 +6,7 @@ use std::time::Duration;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::Instant;
 
-use super::reference::Reference;
+use crate::image_reference::Reference;
 use crate::runtime::cri;
 use crate::spec::PodExt;
 

@@ -13,12 +13,12 @@ use rustix::fs::statvfs;
 use rustix::mount::{MountFlags, mount_bind, mount_remount};
 use seams::lock;
 
-use super::affinity::matches_term;
 use super::ownership::FsGroup;
 use super::plan::{self, Claim};
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, Volumes, handles, host_path, requests};
 use crate::files::{self, POD_DIR_MODE};
+use crate::node_selector::matches_term;
 use crate::spec::PodExt;
 
 const GID_ANNOTATION: &str = "pv.beta.kubernetes.io/gid";

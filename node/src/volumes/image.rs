@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, Volumes, handles, plan};
 use crate::files::{self, POD_DIR_MODE};
+use crate::image_reference::Reference;
 use crate::runtime::Capabilities;
 use crate::spec::PodExt;
 
@@ -65,33 +66,6 @@ pub(super) fn mounter(runtime: &Capabilities, has_subpath: bool) -> Result<Mount
     }
 }
 
-/// The name under which containerd stores a pulled image. Unlike CRI, `ctr` completes no names.
-fn stored_name(reference: &str) -> String {
-    const DEFAULT_REGISTRY: &str = "docker.io";
-    let is_registry = |name: &str| name == "localhost" || name.contains(['.', ':']);
-    let split = reference
-        .split_once('/')
-        .filter(|(first, _)| is_registry(first));
-    let (registry, rest) = split.unwrap_or((DEFAULT_REGISTRY, reference));
-    let is_default = registry.strip_prefix("index.").unwrap_or(registry) == DEFAULT_REGISTRY;
-    let registry = if is_default {
-        DEFAULT_REGISTRY
-    } else {
-        registry
-    };
-    let path = rest.split([':', '@']).next().unwrap_or_default();
-    let library = if is_default && !path.contains('/') {
-        "library/"
-    } else {
-        ""
-    };
-    let version = match rest.find('@').or(rest.find(':')) {
-        Some(start) => &rest[start..],
-        None => ":latest",
-    };
-    format!("{registry}/{library}{path}{version}")
-}
-
 impl Volumes {
     pub(super) fn check_image_support(&self) -> Result<(), Cause> {
         mounter(&self.capabilities, false).map(drop)
@@ -113,7 +87,10 @@ impl Volumes {
             handles::is_mount_point(&target)
         };
         if !self.ctx.tasks.blocking(inspect).await? {
-            let arguments = ["mount", "--", &stored_name(reference)];
+            // Unlike CRI, `ctr` completes no names.
+            let name =
+                Reference::parse(reference).map_err(|error| Cause::Invalid(error.to_string()))?;
+            let arguments = ["mount", "--", &name.normalized()];
             self.ctr(&arguments, &path, MOUNT_TIMEOUT).await?;
         }
         Ok(ReadyVolume {
@@ -169,14 +146,6 @@ impl Volumes {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn references_are_completed() {
-        assert!(stored_name("a").ends_with("/library/a:latest"));
-        assert!(stored_name("a/b:1").ends_with(".io/a/b:1"));
-        assert_eq!(stored_name("localhost:5000/a"), "localhost:5000/a:latest");
-        assert_eq!(stored_name("a.test/b:1@sha256:0f"), "a.test/b@sha256:0f");
-    }
 
     #[test]
     fn the_runtime_version_decides_who_mounts() {

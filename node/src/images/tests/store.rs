@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use seams::lock;
 
-use super::super::reference::Reference;
+use crate::image_reference::Reference;
 use crate::runtime::{Result, Runtime, RuntimeError, cri};
 
 /// Images are known by their normalized names, which also serve as IDs.

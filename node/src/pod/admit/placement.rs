@@ -1,13 +1,10 @@
 //! The scheduler's filters that a node repeats, for pods that were bound without a scheduler or
 //! before the node changed: node affinity, node name, host ports and `NoExecute` taints.
 
-use api::selector::{Operator, Requirement};
-use client::View;
-use k8s_openapi::api::core::v1::{
-    Node, NodeSelectorRequirement, NodeSelectorTerm, Pod, Taint, Toleration,
-};
+use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
 
 use super::{NodeFacts, Rejection, is_static};
+use crate::node_selector::{label, matches_term};
 use crate::pod::config::port_mappings;
 use crate::runtime::cri::PortMapping;
 use crate::spec::PodExt;
@@ -49,42 +46,6 @@ fn is_selected(pod: &Pod, node: &Node) -> bool {
                 .iter()
                 .any(|term| matches_term(term, node))
         })
-}
-
-fn label<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata.labels.as_ref()?.get(key).map(String::as_str)
-}
-
-/// An empty term matches no node.
-fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
-    let labels = term.match_expressions.as_deref().unwrap_or_default();
-    let fields = term.match_fields.as_deref().unwrap_or_default();
-    let field = |key: &str| (key == "metadata.name").then(|| node.name());
-    !(labels.is_empty() && fields.is_empty())
-        && labels.iter().all(|one| matches(one, label(node, &one.key)))
-        && fields.iter().all(|one| matches(one, field(&one.key)))
-}
-
-fn matches(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
-    let operator = match requirement.operator.as_str() {
-        "In" => Operator::In,
-        "NotIn" => Operator::NotIn,
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        "Gt" => Operator::GreaterThan,
-        "Lt" => Operator::LessThan,
-        _ => return false,
-    };
-    let mut values = requirement.values.clone().unwrap_or_default();
-    values.sort();
-    // Not `Requirement::new`: a node's name may be longer than a label's value.
-    let key = requirement.key.clone();
-    Requirement {
-        key,
-        operator,
-        values,
-    }
-    .matches(value)
 }
 
 fn has_port_conflict(pod: &Pod, others: &[&Pod]) -> bool {

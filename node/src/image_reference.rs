@@ -4,9 +4,9 @@ use std::sync::LazyLock;
 
 use regex::Regex;
 
-pub(super) const DEFAULT_REGISTRY: &str = "docker.io";
+pub(crate) const DEFAULT_REGISTRY: &str = "docker.io";
 /// The name of the default registry in docker configuration files.
-pub(super) const LEGACY_REGISTRY: &str = "index.docker.io";
+pub(crate) const LEGACY_REGISTRY: &str = "index.docker.io";
 /// The registry of images that are imported into nodes and cannot be pulled.
 const LOCAL_REGISTRY: &str = "trireme.local";
 const MAX_PATH_BYTES: usize = 255;
@@ -28,7 +28,7 @@ fn anchored(pattern: &str) -> Regex {
 
 /// A syntax error in a reference.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum ReferenceError {
+pub(crate) enum ReferenceError {
     #[error("invalid reference format")]
     Format,
     #[error("invalid reference format: repository name ({0}) must be lowercase")]
@@ -43,17 +43,17 @@ pub(super) enum ReferenceError {
 
 /// A valid reference, normalized: `nginx` is `docker.io/library/nginx:latest`.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Reference {
+pub(crate) struct Reference {
     /// Registry and path.
-    pub(super) repository: String,
+    pub(crate) repository: String,
     /// `@DIGEST` if there is a digest, else `:TAG`.
     version: String,
     /// The text as given, with `:latest` added if it has neither tag nor digest.
-    pub(super) with_default_tag: String,
+    pub(crate) with_default_tag: String,
 }
 
 impl Reference {
-    pub(super) fn parse(text: &str) -> Result<Self, ReferenceError> {
+    pub(crate) fn parse(text: &str) -> Result<Self, ReferenceError> {
         if is_hex(text, 64) {
             return Err(ReferenceError::Identifier(text.into()));
         }
@@ -90,11 +90,11 @@ impl Reference {
     }
 
     /// The name under which runtimes list the image.
-    pub(super) fn normalized(&self) -> String {
+    pub(crate) fn normalized(&self) -> String {
         format!("{}{}", self.repository, self.version)
     }
 
-    pub(super) fn is_local_only(&self) -> bool {
+    pub(crate) fn is_local_only(&self) -> bool {
         self.repository.split('/').next() == Some(LOCAL_REGISTRY)
     }
 }
