@@ -50,6 +50,7 @@ install: setup-build ## puts trireme and its shell completions into /usr/local, 
 test: setup-test ## everything that must hold before a change is merged
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
+	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	cargo test --workspace --doc --locked --quiet
 	@# Tests are built with the planted bugs of raft-store: the binary is built without.
 	cargo check --locked --package trireme

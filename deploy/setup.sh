@@ -75,6 +75,7 @@ if is_testing; then
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
     want kubernetes-client "kubectl, which the tests run against the API" has kubectl
+    want shellcheck "lints the scripts of the tests" has shellcheck
     want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
     want procps "finds and measures processes" has ps
