@@ -16,6 +16,9 @@ const UNHEALTHY_INTERVAL: Duration = Duration::from_millis(500);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The kubelet's tolerance: a restart of the runtime does not make the node NotReady.
 const DOWN_TOLERANCE: Duration = Duration::from_secs(30);
+/// Going on would let containers escape their pod's limits, or lose isolation that they asked for.
+const FEATURES_CHANGED: &str =
+    "the container runtime's cgroup driver or features have changed; start the agent again";
 
 /// Both are `None` until they are known.
 pub(super) struct Monitor {
@@ -26,14 +29,18 @@ pub(super) struct Monitor {
 pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
     let (health_sender, health) = watch::channel(None);
     let (capabilities_sender, capabilities) = watch::channel(None);
-    let socket = ctx.config.runtime_socket.clone();
+    let (socket, tasks) = (ctx.config.runtime_socket.clone(), ctx.tasks.clone());
     ctx.spawn("runtime health", async move {
         let mut down_since: Option<Instant> = None;
         loop {
             let check = async {
-                // A runtime that was away may have been upgraded.
-                if down_since.is_some() || capabilities_sender.borrow().is_none() {
-                    let announced = Capabilities::of(&*runtime).await?;
+                // A restart with another version or configuration can fall between two checks.
+                let announced = Capabilities::of(&*runtime).await?;
+                let known = capabilities_sender.borrow().clone();
+                if known.as_ref().is_some_and(|known| !known.has_same_features(&announced)) {
+                    tasks.fail(FEATURES_CHANGED);
+                }
+                if known.is_none_or(|known| known.version != announced.version) {
                     capabilities_sender.send_replace(Some(Arc::new(announced)));
                 }
                 runtime.status(false).await

@@ -31,7 +31,8 @@ impl Capabilities {
     /// Queries the runtime.
     pub(crate) async fn of(runtime: &dyn Runtime) -> Result<Self> {
         let version = runtime.version().await?;
-        let status = runtime.status(true).await?;
+        let mut status = runtime.status(true).await?;
+        status.runtime_handlers.sort_by(|a, b| a.name.cmp(&b.name));
         let config = status.info.get("config");
         let config = config.and_then(|text| serde_json::from_str(text).ok());
         let config = config.unwrap_or(Value::Null);
@@ -48,6 +49,13 @@ impl Capabilities {
             features: status.features.unwrap_or_default(),
             config,
         })
+    }
+
+    /// Whether pods are configured in the same way for both.
+    pub(crate) fn has_same_features(&self, other: &Self) -> bool {
+        self.cgroup_driver == other.cgroup_driver
+            && self.handlers == other.handlers
+            && self.features == other.features
     }
 
     /// The features of a runtime handler; none if it is not announced.
@@ -72,6 +80,20 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_new_version_keeps_the_features_and_a_new_driver_does_not() {
+        let old = Capabilities::default();
+        assert!(old.has_same_features(&Capabilities {
+            version: "2".into(),
+            ..old.clone()
+        }));
+        let cgroup_driver = CgroupDriver::Systemd;
+        assert!(!old.has_same_features(&Capabilities {
+            cgroup_driver,
+            ..old.clone()
+        }));
+    }
 
     #[test]
     fn the_driver_is_that_of_the_default_runtime() {
