@@ -28,7 +28,7 @@ pub(super) struct Monitor {
 
 pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
     let (health_sender, health) = watch::channel(None);
-    let (capabilities_sender, capabilities) = watch::channel(None);
+    let (capabilities_sender, capabilities) = watch::channel(None::<Arc<Capabilities>>);
     let (socket, tasks) = (ctx.config.runtime_socket.clone(), ctx.tasks.clone());
     ctx.spawn("runtime health", async move {
         let mut down_since: Option<Instant> = None;
