@@ -117,10 +117,13 @@ async fn rules_reviews_list_what_is_known() {
     let node = User::new("system:node:n", &["system:nodes"]);
     let answer =
         self_subject_rules(&chain(&fake), &node, &question(r#"{"namespace":"a"}"#)).unwrap();
-    assert_eq!(
-        status(&answer),
-        r#"{"resourceRules":[],"nonResourceRules":[],"incomplete":true,"evaluationError":"node authorizer does not support user rule resolution"}"#
+    // RBAC gives nodes `system:node-proxier`; the node authorizer's own rules cannot be listed.
+    let text = status(&answer);
+    assert!(
+        text.contains(r#""resources":["endpointslices"]"#) && !text.contains("pods"),
+        "{text}"
     );
+    assert!(text.ends_with(r#"],"nonResourceRules":[],"incomplete":true,"evaluationError":"node authorizer does not support user rule resolution"}"#), "{text}");
 }
 
 #[tokio::test]

@@ -18,17 +18,19 @@ const RBAC: &str = "/apis/rbac.authorization.k8s.io/v1";
 const INITIAL: &str =
     "sendInitialEvents=true&resourceVersionMatch=NotOlderThan&allowWatchBookmarks=true";
 /// What nodes have some business with; of the rest they reach nothing.
-const OF_NODES: [&str; 13] = [
+const OF_NODES: [&str; 15] = [
     "certificatesigningrequests",
     "csidrivers",
     "csinodes",
     "endpoints",
+    "endpointslices",
     "events",
     "localsubjectaccessreviews",
     "nodes",
     "pods",
     "resourceslices",
     "runtimeclasses",
+    "servicecidrs",
     "services",
     "subjectaccessreviews",
     "tokenreviews",
@@ -278,8 +280,22 @@ async fn nodes_reach_nothing_that_is_not_theirs() {
     let pod = r#"{"metadata":{"name":"new"},"spec":{"nodeName":"stranger","containers":[{"name":"c","image":"i"}]}}"#;
     let binding = r#"{"metadata":{"name":"x"},"target":{"name":"stranger"}}"#;
     for (method, path, body) in [
-        ("GET", "/api/v1/nodes", ""),
-        ("GET", "/api/v1/nodes/x", ""),
+        // The service proxy reads Nodes, EndpointSlices and ServiceCIDRs, and writes none of them.
+        (
+            "PATCH",
+            "/apis/networking.k8s.io/v1/servicecidrs/kubernetes",
+            change,
+        ),
+        (
+            "PATCH",
+            "/apis/discovery.k8s.io/v1/namespaces/n/endpointslices/x",
+            change,
+        ),
+        (
+            "DELETE",
+            "/apis/discovery.k8s.io/v1/namespaces/n/endpointslices/x",
+            "",
+        ),
         ("GET", "/api/v1/nodes/stranger/proxy/", ""),
         ("PATCH", "/api/v1/nodes/x", change),
         ("PATCH", "/api/v1/nodes/x/status", change),
