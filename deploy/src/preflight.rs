@@ -31,7 +31,7 @@ const CNI_PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
 const NO_CNI_PLUGINS: &str =
     "the CNI plugins are missing: apt-get install containernetworking-plugins";
 
-/// What a machine lacks to run pods: one line each, with the remedy.
+/// The unmet requirements for running pods: one line each, with the remedy.
 #[derive(Debug)]
 pub struct Unmet(Vec<String>);
 

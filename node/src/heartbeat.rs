@@ -48,7 +48,7 @@ pub(crate) struct Inputs {
     pub(crate) annotations: watch::Receiver<BTreeMap<String, String>>,
 }
 
-/// What the tasks need of the Node as it was last seen.
+/// The fields of the last seen Node that the tasks read.
 #[derive(Debug, Clone, PartialEq)]
 struct Registration {
     uid: String,

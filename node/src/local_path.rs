@@ -89,7 +89,7 @@ impl Request {
     }
 }
 
-/// What a worker does.
+/// A work item.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 enum Work {
     /// Sets the annotation [`SUPPORTED`].

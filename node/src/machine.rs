@@ -23,7 +23,7 @@ pub(crate) struct Machine {
     pub(crate) capacity: Amounts,
     /// Capacity less reservations, hard eviction thresholds and huge pages.
     pub(crate) allocatable: Amounts,
-    /// What is reserved for the system.
+    /// The resources reserved for the system.
     pub(crate) reserved: Amounts,
     pub(crate) thresholds: Thresholds,
     pub(crate) swap_bytes: u64,

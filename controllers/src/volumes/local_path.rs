@@ -31,7 +31,7 @@ const PROVISIONER: &str = "trireme.io/local-path";
 /// The interval of syncs, and of reminding events, while a volume waits.
 const RECHECK: Duration = Duration::from_secs(30);
 
-/// What is synced.
+/// The keys of the work queue.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
     /// The default StorageClass.

@@ -310,7 +310,7 @@ pub struct ServerConfig {
 }
 
 impl Settings for ServerConfig {
-    /// What real nodes need. These are defaults, not lines that `init` writes, so that existing
+    /// Settings for real nodes. They are defaults, not lines that `init` writes, so that existing
     /// masters get them with an upgrade.
     fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
         let (api, controllers) = (&mut self.api, &mut self.control_plane.controllers);

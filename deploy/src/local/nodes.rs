@@ -234,7 +234,7 @@ impl Nodes {
     pub(super) async fn stop(self) {
         for Machine { holder, .. } in self.machines.values() {
             holder.signal(Signal::SIGKILL);
-            // What is stuck keeps its cgroup busy, which `clean_up` reports.
+            // A stuck process keeps its cgroup busy, which `clean_up` reports.
             let _ = timeout(HOLDER_TIMEOUT, holder.ended()).await;
         }
     }

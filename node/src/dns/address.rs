@@ -18,7 +18,7 @@ const TABLE: Table = Table {
     sentinel: "output",
 };
 
-/// What has been configured in the kernel.
+/// The addresses that are configured in the kernel.
 #[derive(Default)]
 pub(super) struct LocalAddresses {
     addresses: Vec<IpAddr>,

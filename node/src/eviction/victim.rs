@@ -16,7 +16,7 @@ use crate::spec::PodExt;
 use crate::stats::sample::{Group, Sample};
 use crate::stats::storage::Storage;
 
-/// What the node is short of.
+/// The resource under pressure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Resource {
     Memory,

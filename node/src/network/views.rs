@@ -40,7 +40,7 @@ pub(crate) fn port_number(number: i32) -> Option<u16> {
     u16::try_from(number).ok().filter(|number| *number != 0)
 }
 
-/// What an informer needs of the metadata.
+/// The metadata fields that an informer needs.
 fn identity(metadata: ObjectMeta) -> ObjectMeta {
     ObjectMeta {
         name: metadata.name,
@@ -113,7 +113,7 @@ pub(crate) struct NodeView {
 
 client::view!(NodeView, Node);
 
-/// What routes to a node's pods depend on.
+/// The inputs of the routes to a node's pods.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct NodeNetwork {
     pub(crate) pod_cidrs: Vec<IpNet>,

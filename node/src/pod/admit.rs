@@ -22,7 +22,7 @@ use crate::spec::is_static;
 
 pub(crate) use features::{check_handler, unsupported};
 
-/// What admission knows about the node.
+/// The node's state, for admission.
 pub(crate) struct NodeFacts<'a> {
     pub(crate) config: &'a Config,
     pub(crate) capabilities: &'a Capabilities,

@@ -37,7 +37,7 @@ pub(crate) enum ConfigError {
     MissingIdRange,
 }
 
-/// What a sandbox needs besides the pod.
+/// The inputs of a sandbox's configuration, besides the pod.
 pub(crate) struct SandboxInputs<'a> {
     pub(crate) config: &'a Config,
     pub(crate) attempt: u32,
@@ -53,7 +53,7 @@ pub(crate) struct SandboxInputs<'a> {
     pub(crate) id_mappings: Option<IdRange>,
 }
 
-/// What a container needs besides its spec.
+/// The inputs of a container's configuration, besides its spec.
 pub(crate) struct ContainerInputs<'a> {
     pub(crate) config: &'a Config,
     /// The restart count.

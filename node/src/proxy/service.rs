@@ -52,7 +52,7 @@ pub(super) enum Kind {
     ExternalIp,
 }
 
-/// What happens to connections to a frontend.
+/// The handling of connections to a frontend.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct Backend {
     pub(super) kind: Kind,

@@ -46,7 +46,7 @@ struct TableState {
     kernel: Kernel,
 }
 
-/// What the kernel has of a table.
+/// The state of a table in the kernel.
 #[derive(PartialEq)]
 enum Kernel {
     Unknown,

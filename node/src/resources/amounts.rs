@@ -135,7 +135,7 @@ pub(crate) fn pod_total(
     total
 }
 
-/// What a pod reserves on its node, overhead included.
+/// The resources that a pod reserves on its node, overhead included.
 pub(crate) fn pod_requests(pod: &Pod) -> Amounts {
     let mut total = pod_total(pod, requests);
     add(&mut total, &amounts(pod.pod_spec().overhead.as_ref()));

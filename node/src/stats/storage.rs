@@ -201,7 +201,7 @@ impl PodStorage {
         logs.chain(volumes).chain(self.hosts_file).sum()
     }
 
-    /// What counts against `ephemeral-storage`.
+    /// The usage that counts against `ephemeral-storage`.
     pub(crate) fn ephemeral(&self) -> Usage {
         self.layers() + self.logs_and_volumes()
     }

@@ -1,4 +1,4 @@
-//! What needs systemd, cgroup v2 or SCTP, which the test's own machine may lack: a virtual machine
+//! Tests of systemd, cgroup v2 and SCTP, which the test's own machine may lack: a virtual machine
 //! joins as a node under each cgroup driver.
 
 mod node;

@@ -1,4 +1,4 @@
-//! What users do with pods, on one shared cluster.
+//! User stories about pods, on one shared cluster.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,4 @@
-//! What a pod needs of the host and the runtime. Runtimes ignore fields that they do not know, so a
+//! A pod's required host and runtime features. Runtimes ignore fields that they do not know, so a
 //! pod that needs an unannounced feature is rejected rather than run with less isolation.
 
 use std::collections::BTreeSet;

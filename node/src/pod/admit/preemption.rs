@@ -51,7 +51,7 @@ fn may_preempt(critical: &Pod, other: &Pod) -> bool {
     !is_critical(other) || priorities.is_some_and(|(own, other)| own > other)
 }
 
-/// What is still missing once the candidates are gone.
+/// The amounts still missing once the candidates are gone.
 fn subtract<'a>(missing: &Amounts, gone: impl IntoIterator<Item = &'a Candidate<'a>>) -> Amounts {
     let mut rest = missing.clone();
     for candidate in gone {

@@ -1,4 +1,4 @@
-//! What masters provide without any setting: podCIDRs, the DNS Service, the node serving authority
+//! The masters' defaults for real nodes: podCIDRs, the DNS Service, the node serving authority
 //! and storage.
 
 use crate::support::Kubectl;
