@@ -5,7 +5,7 @@
 //!
 //! - [`schema`]: what every kind consists of, and [`mod@resources`]: how kinds are served
 //! - [`doc`]: documents, JSON-like trees, and [`values`]: scalars with a notation of their own
-//! - [`at`]: a cursor into a document for which what is missing is zero
+//! - [`at`]: a cursor into a document for which what is missing is zero; [`edit`] and [`metadata`]: edits by path
 //! - [`mod@conform`] makes a document conform to a type, as Go's typed round trip would
 //! - [`defaults`]: what an object means where it says nothing, and [`gates`]: what is on
 //! - [`mod@convert`]: between versions of one object
@@ -26,11 +26,13 @@ pub mod conform;
 pub mod convert;
 pub mod defaults;
 pub mod doc;
+pub mod edit;
 pub mod fence;
 pub mod field;
 pub mod gates;
 pub mod in_tree;
 pub mod legacy_token;
+pub mod metadata;
 pub mod name;
 pub mod page;
 pub mod patch;

@@ -8,7 +8,7 @@
 
 use std::time::Instant;
 
-use apiserver::bootstrap;
+use apiserver::controllers::bootstrap;
 use apiserver::testing::Server;
 
 const PODS: &str = "/api/v1/namespaces/default/pods";

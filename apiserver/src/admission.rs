@@ -32,13 +32,15 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::doc::Doc;
+use api::metadata;
 use api::status::Status;
 use async_trait::async_trait;
 use tokio::time::Instant;
 use tracing::Instrument;
 
+use crate::error::Outcome;
 use crate::metrics::family::Histogram;
-use crate::registry::{Call, Outcome, metadata};
+use crate::registry::Call;
 use crate::storage::{Along, Object, Objects};
 use crate::trace;
 

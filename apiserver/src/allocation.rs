@@ -7,22 +7,22 @@
 //! - [`families`]: which of IPv4 and IPv6 a service has
 //! - [`addresses`]: addresses, each an `IPAddress` object
 //! - [`ports`]: ports of nodes
-//! - [`repair`]: puts right what others did to both
 
 pub mod addresses;
 pub mod families;
 pub mod ports;
-pub mod repair;
 
 use std::ops::RangeInclusive;
 
 use api::doc::Doc;
 use api::field::FieldError;
+use api::metadata;
 use api::status::{Qualified, Status};
 use api::values::ip::Cidr;
 
+use crate::error::Outcome;
 use crate::failure;
-use crate::registry::{Call, Outcome, metadata};
+use crate::registry::Call;
 use crate::storage::Along;
 use crate::validation::At;
 use ports::Ports;
@@ -74,7 +74,7 @@ impl Settings {
 /// Gives services what they need.
 pub struct Allocator {
     settings: Settings,
-    ports: Ports,
+    pub(crate) ports: Ports,
 }
 
 impl Allocator {

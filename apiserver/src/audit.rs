@@ -15,7 +15,7 @@ pub mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
-use seams::{Seams, Tasks};
+use seams::{Clock, Seams, Tasks};
 use tokio::sync::mpsc;
 use tokio::time::{Instant, timeout};
 
@@ -42,6 +42,8 @@ pub struct Config {
 pub struct Auditor {
     policy: Policy,
     backends: Vec<Backend>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
 }
 
 struct Backend {
@@ -69,6 +71,8 @@ impl Auditor {
         Self {
             policy: config.policy,
             backends,
+            metrics: metrics.clone(),
+            clock: seams.clock.clone(),
         }
     }
 
@@ -78,7 +82,8 @@ impl Auditor {
     }
 
     /// Hands an event to all backends.
-    fn record(&self, event: String, metrics: &Metrics) {
+    fn record(&self, event: String) {
+        let metrics = &self.metrics;
         metrics.audit_events.of(&[]).inc();
         let event: Arc<str> = event.into();
         for backend in &self.backends {

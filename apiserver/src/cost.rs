@@ -13,7 +13,7 @@ use http_body_util::BodyExt;
 use seams::{Disk, RealDisk};
 use tokio::time::Instant;
 
-use crate::bootstrap;
+use crate::controllers::bootstrap;
 use crate::endpoints::resource::{self, Incoming};
 use crate::request::{Query, RequestInfo};
 use crate::testing::Server;

@@ -6,7 +6,7 @@
 //! - [`write`](mod@write): the verbs that write, in front of the registry
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
-//! - [`paths`]: everything that is no resource, with [`zpages`] about the process
+//! - [`paths`]: everything that is no resource, with `metrics` and [`zpages`] about the process
 
 pub mod actions;
 pub mod component_statuses;
@@ -14,6 +14,7 @@ pub mod deprecated;
 pub mod eviction;
 pub mod get;
 pub mod list;
+mod metrics;
 pub mod options;
 pub mod paths;
 pub mod resource;

@@ -3,30 +3,24 @@
 //! A request belongs to the first FlowSchema that fits it, and with that to a priority level, which
 //! has a share of the server's seats. Where there is no seat it waits in one of the level's queues.
 //!
-//! - [`schema`]: which requests belong where; [`estimate`]: what they cost
+//! - [`schema`]: which requests belong where
 //! - [`queues`]: whose turn it is; [`allocation`]: how levels share the server
-//! - [`memory`]: who is refused while memory is short; [`long`]: who gets a thread to itself
-//! - [`status`]: tells what schemas refer to; [`dump`]: tells people how it is
+//! - [`memory`]: who is refused while memory is short
+//! - [`dump`]: tells people how it is
 
 pub mod allocation;
 mod dump;
-pub mod estimate;
-pub mod long;
 pub mod memory;
 pub mod queues;
 pub mod schema;
-mod status;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex, MutexGuard};
-use std::time::Duration;
 
-use api::values::time::Precision;
-use seams::lock;
+use seams::{Clock, Tasks, lock};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::instance::Api;
 use crate::metrics::Metrics;
 use crate::request::RequestInfo;
 use crate::user::User;
@@ -37,12 +31,8 @@ use schema::{Level, Schema};
 /// The API group of schemas and levels.
 pub(crate) const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 pub(crate) const SCHEMAS: &str = "flowschemas";
-const LEVELS: &str = "prioritylevelconfigurations";
+pub(crate) const LEVELS: &str = "prioritylevelconfigurations";
 
-/// Between two looks at whether schemas or levels have changed.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
-/// Between two divisions of the seats.
-const BORROWING_INTERVAL: Duration = Duration::from_secs(10);
 /// How much of an old, higher demand counts after an interval.
 const SMOOTHING: f64 = 0.977;
 /// No request gets more seats than this part of its level's.
@@ -56,6 +46,9 @@ pub struct Flow {
     total: u32,
     started: Instant,
     state: Mutex<State>,
+    metrics: Arc<Metrics>,
+    clock: Arc<dyn Clock>,
+    tasks: Tasks,
 }
 
 struct State {
@@ -92,7 +85,7 @@ pub struct Class {
 
 /// A request's right to run; its seats are free once this is dropped.
 pub struct Permit {
-    api: Arc<Api>,
+    flow: Arc<Flow>,
     class: Class,
     slot: Slot,
     began: Instant,
@@ -100,11 +93,15 @@ pub struct Permit {
 }
 
 impl Flow {
-    /// Only the mandatory objects, until [`Self::follow`] has found others.
-    pub fn new(total: u32, now: Instant) -> Self {
+    /// Only the mandatory objects, until others are configured.
+    pub fn new(total: u32, metrics: Arc<Metrics>, clock: Arc<dyn Clock>, tasks: Tasks) -> Self {
+        let now = clock.now();
         let flow = Self {
             total,
             started: now,
+            metrics,
+            clock,
+            tasks,
             state: Mutex::new(State {
                 schemas: Arc::default(),
                 levels: HashMap::new(),
@@ -124,7 +121,7 @@ impl Flow {
     }
 
     /// Puts other schemas and levels into force.
-    fn configure(&self, levels: Vec<Level>, schemas: Vec<Schema>, now: Instant) {
+    pub(crate) fn configure(&self, levels: Vec<Level>, schemas: Vec<Schema>, now: Instant) {
         let (levels, schemas) = schema::digest(levels, schemas);
         let now = self.seconds(now);
         let state = &mut *self.state();
@@ -167,7 +164,8 @@ impl Flow {
     }
 
     /// Divides the seats anew, by what levels have wanted since the last time.
-    fn borrow(&self, now: Instant, metrics: &Metrics) {
+    pub(crate) fn borrow(&self, now: Instant) {
+        let metrics = &self.metrics;
         let now = self.seconds(now);
         let state = &mut *self.state();
         for running in state.levels.values_mut() {
@@ -223,16 +221,15 @@ impl Flow {
     ///
     /// If it has to be refused, or its turn does not come in time.
     pub async fn enter(
-        &self,
-        api: &Arc<Api>,
+        self: &Arc<Self>,
         (class, flow): (&Class, u64),
         work: Work,
         kind: &'static str,
         deadline: Instant,
     ) -> Result<Permit, ()> {
-        let came = api.seams.clock.now();
+        let came = self.clock.now();
         let (level, schema) = (&*class.level, &*class.schema);
-        let metrics = &api.metrics;
+        let metrics = &self.metrics;
         let refuse = |why: &str| metrics.flow_rejected.of(&[level, schema, why]).inc();
         let waited = |runs: &str| {
             let took = came.elapsed().as_secs_f64();
@@ -242,7 +239,7 @@ impl Flow {
             Ok(Ok(slot)) => slot,
             Ok(Err((number, turn))) => {
                 let waiting = Waiting {
-                    api,
+                    flow: self,
                     class,
                     number,
                     kind,
@@ -267,10 +264,10 @@ impl Flow {
         let seats = i64::from(slot.seats());
         metrics.flow_seats.of(&[level, schema]).add(seats);
         Ok(Permit {
-            api: api.clone(),
+            flow: self.clone(),
             class: class.clone(),
             slot,
-            began: api.seams.clock.now(),
+            began: self.clock.now(),
             kind,
         })
     }
@@ -315,53 +312,6 @@ impl Flow {
             let next = running.set.release(slot, now);
             state.wake(level, next, now);
         }
-    }
-
-    /// Follows what is stored, and lets levels borrow, until the tasks end.
-    pub fn follow(api: &Arc<Api>) {
-        api.keep("priority-and-fairness", |api| async move {
-            let (mut seen, mut divided) = (None, api.seams.clock.now());
-            loop {
-                api.memory.look(&*api.seams.disk);
-                let objects = api.objects();
-                let found = [LEVELS, SCHEMAS].map(|resource| objects.version(GROUP, resource));
-                if seen != Some(found) && api.storage.cache.applied() > 0 {
-                    seen = api.flow.reload(&api).await.then_some(found);
-                }
-                let now = api.seams.clock.now();
-                if now.saturating_duration_since(divided) >= BORROWING_INTERVAL {
-                    divided = now;
-                    api.flow.borrow(now, &api.metrics);
-                }
-                sleep(api.seams.clock.until_tick(LOOK_INTERVAL)).await;
-            }
-        });
-    }
-
-    /// Puts what is stored into force. Whether all that follows from it is done.
-    async fn reload(&self, api: &Arc<Api>) -> bool {
-        let levels = api.objects().list(GROUP, LEVELS, "");
-        let levels: Vec<Level> = levels
-            .iter()
-            .filter_map(|object| Level::read(&object.doc()))
-            .collect();
-        let docs = api.objects().list(GROUP, SCHEMAS, "");
-        let docs: Vec<_> = docs.iter().map(|object| object.doc()).collect();
-        let schemas: Vec<Schema> = docs.iter().map(Schema::read).collect();
-        let names: Vec<String> = levels.iter().map(|level| level.name.clone()).collect();
-        self.configure(levels, schemas.clone(), api.seams.clock.now());
-        let now = api.moment().text(Precision::Seconds);
-        let mut is_done = true;
-        for (doc, schema) in docs.iter().zip(&schemas) {
-            let Some(doc) = status::wanted(doc, names.contains(&schema.level), &now) else {
-                continue;
-            };
-            if let Err(error) = status::write(api, doc).await {
-                tracing::debug!(%error, schema = schema.name, "cannot update the FlowSchema's status");
-                is_done = false;
-            }
-        }
-        is_done
     }
 }
 
@@ -460,7 +410,7 @@ impl State {
 
 /// A request in a queue, which it leaves when this is dropped.
 struct Waiting<'a> {
-    api: &'a Arc<Api>,
+    flow: &'a Flow,
     class: &'a Class,
     number: u64,
     kind: &'static str,
@@ -470,7 +420,7 @@ struct Waiting<'a> {
 impl Waiting<'_> {
     async fn end(mut self, deadline: Instant) -> Option<Slot> {
         let labels = [&*self.class.level, &*self.class.schema];
-        let metrics = &self.api.metrics;
+        let metrics = &self.flow.metrics;
         metrics.flow_queued.of(&labels).add(1);
         metrics.in_queue.of(&[self.kind]).add(1);
         let turn = timeout_at(deadline, &mut self.turn).await;
@@ -481,11 +431,11 @@ impl Waiting<'_> {
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let labels = [&*self.class.level, &*self.class.schema];
-        let metrics = &self.api.metrics;
+        let metrics = &self.flow.metrics;
         metrics.flow_queued.of(&labels).add(-1);
         metrics.in_queue.of(&[self.kind]).add(-1);
-        let flow = &self.api.flow;
-        let now = flow.seconds(self.api.seams.clock.now());
+        let flow = self.flow;
+        let now = flow.seconds(self.flow.clock.now());
         let state = &mut *flow.state();
         let level = &self.class.level;
         state.waiters.remove(&(level.clone(), self.number));
@@ -505,29 +455,29 @@ impl Drop for Waiting<'_> {
 
 impl Drop for Permit {
     fn drop(&mut self) {
-        let now = self.api.seams.clock.now();
+        let now = self.flow.clock.now();
         let labels = [&*self.class.level, &*self.class.schema];
-        let metrics = &self.api.metrics;
+        let metrics = &self.flow.metrics;
         metrics.flow_running.of(&labels).add(-1);
         let seats = i64::from(self.slot.seats());
         metrics.flow_seats.of(&labels).add(-seats);
         let took = now.saturating_duration_since(self.began).as_secs_f64();
         let runs = &metrics.flow_runs;
         runs.of(&[labels[0], labels[1], self.kind]).observe(took);
-        self.api.flow.finish(&self.class.level, &self.slot, now);
+        self.flow.finish(&self.class.level, &self.slot, now);
         let after = self.slot.after();
         if after.is_zero() {
-            self.api.flow.release(&self.class.level, &self.slot, now);
+            self.flow.release(&self.class.level, &self.slot, now);
             return;
         }
-        let (api, level, slot) = (
-            self.api.clone(),
+        let (flow, level, slot) = (
+            self.flow.clone(),
             self.class.level.clone(),
             self.slot.clone(),
         );
-        self.api.tasks.spawn("seats", async move {
+        self.flow.tasks.spawn("seats", async move {
             sleep(after).await;
-            api.flow.release(&level, &slot, api.seams.clock.now());
+            flow.release(&level, &slot, flow.clock.now());
         });
     }
 }

@@ -24,16 +24,18 @@ use crate::authentication::{Credentials, Identity, bearer, impersonation};
 use crate::authorization::{Attributes, Decision};
 use crate::body::{Body, RequestBody};
 use crate::endpoints::{paths, resource};
+use crate::error::Outcome;
+use crate::estimate::estimate;
 use crate::failure;
-use crate::flow::{Class, Permit, estimate::estimate};
+use crate::flow::{Class, Permit};
 use crate::instance::Api;
-use crate::metrics::request::{Running, Tracked, is_mutating};
-use crate::registry::Outcome;
+use crate::request::Peer;
+use crate::request::is_mutating;
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Reply};
-use crate::server::Peer;
 use crate::streams::{self, Arrival};
 use crate::trace;
+use crate::tracking::{Running, Tracked};
 use crate::user::User;
 
 /// Bodies are as large as upstream takes them.
@@ -199,7 +201,8 @@ impl Asked<'_> {
     /// Who sends the request. From here on it is recorded.
     async fn identify(self, parts: &mut Parts, trail: &mut Trail) -> Outcome<User> {
         let begin = |parts: &Parts, user: Option<&User>| {
-            Event::begin(self.api, self.peer, parts, self.info, &trail.id, user)
+            let auditor = self.api.auditor.as_ref()?;
+            Event::begin(auditor, self.peer, parts, self.info, &trail.id, user)
         };
         let identity = match self.authenticate(parts).await {
             Ok(identity) => identity,
@@ -364,10 +367,7 @@ impl Asked<'_> {
             false => self.time_allowed(),
         };
         let deadline = Instant::now() + patience / WAITING_PART;
-        let permit = api
-            .flow
-            .enter(api, (&class, flow), work, kind, deadline)
-            .await;
+        let permit = api.flow.enter((&class, flow), work, kind, deadline).await;
         trail.class = Some(class);
         trail.is_refused = permit.is_err();
         trail.permit = permit.ok();
@@ -440,7 +440,7 @@ async fn act(
 /// The answer to those for whom there is no place.
 fn too_many() -> Reply {
     let text = "Too many requests, please try again later.\n";
-    let mut reply = paths::text_reply(429, text);
+    let mut reply = respond::text_reply(429, text);
     let in_a_second = HeaderValue::from_static("1");
     reply.headers_mut().insert(RETRY_AFTER, in_a_second);
     reply

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 
-use crate::endpoints::paths::text_reply;
 use crate::instance::Api;
 use crate::request::Query;
 use crate::respond::Reply;
+use crate::respond::text_reply;
 
 /// How long the store may take to answer.
 const STORE_PATIENCE: Duration = Duration::from_secs(2);

@@ -16,8 +16,8 @@ use tower::Service;
 use crate::body::{RequestBody, RequestError};
 use crate::handler;
 use crate::instance::Api;
-use crate::metrics::request::Tracked;
-use crate::server::Peer;
+use crate::request::Peer;
+use crate::tracking::Tracked;
 use crate::user::{AUTHENTICATED, User};
 
 /// Requests of one user to a server in this process.

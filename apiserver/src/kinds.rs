@@ -2,7 +2,7 @@
 //! [`mod@pod`], which is large.
 //!
 //! Most are [`Facts`]: what a kind resets, what counts its generation, which functions judge it. Several
-//! groups share [`conditions`], [`ip`], [`lists`], [`pem`] and [`webhook`].
+//! groups share [`conditions`], [`lists`] and [`webhook`].
 
 pub mod admissionregistration;
 pub mod apiextensions;
@@ -17,11 +17,9 @@ pub mod core;
 pub mod discovery;
 pub mod facts;
 pub mod flowcontrol;
-pub mod ip;
 pub mod lists;
 pub mod networking;
 pub mod node;
-pub mod pem;
 pub(crate) mod pod;
 pub mod policy;
 pub mod rbac;
@@ -34,7 +32,7 @@ pub(crate) mod testing;
 mod tests;
 pub mod webhook;
 
-use crate::registry::Strategy;
+use crate::strategy::Strategy;
 pub use facts::Facts;
 
 /// The strategy of a built-in resource.

@@ -10,8 +10,8 @@ use raft_store::pb::etcdserverpb::LeaseGrantRequest;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
 
+use crate::error::Outcome;
 use crate::failure;
-use crate::registry::Outcome;
 
 /// How long a lease takes new objects; they live that much longer at most.
 const SHARED: Duration = Duration::from_secs(60);

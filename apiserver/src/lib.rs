@@ -4,14 +4,14 @@
 //! in the same process or anywhere. It leaves the meaning of documents to `api`. In the order in
 //! which a request passes through:
 //!
-//! - [`instance`]: what requests share, with [`leases`] of the store; [`mod@bootstrap`]: what every
-//!   cluster has
+//! - [`start`]: builds a server and starts its [`controllers`]; [`instance`]: what requests share, with
+//!   [`leases`] of the store
 //! - [`server`] and [`tls`]: connections, with [`stall`], which cuts off those who do not take what
 //!   they asked for; [`handler`]: one request from its head to its response, with [`metrics`], [`audit`],
-//!   [`trace`] and [`flow`], which says when it is its turn
+//!   [`trace`] and [`flow`], which says when it is its turn; [`tracking`] counts it and `estimate` gives its cost
 //! - [`in_process`]: requests of components in the same process, without connections
 //! - [`request`]: what a request asks for; [`user`]: who sends it
-//! - [`negotiate`], [`respond`], [`body`], [`mod@table`], [`failure`]: in what encoding and form, and
+//! - [`negotiate`], [`respond`], [`body`], [`mod@table`], [`error`], [`failure`], `text`: in what encoding and form, and
 //!   what errors say
 //! - [`authentication`]: finds out who sends it; [`service_account_tokens`] issues what service
 //!   accounts show
@@ -19,7 +19,7 @@
 //! - [`endpoints`]: what answers, with [`health`]
 //! - [`catalog`]: what is served, with [`discovery`] and [`openapi`], which tell clients (as a
 //!   [`document`])
-//! - [`registry`]: the generic path of every kind, with [`kinds`], what each kind adds to it, and
+//! - [`registry`]: the generic path of every kind, with [`kinds`], the [`strategy`] that each kind adds to it, and
 //!   [`admission`]; [`allocation`]: what services get
 //! - [`streams`]: requests that are handed on to nodes, pods and services; [`outbound`]: requests to
 //!   others
@@ -33,14 +33,16 @@ pub mod audit;
 pub mod authentication;
 pub mod authorization;
 pub mod body;
-pub mod bootstrap;
 pub mod catalog;
+pub mod controllers;
 #[cfg(test)]
 mod cost;
 pub mod discovery;
 pub mod document;
 pub mod encryption;
 pub mod endpoints;
+pub mod error;
+mod estimate;
 pub mod failure;
 pub mod flow;
 pub mod handler;
@@ -60,12 +62,16 @@ pub mod reviews;
 pub mod server;
 pub mod service_account_tokens;
 pub mod stall;
+pub mod start;
 pub mod storage;
+pub mod strategy;
 pub mod streams;
 pub mod table;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
+mod text;
 pub mod tls;
 pub mod trace;
+pub mod tracking;
 pub mod user;
 pub mod validation;

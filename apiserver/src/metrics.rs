@@ -1,19 +1,11 @@
 //! What the server counts, under the names and with the labels of kube-apiserver.
 //!
 //! - [`family`]: counters, gauges and histograms by labels
-//! - [`request`]: one request, from its start until its response is sent or given up
 
 pub mod family;
-pub mod request;
 
-use std::collections::BTreeMap;
-use std::fmt::Display;
-
-use raft_store::metrics::ProcessView;
-
-use crate::instance::Api;
-use crate::storage::Collection;
-use family::{Counter, Family, Gauge, Histogram, head, line, write_labels};
+use crate::request::RequestInfo;
+use family::{Counter, Family, Gauge, Histogram};
 
 const REQUEST_AND_CODE: &[&str] = &[
     "verb",
@@ -86,7 +78,7 @@ macro_rules! metrics {
         }
 
         impl Metrics {
-            fn write(&self, out: &mut String) {
+            pub(crate) fn write(&self, out: &mut String) {
                 $(self.$field.write(out);)*
             }
         }
@@ -177,166 +169,12 @@ metrics! {
         "Seats that a priority level has now.";
 }
 
-impl Metrics {
-    /// The page, as Prometheus reads it.
-    pub async fn page(&self, api: &Api) -> String {
-        let stored = api.storage.writer.stored_bytes().await;
-        let mut out = String::with_capacity(64 << 10);
-        self.write(&mut out);
-        objects(api, &mut out);
-        let name = "apiserver_storage_size_bytes";
-        // The label that upstream gives the first of its stores, and there is one.
-        let stored = stored.map(|bytes| ("storage_cluster_id=\"etcd-0\"", bytes));
-        samples(
-            &mut out,
-            name,
-            "gauge",
-            "Bytes of the store's files.",
-            stored,
-        );
-        process(api, &mut out);
-        let tasks = tokio::runtime::Handle::current().metrics();
-        let tasks = [("", tasks.num_alive_tasks())];
-        let help = "Tasks that exist, under the name of those that programs in Go have.";
-        samples(&mut out, "go_goroutines", "gauge", help, tasks);
-        built(api, &mut out);
-        api.authenticator.write_metrics(&mut out);
-        (api.more_metrics)(&mut out);
-        out
-    }
-}
-
-/// What indicators of service levels are made of, on a page of their own.
-pub fn indicators(api: &Api) -> String {
-    let mut out = String::new();
-    api.metrics.health.write(&mut out);
-    api.metrics.healths.write(&mut out);
-    out
-}
-
-/// Which version runs, by which clusters are searched for old servers.
-fn built(api: &Api, out: &mut String) {
-    let labels = api.build.labels();
-    let pairs = labels.iter().map(|(name, value)| (*name, &**value));
-    let (names, values): (Vec<&str>, Vec<&str>) = pairs.unzip();
-    let mut text = String::new();
-    write_labels(&mut text, &names, &values);
-    let name = "kubernetes_build_info";
-    samples(out, name, "gauge", "What was built.", [(text, 1)]);
-}
-
-/// What the watch cache holds and has taken in, a metric after the other, as the page wants them.
-fn objects(api: &Api, out: &mut String) {
-    let mut resources = BTreeMap::new();
-    for row in api.registry.rows() {
-        if let Some(stored) = &row.stored {
-            let of = (row.resource.group, row.resource.name);
-            resources.insert(of, stored.collection.clone());
-        }
-    }
-    let revision = api.storage.cache.applied();
-    let labels_of = |names: &[&str], values: &[&str]| {
-        let mut text = String::new();
-        write_labels(&mut text, names, values);
-        text
-    };
-    let stored = resources.iter().map(|((group, resource), collection)| {
-        let dot = if group.is_empty() { "" } else { "." };
-        let labels = labels_of(&["resource"], &[&format!("{resource}{dot}{group}")]);
-        (labels, collection.tree().len())
-    });
-    let name = "apiserver_storage_objects";
-    samples(out, name, "gauge", "Objects by resource.", stored);
-    let labels = resources.keys();
-    let labels = labels.map(|(group, resource)| labels_of(OBJECTS, &[group, resource]));
-    let labels: Vec<String> = labels.collect();
-    type Value<'a> = &'a dyn Fn(&Collection) -> u64;
-    let as_number = |number: usize| number as u64;
-    let metrics: [(&str, &str, &str, Value<'_>); 8] = [
-        (
-            "apiserver_resource_objects",
-            "gauge",
-            "Objects by resource.",
-            &|one| as_number(one.tree().len()),
-        ),
-        (
-            "apiserver_resource_size_estimate_bytes",
-            "gauge",
-            "Bytes of objects by resource.",
-            &|one| as_number(one.bytes()),
-        ),
-        (
-            "apiserver_watch_cache_resource_version",
-            "gauge",
-            "The revision up to which the watch cache has everything.",
-            &|_| revision,
-        ),
-        (
-            "apiserver_watch_cache_capacity",
-            "gauge",
-            "Events that watches can go on from.",
-            &|one| as_number(one.history()),
-        ),
-        (
-            "apiserver_storage_events_received_total",
-            "counter",
-            "Events that came from the store.",
-            &Collection::received,
-        ),
-        (
-            "apiserver_watch_cache_events_received_total",
-            "counter",
-            "Events that the watch cache took in.",
-            &Collection::received,
-        ),
-        (
-            "apiserver_watch_cache_events_dispatched_total",
-            "counter",
-            "Events that watchers were told of.",
-            &Collection::received,
-        ),
-        (
-            "apiserver_watch_cache_initializations_total",
-            "counter",
-            "How often the watch cache was filled from the store.",
-            &Collection::fillings,
-        ),
-    ];
-    for (name, kind, help, value) in metrics {
-        let values = resources.values().map(|collection| value(collection));
-        samples(out, name, kind, help, labels.iter().zip(values));
-    }
-}
-
-/// Writes a metric of which only samples are known: their labels and values.
-fn samples(
-    out: &mut String,
-    name: &str,
-    kind: &str,
-    help: &str,
-    all: impl IntoIterator<Item = (impl AsRef<str>, impl Display)>,
-) {
-    head(out, name, help, kind);
-    for (labels, value) in all {
-        line(out, name, labels.as_ref(), "", value);
-    }
-}
-
-/// What the kernel knows about the process.
-fn process(api: &Api, out: &mut String) {
-    let view = ProcessView::read(&*api.seams.disk);
-    let name = "process_cpu_seconds_total";
-    let used = [("", view.cpu_seconds)];
-    samples(out, name, "counter", "CPU time used.", used);
-    let gauges = [
-        ("process_resident_memory_bytes", view.resident_bytes as f64),
-        ("process_virtual_memory_bytes", view.virtual_bytes as f64),
-        ("process_open_fds", view.open_files as f64),
-        ("process_max_fds", view.max_files as f64),
-        ("process_start_time_seconds", view.start_seconds),
-        ("process_threads", view.threads as f64),
-    ];
-    for (name, value) in gauges {
-        samples(out, name, "gauge", "As the kernel says.", [("", value)]);
+/// How far a request reaches, as labels say it.
+pub(crate) fn scope(info: &RequestInfo) -> &'static str {
+    match (info.is_resource, &*info.name, &*info.namespace) {
+        (false, ..) => "",
+        (true, "", "") if info.verb != "create" => "cluster",
+        (true, "", _) if info.verb != "create" => "namespace",
+        _ => "resource",
     }
 }

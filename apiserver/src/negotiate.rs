@@ -1,6 +1,11 @@
 //! Which encoding, and which form of it, a client accepts.
 
 use api::codec::Encoding;
+use api::status::Status;
+use http::HeaderMap;
+use http::header::CONTENT_TYPE;
+
+use crate::error::Outcome;
 
 /// The media types that objects are sent in, the default first.
 pub const MEDIA_TYPES: [(&str, Encoding); 3] = [
@@ -181,6 +186,27 @@ pub fn target<'a>(clause: &Clause<'a>) -> Option<Target<'a>> {
         version: clause.parameter("v"),
         kind: clause.parameter("as"),
     })
+}
+
+/// The encoding of a request's body. Without a content type it is JSON.
+///
+/// # Errors
+///
+/// If it is none that is understood.
+pub fn body_encoding(headers: &HeaderMap) -> Outcome<Encoding> {
+    let value = headers.get(CONTENT_TYPE);
+    let text = value
+        .and_then(|value| value.to_str().ok())
+        .unwrap_or_default();
+    let media_type = text.split(';').next().unwrap_or_default().trim();
+    if media_type.is_empty() {
+        return Ok(Encoding::Json);
+    }
+    let known = MEDIA_TYPES;
+    let found = known.iter().find(|known| known.0 == media_type);
+    found
+        .map(|known| known.1)
+        .ok_or_else(|| Status::unsupported_media_type(&MEDIA_TYPE_NAMES).into())
 }
 
 #[cfg(test)]

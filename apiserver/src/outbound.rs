@@ -1,8 +1,10 @@
 //! Requests of the server to others: webhooks and identity providers. Every request has a connection
-//! of its own and ends within a time; answers are small. (What is handed on and streams is in
-//! `streams`.)
+//! of its own and ends within a time; answers are small. [`backend`] connects to kubelets, pods and
+//! services for streaming requests; `node_identity` verifies the certificates of nodes.
 
 mod any_server;
+pub mod backend;
+pub(crate) mod node_identity;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,6 @@
 //! What a request asks for, read from its method, path and query as upstream reads them.
 
+use std::net::SocketAddr;
 use std::num::IntErrorKind::{NegOverflow, PosOverflow};
 use std::num::ParseIntError;
 
@@ -8,8 +9,11 @@ use api::selector::FieldSelector;
 use api::status::Status;
 use http::Method;
 use percent_encoding::percent_decode_str;
+use rustls_pki_types::CertificateDer;
+use tokio::sync::Notify;
 
-use crate::registry::Outcome;
+use crate::error::Outcome;
+use crate::user::User;
 
 /// The parameters of a query. Of equal keys the first counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -209,6 +213,25 @@ impl RequestInfo {
     pub fn is_long_running(&self) -> bool {
         self.is_resource && (self.verb == "watch" || self.is_handed_on())
     }
+}
+
+/// The other end of a connection.
+#[derive(Debug)]
+pub struct Peer {
+    /// Its address.
+    pub address: SocketAddr,
+    /// The certificate that it showed and what it sent along; nothing of it is verified but that it
+    /// holds the key.
+    pub certificates: Vec<CertificateDer<'static>>,
+    /// Who it is, where that needs no proof: a component in this process.
+    pub user: Option<User>,
+    /// Makes the connection take no more requests; those under way go on.
+    pub leave: Notify,
+}
+
+/// Whether a verb changes something.
+pub fn is_mutating(info: &RequestInfo) -> bool {
+    !matches!(&*info.verb, "get" | "list" | "watch" | "head")
 }
 
 #[cfg(test)]

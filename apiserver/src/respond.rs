@@ -9,6 +9,7 @@ use flate2::Compression;
 use flate2::write::GzEncoder;
 use http::header::{
     ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
+    X_CONTENT_TYPE_OPTIONS,
 };
 use http::{HeaderMap, Response, StatusCode};
 use std::io::Write;
@@ -215,4 +216,12 @@ pub fn warn(reply: &mut Reply, warnings: &[String]) {
             reply.headers_mut().append(WARNING, value);
         }
     }
+}
+
+/// Text for people, which browsers take for nothing else.
+pub fn text_reply(code: u16, text: impl Into<Body>) -> Reply {
+    let mut reply = raw(code, "text/plain; charset=utf-8", text);
+    let nosniff = HeaderValue::from_static("nosniff");
+    reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
+    reply
 }

@@ -12,9 +12,9 @@ use api::status::Status;
 
 pub use access::{local_subject_access, self_subject_access, subject_access};
 
-use crate::authentication::jwt::texts;
 use crate::authentication::{Authenticator, common};
 use crate::authorization::Authorizer;
+use crate::text::texts;
 use crate::user::User;
 
 /// An empty status in place of what the question has there.

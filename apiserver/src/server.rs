@@ -15,16 +15,15 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
-use rustls_pki_types::CertificateDer;
 use seams::{BoxedStream, Listener, Stream, Tasks, corked};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
 use crate::handler;
 use crate::instance::Api;
+use crate::request::Peer;
 use crate::stall::{PATIENCE, Patient, Streams};
 use crate::tls::Tls;
-use crate::user::User;
 
 /// How long requests that run at shutdown may take to finish.
 pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
@@ -46,20 +45,6 @@ const CONNECTION_WINDOW_BYTES: u32 = 4 << 20;
 /// A ping after this much silence, and its deadline: a dead client frees its watches.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(30);
 const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// The other end of a connection.
-#[derive(Debug)]
-pub struct Peer {
-    /// Its address.
-    pub address: SocketAddr,
-    /// The certificate that it showed and what it sent along; nothing of it is verified but that it
-    /// holds the key.
-    pub certificates: Vec<CertificateDer<'static>>,
-    /// Who it is, where that needs no proof: a component in this process.
-    pub user: Option<User>,
-    /// Makes the connection take no more requests; those under way go on.
-    pub leave: Notify,
-}
 
 /// Serves connections of a listener until the server's tasks end.
 ///
@@ -180,7 +165,7 @@ mod tests {
     use seams::Seams;
 
     use super::*;
-    use crate::instance::Parts;
+    use crate::start::Parts;
     use crate::testing::{PATIENCE, Server, until};
 
     #[tokio::test]
@@ -205,7 +190,7 @@ mod tests {
             let peer = Arc::new(Peer {
                 address: SocketAddr::from(([127, 0, 0, 1], 0)),
                 certificates: Vec::new(),
-                user: Some(crate::bootstrap::myself()),
+                user: Some(crate::controllers::bootstrap::myself()),
                 leave: Notify::new(),
             });
             let served = requests(theirs, peer, server.api.clone());

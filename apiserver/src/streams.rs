@@ -1,8 +1,6 @@
 //! Requests that are handed on to nodes, pods and services: logs, exec, attach, port-forward, proxies.
 //!
-//! - [`options`]: what their parameters say; [`node`]: where the kubelet of a node is;
-//!   `node_identity`: how its certificate is verified
-//! - [`backend`]: connections and requests to whoever answers
+//! - [`options`]: what their parameters say; [`node`]: where the kubelet of a node is
 //! - [`log`]: output of containers; [`mod@watch`]: watches over a WebSocket, with [`messages`] as logs
 //! - [`remote`]: exec, attach and port-forward, passed on or translated
 //! - [`proxy`]: the HTTP of nodes, pods and services, with [`target`], which finds them, and [`html`]
@@ -12,12 +10,10 @@
 //!
 //! Nothing is read whole: bodies stream, and whoever reads slowly slows the sender down.
 
-pub mod backend;
 pub mod html;
 pub mod log;
 pub mod messages;
 pub mod node;
-mod node_identity;
 pub mod options;
 pub mod outbox;
 pub mod pipe;
@@ -35,7 +31,6 @@ pub mod websocket;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use api::doc::Doc;
 use api::status::Status;
@@ -47,16 +42,14 @@ use tokio::time::Instant;
 use crate::admission::{Attempt, Operation};
 use crate::authentication::impersonation;
 use crate::body::RequestBody;
+use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
-use crate::registry::{Call, Outcome};
+use crate::registry::Call;
 use crate::request::{Query, RequestInfo};
 use crate::respond::Reply;
 use crate::storage::Along;
 use crate::user::User;
-
-/// What nothing has passed through for so long is over, as upstream has it.
-pub const IDLE: Duration = Duration::from_hours(4);
 
 /// A request as it came, with what can become of its connection.
 pub struct Inbound<'a> {

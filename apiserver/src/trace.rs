@@ -11,7 +11,7 @@ use tracing::field::Empty;
 use tracing::{Span, info_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt;
 
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::request::RequestInfo;
 use crate::respond::Reply;
 use crate::user::{MASTERS, MONITORING, User};

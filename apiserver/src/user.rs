@@ -1,6 +1,7 @@
 //! Who sends a request.
 
 use std::collections::BTreeMap;
+use x509_parser::prelude::X509Certificate;
 
 /// Group of those who may do everything, whatever the policies say.
 pub const MASTERS: &str = "system:masters";
@@ -71,4 +72,11 @@ impl User {
         let rest = self.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?;
         rest.split_once(':')
     }
+}
+
+/// The last of a subject's common names that is not empty, as Go reads it.
+pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
+    let names = certificate.subject().iter_common_name();
+    let name = names.filter_map(|name| name.as_str().ok()).last()?;
+    (!name.is_empty()).then(|| name.to_string())
 }

@@ -25,16 +25,37 @@
 //! - [`At`], [`errors`] and [`mod@place`]: the vocabulary
 //! - `internal`, `diff`: values, and what differs between them, as errors show them
 //! - [`labels`]: labels, annotations and selectors; [`meta`]: `metadata` of every object
+//! - [`names`], [`ip`], [`pem`]: names, addresses and PEM blocks
 //! - [`pod`]: pods, templates of pods and their parts; [`claim`]: what claims a volume
 
 pub mod claim;
 pub(crate) mod diff;
 pub mod errors;
 pub(crate) mod internal;
+pub mod ip;
 pub mod labels;
 pub mod meta;
+pub mod names;
+pub mod pem;
 mod place;
 pub mod pod;
 
+use api::conform::{Unknown, conform};
+use api::doc::Doc;
+use api::schema::Type;
+use api::status::Status;
+
+use crate::error::Outcome;
+
 pub use api::at::{At, same};
 pub use errors::{Errors, Raw};
+
+/// Makes a document canonical; what its type lacks stays.
+///
+/// # Errors
+///
+/// If the document is not of the type.
+pub fn canonical(doc: &mut Doc, schema: &Type) -> Outcome<()> {
+    conform(doc, schema, Unknown::Keep).map_err(|error| Status::bad_request(error.to_string()))?;
+    Ok(())
+}

@@ -8,10 +8,10 @@ use x509_parser::prelude::FromDer;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::Attributes;
-use crate::kinds::pem;
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::Along;
 use crate::user::MASTERS;
+use crate::validation::pem;
 use crate::validation::{At, same};
 
 const GROUP: &str = "certificates.k8s.io";

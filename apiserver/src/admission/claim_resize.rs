@@ -5,7 +5,7 @@ use api::quota::usage::class_of;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::Along;
 use crate::validation::At;
 use crate::validation::pod::walk::quantity;

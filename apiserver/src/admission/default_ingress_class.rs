@@ -5,7 +5,7 @@ use async_trait::async_trait;
 
 use super::default_storage_class::newest_marked;
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::validation::At;
 
 const GROUP: &str = "networking.k8s.io";

@@ -8,7 +8,7 @@ use api::quota::usage::OLD_CLASS;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::Object;
 use crate::validation::At;
 

@@ -4,11 +4,13 @@
 //! built-in one is deleted first. If the creation then fails, its controller creates it again.
 
 use api::doc::Doc;
+use api::metadata;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
+use crate::error::Outcome;
+use crate::registry::Own;
 use crate::registry::delete::DeleteOptions;
-use crate::registry::{Outcome, Own, metadata};
 use crate::validation::At;
 
 const NAMESPACE: &str = "kube-system";

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 
 use super::lookups::Lookups;
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::Along;
 use crate::validation::At;
 use api::quota::amounts::{self, Amounts};

@@ -5,7 +5,7 @@ use api::status::{Cause, Qualified, Status};
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::{Along, keys};
 
 /// Namespaces that nobody deletes.

@@ -4,7 +4,7 @@ use api::doc::Doc;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::{Along, Object};
 
 const GROUP: &str = "networking.k8s.io";

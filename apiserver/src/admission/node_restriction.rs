@@ -6,13 +6,14 @@ mod labels;
 mod tokens;
 
 use api::doc::Doc;
+use api::metadata;
 use api::status::{Qualified, Status};
 use async_trait::async_trait;
 
 use super::certificates::Subject;
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::node::graph::{self, Kind};
-use crate::registry::{Outcome, metadata};
+use crate::error::Outcome;
 use crate::user::{NODE_PREFIX, NODES};
 use crate::validation::{At, same};
 

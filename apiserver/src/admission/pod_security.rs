@@ -15,7 +15,7 @@ use async_trait::async_trait;
 use self::checks::{Subject, Violations};
 use self::policy::{Policy, Rule};
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::Along;
 use crate::validation::At;
 
@@ -260,7 +260,7 @@ fn changes_images(new: At<'_>, old: At<'_>) -> bool {
 mod tests {
     use super::{ENFORCED, VIOLATIONS};
     use crate::audit::event::Annotations;
-    use crate::bootstrap::myself;
+    use crate::controllers::bootstrap::myself;
     use crate::testing::Server;
 
     const RESTRICTED: &str = r#"{"metadata":{"name":"r","labels":{

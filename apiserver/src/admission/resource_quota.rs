@@ -11,6 +11,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, Weak};
 
 use api::doc::{Doc, New};
+use api::metadata;
 use api::quota::{Amounts, Kind};
 use api::schema::{self, Type};
 use api::status::Status;
@@ -21,10 +22,10 @@ use tokio::time::timeout_at;
 
 use super::lookups::Lookups;
 use super::{Attempt, Operation, Plugin};
-use crate::registry::object::canonical;
-use crate::registry::{Outcome, metadata};
+use crate::error::Outcome;
 use crate::storage::{Along, Object, keys, object};
 use crate::validation::At;
+use crate::validation::canonical;
 
 /// What this server wrote last of the quotas of a namespace, by their names.
 type Known = HashMap<String, Arc<Object>>;

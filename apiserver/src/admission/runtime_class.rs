@@ -6,7 +6,7 @@ use api::doc::Doc;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::{Along, Object};
 use crate::validation::{At, same};
 use api::quota::Amounts;
@@ -41,7 +41,7 @@ impl Plugin for RuntimeClass {
             }
             if let Some(overhead) = overhead.node() {
                 let copy = pod.graft(overhead);
-                crate::kinds::facts::put_path(pod, &["spec", "overhead"], copy);
+                api::edit::put_path(pod, &["spec", "overhead"], copy);
             }
         }
         if class.has("scheduling") {
@@ -138,7 +138,7 @@ fn merge_tolerations(pod: &mut Doc, wanted: At<'_>) {
         let copy = pod.graft(one);
         pod.push_id(list, copy);
     }
-    crate::kinds::facts::put_path(pod, &["spec", "tolerations"], list);
+    api::edit::put_path(pod, &["spec", "tolerations"], list);
 }
 
 /// Whether a toleration tolerates all that another one does.

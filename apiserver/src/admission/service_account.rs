@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::node::graph::{self, Kind};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::storage::{Along, Object};
 use crate::validation::At;
 

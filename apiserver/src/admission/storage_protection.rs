@@ -4,7 +4,7 @@ use api::doc::Doc;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::validation::At;
 
 /// Group, resource and what its controller takes away once nobody uses the object.

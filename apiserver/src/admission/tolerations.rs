@@ -4,7 +4,7 @@ use api::doc::{Doc, New};
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::validation::At;
 
 const TAINTS: [&str; 2] = [

@@ -4,21 +4,23 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use api::doc::{Doc, New};
 use api::field::FieldError;
+use api::metadata;
 use api::schema;
 use api::status::Status;
 use api::values::ip::{self, Cidr};
 
 use super::families::of_address;
 use super::{invalid, kept_for_askers, spec};
-use crate::instance::Api;
-use crate::registry::object::canonical;
-use crate::registry::{Call, Outcome, metadata};
+use crate::error::Outcome;
+use crate::registry::Call;
+use crate::registry::Context;
 use crate::storage::{Along, keys, object};
 use crate::validation::At;
+use crate::validation::canonical;
 
-pub(super) const GROUP: &str = "networking.k8s.io";
+pub(crate) const GROUP: &str = "networking.k8s.io";
 /// How upstream marks the addresses that it gave.
-pub(super) const LABELS: (&str, &str, &str) = (
+pub(crate) const LABELS: (&str, &str, &str) = (
     "ipaddress.kubernetes.io/ip-family",
     "ipaddress.kubernetes.io/managed-by",
     "ipallocator.k8s.io",
@@ -28,7 +30,7 @@ const KEPT_STEP: u128 = 16;
 const KEPT_MOST: u128 = 256;
 
 /// The addresses that a service holds.
-pub(super) fn of(service: &Doc) -> Vec<String> {
+pub(crate) fn of(service: &Doc) -> Vec<String> {
     let spec = spec(service);
     if spec.get("type").str() == "ExternalName" {
         return Vec::new();
@@ -39,7 +41,7 @@ pub(super) fn of(service: &Doc) -> Vec<String> {
 }
 
 /// Gives a service the addresses that it lacks, and takes back those that it has left.
-pub(super) fn give(
+pub(crate) fn give(
     call: &Call<'_>,
     new: &mut Doc,
     old: Option<&Doc>,
@@ -81,7 +83,7 @@ pub(super) fn give(
 }
 
 /// Takes back addresses that a service holds.
-pub(super) fn take_back(call: &Call<'_>, service: &Doc, addresses: &[String], along: &mut Along) {
+pub(crate) fn take_back(call: &Call<'_>, service: &Doc, addresses: &[String], along: &mut Along) {
     for address in addresses {
         let Some(held) = call.api.objects().get(GROUP, "ipaddresses", "", address) else {
             continue;
@@ -99,7 +101,7 @@ pub(super) fn take_back(call: &Call<'_>, service: &Doc, addresses: &[String], al
 }
 
 /// Where an address is held.
-pub(super) fn key(address: &str) -> String {
+pub(crate) fn key(address: &str) -> String {
     format!("{}{address}", keys::prefix(GROUP, "ipaddresses", false))
 }
 
@@ -130,8 +132,8 @@ fn hold(call: &Call<'_>, service: &Doc, address: &str, along: &mut Along) -> Out
 }
 
 /// The IPAddress that holds an address for a service, by namespace and name, as it is stored.
-pub(super) fn holding(
-    api: &Api,
+pub(crate) fn holding(
+    api: &Context,
     now: &str,
     (namespace, name): (&str, &str),
     address: &str,
@@ -217,13 +219,13 @@ fn free(call: &Call<'_>, service: &Doc, family: &str) -> Outcome<String> {
 }
 
 /// Whether an address is one that services can have of some blocks.
-pub(super) fn is_in(blocks: &[Cidr], address: IpAddr) -> bool {
+pub(crate) fn is_in(blocks: &[Cidr], address: IpAddr) -> bool {
     blocks.iter().any(|block| Range::of(block).has(address))
 }
 
 /// The blocks that services have addresses of; of those that are ready, new ones are given. The blocks of
 /// the settings are among them until there is an object of them.
-pub(super) fn blocks(api: &Api, only_ready: bool) -> Vec<Cidr> {
+pub(crate) fn blocks(api: &Context, only_ready: bool) -> Vec<Cidr> {
     let mut blocks = Vec::new();
     let mut has_own = false;
     for object in api.objects().list(GROUP, "servicecidrs", "") {

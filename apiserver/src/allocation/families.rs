@@ -5,14 +5,14 @@ use api::field::FieldError;
 use api::values::ip;
 
 use super::{Settings, invalid, spec};
+use crate::error::Outcome;
 use crate::kinds::core::service;
-use crate::registry::Outcome;
 use crate::validation::{At, Errors, same};
 
 const POLICY: &str = "spec.ipFamilyPolicy";
 
 /// `IPv4` or `IPv6`.
-pub(super) fn of_address(text: &str) -> &'static str {
+pub(crate) fn of_address(text: &str) -> &'static str {
     if ip::is_v6(text) { "IPv6" } else { "IPv4" }
 }
 
@@ -33,7 +33,7 @@ fn known(settings: &Settings) -> Vec<&'static str> {
 /// # Errors
 ///
 /// If they do not fit together or the cluster.
-pub(super) fn settle(new: &mut Doc, old: Option<&Doc>, settings: &Settings) -> Outcome<()> {
+pub(crate) fn settle(new: &mut Doc, old: Option<&Doc>, settings: &Settings) -> Outcome<()> {
     if spec(new).get("type").str() == "ExternalName" || old.is_some_and(|old| keeps_both(new, old))
     {
         return Ok(());

@@ -5,18 +5,20 @@ use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 
 use api::doc::{Doc, Id};
+use api::edit::items_at;
 use api::field::FieldError;
+use api::metadata;
 use api::status::Status;
 use seams::lock;
 
 use super::{invalid, kept_for_askers, spec};
-use crate::kinds::facts::items_at;
-use crate::registry::{Call, Outcome, metadata};
+use crate::error::Outcome;
+use crate::registry::Call;
 use crate::storage::{Along, Object};
 use crate::validation::At;
 
 /// Where ports are held; the port follows.
-pub(super) const ROOT: &str = "/trireme/nodeports/";
+pub(crate) const ROOT: &str = "/trireme/nodeports/";
 /// Of the range so much, and so many at most, is kept for those who ask.
 const KEPT_STEP: u128 = 32;
 const KEPT_MOST: u128 = 128;
@@ -25,13 +27,13 @@ const KEPT_MOST: u128 = 128;
 type Known = HashMap<usize, (Arc<Object>, Vec<i64>)>;
 
 /// The ports that services have.
-pub(super) struct Ports {
+pub(crate) struct Ports {
     range: RangeInclusive<i64>,
     known: Mutex<Known>,
 }
 
 impl Ports {
-    pub(super) fn new(range: RangeInclusive<i64>) -> Self {
+    pub(crate) fn new(range: RangeInclusive<i64>) -> Self {
         Self {
             range,
             known: Mutex::default(),
@@ -39,7 +41,7 @@ impl Ports {
     }
 
     /// The ports that they can have.
-    pub(super) fn range(&self) -> &RangeInclusive<i64> {
+    pub(crate) fn range(&self) -> &RangeInclusive<i64> {
         &self.range
     }
 
@@ -64,12 +66,12 @@ impl Ports {
 }
 
 /// Where a port is held.
-pub(super) fn key(port: i64) -> String {
+pub(crate) fn key(port: i64) -> String {
     format!("{ROOT}{port}")
 }
 
 /// The ports that a service holds.
-pub(super) fn of(service: &Doc) -> Vec<i64> {
+pub(crate) fn of(service: &Doc) -> Vec<i64> {
     let spec = spec(service);
     let ports = spec
         .get("ports")
@@ -83,7 +85,7 @@ pub(super) fn of(service: &Doc) -> Vec<i64> {
 }
 
 /// Takes back ports.
-pub(super) fn take_back(ports: &[i64], along: &mut Along) {
+pub(crate) fn take_back(ports: &[i64], along: &mut Along) {
     for port in ports {
         along.deletes(key(*port));
     }
@@ -99,7 +101,7 @@ struct Giving<'g, 'c> {
 }
 
 /// Gives a service the ports that it lacks, and takes back those that it has left.
-pub(super) fn give(
+pub(crate) fn give(
     call: &Call<'_>,
     ports: &Ports,
     new: &mut Doc,

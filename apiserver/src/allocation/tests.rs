@@ -4,7 +4,8 @@ use std::collections::HashSet;
 
 use tokio::time::Instant;
 
-use super::{addresses, ports, repair};
+use super::{addresses, ports};
+use crate::controllers::service_repair;
 use crate::storage::Along;
 use crate::testing::{PATIENCE, Server, until};
 use crate::validation::At;
@@ -213,7 +214,7 @@ async fn what_others_did_to_allocations_is_put_right() {
         .await
         .unwrap();
 
-    repair::look(&server.api).await.unwrap();
+    service_repair::look(&server.api).await.unwrap();
     assert_eq!(read(&ports::key(port)).await.unwrap().value, "a/s");
     assert_eq!(read(&ports::key(leaked)).await, None);
     assert_eq!(read(&orphaned).await, None);
@@ -223,7 +224,7 @@ async fn what_others_did_to_allocations_is_put_right() {
         (parent.get("namespace").str(), parent.get("name").str()),
         ("a", "s")
     );
-    repair::look(&server.api).await.unwrap();
+    service_repair::look(&server.api).await.unwrap();
     let again = server.ask("GET", &address, "").await.ok();
     assert_eq!(
         held.to_string(),

@@ -15,14 +15,14 @@ use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName};
 
+use super::Auditor;
 use super::policy::{Level, Stage, Verdict, without_managed_fields};
 use crate::authorization::Decision;
 use crate::body::Body;
-use crate::endpoints::write::body_encoding;
-use crate::instance::Api;
+use crate::negotiate::body_encoding;
+use crate::request::Peer;
 use crate::request::RequestInfo;
 use crate::respond::Reply;
-use crate::server::Peer;
 use crate::user::User;
 
 /// The header that names a request in the audit log, in requests and responses.
@@ -38,7 +38,7 @@ pub struct Annotations(pub Vec<(&'static str, String)>);
 
 /// What is known of a request.
 pub struct Event {
-    api: Arc<Api>,
+    auditor: Arc<Auditor>,
     verdict: Verdict,
     id: String,
     received: Moment,
@@ -59,17 +59,17 @@ pub struct Event {
 impl Event {
     /// What is recorded of a request, if anything is; its first stage is.
     pub fn begin(
-        api: &Arc<Api>,
+        auditor: &Arc<Auditor>,
         peer: &Peer,
         parts: &Parts,
         info: &RequestInfo,
         id: &str,
         user: Option<&User>,
     ) -> Option<Box<Self>> {
-        let policy = api.auditor.as_ref()?.policy();
+        let policy = auditor.policy();
         let verdict = policy.judge(info, user);
         let level = verdict.map_or(Level::None, |verdict| verdict.level);
-        api.metrics.audit_levels.of(&[level.name()]).inc();
+        auditor.metrics.audit_levels.of(&[level.name()]).inc();
         let verdict = verdict.filter(|_| level > Level::None)?.clone();
         let keys = [
             ("resource", &info.resource),
@@ -84,10 +84,10 @@ impl Event {
             .filter(|(_, text)| info.is_resource && !text.is_empty());
         let uri = parts.uri.path_and_query();
         Some(Box::new(Self {
-            api: api.clone(),
+            auditor: auditor.clone(),
             verdict,
             id: id.to_string(),
-            received: api.moment(),
+            received: auditor.clock.wall().into(),
             verb: info.verb.clone(),
             uri: uri.map_or_else(String::new, ToString::to_string),
             user: user.cloned(),
@@ -227,9 +227,7 @@ impl Event {
         if self.verdict.omit_stages.contains(&stage) {
             return;
         }
-        if let Some(auditor) = &self.api.auditor {
-            auditor.record(self.write(stage), &self.api.metrics);
-        }
+        self.auditor.record(self.write(stage));
     }
 
     fn write(&self, stage: Stage) -> String {
@@ -284,7 +282,7 @@ impl Event {
         }
         let now = match stage {
             Stage::RequestReceived => self.received,
-            _ => self.api.moment(),
+            _ => self.auditor.clock.wall().into(),
         };
         doc.set(
             top,

@@ -22,7 +22,7 @@ use x509_parser::prelude::X509Certificate;
 
 use super::{CREDENTIAL_ID, Found, Identity};
 use crate::metrics::family::{Family, Histogram};
-use crate::user::User;
+use crate::user::{User, common_name};
 
 /// The attribute of a subject that is the user's UID.
 const UID: Oid<'static> = oid!(1.3.6.1.4.1.57683.2);
@@ -215,13 +215,6 @@ pub(super) fn authenticate(
     trust.lifetimes.of(&[]).observe(left.as_secs_f64());
     trust.believe(digest, end.min(now + BELIEVED), &identity);
     Ok(Some(identity))
-}
-
-/// The last of a subject's common names that is not empty, as Go reads it.
-pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = certificate.subject().iter_common_name();
-    let name = names.filter_map(|name| name.as_str().ok()).last()?;
-    (!name.is_empty()).then(|| name.to_string())
 }
 
 fn uid(certificate: &X509Certificate<'_>) -> Result<String, String> {

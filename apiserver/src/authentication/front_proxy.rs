@@ -7,9 +7,10 @@ use std::time::SystemTime;
 use http::HeaderMap;
 use percent_encoding::percent_decode_str;
 
-use super::certificate::{Trust, common_name};
+use super::certificate::Trust;
 use super::{Credentials, Found, Identity};
 use crate::user::User;
+use crate::user::common_name;
 
 /// Which proxies are believed, and which headers.
 pub struct FrontProxy {

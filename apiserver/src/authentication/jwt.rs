@@ -1,5 +1,6 @@
 //! JSON web tokens: parts, public keys and signatures. What the claims mean is the caller's.
 
+use crate::text::texts;
 use api::codec::json;
 use api::doc::{Doc, New, Node};
 use base64::Engine as _;
@@ -78,17 +79,6 @@ impl<'t> Token<'t> {
 fn part(encoded: &str) -> Option<Doc> {
     let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
     json::parse(bytes).ok()
-}
-
-/// A text as a list of one, or the texts of a list.
-pub(crate) fn texts(node: Node<'_>) -> Vec<String> {
-    match node.as_str() {
-        Some(text) => vec![text.to_string()],
-        None => node
-            .children()
-            .filter_map(|item| item.as_str().map(str::to_string))
-            .collect(),
-    }
 }
 
 /// A time in claims, in seconds since 1970.

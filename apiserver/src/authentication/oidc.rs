@@ -17,10 +17,12 @@ use tokio::time::{Instant, sleep};
 
 pub use config::{Claim, Config, parse, read};
 
-use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date, texts};
-use super::service_account::{credential_id, go_list, seconds};
+use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
+use super::service_account::{credential_id, seconds};
 use super::{CREDENTIAL_ID, Found, Identity, TokenCheck};
 use crate::outbound::Client;
+use crate::text::go_list;
+use crate::text::texts;
 use crate::user::User;
 
 /// Between attempts to reach a provider, and between looks at keys because of a token.

@@ -17,6 +17,7 @@ use seams::{Clock, lock};
 use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
 use super::{CREDENTIAL_ID, Found, Identity, TokenCheck, common, is_same_secret};
 use crate::storage::Lookup;
+use crate::text::go_list;
 use crate::user::{SERVICE_ACCOUNT_PREFIX, SERVICE_ACCOUNTS, User};
 
 /// Issuer of the tokens in secrets.
@@ -404,10 +405,4 @@ pub(crate) fn seconds(now: SystemTime) -> i64 {
     since.map_or(0, |since| {
         i64::try_from(since.as_secs()).unwrap_or(i64::MAX)
     })
-}
-
-/// A list of texts as Go's `%q` writes it.
-pub(crate) fn go_list(texts: &[String]) -> String {
-    let quoted: Vec<String> = texts.iter().map(|text| format!("{text:?}")).collect();
-    format!("[{}]", quoted.join(" "))
 }

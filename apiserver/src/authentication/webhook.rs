@@ -8,9 +8,9 @@ use async_trait::async_trait;
 use seams::Seams;
 
 use super::bearer::Cache;
-use super::jwt::texts;
 use super::{Found, Identity, TokenCheck, common};
 use crate::outbound::Client;
+use crate::text::texts;
 use crate::user::User;
 
 /// How long its answers hold by default.

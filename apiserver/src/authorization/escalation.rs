@@ -15,8 +15,8 @@ use super::rbac::{GROUP, Rbac};
 use super::rules::{self, Rule, full_authority};
 use super::{Attributes, Authorizer};
 use crate::admission::{Attempt, Operation, Plugin};
-use crate::authentication::service_account::go_list;
-use crate::registry::Outcome;
+use crate::error::Outcome;
+use crate::text::go_list;
 use crate::user::{MASTERS, User};
 
 /// What others change on behalf of garbage collection.

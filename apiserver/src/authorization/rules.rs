@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use api::doc::{Doc, Id, New, Node};
 
 use super::Attributes;
-use crate::authentication::jwt::texts;
-use crate::authentication::service_account::go_list;
+use crate::text::go_list;
+use crate::text::texts;
 
 const ALL: &str = "*";
 /// The bytes of atoms that a client's rules may be broken into: some 50 000 of ordinary names.

@@ -7,10 +7,11 @@ use api::status::{Qualified, Status};
 
 use super::{eviction, write};
 use crate::admission::Attempt;
+use crate::error::Outcome;
 use crate::instance::Api;
 use crate::kinds::conditions;
+use crate::registry::Call;
 use crate::registry::write::Change;
-use crate::registry::{Call, Outcome};
 use crate::respond::{self, Form, Reply};
 use crate::validation::pod::validate_binding;
 
@@ -97,7 +98,7 @@ async fn token(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
         call.annotate(key, text);
     }
     let mut review = issued.review;
-    crate::registry::object::canonical(&mut review, schema)?;
+    crate::validation::canonical(&mut review, schema)?;
     Ok(respond::object(201, &review, schema, form))
 }
 

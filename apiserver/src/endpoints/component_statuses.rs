@@ -11,10 +11,11 @@ use super::list::Page;
 use super::selection::Selection;
 use super::shape::Shape;
 use super::{get, list};
-use crate::registry::object::canonical;
-use crate::registry::{Call, Outcome};
+use crate::error::Outcome;
+use crate::registry::Call;
 use crate::respond::{Form, Reply};
 use crate::storage::Object;
+use crate::validation::canonical;
 
 /// How long the store may take to answer.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -2,18 +2,19 @@
 //! this is why it ends.
 
 use api::doc::{Doc, Node};
+use api::metadata::text;
 use api::selector::LabelSelector;
 use api::status::{Cause, Qualified, Status};
 use tokio::time::Instant;
 
 use super::write;
 use crate::admission::Attempt;
+use crate::error::Outcome;
 use crate::failure;
 use crate::kinds::conditions;
 use crate::registry::delete::DeleteOptions;
-use crate::registry::metadata::text;
 use crate::registry::write::Change;
-use crate::registry::{Call, Outcome, Own};
+use crate::registry::{Call, Own};
 use crate::respond::{self, Form, Reply};
 use crate::validation::At;
 

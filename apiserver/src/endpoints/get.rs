@@ -8,8 +8,9 @@ use api::status::Status;
 
 use super::shape::{self, Shape};
 use super::table;
+use crate::error::Outcome;
 use crate::failure;
-use crate::registry::{Call, Outcome};
+use crate::registry::Call;
 use crate::respond::{self, Form, Reply};
 use crate::storage::{Object, keys};
 

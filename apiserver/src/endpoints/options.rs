@@ -6,8 +6,9 @@ use api::status::Status;
 use api::values::duration;
 use http::header::CONTENT_TYPE;
 
+use crate::error::Outcome;
+use crate::registry::Call;
 use crate::registry::call::invalid_options;
-use crate::registry::{Call, Outcome};
 use crate::request::Query;
 
 const MATCH: &str = "resourceVersionMatch";

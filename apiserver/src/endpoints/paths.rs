@@ -16,9 +16,9 @@ use crate::document::{Ask, Document};
 use crate::health;
 use crate::instance::Api;
 use crate::metrics;
+use crate::request::Peer;
 use crate::request::{Query, RequestInfo};
-use crate::respond::{self, Reply};
-use crate::server::Peer;
+use crate::respond::{self, Reply, text_reply};
 use crate::service_account_tokens::{JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH};
 
 /// The media type of metrics.
@@ -60,8 +60,8 @@ async fn find(
         return reply;
     }
     match path {
-        "/metrics" => return respond::raw(200, PROMETHEUS, api.metrics.page(api).await),
-        "/metrics/slis" => return respond::raw(200, PROMETHEUS, metrics::indicators(api)),
+        "/metrics" => return respond::raw(200, PROMETHEUS, super::metrics::page(api).await),
+        "/metrics/slis" => return respond::raw(200, PROMETHEUS, super::metrics::indicators(api)),
         "/version" | "/version/" => return send(api, api.build.document()),
         OPENID_CONFIGURATION_PATH | JWKS_PATH => {
             if let Some(reply) = keys(api, path) {
@@ -115,14 +115,6 @@ fn is_of_api(api: &Api, path: &str) -> bool {
 /// The answer where nothing is.
 pub fn not_found() -> Reply {
     text_reply(404, "404 page not found\n")
-}
-
-/// Text for people, which browsers take for nothing else.
-pub fn text_reply(code: u16, text: impl Into<Body>) -> Reply {
-    let mut reply = respond::raw(code, "text/plain; charset=utf-8", text);
-    let nosniff = HeaderValue::from_static("nosniff");
-    reply.headers_mut().insert(X_CONTENT_TYPE_OPTIONS, nosniff);
-    reply
 }
 
 /// A document of OpenAPI: built by whoever asks first, which takes a while.

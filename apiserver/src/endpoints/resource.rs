@@ -13,10 +13,11 @@ use tokio::time::Instant;
 use super::shape::{Include, Shape};
 use super::{deprecated, get, list, options, paths, subresource, watch, write};
 use crate::audit::event::Annotations;
-use crate::flow::long::{is_long_read, is_long_write};
+use crate::error::Outcome;
 use crate::instance::Api;
 use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
-use crate::registry::{Call, Outcome, Row};
+use crate::registry::long::{is_long_read, is_long_write};
+use crate::registry::{Call, Row};
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Form, Reply, takes_gzip};
 use crate::user::User;
@@ -135,7 +136,7 @@ async fn dispatch(
     let has_shapes = row.stored.is_some() || verb != "create";
     let (shape, form) = settle(call, has_shapes)?;
     if row.stored.is_none() {
-        return Box::pin(super::virtual_kinds::answer(call, body, shape, form)).await;
+        return Box::pin(super::virtual_kinds::answer(api, call, body, shape, form)).await;
     }
     match verb {
         "get" => get::get(call, shape, form).await,

@@ -8,11 +8,14 @@ use api::status::{Qualified, Status};
 
 use super::shape::{self, Shape};
 use super::{get, table, write};
+use crate::error::Outcome;
+use crate::negotiate::body_encoding;
+use crate::registry::Call;
 use crate::registry::change::{Patch, PatchKind, read_config};
-use crate::registry::object::{Expected, canonical};
+use crate::registry::object::Expected;
 use crate::registry::write::Change;
-use crate::registry::{Call, Outcome};
 use crate::respond::{self, Form, Reply};
+use crate::validation::canonical;
 use crate::validation::{At, Errors};
 
 /// The version of scales.
@@ -95,7 +98,7 @@ impl Step {
                 kind: KIND,
                 schema,
             };
-            let encoding = write::body_encoding(call.headers)?;
+            let encoding = body_encoding(call.headers)?;
             return Ok(Self::Replace(call.decode(body, encoding, &expected)?));
         }
         Ok(match write::read_patch_kind(call)? {

@@ -6,7 +6,8 @@ use api::resources::Label;
 use api::selector::{FieldSelector, FieldTerm, LabelSelector};
 use api::status::Status;
 
-use crate::registry::{Call, Outcome};
+use crate::error::Outcome;
+use crate::registry::Call;
 use crate::storage::bells::{Interest, indexed};
 use crate::storage::{Object, keys};
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use api::status::Status;
 
 use super::{get, resource, scale, write};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Call, Outcome};
+use crate::registry::Call;
 use crate::respond::Reply;
 
 /// Subresources that are the object itself, seen through a strategy that keeps the rest.

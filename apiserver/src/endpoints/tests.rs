@@ -27,8 +27,8 @@ use tokio::time::timeout;
 use tower::Service;
 
 use crate::body::StreamError;
-use crate::metrics::request::Tracked;
 use crate::testing::{PATIENCE, Server};
+use crate::tracking::Tracked;
 use crate::user::User;
 
 /// A request through the whole chain of filters.

@@ -4,8 +4,11 @@ use api::doc::Doc;
 use api::status::Status;
 
 use super::shape::Shape;
-use super::{actions, component_statuses, write};
-use crate::registry::{Call, Outcome};
+use super::{actions, component_statuses};
+use crate::error::Outcome;
+use crate::instance::Api;
+use crate::negotiate::body_encoding;
+use crate::registry::Call;
 use crate::respond::{self, Form, Reply};
 use crate::reviews;
 
@@ -14,7 +17,13 @@ use crate::reviews;
 /// # Errors
 ///
 /// Whatever stands against it.
-pub async fn answer(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) -> Outcome<Reply> {
+pub async fn answer(
+    api: &Api,
+    call: &Call<'_>,
+    body: Vec<u8>,
+    shape: Shape,
+    form: Form,
+) -> Outcome<Reply> {
     let resource = call.row.resource;
     if resource.name == "componentstatuses" {
         return component_statuses::answer(call, shape, form).await;
@@ -25,16 +34,15 @@ pub async fn answer(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     if (resource.group, resource.name) == ("", "bindings") {
         return actions::bind(call, body, form).await;
     }
-    let encoding = write::body_encoding(call.headers)?;
+    let encoding = body_encoding(call.headers)?;
     let mut review = call.decode(body, encoding, &call.expected())?;
     call.check_namespace(&mut review)?;
-    let mut answer = ask(call, review).await?;
-    crate::registry::object::canonical(&mut answer, &call.row.schema)?;
+    let mut answer = ask(api, call, review).await?;
+    crate::validation::canonical(&mut answer, &call.row.schema)?;
     Ok(respond::object(201, &answer, &call.row.schema, form))
 }
 
-async fn ask(call: &Call<'_>, review: Doc) -> Outcome<Doc> {
-    let api = call.api;
+async fn ask(api: &Api, call: &Call<'_>, review: Doc) -> Outcome<Doc> {
     let (user, namespace) = (call.user, &*call.info.namespace);
     Ok(match call.row.resource.name {
         "tokenreviews" => reviews::token(&api.authenticator, review).await?,

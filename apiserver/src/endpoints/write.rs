@@ -14,12 +14,14 @@ use super::shape::{self, Include, Shape};
 use super::table;
 use super::{get, list};
 use crate::catalog::returns_deleted;
+use crate::error::Outcome;
+use crate::negotiate::body_encoding;
+use crate::registry::Call;
 use crate::registry::change::{Apply, PATCH_TYPES, Patch, PatchKind, Replace, patch_kind};
 use crate::registry::delete::DeleteOptions;
 use crate::registry::object::Expected;
 use crate::registry::row::api_version;
 use crate::registry::write::{Change, Written};
-use crate::registry::{Call, Outcome};
 use crate::respond::{self, Form, Reply};
 use crate::storage::Object;
 use crate::storage::object;
@@ -28,27 +30,6 @@ use crate::storage::object;
 const DELETIONS: usize = 16;
 /// The body of a deletion that says nothing.
 const NO_OPTIONS: &[&[u8]] = &[b"", b"null"];
-
-/// The encoding of a request's body. Without a content type it is JSON.
-///
-/// # Errors
-///
-/// If it is none that is understood.
-pub fn body_encoding(headers: &HeaderMap) -> Outcome<Encoding> {
-    let value = headers.get(CONTENT_TYPE);
-    let text = value
-        .and_then(|value| value.to_str().ok())
-        .unwrap_or_default();
-    let media_type = text.split(';').next().unwrap_or_default().trim();
-    if media_type.is_empty() {
-        return Ok(Encoding::Json);
-    }
-    let known = crate::negotiate::MEDIA_TYPES;
-    let found = known.iter().find(|known| known.0 == media_type);
-    found
-        .map(|known| known.1)
-        .ok_or_else(|| Status::unsupported_media_type(&crate::negotiate::MEDIA_TYPE_NAMES).into())
-}
 
 /// A body of a kind that is not the resource's own, such as a Binding, with its type.
 ///

@@ -10,11 +10,12 @@ use api::values::time::{Moment, Precision};
 use http::request::Parts;
 use raft_store::metrics::ProcessView;
 
-use super::paths::{self, text_reply};
+use super::paths;
 use super::resource::{accept_of, is_pretty, refusal};
 use crate::instance::Api;
 use crate::negotiate::{MEDIA_TYPES, clauses, target};
 use crate::request::Query;
+use crate::respond::text_reply;
 use crate::respond::{self, Reply};
 
 const GROUP: &str = "config.k8s.io";

@@ -1,5 +1,7 @@
 //! A server with schemas and levels of its own.
 
+use std::time::Duration;
+
 use futures::FutureExt;
 
 use super::*;
@@ -47,8 +49,7 @@ async fn requests_wait_for_each_other_on_their_level() {
     let soon = || Instant::now() + Duration::from_millis(200);
     let enter = |deadline| {
         let of = (&class, flow);
-        api.flow
-            .enter(api, of, Work::seats(1), "readOnly", deadline)
+        api.flow.enter(of, Work::seats(1), "readOnly", deadline)
     };
     let mut permits = Vec::new();
     for _ in 0..limit {

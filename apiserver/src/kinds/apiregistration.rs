@@ -6,7 +6,7 @@ use api::name;
 use api::values::base64;
 
 use super::facts::{Facts, Status, path_segment};
-use crate::registry::strategy::Cx;
+use crate::strategy::Cx;
 use crate::validation::{At, Errors};
 
 const GROUP_PRIORITY_MAX: i64 = 20_000;

@@ -10,7 +10,7 @@ use api::name;
 
 use super::facts::{Facts, Generation, Status};
 use super::pod::{aliases, prepare_template};
-use crate::registry::strategy::{Cx, Dependents};
+use crate::strategy::{Cx, Dependents};
 use crate::validation::errors::NOT_NEGATIVE;
 use crate::validation::pod::{PodOptions, validate_template, warnings as pod_warnings};
 use crate::validation::{At, Errors, labels, same};

@@ -4,14 +4,16 @@
 use std::collections::HashSet;
 
 use api::doc::{Doc, New};
+use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
 use api::values::base64;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
-use super::facts::{Facts, items_at, keep, remove_path};
-use super::pem::{self, Block};
-use crate::registry::strategy::Cx;
+use super::facts::Facts;
+use crate::strategy::Cx;
+use crate::validation::pem;
+use crate::validation::pem::Block;
 use crate::validation::pod::projected::signer_name;
 use crate::validation::{At, Errors, Raw, diff, internal, same};
 

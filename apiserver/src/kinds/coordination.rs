@@ -1,11 +1,12 @@
 //! coordination.k8s.io: leases, and the fences of those who lead by them.
 
 use api::doc::Doc;
+use api::edit::remove_path;
 use api::fence;
+use api::metadata::text;
 use api::name;
 
-use super::facts::{Facts, remove_path};
-use crate::registry::metadata::text;
+use super::facts::Facts;
 use crate::storage::Along;
 use crate::validation::{At, Errors};
 

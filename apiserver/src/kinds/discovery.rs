@@ -3,12 +3,13 @@
 use std::collections::HashSet;
 
 use api::doc::{Doc, Id};
+use api::edit::items_at;
 use api::field::FieldError;
 use api::name;
 use api::values::ip;
 
-use super::facts::{Facts, Generation, Rule, items_at, subdomain};
-use super::ip::{endpoint_ip, ip_warning, legacy_ip, strict_ip};
+use super::facts::{Facts, Generation, Rule, subdomain};
+use crate::validation::ip::{endpoint_ip, ip_warning, legacy_ip, strict_ip};
 use crate::validation::{At, Errors, labels, same};
 
 const MANAGED_BY: &str = "endpointslice.kubernetes.io/managed-by";

@@ -1,13 +1,15 @@
 //! A strategy that is mostly facts: what a kind resets, what counts its generation, which functions
 //! judge it.
 
-use api::doc::{Doc, Id, Node};
+use api::doc::Doc;
+use api::edit::{keep, put_path, remove_path};
 use api::field::FieldError;
 use api::{gates, name};
 
-use crate::registry::Strategy;
-use crate::registry::strategy::{Cx, Dependents, dns_label, dns_subdomain, masked};
 use crate::storage::Along;
+use crate::strategy::Strategy;
+use crate::strategy::{Cx, Dependents};
+use crate::validation::names::{dns_label, dns_subdomain, masked};
 use crate::validation::{At, Errors, same};
 
 /// Who writes the status.
@@ -218,35 +220,6 @@ impl Strategy for Facts {
     }
 }
 
-/// Puts back what was at a path.
-pub fn keep(new: &mut Doc, old: &Doc, path: &[&str]) {
-    match old.root().path(path) {
-        Some(node) => {
-            let copy = new.graft(node);
-            put_path(new, path, copy);
-        }
-        None => remove_path(new, path),
-    }
-}
-
-/// Puts a value that stands nowhere at a path.
-pub fn put_path(doc: &mut Doc, path: &[&str], value: Id) {
-    if let [parents @ .., last] = path {
-        let top = doc.top();
-        let parent = parents.iter().fold(top, |at, key| doc.object(at, key));
-        doc.put(parent, last, value);
-    }
-}
-
-/// Removes what is at a path.
-pub fn remove_path(doc: &mut Doc, path: &[&str]) {
-    if let [parents @ .., last] = path
-        && let Some(parent) = doc.find_path(parents)
-    {
-        doc.remove(parent, last);
-    }
-}
-
 /// Drops the fields of a feature that is off from the structs that `holders` finds in an object,
 /// unless the old object uses any of them anywhere.
 pub(crate) fn drop_gated(
@@ -271,15 +244,6 @@ pub(crate) fn drop_gated(
             new.remove(holder, field);
         }
     }
-}
-
-/// The places of a list's elements at a path, for editing.
-pub fn items_at(doc: &Doc, path: &[&str]) -> Vec<Id> {
-    let list = doc.root().path(path);
-    list.into_iter()
-        .flat_map(Node::children)
-        .map(Node::id)
-        .collect()
 }
 
 /// Names that are a segment of a path.

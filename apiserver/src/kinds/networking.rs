@@ -12,8 +12,8 @@ pub use ingress::{INGRESS, INGRESS_CLASS};
 pub use policy::NETWORK_POLICY;
 
 use super::facts::{Facts, Status};
-use super::ip::{canonical_ip_complaints, strict_cidr};
 use crate::validation::errors::IMMUTABLE;
+use crate::validation::ip::{canonical_ip_complaints, strict_cidr};
 use crate::validation::{At, Errors, Raw};
 
 /// What is particular about IP addresses: an object's name is the address.

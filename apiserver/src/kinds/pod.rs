@@ -1,19 +1,18 @@
 //! Pods, with their subresources `status`, `ephemeralcontainers` and `resize`.
 
 pub(crate) mod aliases;
-pub(crate) mod app_armor;
 
 use api::doc::{Doc, Id, New};
+use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
+use api::quota::qos::qos_class;
 use api::{gates, name};
 
-use super::facts::{drop_gated, items_at, keep, remove_path};
-use crate::registry::strategy::{Cx, Strategy};
+use super::facts::drop_gated;
+use crate::strategy::{Cx, Strategy};
 use crate::validation::pod::warnings as pod_warnings;
-use crate::validation::pod::{self, walk};
+use crate::validation::pod::{self, app_armor, walk};
 use crate::validation::{At, same};
-
-pub(crate) use api::quota::qos::qos_class;
 
 /// What an update through a subresource may not change of an object's metadata.
 const META_OF_STATUS: [&str; 6] = [

@@ -6,9 +6,9 @@ use api::conform::{Unknown, conform};
 use api::doc::{Doc, Id};
 use api::{codec::json, schema};
 
-use crate::registry::Strategy;
-use crate::registry::strategy::Cx;
 use crate::storage::{Object, Objects};
+use crate::strategy::Cx;
+use crate::strategy::Strategy;
 use crate::user::User;
 
 /// A server that stores nothing.

@@ -9,19 +9,17 @@ use http::HeaderMap;
 use seams::lock;
 use tokio::time::Instant;
 
+use super::Context;
 use super::row::Row;
-use super::strategy::Cx;
 use crate::authorization::Attributes;
-use crate::instance::Api;
+use crate::error::Outcome;
 use crate::request::{Query, RequestInfo};
+use crate::strategy::Cx;
 use crate::user::User;
 use crate::validation::meta;
 
 /// No more would fit into the headers of an answer.
 const WARNINGS_MAX: usize = 512;
-
-/// What comes of a request, or the error that the client gets.
-pub type Outcome<T> = Result<T, Box<Status>>;
 
 /// What becomes of fields that a type lacks and keys that come twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,7 +35,7 @@ pub enum FieldValidation {
 /// A request to a resource.
 pub struct Call<'a> {
     /// The server.
-    pub api: &'a Api,
+    pub api: &'a Context,
     /// The resource.
     pub row: &'a Row,
     /// What is asked for.
@@ -76,7 +74,7 @@ impl<'a> Call<'a> {
     ///
     /// If a parameter has no meaning.
     pub fn new(
-        api: &'a Api,
+        api: &'a Context,
         row: &'a Row,
         info: &'a RequestInfo,
         query: &'a Query,

@@ -11,8 +11,9 @@ use api::schema::Type;
 use api::status::{Qualified, Status};
 use api::values::go;
 
-use super::call::{Call, Outcome};
+use super::call::Call;
 use super::write::Change;
+use crate::error::Outcome;
 
 /// What an object says that it is.
 const TYPE_META: [&str; 2] = ["kind", "apiVersion"];

@@ -13,10 +13,12 @@ use api::status::{Qualified, Status};
 use seams::lock;
 use tokio::time::Instant;
 
+use super::Context;
+use super::Row;
 use super::row::{Stored, api_version};
-use super::{Outcome, Row, Strategy};
-use crate::instance::Api;
+use crate::error::Outcome;
 use crate::storage::{Feed, keys};
+use crate::strategy::Strategy;
 use crate::{failure, openapi};
 
 const VERBS: &[&str] = &[
@@ -74,7 +76,7 @@ pub(super) struct Added {
     _feed: Feed,
 }
 
-impl Api {
+impl Context {
     /// Serves one more resource, once the cache has what the store has of it. A call that fails or is given up
     /// serves nothing.
     ///

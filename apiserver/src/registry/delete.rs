@@ -3,19 +3,21 @@
 use api::codec::Encoding;
 use api::doc::{Doc, New, Node};
 use api::field::FieldError;
+use api::metadata::{self, text};
 use api::schema;
 use api::status::Status;
 use api::values::time::Precision;
 
-use super::call::{Call, Outcome, dry_run, invalid_options};
-use super::metadata::{self, text};
-use super::object::{Expected, canonical};
-use super::strategy::Dependents;
+use super::call::{Call, dry_run, invalid_options};
+use super::object::Expected;
 use super::write::Refusal;
 use crate::admission::{Attempt, Operation};
+use crate::error::Outcome;
 use crate::failure;
 use crate::storage::object::{self, set_revision};
 use crate::storage::{Along, Object, WriteError, keys};
+use crate::strategy::Dependents;
+use crate::validation::canonical;
 
 const FOREGROUND: &str = "foregroundDeletion";
 const ORPHAN: &str = "orphan";

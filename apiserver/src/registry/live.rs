@@ -5,12 +5,13 @@ use std::sync::Arc;
 
 use api::doc::{Doc, Kind, Node};
 use api::field::FieldError;
+use api::metadata::{self, text};
 use api::status::Status;
 use raft_store::pb::mvccpb::KeyValue;
 
-use super::call::{Call, Outcome};
-use super::metadata::{self, text};
+use super::call::Call;
 use super::write::Change;
+use crate::error::Outcome;
 use crate::failure;
 use crate::storage::{Object, keys};
 

@@ -3,9 +3,11 @@
 use std::collections::HashSet;
 
 use api::doc::{Doc, Id};
+use api::metadata::{clear, copy, text};
 use api::status::Status;
 
-use super::call::{Call, Outcome};
+use super::call::Call;
+use crate::error::Outcome;
 
 /// Letters of generated names, without those that make words or look alike.
 const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
@@ -13,29 +15,6 @@ const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
 const SUFFIX: usize = 5;
 /// The longest part of a generateName that is kept.
 const BASE_MAX: usize = 63 - SUFFIX;
-
-/// A text of an object's metadata.
-pub fn text<'d>(doc: &'d Doc, key: &str) -> &'d str {
-    doc.root().text(&["metadata", key])
-}
-
-/// Takes a key out of an object's metadata.
-pub fn clear(doc: &mut Doc, key: &str) {
-    if let Some(metadata) = doc.find_path(&["metadata"]) {
-        doc.remove(metadata, key);
-    }
-}
-
-/// Puts back what another document has under a key of its metadata.
-pub fn copy(doc: &mut Doc, from: &Doc, key: &str) {
-    clear(doc, key);
-    if let Some(value) = from.root().path(&["metadata", key]) {
-        let value = doc.graft(value);
-        let top = doc.top();
-        let metadata = doc.object(top, "metadata");
-        doc.put(metadata, key, value);
-    }
-}
 
 impl Call<'_> {
     /// Holds a body's namespace against that of the request, and sets it where it is missing.

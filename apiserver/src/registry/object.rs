@@ -9,8 +9,10 @@ use api::doc::Doc;
 use api::schema::Type;
 use api::status::Status;
 
-use super::call::{Call, FieldValidation, Outcome};
+use super::call::{Call, FieldValidation};
+use crate::error::Outcome;
 use crate::negotiate::TEXT_TYPE_NAMES;
+use crate::validation::canonical;
 
 /// How many bytes are shown of a body that nobody understands.
 const SHOWN: usize = 30;
@@ -244,16 +246,6 @@ fn summary(head: &[u8]) -> String {
         Some(b'{') => format!("{}{more}", String::from_utf8_lossy(shown)),
         Some(_) => hex::encode(shown) + more,
     }
-}
-
-/// Makes a document canonical; what its type lacks stays.
-///
-/// # Errors
-///
-/// If the document is not of the type.
-pub fn canonical(doc: &mut Doc, schema: &Type) -> Outcome<()> {
-    conform(doc, schema, Unknown::Keep).map_err(|error| Status::bad_request(error.to_string()))?;
-    Ok(())
 }
 
 fn short_version(api_version: &str) -> &str {

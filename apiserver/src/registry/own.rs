@@ -8,9 +8,10 @@ use http::header::USER_AGENT;
 use http::{HeaderMap, HeaderValue};
 use tokio::time::Instant;
 
-use super::call::{Call, Outcome};
+use super::Context;
+use super::call::Call;
 use super::row::Row;
-use crate::instance::Api;
+use crate::error::Outcome;
 use crate::request::{Query, RequestInfo};
 use crate::user::{MASTERS, User};
 
@@ -41,7 +42,7 @@ impl Own {
     ///
     /// If there is no such resource.
     pub fn new(
-        api: &Api,
+        api: &Context,
         verb: &str,
         (group, version, resource): (&str, &str, &str),
         (namespace, name): (&str, &str),
@@ -92,7 +93,7 @@ impl Own {
     /// # Errors
     ///
     /// If a parameter has no meaning.
-    pub fn call<'a>(&'a self, api: &'a Api) -> Outcome<Call<'a>> {
+    pub fn call<'a>(&'a self, api: &'a Context) -> Outcome<Call<'a>> {
         Call::new(
             api,
             &self.row,

@@ -10,12 +10,13 @@ use arc_swap::ArcSwap;
 use seams::lock;
 
 use super::custom::Added;
-use super::{Outcome, Strategy};
 use crate::catalog::{self, Catalog};
+use crate::error::Outcome;
 use crate::kinds;
 use crate::openapi::OpenApi;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};
+use crate::strategy::Strategy;
 
 /// A resource in one version.
 pub struct Row {

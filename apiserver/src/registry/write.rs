@@ -6,18 +6,19 @@ use std::time::Duration;
 
 use api::doc::Doc;
 use api::field::FieldError;
+use api::metadata::{clear, text};
 use api::status::Status;
 use bytes::Bytes;
 use raft_store::pb::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep_until};
 
-use super::call::{Call, Outcome};
+use super::call::Call;
 use super::live::Live;
-use super::metadata::{clear, text};
 use super::row::Stored;
 use crate::admission::{Attempt, Operation};
+use crate::error::Outcome;
 use crate::failure;
-use crate::flow::long::is_long_write;
+use crate::registry::long::is_long_write;
 use crate::storage::{Along, Object, WriteError, keys, object};
 use crate::validation::meta;
 
@@ -169,7 +170,8 @@ impl Call<'_> {
         self.allocate(&mut doc, None, &mut along).await?;
         // What was prepared may ask for further defaults; upstream sets them whenever it reads.
         self.finish(&mut doc, self.stored_schema())?;
-        let mut errors = meta::validate_create(&doc, self.scope(), &*self.row.strategy);
+        let name_errors = |name: &str, is_prefix| self.row.strategy.name_errors(name, is_prefix);
+        let mut errors = meta::validate_create(&doc, self.scope(), name_errors);
         errors.extend(self.row.strategy.validate_create(&cx, &doc));
         self.refuse(&doc, &errors)?;
         for warning in self.row.strategy.warnings(&cx, &doc, None) {

@@ -10,9 +10,9 @@ use seams::Rng;
 use uuid::Builder;
 
 use super::Issuer;
-use crate::authentication::jwt::texts;
 use crate::authentication::service_account::{credential_id, seconds};
 use crate::storage::Lookup;
+use crate::text::texts;
 use crate::user::SERVICE_ACCOUNT_PREFIX;
 
 const KIND: Qualified<'static> = Qualified {

@@ -10,7 +10,6 @@ use futures::StreamExt;
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty, Limited};
 
-use super::backend::{Exchange, Peer, pieces, send};
 use super::messages::{self, pieces_of};
 use super::node::Kubelet;
 use super::options::LogOptions;
@@ -18,8 +17,10 @@ use super::remote::container;
 use super::websocket::{self, Kind};
 use super::{Inbound, object, unknown};
 use crate::body::Body;
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Call, Outcome};
+use crate::outbound::backend::{Exchange, Peer, pieces, send};
+use crate::registry::Call;
 use crate::respond::{self, Reply};
 
 /// Of an error of the kubelet no more is read.

@@ -8,12 +8,12 @@ use http_body_util::BodyStream;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 
-use super::IDLE;
 use super::outbox::converse;
 use super::pipe::Activity;
 use super::websocket::{self, Kind};
 use crate::body::{Body, StreamError};
 use crate::instance::Api;
+use crate::outbound::backend::IDLE;
 
 /// Sends messages until there are no more, the client goes or the server ends.
 pub fn tell(

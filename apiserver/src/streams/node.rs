@@ -2,10 +2,11 @@
 
 use api::doc::{Doc, Node};
 
-use super::backend::{Location, Peer};
-use super::node_identity::NodeIdentity;
 use super::{object, unknown};
-use crate::registry::{Call, Outcome};
+use crate::error::Outcome;
+use crate::outbound::backend::{Location, Peer};
+use crate::outbound::node_identity::{AUTHORITIES, NodeIdentity};
+use crate::registry::Call;
 
 /// Where kubelets listen that do not say.
 const PORT: i64 = 10250;
@@ -34,7 +35,12 @@ impl Kubelet {
     pub async fn find(call: &Call<'_>, node: &str) -> Outcome<Self> {
         let node = object(call, "nodes", "", node).await?;
         let mut kubelet = Self::of(&node, call.api.backends.address_types()).map_err(unknown)?;
-        if let Some(identity) = NodeIdentity::announced(&node, call.api.objects()) {
+        let published = || {
+            let objects = call.api.objects();
+            let map = objects.get("", "configmaps", "kube-system", AUTHORITIES);
+            map.map(|map| map.doc())
+        };
+        if let Some(identity) = NodeIdentity::announced(&node, published) {
             kubelet.peer = Peer::Node(identity);
         }
         Ok(kubelet)

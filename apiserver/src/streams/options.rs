@@ -6,7 +6,7 @@ use api::status::{Qualified, Status};
 use api::values::time::{self, Precision};
 use form_urlencoded::Serializer;
 
-use crate::registry::Outcome;
+use crate::error::Outcome;
 use crate::request::Query;
 
 /// Options of a log.

@@ -8,7 +8,7 @@ use seams::lock;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, split};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use super::IDLE;
+use crate::outbound::backend::IDLE;
 
 /// What is read at once.
 pub const BUFFER: usize = 32 << 10;

@@ -14,11 +14,12 @@ use http::header::{
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use self::links::{Coding, Links, rewritten};
-use super::backend::{Exchange, Location, escape, pieces, send};
 use super::{Inbound, admit, options, target, upgrade};
 use crate::body::Body;
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Call, Outcome};
+use crate::outbound::backend::{Exchange, Location, escape, pieces, send};
+use crate::registry::Call;
 use crate::respond::Reply;
 
 /// What concerns one connection and is not passed on.

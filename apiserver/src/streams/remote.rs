@@ -8,8 +8,9 @@ use api::status::Status;
 
 use super::node::Kubelet;
 use super::{Inbound, admit, object, options, require_create, translate, tunnel, upgrade};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Call, Outcome};
+use crate::registry::Call;
 use crate::respond::Reply;
 
 /// Answers a request for a connection.

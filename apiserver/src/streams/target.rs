@@ -5,10 +5,11 @@ use std::net::IpAddr;
 use api::doc::{Doc, Node};
 use api::status::Status;
 
-use super::backend::{Location, Peer};
 use super::node::Kubelet;
 use super::object;
-use crate::registry::{Call, Outcome};
+use crate::error::Outcome;
+use crate::outbound::backend::{Location, Peer};
+use crate::registry::Call;
 
 /// The label of slices with the name of their service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";

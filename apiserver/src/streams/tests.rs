@@ -19,12 +19,13 @@ use seams::{Seams, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, timeout};
 
-use super::backend::{Backends, KubeletFiles};
 use crate::authentication;
 use crate::discovery::{Addresses, Build};
 use crate::handler;
-use crate::instance::{Api, Parts};
-use crate::server::Peer;
+use crate::instance::Api;
+use crate::outbound::backend::{Backends, KubeletFiles};
+use crate::request::Peer;
+use crate::start::Parts;
 use node::{NodeNet, Pki};
 use store::Still;
 

@@ -20,15 +20,16 @@ use tokio::time::{sleep, timeout};
 
 use self::input::Input;
 use self::outcome::{Outcome, judge, last_words};
-use super::backend::{Exchange, Location, pieces, send};
 use super::outbox::{Outbox, converse, outbox};
 use super::pipe::Activity;
 use super::spdy::{self, Decoder, Encoder, Frame};
 use super::tunnel::{PROTOCOL, SPDY};
 use super::websocket::{self, Kind, Reader, Writer};
-use super::{IDLE, Inbound, options};
+use super::{Inbound, options};
 use crate::body::Body;
 use crate::instance::Api;
+use crate::outbound::backend::IDLE;
+use crate::outbound::backend::{Exchange, Location, pieces, send};
 use crate::respond::Reply;
 
 /// The subprotocol that is translated; older ones kubelets understand themselves.

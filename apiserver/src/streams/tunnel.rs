@@ -14,13 +14,14 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 
-use super::backend::{Exchange, Location, send};
 use super::outbox::converse;
 use super::pipe::{Activity, BUFFER};
 use super::websocket::{self, Kind};
-use super::{IDLE, Inbound, unknown, upgrade};
+use super::{Inbound, unknown, upgrade};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::Outcome;
+use crate::outbound::backend::IDLE;
+use crate::outbound::backend::{Exchange, Location, send};
 use crate::respond::Reply;
 
 /// What kubelets speak.

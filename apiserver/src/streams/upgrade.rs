@@ -9,11 +9,12 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::backend::{Driver, Exchange, Location, pieces, send};
-use super::{IDLE, Inbound, pipe, unknown};
+use super::{Inbound, pipe, unknown};
 use crate::body::Body;
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::Outcome;
+use crate::outbound::backend::IDLE;
+use crate::outbound::backend::{Driver, Exchange, Location, pieces, send};
 use crate::respond::Reply;
 
 /// What clients come from, one address for each proxy on the way.

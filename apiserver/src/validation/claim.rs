@@ -6,7 +6,7 @@ use api::name;
 
 use super::errors::NOT_POSITIVE;
 use super::{At, Errors, Raw, labels};
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::pod::walk::quantity;
 
 const ACCESS_MODES: [&str; 4] = [

@@ -6,8 +6,7 @@ use api::name;
 use api::resources::Resource;
 
 use super::{At, Errors, labels};
-use crate::registry::Strategy;
-use crate::registry::strategy::dns_label;
+use crate::validation::names::dns_label;
 
 const MANAGER_BYTES_MAX: usize = 128;
 const SUBRESOURCE_BYTES_MAX: usize = 256;
@@ -48,15 +47,19 @@ impl Scope {
 }
 
 /// What is wrong with a new object's metadata. Its name must have been generated already.
-pub fn validate_create(doc: &Doc, scope: Scope, strategy: &dyn Strategy) -> Vec<FieldError> {
+pub fn validate_create(
+    doc: &Doc,
+    scope: Scope,
+    name_errors: impl Fn(&str, bool) -> Vec<String>,
+) -> Vec<FieldError> {
     let mut errors = Errors::default();
     let meta = At::root(doc).get("metadata");
     let prefix = meta.get("generateName");
     if !prefix.is_empty() {
-        errors.names(prefix, |text| strategy.name_errors(text, true));
+        errors.names(prefix, |text| name_errors(text, true));
     }
     if errors.need(meta.get("name"), "name or generateName is required") {
-        errors.names(meta.get("name"), |text| strategy.name_errors(text, false));
+        errors.names(meta.get("name"), |text| name_errors(text, false));
     }
     // Whatever a kind allows, a name is a part of paths and keys.
     if errors.is_empty() {

@@ -5,6 +5,7 @@
 //! - [`containers`], [`volumes`], [`scheduling`], …: the parts of a spec, for whoever has such parts
 
 pub(crate) mod annotations;
+pub(crate) mod app_armor;
 pub(crate) mod containers;
 pub(crate) mod env;
 pub(crate) mod handlers;

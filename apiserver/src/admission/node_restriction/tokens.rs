@@ -2,11 +2,12 @@
 
 use api::doc::Doc;
 use api::in_tree::Plugin;
+use api::metadata;
 
 use super::{Write, runs_on};
 use crate::admission::Operation;
 use crate::authorization::Attributes;
-use crate::registry::{Outcome, metadata};
+use crate::error::Outcome;
 use crate::validation::At;
 
 pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {

@@ -4,7 +4,7 @@
 use api::doc::{Doc, Node};
 
 use crate::authentication::Anonymous;
-use crate::authentication::jwt::texts;
+use crate::text::texts;
 
 /// A claim and what its values are prefixed with.
 #[derive(Debug, Clone, PartialEq, Eq)]

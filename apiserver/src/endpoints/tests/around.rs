@@ -6,7 +6,7 @@ use http::header::WARNING;
 use http_body_util::{BodyExt, Full};
 use tower::Service;
 
-use crate::bootstrap;
+use crate::controllers::bootstrap;
 use crate::testing::{Server, until};
 use crate::user::User;
 

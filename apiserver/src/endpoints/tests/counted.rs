@@ -4,7 +4,7 @@ use http::Request;
 use http_body_util::BodyExt;
 
 use super::{call, whole};
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";

@@ -11,7 +11,7 @@ use http::Request;
 use prost::Message;
 
 use super::{call, whole};
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -7,7 +7,7 @@ use api::resources::Resource;
 use serde_json::Value;
 
 use super::maximal::{NAMESPACE, Object, PARTS, objects, remove, write_part};
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::registry::row::api_version;
 use crate::testing::Server;
 

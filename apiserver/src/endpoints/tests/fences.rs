@@ -5,7 +5,7 @@ use std::time::Duration;
 use api::fence::{self, Fence};
 use tokio::time::timeout;
 
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::storage::Along;
 use crate::testing::Server;
 

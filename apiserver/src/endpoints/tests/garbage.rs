@@ -2,7 +2,7 @@
 
 use seams::{Rng, SeededRng};
 
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 
 const PODS: &str = "/api/v1/namespaces/n/pods";

@@ -9,11 +9,11 @@ use tower::Service;
 
 use super::{call, whole};
 use crate::body::Body;
-use crate::bootstrap::myself;
-use crate::flow::estimate::estimate;
-use crate::metrics::request::Tracked;
+use crate::controllers::bootstrap::myself;
+use crate::estimate::estimate;
 use crate::request::{Query, RequestInfo};
 use crate::testing::{PATIENCE, Server, until};
+use crate::tracking::Tracked;
 use crate::user::User;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -7,7 +7,7 @@ use api::schema::{self, Shape, Type};
 use serde_json::{Value, json};
 
 use super::smallest::root;
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::registry::row::api_version;
 use crate::testing::Server;
 

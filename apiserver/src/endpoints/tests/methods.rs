@@ -7,7 +7,7 @@ use http_body::Body as _;
 use http_body_util::{BodyExt, Empty};
 use tower::Service;
 
-use crate::bootstrap;
+use crate::controllers::bootstrap;
 use crate::testing::Server;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

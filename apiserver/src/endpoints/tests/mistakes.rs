@@ -10,7 +10,7 @@ use http_body::Frame;
 use http_body_util::{BodyExt, Full, StreamBody};
 use tower::Service;
 
-use crate::bootstrap;
+use crate::controllers::bootstrap;
 use crate::testing::Server;
 
 const MAPS: &str = "/api/v1/namespaces/default/configmaps";

@@ -71,7 +71,7 @@ async fn what_is_not_stored_is_shown_in_tables_too() {
     server.namespace("n").await;
     let all = "/apis/apps/v1/namespaces/n/deployments";
     server.create(all, DEPLOYMENT).await.ok();
-    let user = crate::bootstrap::myself();
+    let user = crate::controllers::bootstrap::myself();
     for (path, rows) in [
         (format!("{WEB}/scale"), vec![r#"["web",2,0,"#]),
         (

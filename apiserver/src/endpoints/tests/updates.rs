@@ -2,7 +2,7 @@
 
 use api::doc::Doc;
 
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 
 const APPS: &str = "/apis/apps/v1/namespaces/default";

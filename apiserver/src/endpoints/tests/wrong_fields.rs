@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::maximal::{NAMESPACE, Object, PARTS, files, kind_of, objects, remove, write_part};
-use crate::bootstrap::myself;
+use crate::controllers::bootstrap::myself;
 use crate::testing::Server;
 
 const JUNK: &str = "../No good";

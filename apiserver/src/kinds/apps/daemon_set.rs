@@ -8,7 +8,7 @@ use super::{
 };
 use crate::kinds::facts::{Facts, Status};
 use crate::kinds::pod::{aliases, prepare_template};
-use crate::registry::strategy::Cx;
+use crate::strategy::Cx;
 use crate::validation::pod::validate_template;
 use crate::validation::{At, Errors, labels, same};
 

@@ -1,14 +1,15 @@
 //! Deployments.
 
 use api::doc::Doc;
+use api::edit::keep;
 
 use super::{
     TEMPLATE, WORKLOAD, at_most_all, available, collisions, counters, int_or_percent, options,
     selector_and_template, value_of,
 };
-use crate::kinds::facts::{Facts, Status, keep};
+use crate::kinds::facts::{Facts, Status};
 use crate::kinds::pod::prepare_template;
-use crate::registry::strategy::Cx;
+use crate::strategy::Cx;
 use crate::validation::{At, Errors, same};
 
 /// Deployments.

@@ -1,15 +1,17 @@
 //! StatefulSets.
 
 use api::doc::{Doc, Id};
+use api::edit::{items_at, keep, remove_path};
 use api::gates;
 
 use super::{
     NO_MATCH, TEMPLATE, WORKLOAD, at_most_all, available, collisions, counters, int_or_percent,
     is_empty, keeps_running, matches, options, strict_selector, template_warnings, value_of,
 };
-use crate::kinds::facts::{Facts, Status, items_at, keep, remove_path};
+use crate::kinds::facts::{Facts, Status};
 use crate::kinds::pod::{aliases, prepare_template};
-use crate::registry::strategy::{Cx, dns_label};
+use crate::strategy::Cx;
+use crate::validation::names::dns_label;
 use crate::validation::pod::options::fails;
 use crate::validation::pod::template::metadata;
 use crate::validation::pod::{PodOptions, validate_template};

@@ -1,15 +1,16 @@
 //! Jobs.
 
 use api::doc::{Doc, Id};
+use api::edit::{items_at, keep, remove_path};
 use api::name;
 use api::selector::LabelSelector;
 
 use super::job_spec::{self, is_indexed};
 use super::job_status;
 use crate::kinds::apps::named_pods;
-use crate::kinds::facts::{Facts, Generation, Status, items_at, keep, remove_path};
+use crate::kinds::facts::{Facts, Generation, Status};
 use crate::kinds::pod::{aliases, prepare_template};
-use crate::registry::strategy::{Cx, Dependents};
+use crate::strategy::{Cx, Dependents};
 use crate::validation::errors::IMMUTABLE;
 use crate::validation::pod::PodOptions;
 use crate::validation::{At, Errors, labels, same};

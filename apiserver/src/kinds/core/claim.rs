@@ -2,10 +2,11 @@
 //! bound.
 
 use api::doc::Doc;
+use api::edit::{keep, put_path, remove_path};
 use api::field::FieldError;
 use api::name;
 
-use crate::kinds::facts::{Facts, Status, keep, put_path, remove_path};
+use crate::kinds::facts::{Facts, Status};
 use crate::validation::pod::resources::is_native;
 use crate::validation::pod::walk::quantity;
 use crate::validation::{At, Errors, Raw, claim, diff, same};

@@ -7,8 +7,8 @@ use api::name;
 use api::values::base64;
 
 use crate::kinds::facts::Facts;
-use crate::kinds::pem;
-use crate::registry::strategy::Cx;
+use crate::strategy::Cx;
+use crate::validation::pem;
 use crate::validation::{At, Errors};
 
 const BYTES_MAX: usize = 1024 * 1024;

@@ -3,7 +3,7 @@
 use api::name;
 
 use crate::kinds::facts::{Facts, subdomain};
-use crate::kinds::ip::{endpoint_ip, ip_warning, legacy_ip};
+use crate::validation::ip::{endpoint_ip, ip_warning, legacy_ip};
 use crate::validation::{At, Errors, same};
 
 const MANAGED_BY: &str = "endpoints.kubernetes.io/managed-by";

@@ -5,7 +5,7 @@ use api::field::FieldError;
 use api::name;
 
 use crate::kinds::facts::{Facts, path_segment};
-use crate::registry::strategy::Dependents;
+use crate::strategy::Dependents;
 use crate::validation::{At, Errors};
 
 /// What is particular about events that are written through the core group.

@@ -1,11 +1,13 @@
 //! Namespaces: they are born active, and go when their spec has no finalizers left.
 
 use api::doc::Doc;
+use api::edit::keep;
+use api::metadata;
 use api::name;
 
-use crate::kinds::facts::{Facts, Status, keep};
-use crate::registry::metadata;
-use crate::registry::strategy::{Cx, dns_label};
+use crate::kinds::facts::{Facts, Status};
+use crate::strategy::Cx;
+use crate::validation::names::dns_label;
 use crate::validation::{At, Errors};
 
 const FINALIZER: &str = "kubernetes";

@@ -4,13 +4,14 @@ use std::collections::HashSet;
 
 use api::codec::json;
 use api::doc::{Doc, New};
+use api::edit::remove_path;
 use api::field::FieldError;
 use api::name;
 use api::values::ip::Cidr;
 
-use crate::kinds::facts::{Facts, Rule, Status, label, remove_path, subdomain};
-use crate::kinds::ip::{cidr_warnings, legacy_cidr};
+use crate::kinds::facts::{Facts, Rule, Status, label, subdomain};
 use crate::kinds::lists::{same_texts, texts};
+use crate::validation::ip::{cidr_warnings, legacy_cidr};
 use crate::validation::pod::resources;
 use crate::validation::{At, Errors, internal};
 

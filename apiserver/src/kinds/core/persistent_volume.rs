@@ -1,10 +1,11 @@
 //! Persistent volumes: exactly one source each, which never changes.
 
 use api::doc::Doc;
+use api::edit::keep;
 use api::field::FieldError;
 
-use crate::kinds::facts::{Facts, Status, keep, label, subdomain};
-use crate::registry::strategy::Cx;
+use crate::kinds::facts::{Facts, Status, label, subdomain};
+use crate::strategy::Cx;
 use crate::validation::errors::NOT_POSITIVE;
 use crate::validation::pod::walk::quantity;
 use crate::validation::pod::{scheduling, volumes, warnings::deprecated_label};

@@ -9,7 +9,7 @@ use api::values::Quantity;
 
 use crate::kinds::facts::{Facts, Status};
 use crate::kinds::lists::texts;
-use crate::registry::strategy::Cx;
+use crate::strategy::Cx;
 use crate::validation::pod::resources::{self, is_overcommitted};
 use crate::validation::pod::walk::quantity;
 use crate::validation::{At, Errors, Raw};

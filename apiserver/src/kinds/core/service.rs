@@ -12,9 +12,9 @@ use api::name;
 use api::values::ip;
 
 use crate::kinds::facts::{Facts, Status, port_number_or_name};
-use crate::kinds::ip::{cidr_complaint, endpoint_ip, legacy_ip};
 use crate::kinds::lists::texts;
-use crate::registry::strategy::dns_label;
+use crate::validation::ip::{cidr_complaint, endpoint_ip, legacy_ip};
+use crate::validation::names::dns_label;
 use crate::validation::{At, Errors, Raw, labels};
 
 pub use inherit::inherit;

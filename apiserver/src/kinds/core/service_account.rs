@@ -1,8 +1,9 @@
 //! Service accounts: of their secrets only the names stay.
 
 use api::doc::{Doc, Kind};
+use api::edit::items_at;
 
-use crate::kinds::facts::{Facts, items_at};
+use crate::kinds::facts::Facts;
 
 const ENFORCE_SECRETS: &str = "kubernetes.io/enforce-mountable-secrets";
 

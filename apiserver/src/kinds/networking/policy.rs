@@ -4,7 +4,7 @@ use api::name;
 use api::values::ip::Cidr;
 
 use crate::kinds::facts::{Facts, Generation};
-use crate::kinds::ip::{cidr_warnings, legacy_cidr};
+use crate::validation::ip::{cidr_warnings, legacy_cidr};
 use crate::validation::{At, Errors, labels};
 
 /// A direction with the field that tells the peers.

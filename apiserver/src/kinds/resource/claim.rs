@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 
 use api::doc::Doc;
+use api::edit::remove_path;
 use api::field::FieldError;
 
 use super::{
@@ -10,9 +11,9 @@ use super::{
     qualified_name, raw_object, selectors, toleration,
 };
 use crate::kinds::conditions;
-use crate::kinds::facts::{Facts, Status, label, remove_path, subdomain};
-use crate::kinds::ip::interface_address;
-use crate::registry::strategy::Cx;
+use crate::kinds::facts::{Facts, Status, label, subdomain};
+use crate::strategy::Cx;
+use crate::validation::ip::interface_address;
 use crate::validation::pod::scheduling::node_selector;
 use crate::validation::pod::volumes::csi_driver;
 use crate::validation::{At, Errors, Raw, labels, same};

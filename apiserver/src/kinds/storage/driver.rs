@@ -3,10 +3,11 @@
 use std::collections::HashSet;
 
 use api::doc::Doc;
+use api::edit::remove_path;
 use api::field::FieldError;
 use api::name;
 
-use crate::kinds::facts::{Facts, Generation, remove_path};
+use crate::kinds::facts::{Facts, Generation};
 use crate::validation::errors::IMMUTABLE;
 use crate::validation::pod::volumes::csi_driver;
 use crate::validation::{At, Errors, internal, same};

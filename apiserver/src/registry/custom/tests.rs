@@ -12,7 +12,8 @@ use super::*;
 use crate::body::Body;
 use crate::encryption::Encryption;
 use crate::kinds::facts::{self, Facts};
-use crate::registry::{Cx, myself};
+use crate::registry::myself;
+use crate::strategy::Cx;
 use crate::testing::{PATIENCE, Server, until};
 use crate::validation::{At, Errors};
 

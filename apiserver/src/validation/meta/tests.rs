@@ -1,10 +1,7 @@
 //! One good object, and one wrong field at a time.
 
 use super::*;
-
-struct Plain;
-
-impl Strategy for Plain {}
+use crate::validation::names::dns_subdomain;
 
 const SCOPE: Scope = Scope {
     namespaced: true,
@@ -40,7 +37,7 @@ fn texts(errors: &[FieldError]) -> Vec<String> {
 #[test]
 fn wrong_metadata_of_new_objects() {
     assert_eq!(
-        texts(&validate_create(&Doc::literal(GOOD), SCOPE, &Plain)),
+        texts(&validate_create(&Doc::literal(GOOD), SCOPE, dns_subdomain)),
         Vec::<String>::new()
     );
     for (field, json, want) in [
@@ -102,13 +99,13 @@ fn wrong_metadata_of_new_objects() {
         ),
     ] {
         let doc = changed(&["metadata", field], json);
-        assert_eq!(texts(&validate_create(&doc, SCOPE, &Plain)), [want]);
+        assert_eq!(texts(&validate_create(&doc, SCOPE, dns_subdomain)), [want]);
     }
     let two = changed(
         &["metadata", "ownerReferences"],
         r#"[{"apiVersion":"v1","kind":"K","name":"n","uid":"u","controller":true},{"apiVersion":"v1","kind":"L","name":"m","uid":"u","controller":true}]"#,
     );
-    let errors = texts(&validate_create(&two, SCOPE, &Plain));
+    let errors = texts(&validate_create(&two, SCOPE, dns_subdomain));
     assert!(
         errors[0].ends_with(
             r#": Only one reference can have Controller set to true. Found "true" in references for K/n and L/m"#
@@ -120,7 +117,11 @@ fn wrong_metadata_of_new_objects() {
         standard_finalizers: false,
     };
     assert_eq!(
-        texts(&validate_create(&Doc::literal(GOOD), cluster, &Plain)),
+        texts(&validate_create(
+            &Doc::literal(GOOD),
+            cluster,
+            dns_subdomain
+        )),
         ["metadata.namespace: Forbidden: not allowed on this type"]
     );
     let big = changed(
@@ -128,7 +129,7 @@ fn wrong_metadata_of_new_objects() {
         &format!(r#"{{"a":"{}"}}"#, "x".repeat(256 * 1024)),
     );
     assert_eq!(
-        texts(&validate_create(&big, SCOPE, &Plain)),
+        texts(&validate_create(&big, SCOPE, dns_subdomain)),
         ["metadata.annotations: Too long: may not be more than 262144 bytes"]
     );
 }

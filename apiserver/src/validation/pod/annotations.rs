@@ -4,7 +4,7 @@ use api::codec::json;
 
 use super::options::Options;
 use super::{scheduling, walk};
-use crate::kinds::pod::app_armor;
+use crate::validation::pod::app_armor;
 use crate::validation::{At, Errors, same};
 
 /// What a mirror pod has: it shows one that a node runs by itself.

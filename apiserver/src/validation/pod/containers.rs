@@ -7,7 +7,7 @@ use api::name;
 
 use super::options::{Options, has_user_namespace};
 use super::{env, handlers, mounts, resources, security, walk};
-use crate::registry::strategy::dns_label;
+use crate::validation::names::dns_label;
 use crate::validation::{At, Errors};
 
 /// What a container finds around it.

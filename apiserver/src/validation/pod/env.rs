@@ -3,7 +3,7 @@
 use api::name;
 
 use super::{volumes, walk};
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors};
 
 /// Fields that a variable may take its value from.

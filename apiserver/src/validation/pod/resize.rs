@@ -1,13 +1,13 @@
 //! What a resize may change: CPU and memory, of containers and of the pod as a whole.
 
 use api::doc::{Doc, Id};
+use api::edit::items_at;
 use api::field::FieldError;
+use api::quota::qos::qos_class;
 
 use super::annotations::MIRROR;
 use super::options::{Options, restarts_on_resize};
 use super::walk::{self, CPU_AND_MEMORY};
-use crate::kinds::facts::items_at;
-use crate::kinds::pod::qos_class;
 use crate::validation::{At, Errors, same};
 
 const ONLY: &str = "only cpu and memory resources are mutable";

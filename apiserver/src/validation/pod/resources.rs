@@ -10,8 +10,8 @@ use super::annotations::MIRROR;
 use super::containers::Place;
 use super::options::Options;
 use super::walk::{self, CPU_AND_MEMORY, quantity};
-use crate::registry::strategy::{dns_label, dns_subdomain};
 use crate::validation::errors::NOT_NEGATIVE;
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors};
 
 const HUGE_PAGES: &str = "hugepages-";

@@ -7,7 +7,7 @@ use api::field::FieldError;
 use api::name;
 
 use super::options::Options;
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors, labels};
 
 const REQUIRED: &str = "requiredDuringSchedulingIgnoredDuringExecution";

@@ -6,8 +6,8 @@ use api::name;
 
 use super::options::{Options, has_user_namespace};
 use super::{containers, env, resources, scheduling, security, volumes, walk, windows};
-use crate::kinds::ip;
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::ip;
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors, labels};
 
 const NAMESERVERS_MAX: usize = 3;

@@ -9,8 +9,8 @@ use super::annotations;
 use super::options::Options;
 use super::resources::is_native;
 use super::walk::{self, CONTAINER_LISTS};
-use crate::kinds::ip;
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::ip;
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors};
 
 const ID_MAX: i64 = i32::MAX as i64;

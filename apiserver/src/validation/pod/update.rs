@@ -3,11 +3,11 @@
 use std::collections::{HashMap, HashSet};
 
 use api::doc::{Doc, Id};
+use api::edit::{items_at, keep};
 use api::field::FieldError;
 
 use super::options::Options;
 use super::{annotations, scheduling};
-use crate::kinds::facts::{items_at, keep};
 use crate::validation::{At, Errors, diff, same};
 
 const INT32_MAX: i64 = i32::MAX as i64;
@@ -174,9 +174,9 @@ fn gated(errors: &mut Errors, copy: &mut Doc, new: At<'_>, old: At<'_>) {
     if old_affinity.is_set() || old.path(&["spec", "affinity"]).is_set() {
         keep(copy, before, &AFFINITY);
     } else {
-        crate::kinds::facts::remove_path(copy, &AFFINITY);
+        api::edit::remove_path(copy, &AFFINITY);
         if At::root(copy).path(&["spec", "affinity"]).is_empty() {
-            crate::kinds::facts::remove_path(copy, &["spec", "affinity"]);
+            api::edit::remove_path(copy, &["spec", "affinity"]);
         }
     }
 }

@@ -7,7 +7,7 @@ use api::name;
 
 use super::options::Options;
 use super::{containers, env, projected, walk};
-use crate::registry::strategy::{dns_label, dns_subdomain};
+use crate::validation::names::{dns_label, dns_subdomain};
 use crate::validation::{At, Errors, claim};
 
 type Check = fn(&mut Errors, At<'_>, &Options);

@@ -10,8 +10,8 @@ use api::name;
 
 use super::annotations::{SECCOMP_CONTAINER, SECCOMP_POD};
 use super::{scheduling, walk};
-use crate::kinds::ip;
-use crate::kinds::pod::app_armor;
+use crate::validation::ip;
+use crate::validation::pod::app_armor;
 use crate::validation::{At, Errors, claim};
 
 /// A file or port is compared with the first so many before it. Upstream compares all with all.

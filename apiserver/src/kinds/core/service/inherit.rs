@@ -4,9 +4,9 @@
 use std::collections::{HashMap, HashSet};
 
 use api::doc::Doc;
+use api::edit::{items_at, keep, remove_path};
 
 use super::ServiceSpec;
-use crate::kinds::facts::{items_at, keep, remove_path};
 use crate::validation::{At, same};
 
 /// What is asked of a spec.

@@ -5,7 +5,7 @@ use api::name;
 use api::values::ip;
 
 use super::{ServiceSpec as _, balancer_class};
-use crate::kinds::ip::legacy_ip;
+use crate::validation::ip::legacy_ip;
 use crate::validation::{At, Errors, Raw, same};
 
 const FIXED: &str = "may not change once set";

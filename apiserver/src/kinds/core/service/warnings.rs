@@ -1,8 +1,8 @@
 //! What clients should know about a service.
 
 use super::{ServiceSpec, TOPOLOGY_HINTS, TOPOLOGY_MODE};
-use crate::kinds::ip::{cidr_warnings, ip_warning};
 use crate::validation::At;
+use crate::validation::ip::{cidr_warnings, ip_warning};
 
 /// About the service as a whole.
 pub(super) fn service(new: At<'_>, warnings: &mut Vec<String>) {

@@ -3,7 +3,7 @@
 use super::GOOD;
 use crate::kinds::pod::Pod;
 use crate::kinds::testing::{Case, cases, changed, conformed, with_cx};
-use crate::registry::Strategy;
+use crate::strategy::Strategy;
 
 const UPDATES: &str = "pod updates may not change fields other than `spec.containers[*].image`,`spec.initContainers[*].image`,`spec.activeDeadlineSeconds`,`spec.tolerations` (only additions to existing tolerations),`spec.terminationGracePeriodSeconds` (allow it to be set to 1 if it was previously negative)";
 

@@ -193,7 +193,7 @@ fn is_local_multicast(address: Ipv6Addr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::validation::ip::*;
 
     #[test]
     fn addresses_are_judged_as_upstream_does() {

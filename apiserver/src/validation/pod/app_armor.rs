@@ -29,7 +29,7 @@ pub(crate) fn is_same(field: At<'_>, profile: (&str, Option<&str>)) -> bool {
 
 /// Sets the field of each container that has an annotation and no field, unless the pod's own field
 /// says the same.
-pub(super) fn annotations_to_fields(pod: &mut Doc) {
+pub(crate) fn annotations_to_fields(pod: &mut Doc) {
     const PATH_BYTES_MAX: usize = 4095;
     let root = At::root(pod);
     let spec = root.get("spec");

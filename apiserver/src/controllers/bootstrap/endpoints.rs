@@ -9,12 +9,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::doc::{Doc, New};
+use api::metadata;
 use api::values::time::Precision;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{object, remove, write};
+use crate::controllers::bootstrap::{object, remove, write};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Outcome, metadata};
 use crate::validation::At;
 
 const GROUP: &str = "coordination.k8s.io";

@@ -25,11 +25,12 @@ use tokio::time::{Instant, sleep};
 
 use crate::authorization::bootstrap_policy;
 use crate::authorization::bootstrap_policy::Operation;
+use crate::error::Outcome;
 use crate::instance::Api;
+use crate::registry::Own;
 use crate::registry::change::Replace;
 use crate::registry::delete::DeleteOptions;
 pub use crate::registry::myself;
-use crate::registry::{Outcome, Own};
 
 /// Priority classes of what the cluster itself needs.
 const PRIORITY_CLASSES: [(&str, i64, &str); 2] = [
@@ -137,8 +138,8 @@ async fn policy(api: &Arc<Api>) -> Outcome<()> {
         let mut doc = step.doc;
         if step.operation == Operation::Recreate {
             remove(api, group, "v1", step.resource, &step.namespace, &step.name).await?;
-            crate::registry::metadata::clear(&mut doc, "resourceVersion");
-            crate::registry::metadata::clear(&mut doc, "uid");
+            api::metadata::clear(&mut doc, "resourceVersion");
+            api::metadata::clear(&mut doc, "uid");
         }
         let is_new = step.operation != Operation::Update;
         write(api, group, "v1", step.resource, doc, is_new).await?;
@@ -148,7 +149,7 @@ async fn policy(api: &Arc<Api>) -> Outcome<()> {
 
 /// Creates an object that is missing.
 async fn make(api: &Arc<Api>, group: &str, resource: &str, doc: Doc) -> Outcome<()> {
-    let text = |key| crate::registry::metadata::text(&doc, key);
+    let text = |key| api::metadata::text(&doc, key);
     let found = api
         .objects()
         .get(group, resource, text("namespace"), text("name"));
@@ -165,20 +166,20 @@ async fn keep_spec(api: &Arc<Api>, wanted: Wanted) -> Outcome<()> {
         resource,
         mut doc,
     } = wanted;
-    let name = crate::registry::metadata::text(&doc, "name").to_string();
+    let name = api::metadata::text(&doc, "name").to_string();
     let Some(live) = api.objects().get(group, resource, "", &name) else {
         return write(api, group, "v1", resource, doc, true).await;
     };
     let mut live = live.doc();
     let row = api.registry.get(group, "v1", resource);
     let row = row.ok_or_else(Status::no_such_resource)?;
-    crate::registry::object::canonical(&mut doc, &row.schema)?;
+    crate::validation::canonical(&mut doc, &row.schema)?;
     api::defaults::apply(&mut doc, &row.schema, "");
     let spec = |doc: &Doc| doc.root().get("spec").map(|spec| spec.to_string());
     if spec(&doc) == spec(&live) || !flow_control::is_kept(resource, &name, &live) {
         return Ok(());
     }
-    crate::kinds::facts::keep(&mut live, &doc, &["spec"]);
+    api::edit::keep(&mut live, &doc, &["spec"]);
     write(api, group, "v1", resource, live, false).await
 }
 
@@ -274,7 +275,7 @@ async fn remove(
 
 /// Namespace and name of an object.
 fn place(doc: &Doc) -> (&str, &str) {
-    let text = |key| crate::registry::metadata::text(doc, key);
+    let text = |key| api::metadata::text(doc, key);
     (text("namespace"), text("name"))
 }
 

@@ -3,8 +3,8 @@
 
 use api::doc::{Doc, New};
 
-use super::{Wanted, object};
 use crate::allocation::addresses;
+use crate::controllers::bootstrap::{Wanted, object};
 use crate::instance::Api;
 
 const GROUP: &str = "networking.k8s.io";

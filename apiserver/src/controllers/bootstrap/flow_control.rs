@@ -5,7 +5,7 @@
 
 use api::doc::{Doc, New};
 
-use super::Wanted;
+use crate::controllers::bootstrap::Wanted;
 
 const GROUP: &str = "flowcontrol.apiserver.k8s.io";
 const AUTO_UPDATE: &str = "apf.kubernetes.io/autoupdate-spec";

@@ -11,15 +11,16 @@ use http::request::Parts;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use tokio::time::Instant;
 
-use super::family::Gauge;
 use crate::audit::event::{Event, RESPONSE_BYTES_MAX, media};
 use crate::audit::policy::Stage;
 use crate::body::{Body, StreamError};
 use crate::endpoints::deprecated;
 use crate::flow::Permit;
 use crate::instance::Api;
+use crate::metrics::family::Gauge;
+use crate::metrics::scope;
 use crate::registry::Row;
-use crate::request::{Query, RequestInfo};
+use crate::request::{Query, RequestInfo, is_mutating};
 use crate::respond::Reply;
 use crate::stall;
 
@@ -112,21 +113,6 @@ fn verb(parts: &Parts, info: &RequestInfo) -> &'static str {
         "delete" | "deletecollection" => "DELETE",
         _ => "other",
     }
-}
-
-/// How far a request reaches, as labels say it.
-pub(crate) fn scope(info: &RequestInfo) -> &'static str {
-    match (info.is_resource, &*info.name, &*info.namespace) {
-        (false, ..) => "",
-        (true, "", "") if info.verb != "create" => "cluster",
-        (true, "", _) if info.verb != "create" => "namespace",
-        _ => "resource",
-    }
-}
-
-/// Whether a verb changes something.
-pub fn is_mutating(info: &RequestInfo) -> bool {
-    !matches!(&*info.verb, "get" | "list" | "watch" | "head")
 }
 
 /// What is recorded of a response that is sent in pieces.

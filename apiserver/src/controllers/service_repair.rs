@@ -9,14 +9,16 @@ mod plan;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::metadata;
 use api::values::time::{self, Precision};
 use tokio::time::{Instant, sleep};
 
 use self::plan::{Act, Held, Parent, Service, Step};
-use super::{addresses, ports};
+use crate::allocation::{addresses, ports};
+use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
-use crate::registry::{Outcome, metadata, myself};
+use crate::registry::myself;
 use crate::storage::{Along, Object, WriteError, keys};
 use crate::validation::At;
 
@@ -28,7 +30,7 @@ const RETRY: Duration = Duration::from_secs(10);
 const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Looks, and repairs, until the tasks end.
-pub fn keep(api: &Arc<Api>) {
+pub(crate) fn keep(api: &Arc<Api>) {
     api.keep("repair-allocations", |api| async move {
         loop {
             let pause = match look(&api).await {
@@ -44,7 +46,7 @@ pub fn keep(api: &Arc<Api>) {
 }
 
 /// Looks once.
-pub(super) async fn look(api: &Api) -> Outcome<()> {
+pub(crate) async fn look(api: &Api) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     // First what is held, then, as of later, who holds: what has no holder now has none.
     let held_ports = api.storage.writer.list(ports::ROOT, deadline).await;

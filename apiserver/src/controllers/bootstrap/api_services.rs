@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use api::doc::{Doc, New};
+use api::metadata;
 
-use super::{object, remove, write};
 use crate::catalog::{Catalog, priority};
+use crate::controllers::bootstrap::{object, remove, write};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::{Outcome, metadata};
 use crate::validation::At;
 
 const GROUP: &str = "apiregistration.k8s.io";
@@ -29,7 +30,7 @@ pub(super) async fn keep(api: &Arc<Api>, is_start: bool) -> Outcome<()> {
         match live.remove(&name) {
             None => write(api, GROUP, "v1", RESOURCE, doc, true).await?,
             Some(mut found) if is_managed(&found) && spec(&found) != spec(&doc) => {
-                crate::kinds::facts::keep(&mut found, &doc, &["spec"]);
+                api::edit::keep(&mut found, &doc, &["spec"]);
                 write(api, GROUP, "v1", RESOURCE, found, false).await?;
             }
             Some(_) => {}

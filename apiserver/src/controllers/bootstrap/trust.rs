@@ -11,10 +11,10 @@ use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
-use super::{object, write};
 use crate::authentication::Authenticator;
+use crate::controllers::bootstrap::{object, write};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::Outcome;
 
 const NAME: &str = "extension-apiserver-authentication";
 /// Which headers of proxies count, and which proxies.
@@ -137,10 +137,10 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
     use seams::Seams;
 
-    use super::*;
     use crate::authentication::Config;
     use crate::authentication::certificate::Trust;
     use crate::authentication::front_proxy::FrontProxy;
+    use crate::controllers::bootstrap::trust::*;
     use crate::storage::Lookup;
     use crate::storage::fake::Fake;
 

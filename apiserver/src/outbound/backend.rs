@@ -25,11 +25,12 @@ use seams::{Clock, Disk, Net, Seams, Tasks};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use super::IDLE;
-use super::node_identity::NodeIdentity;
 use crate::body::StreamError;
+use crate::outbound::node_identity::NodeIdentity;
 use crate::outbound::{self, Identity, Servers};
 
+/// What nothing has passed through for so long is over, as upstream has it.
+pub const IDLE: Duration = Duration::from_hours(4);
 /// How long a connection may take to come about, TLS included.
 const DIAL: Duration = Duration::from_secs(30);
 /// How often the files are compared with what was loaded.

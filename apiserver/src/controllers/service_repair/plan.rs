@@ -303,7 +303,7 @@ pub(super) fn ports<'o>(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::controllers::service_repair::plan::*;
 
     const NOW: i64 = 1_000_000;
 

@@ -13,14 +13,13 @@ use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use crate::authentication::certificate::common_name;
-use crate::storage::Objects;
 use crate::user::NODE_PREFIX;
+use crate::user::common_name;
 
 /// `true` on a Node whose agent serves a certificate of the node serving authority.
 const ANNOTATION: &str = "trireme.io/verified-serving-certificate";
 /// The ConfigMap in `kube-system` in which the controllers publish the authorities.
-const AUTHORITIES: &str = "trireme-node-serving-ca";
+pub(crate) const AUTHORITIES: &str = "trireme-node-serving-ca";
 
 /// The identity that a node's serving certificate must prove.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -31,14 +30,14 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// The identity of a Node, if it announces a verifiable certificate.
-    pub(super) fn announced(node: &Doc, objects: &dyn Objects) -> Option<Self> {
+    /// The identity of a Node, if it announces a verifiable certificate. `published` reads the ConfigMap
+    /// [`AUTHORITIES`].
+    pub(crate) fn announced(node: &Doc, published: impl FnOnce() -> Option<Doc>) -> Option<Self> {
         let node = node.root();
         if node.text(&["metadata", "annotations", ANNOTATION]) != "true" {
             return None;
         }
-        let published = objects.get("", "configmaps", "kube-system", AUTHORITIES);
-        let published = published.map(|map| map.doc().root().text(&["data", "ca.crt"]).to_string());
+        let published = published().map(|map| map.root().text(&["data", "ca.crt"]).to_string());
         Some(Self {
             common_name: format!("{NODE_PREFIX}{}", node.text(&["metadata", "name"])),
             authorities: published.unwrap_or_default(),
@@ -88,7 +87,7 @@ impl NodeIdentity {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::outbound::node_identity::*;
     use crate::storage::fake::Fake;
 
     #[test]

@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use super::queues::Work;
+use crate::flow::queues::Work;
 use crate::instance::Api;
-use crate::metrics::request::is_mutating;
+use crate::request::is_mutating;
 use crate::request::{Query, RequestInfo};
 use crate::storage::collection;
 
@@ -20,7 +20,7 @@ const WATCHERS_PER_SEAT: usize = 10;
 const EVENT_TIME: Duration = Duration::from_millis(5);
 
 /// What a request costs on a level that grants at most so many seats to one request.
-pub fn estimate(api: &Api, info: &RequestInfo, query: &Query, seats_max: u32) -> Work {
+pub(crate) fn estimate(api: &Api, info: &RequestInfo, query: &Query, seats_max: u32) -> Work {
     if !info.is_resource {
         return Work::seats(1);
     }
@@ -85,7 +85,7 @@ fn of_watchers(watchers: usize, seats_max: u32) -> Work {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
+    use crate::estimate::*;
 
     #[test]
     fn watchers_cost_seats_for_a_while() {

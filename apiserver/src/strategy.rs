@@ -2,10 +2,10 @@
 
 use api::doc::Doc;
 use api::field::FieldError;
-use api::name;
 
 use crate::storage::{Along, Objects};
 use crate::user::User;
+use crate::validation::names::dns_subdomain;
 
 /// The request on whose behalf a strategy is asked.
 pub struct Cx<'a> {
@@ -103,22 +103,4 @@ pub trait Strategy: Send + Sync {
     /// What else the transaction does that writes the object: `old` is none when it is new, `new` when it
     /// goes.
     fn accompany(&self, _new: Option<&Doc>, _old: Option<&Doc>, _along: &mut Along) {}
-}
-
-/// Names of most kinds.
-pub fn dns_subdomain(value: &str, is_prefix: bool) -> Vec<String> {
-    name::dns_1123_subdomain(&masked(value, is_prefix))
-}
-
-/// Names of services, namespaces and the like.
-pub fn dns_label(value: &str, is_prefix: bool) -> Vec<String> {
-    name::dns_1123_label(&masked(value, is_prefix))
-}
-
-/// A prefix may end in a dash, since something follows it.
-pub fn masked(value: &str, is_prefix: bool) -> String {
-    match value.strip_suffix('-') {
-        Some(start) if is_prefix && value.len() > 1 => format!("{start}a"),
-        _ => value.to_string(),
-    }
 }

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use api::legacy_token::{LAST_USED, SINCE, TRACKING};
 
-use super::{make, object, write};
 use crate::authentication::service_account::day;
+use crate::controllers::bootstrap::{make, object, write};
+use crate::error::Outcome;
 use crate::instance::Api;
-use crate::registry::Outcome;
 
 /// Notes the uses since the last call.
 pub(super) async fn note(api: &Arc<Api>) -> Outcome<()> {

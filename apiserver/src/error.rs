@@ -1,0 +1,6 @@
+//! The result of handling a request.
+
+use api::status::Status;
+
+/// What comes of a request, or the error that the client gets.
+pub type Outcome<T> = Result<T, Box<Status>>;

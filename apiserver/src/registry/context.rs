@@ -1,0 +1,105 @@
+//! The state that all calls to the registry share.
+
+use std::sync::Arc;
+
+use api::fence::{self, Fence};
+use api::status::Status;
+use api::values::time::Moment;
+use bytes::Bytes;
+use http::HeaderMap;
+use seams::{Seams, Tasks};
+
+use super::Registry;
+use crate::admission::Admission;
+use crate::allocation::Allocator;
+use crate::authorization::Authorizer;
+use crate::encryption::Encrypted;
+use crate::error::Outcome;
+use crate::leases::Leases;
+use crate::metrics::Metrics;
+use crate::outbound::backend::Backends;
+use crate::storage::{Along, Objects, Storage};
+use crate::user::User;
+
+/// Resources, their storage, and the checks on writes.
+pub struct Context {
+    /// The resources that are served.
+    pub registry: Registry,
+    /// Their objects.
+    pub storage: Arc<Storage>,
+    /// Who judges writes.
+    pub admission: Admission,
+    /// Gives services addresses and ports.
+    pub allocator: Allocator,
+    /// Leases for objects that end by themselves.
+    pub leases: Leases,
+    /// Clock, randomness and the rest of the world.
+    pub seams: Seams,
+    /// The name of this server, for audits.
+    pub name: String,
+    /// Who owns what runs for requests. They read what the server follows, which goes on until they have ended.
+    pub tasks: Tasks,
+    /// Says what they may do.
+    pub authorizer: Authorizer,
+    /// Whom requests are handed on to.
+    pub backends: Arc<Backends>,
+    /// What is counted.
+    pub metrics: Arc<Metrics>,
+    /// What encrypts, where anything does.
+    pub encrypted: Option<Arc<Encrypted>>,
+}
+
+impl Context {
+    /// What is stored, as fresh as the watch cache.
+    pub fn objects(&self) -> &dyn Objects {
+        &*self.storage
+    }
+
+    /// Now.
+    pub fn moment(&self) -> Moment {
+        self.seams.clock.wall().into()
+    }
+
+    /// A new random UUID.
+    pub fn uuid(&self) -> String {
+        let (high, low) = (self.seams.rng.next_u64(), self.seams.rng.next_u64());
+        let uuid = uuid::Builder::from_random_bytes(
+            ((u128::from(high) << 64) | u128::from(low)).to_be_bytes(),
+        );
+        uuid.into_uuid().to_string()
+    }
+
+    /// What a write's log entry says of its author: user, server and, after [`Self::fence`], the fence,
+    /// with a NUL between them.
+    pub fn stamp(&self, user: &User) -> Bytes {
+        format!("{}\0{}", user.name, self.name).into()
+    }
+
+    /// Lets a write happen only while the fence that its request names holds, and adds that to its stamp.
+    ///
+    /// # Errors
+    ///
+    /// If the header cannot be read.
+    pub fn fence(&self, headers: &HeaderMap, along: &mut Along) -> Outcome<()> {
+        if let Some(fence) = self.fence_of(headers)? {
+            along.stamp = [&along.stamp, format!("\0{fence}").as_bytes()]
+                .concat()
+                .into();
+            along.needs(fence.key, fence.revision);
+        }
+        Ok(())
+    }
+
+    /// The fence that a request names.
+    ///
+    /// # Errors
+    ///
+    /// If the header cannot be read.
+    pub fn fence_of(&self, headers: &HeaderMap) -> Outcome<Option<Fence>> {
+        let Some(fence) = headers.get(fence::HEADER) else {
+            return Ok(None);
+        };
+        let fence = fence.to_str().unwrap_or_default().parse();
+        Ok(Some(fence.map_err(Status::bad_request)?))
+    }
+}

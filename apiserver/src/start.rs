@@ -1,0 +1,156 @@
+//! Builds an API server from its parts and starts its controllers.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+use raft_store::Store;
+use seams::{Seams, Tasks};
+
+use crate::admission::Admission;
+use crate::allocation::{self, Allocator};
+use crate::audit::{self, Auditor};
+use crate::authentication::{self, Authenticator};
+use crate::authorization::escalation::Escalation;
+use crate::authorization::node::NodeAuthorizer;
+use crate::authorization::rbac::Rbac;
+use crate::authorization::{Authorizer, Mode, Wanted};
+use crate::controllers;
+use crate::discovery::{Addresses, Build};
+use crate::encryption::{Encrypted, Encryption};
+use crate::flow::Flow;
+use crate::flow::memory::Memory;
+use crate::instance::Api;
+use crate::leases::Leases;
+use crate::metrics::Metrics;
+use crate::outbound::backend::Backends;
+use crate::registry::{Context, Registry};
+use crate::service_account_tokens::Issuer;
+use crate::storage::{Lookup, Storage};
+
+/// What an API server is made of.
+pub struct Parts {
+    /// The name of this server, for audits.
+    pub name: String,
+    /// Which credentials count.
+    pub authentication: authentication::Config,
+    /// Who says what users may do, in order.
+    pub authorization: Vec<Wanted>,
+    /// Issues tokens of service accounts.
+    pub issuer: Option<Arc<Issuer>>,
+    /// Where clients reach the server.
+    pub addresses: Addresses,
+    /// Whom requests are handed on to.
+    pub backends: Arc<Backends>,
+    /// What services may get.
+    pub services: allocation::Settings,
+    /// What was built.
+    pub build: Build,
+    /// How the server was set up, by the names of its settings, for people.
+    pub settings: Vec<(String, String)>,
+    /// How many requests in one make their client connect anew, perhaps to another server.
+    pub goaway_chance: f64,
+    /// How far the past reaches; 0 leaves forgetting to others.
+    pub compaction_interval: Duration,
+    /// What is encrypted at rest.
+    pub encryption: Option<Arc<Encryption>>,
+    /// How much may run at once, in seats of priority levels.
+    pub seats: u32,
+    /// Bytes that the process may need before it refuses what needs most of them; 0 is no limit.
+    pub memory_limit: u64,
+    /// What is recorded of requests.
+    pub audit: Option<audit::Config>,
+    /// Appends what other parts of the process count, as Prometheus reads it.
+    pub more_metrics: fn(&mut String),
+}
+
+/// Those who are asked what users may do, in order.
+fn authorizer(wanted: Vec<Wanted>, storage: &Arc<Storage>, rbac: &Arc<Rbac>) -> Authorizer {
+    let modes = wanted.into_iter().filter_map(|wanted| match wanted {
+        Wanted::AlwaysAllow => Some(Mode::AlwaysAllow),
+        // Whom nobody allows anything is refused.
+        Wanted::AlwaysDeny => None,
+        Wanted::Node => {
+            let node = NodeAuthorizer::new(storage.clone());
+            Some(Mode::Node(Arc::new(node)))
+        }
+        Wanted::Rbac => Some(Mode::Rbac(rbac.clone())),
+        Wanted::Webhook(webhook) => Some(Mode::Webhook(webhook)),
+    });
+    Authorizer::new(modes.collect())
+}
+
+impl Api {
+    /// An API server over a store, serving the built-in resources. To end it in good order, shut down its
+    /// [`tasks`](Context::tasks) before those that it is given.
+    pub fn start(store: Arc<dyn Store>, parts: Parts, seams: &Seams, tasks: &Tasks) -> Arc<Self> {
+        let requests = tasks.child();
+        let metrics = Arc::new(Metrics::default());
+        let auditor = parts.audit;
+        let auditor = auditor.map(|config| Auditor::start(config, &metrics, seams, tasks));
+        let registry = Registry::built_in();
+        let encrypted = parts.encryption.map(|encryption| {
+            let sources = registry.sources().into_iter();
+            let prefixes = sources.map(|(resource, source)| (source.prefix, resource));
+            Arc::new(Encrypted::new(store.clone(), encryption, prefixes))
+        });
+        let store = encrypted
+            .clone()
+            .map_or(store, |store| store as Arc<dyn Store>);
+        let storage = Storage::start(
+            store.clone(),
+            registry.sources(),
+            parts.compaction_interval,
+            seams,
+            tasks,
+            &requests,
+        );
+        let lookup = Lookup {
+            objects: storage.clone(),
+            catch_up: Some(storage.clone()),
+        };
+        let rbac = Arc::new(Rbac::new(storage.clone()));
+        let authorizer = authorizer(parts.authorization, &storage, &rbac);
+        let escalation = Escalation::new(authorizer.clone(), rbac);
+        let flow = Flow::new(
+            parts.seats,
+            metrics.clone(),
+            seams.clock.clone(),
+            requests.clone(),
+        );
+        let context = Context {
+            registry,
+            storage,
+            // Before others may judge it, an object must not grant too much.
+            admission: Admission::standard(Box::new(escalation)),
+            allocator: Allocator::new(parts.services),
+            leases: Leases::new(store),
+            seams: seams.clone(),
+            name: parts.name,
+            tasks: requests,
+            authorizer,
+            backends: parts.backends,
+            metrics,
+            encrypted,
+        };
+        let api = Arc::new(Self {
+            context,
+            is_bootstrapped: AtomicBool::new(false),
+            authenticator: Authenticator::new(parts.authentication, &lookup, seams),
+            issuer: parts.issuer,
+            lookup,
+            addresses: parts.addresses,
+            build: parts.build,
+            settings: parts.settings,
+            flow: Arc::new(flow),
+            memory: Memory::new(parts.memory_limit),
+            auditor: auditor.map(Arc::new),
+            goaway_chance: parts.goaway_chance,
+            more_metrics: parts.more_metrics,
+            leaving: AtomicBool::new(false),
+        });
+        controllers::start(&api);
+        api.backends.watch(seams.disk.clone(), tasks);
+        api
+    }
+}
