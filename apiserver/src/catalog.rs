@@ -113,7 +113,26 @@ fn texts(words: &'static [&'static str]) -> Vec<Text> {
 pub struct Version {
     /// Its name, such as `v1`.
     pub name: Text,
+    /// Its place in discovery.
+    pub priority: Priority,
+    /// The server behind it does not respond; `resources` are the last known ones.
+    pub is_stale: bool,
     /// Sorted by name.
+    pub resources: Vec<Served>,
+}
+
+/// A group version that is served outside the registry, such as by an aggregated API server.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct External {
+    /// Group.
+    pub group: Text,
+    /// Version.
+    pub version: Text,
+    /// Its place in discovery.
+    pub priority: Priority,
+    /// Its server does not respond; `resources` are the last known ones.
+    pub is_stale: bool,
+    /// In any order.
     pub resources: Vec<Served>,
 }
 
@@ -148,44 +167,68 @@ impl Catalog {
     /// A catalog of resources, in any order. Of two with the same name in the same version the
     /// first is served.
     pub fn new(rows: impl IntoIterator<Item = Row>) -> Self {
-        let mut groups: Vec<Group> = Vec::new();
+        let mut catalog = Self::default();
         for row in rows {
-            let at = position_or_push(
-                &mut groups,
-                |known| known.name == row.group,
-                || Group {
-                    name: row.group.clone(),
-                    versions: Vec::new(),
-                },
-            );
-            let versions = &mut groups[at].versions;
-            let at = position_or_push(
-                versions,
-                |known| known.name == row.version,
-                || Version {
-                    name: row.version.clone(),
-                    resources: Vec::new(),
-                },
-            );
-            position_or_push(
-                &mut versions[at].resources,
-                |known| known.name == row.resource.name,
-                || row.resource.clone(),
-            );
+            let resources = &mut catalog.version_mut(&row.group, &row.version).resources;
+            if !resources
+                .iter()
+                .any(|known| known.name == row.resource.name)
+            {
+                resources.push(row.resource);
+            }
         }
-        groups.sort_by(before);
-        for group in &mut groups {
-            let name = &group.name;
-            let rank = |version: &Version| priority(name, &version.name).version;
+        catalog.sorted()
+    }
+
+    /// This catalog with more group versions, each replacing one of the same name.
+    #[must_use]
+    pub fn with(&self, external: impl IntoIterator<Item = External>) -> Self {
+        let mut catalog = self.clone();
+        for one in external {
+            let version = catalog.version_mut(&one.group, &one.version);
+            version.priority = one.priority;
+            version.is_stale = one.is_stale;
+            version.resources = one.resources;
+        }
+        catalog.sorted()
+    }
+
+    /// A version of a group, added if it is missing.
+    fn version_mut(&mut self, group: &Text, version: &Text) -> &mut Version {
+        let at = position_or_push(
+            &mut self.groups,
+            |known| known.name == *group,
+            || Group {
+                name: group.clone(),
+                versions: Vec::new(),
+            },
+        );
+        let versions = &mut self.groups[at].versions;
+        let at = position_or_push(
+            versions,
+            |known| known.name == *version,
+            || Version {
+                name: version.clone(),
+                priority: priority(group, version),
+                is_stale: false,
+                resources: Vec::new(),
+            },
+        );
+        &mut versions[at]
+    }
+
+    fn sorted(mut self) -> Self {
+        self.groups.sort_by(before);
+        for group in &mut self.groups {
             group.versions.sort_by(|a, b| {
-                let by_rank = rank(b).cmp(&rank(a));
+                let by_rank = b.priority.version.cmp(&a.priority.version);
                 by_rank.then_with(|| compare_versions(&b.name, &a.name))
             });
             for version in &mut group.versions {
                 version.resources.sort_by(|a, b| a.name.cmp(&b.name));
             }
         }
-        Self { groups }
+        self
     }
 
     /// All groups, the core group included.
@@ -229,8 +272,7 @@ impl From<&'static Resource> for Row {
 fn before(a: &Group, b: &Group) -> Ordering {
     let rank = |group: &Group| {
         let all = group.versions.iter();
-        all.map(|version| priority(&group.name, &version.name).group)
-            .max()
+        all.map(|version| version.priority.group).max()
     };
     rank(b).cmp(&rank(a)).then_with(|| a.name.cmp(&b.name))
 }
@@ -321,6 +363,31 @@ mod tests {
         let autoscaling = catalog.group("autoscaling").unwrap();
         let versions: Vec<&str> = autoscaling.versions.iter().map(|v| &*v.name).collect();
         assert_eq!(versions, ["v2", "v1"]);
+    }
+
+    #[test]
+    fn external_versions_are_sorted_by_their_priority() {
+        let external = |group: &'static str, version: &'static str, priority| External {
+            group: group.into(),
+            version: version.into(),
+            priority: Priority {
+                group: priority,
+                version: priority,
+            },
+            is_stale: true,
+            resources: Vec::new(),
+        };
+        let catalog = Catalog::builtin().with([
+            external("z.example.com", "v1", 100),
+            external("z.example.com", "v1alpha1", 19_000),
+            external("batch", "v1", 1),
+        ]);
+        let group = &catalog.groups()[1];
+        assert_eq!(group.name, "z.example.com");
+        assert_eq!(group.versions[0].name, "v1alpha1");
+        let last = catalog.groups().last().unwrap();
+        assert_eq!(last.name, "batch");
+        assert!(last.versions[0].is_stale && last.versions[0].resources.is_empty());
     }
 
     #[test]

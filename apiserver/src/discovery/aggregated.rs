@@ -58,7 +58,8 @@ pub(super) fn list<'a>(groups: impl Iterator<Item = &'a Group>) -> Doc {
 
 fn fill_version(doc: &mut Doc, at: Id, group: &Group, version: &Version) {
     doc.set(at, "version", &*version.name);
-    doc.set(at, "freshness", "Current");
+    let freshness = if version.is_stale { "Stale" } else { "Current" };
+    doc.set(at, "freshness", freshness);
     if version.resources.is_empty() {
         return;
     }
