@@ -4,7 +4,8 @@
 #
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
-# `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`.
+# `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
+# `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`.
 set -euo pipefail
 
 filter="all()"
@@ -38,5 +39,9 @@ skip needs_qemu "they need /dev/net/tun and the virtual machine of deploy/setup.
     test -c /dev/net/tun -a -d "${VM_PACKAGES_DIR:-}"
 skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" test -x "${KUBE_APISERVER:-}"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
+skip needs_shared "../shared, with upstream's fixtures, is not beside the repository" \
+    test -d "$(dirname "$0")/../../shared"
+skip needs_upstream_api "UPSTREAM_API names no copy of upstream's api folder" test -d "${UPSTREAM_API:-}"
+skip needs_rbac_fixtures "RBAC_FIXTURES names no copy of upstream's RBAC test data" test -d "${RBAC_FIXTURES:-}"
 
 echo "$filter"

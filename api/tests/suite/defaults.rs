@@ -1,5 +1,5 @@
 //! Defaulting against upstream's rules read naively: the fact table has them once more, written out
-//! for every kind and path. It is no part of this repository: the test passes where it is absent.
+//! for every kind and path.
 
 #![allow(clippy::unwrap_used, reason = "all of it is test")]
 
@@ -15,7 +15,18 @@ use crate::support::generate::Generator;
 const NOW: &str = "2026-03-01T11:00:00Z";
 
 #[test]
-fn every_kind_is_defaulted_as_its_rules_say() {
+fn defaulted_objects_conform() {
+    for kind in kinds() {
+        let mut doc = made(0, kind.schema);
+        defaults::apply(&mut doc, kind.schema, NOW);
+        let done = doc.to_string();
+        conform(&mut doc, kind.schema, Unknown::Keep).unwrap();
+        assert_eq!(done, doc.to_string(), "{} does not conform", kind.kind);
+    }
+}
+
+#[test]
+fn every_kind_is_defaulted_as_its_rules_say_needs_shared() {
     let rows = facts("defaults");
     let mut checked = 0;
     for kind in kinds() {
@@ -31,8 +42,7 @@ fn every_kind_is_defaulted_as_its_rules_say() {
             let done = doc.to_string();
             conform(&mut doc, kind.schema, Unknown::Keep).unwrap();
             assert_eq!(done, doc.to_string(), "{definition} does not conform");
-            let is_list = kind.kind.ends_with("List");
-            if rows.is_empty() || is_list {
+            if kind.kind.ends_with("List") {
                 continue;
             }
             for rule in &rules {
@@ -51,7 +61,7 @@ fn every_kind_is_defaulted_as_its_rules_say() {
             checked += 1;
         }
     }
-    assert!(rows.is_empty() || checked > 1000, "{checked}");
+    assert!(checked > 1000, "{checked}");
 }
 
 /// An object with a choice of its fields.

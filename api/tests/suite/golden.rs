@@ -1,5 +1,5 @@
 //! Upstream's own fixtures, every field of every GA kind set, must come out of each codec byte for
-//! byte. They are no part of this repository: the tests pass where they are absent.
+//! byte.
 
 use api::codec::protobuf::{self, Envelope};
 use api::codec::{Encoding, Incoming, json, yaml};
@@ -8,7 +8,7 @@ use api::conform::{Unknown, conform};
 use crate::support;
 
 #[test]
-fn json_comes_back_byte_for_byte() {
+fn json_comes_back_byte_for_byte_needs_shared() {
     for fixture in support::fixtures() {
         let bytes = fixture.read("json");
         let mut doc = json::parse(bytes.clone()).unwrap();
@@ -21,7 +21,7 @@ fn json_comes_back_byte_for_byte() {
 }
 
 #[test]
-fn protobuf_comes_back_byte_for_byte_and_equals_json() {
+fn protobuf_comes_back_byte_for_byte_and_equals_json_needs_shared() {
     for fixture in support::fixtures() {
         let bytes = fixture.read("pb");
         let schema = fixture.schema();
@@ -43,7 +43,7 @@ fn protobuf_comes_back_byte_for_byte_and_equals_json() {
 }
 
 #[test]
-fn yaml_equals_json() {
+fn yaml_equals_json_needs_shared() {
     for fixture in support::fixtures() {
         let incoming = Incoming::read(fixture.read("yaml"), Encoding::Yaml).unwrap();
         let (doc, strict) = incoming.decode(fixture.schema(), Unknown::Drop).unwrap();
@@ -54,7 +54,7 @@ fn yaml_equals_json() {
 }
 
 #[test]
-fn yaml_is_written_byte_for_byte() {
+fn yaml_is_written_byte_for_byte_needs_shared() {
     for fixture in support::fixtures() {
         let doc = json::parse(fixture.read("json")).unwrap();
         let want = String::from_utf8(fixture.read("yaml")).unwrap();

@@ -1,4 +1,4 @@
-//! What the tests share: upstream's fixtures, where they are present.
+//! What the tests share: upstream's fixtures in `../shared`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -22,7 +22,7 @@ pub(crate) struct Fixture {
 impl Fixture {
     /// The file's bytes in an encoding (`json`, `yaml`, `pb`).
     pub(crate) fn read(&self, extension: &str) -> Vec<u8> {
-        let path = folder().join(format!("{}.{extension}", self.name));
+        let path = shared("golden").join(format!("{}.{extension}", self.name));
         std::fs::read(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
     }
 
@@ -35,30 +35,18 @@ impl Fixture {
     }
 }
 
-fn folder() -> PathBuf {
-    shared("TRIREME_GOLDEN", "golden")
+/// A folder of `../shared`.
+fn shared(name: &str) -> PathBuf {
+    let shared = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared");
+    shared.join(name)
 }
 
-/// A folder beside the repository, or the one that a variable names.
-fn shared(variable: &str, name: &str) -> PathBuf {
-    let named = std::env::var_os(variable).map(PathBuf::from);
-    let beside = || {
-        PathBuf::from(env!("CARGO_MANIFEST_DIR"))
-            .join("../../shared")
-            .join(name)
-    };
-    named.unwrap_or_else(beside)
-}
-
-/// The rows of a table of facts by column, from the folder that `TRIREME_FACTS` names, else
-/// `shared/facts` beside the repository; none if it is absent.
+/// The rows of a table in `../shared/facts`, by column.
 pub(crate) fn facts(table: &str) -> Vec<HashMap<String, String>> {
-    let path = shared("TRIREME_FACTS", "facts").join(format!("{table}.csv"));
-    let text = std::fs::read_to_string(path).unwrap_or_default();
+    let path = shared("facts").join(format!("{table}.csv"));
+    let text = std::fs::read_to_string(path).expect("the fact tables in ../shared");
     let mut lines = text.lines().map(cells);
-    let Some(header) = lines.next() else {
-        return Vec::new();
-    };
+    let header = lines.next().expect("a header");
     lines
         .map(|line| header.iter().cloned().zip(line).collect())
         .collect()
@@ -84,16 +72,14 @@ fn cells(line: &str) -> Vec<String> {
     found
 }
 
-/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on), from the folder that
-/// `TRIREME_GOLDEN` names, else `shared/golden` beside the repository; none if it is absent.
+/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on) in `../shared/golden`.
 pub(crate) fn fixtures() -> Vec<Fixture> {
-    let Ok(entries) = std::fs::read_dir(folder()) else {
-        return Vec::new();
-    };
+    let entries = std::fs::read_dir(shared("golden")).expect("the fixtures in ../shared");
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let mut fixtures: Vec<Fixture> = names
         .filter_map(|name| fixture(name.strip_suffix(".json")?))
         .collect();
+    assert!(fixtures.len() > 50, "{} fixtures", fixtures.len());
     fixtures.sort_by(|a, b| a.name.cmp(&b.name));
     fixtures
 }

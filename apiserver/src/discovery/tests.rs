@@ -179,13 +179,10 @@ fn every_encoding_says_the_same() {
     assert_eq!(names(&decoded), names(&plain));
 }
 
-/// Upstream's published discovery, where a copy of it is at hand: ours lacks only what is off by
-/// default.
+/// Upstream's published discovery: ours lacks only what is off by default.
 #[test]
-fn upstreams_published_discovery_says_the_same() {
-    let Some(folder) = published("discovery") else {
-        return;
-    };
+fn upstreams_published_discovery_says_the_same_needs_upstream_api() {
+    let folder = published("discovery");
     let read = |name: &str| json::parse(std::fs::read(folder.join(name)).unwrap()).unwrap();
     let mut compared = 0;
     let catalog = Catalog::builtin();
@@ -234,8 +231,8 @@ pub(crate) fn sorted(node: api::doc::Node<'_>) -> String {
     value.to_string()
 }
 
-/// A folder of upstream's `api` folder, if `UPSTREAM_API` names one.
-pub(crate) fn published(name: &str) -> Option<std::path::PathBuf> {
-    let folder = std::path::PathBuf::from(std::env::var_os("UPSTREAM_API")?).join(name);
-    folder.is_dir().then_some(folder)
+/// A folder of upstream's `api` folder, which `UPSTREAM_API` names.
+pub(crate) fn published(name: &str) -> std::path::PathBuf {
+    let folder = std::env::var_os("UPSTREAM_API").expect("UPSTREAM_API is set");
+    std::path::PathBuf::from(folder).join(name)
 }

@@ -308,12 +308,10 @@ fn differences(ours: &Value, theirs: &Value, at: &str, found: &mut Vec<String>) 
     }
 }
 
-/// Upstream's published documents, where a copy of them is at hand (`UPSTREAM_API`).
+/// Upstream's published documents (`UPSTREAM_API`).
 #[test]
-fn upstreams_published_documents_say_the_same() {
-    let Some(folder) = crate::discovery::tests::published("openapi-spec/v3") else {
-        return;
-    };
+fn upstreams_published_documents_say_the_same_needs_upstream_api() {
+    let folder = crate::discovery::tests::published("openapi-spec/v3");
     let open = builtin();
     let mut found = Vec::new();
     let mut compared = 0;
@@ -355,10 +353,8 @@ fn inline(node: &mut Value, shared: &Value) {
 
 /// The same for version 2: all that is served by default is in upstream's document, which has more.
 #[test]
-fn upstreams_published_version_2_says_the_same() {
-    let Some(folder) = crate::discovery::tests::published("openapi-spec") else {
-        return;
-    };
+fn upstreams_published_version_2_says_the_same_needs_upstream_api() {
+    let folder = crate::discovery::tests::published("openapi-spec");
     let file = std::fs::read(folder.join("swagger.json")).unwrap();
     let mut theirs: Value = serde_json::from_slice(&file).unwrap();
     let mut ours = get("/openapi/v2");

@@ -32,31 +32,29 @@ macro_rules! on {
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn promises_are_kept() {
-                if let Some(stores) = $store {
-                    let world = World::start(stores).await;
-                    lists::are_as_promised(&world).await;
-                    watches::are_as_promised(&world).await;
-                    writes::are_as_promised(&world).await;
-                    past::is_as_promised(&world).await;
-                }
+                let stores = $store;
+                let world = World::start(stores).await;
+                lists::are_as_promised(&world).await;
+                watches::are_as_promised(&world).await;
+                writes::are_as_promised(&world).await;
+                past::is_as_promised(&world).await;
             }
 
             #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
             async fn histories_are_true() {
-                if let Some(stores) = $store {
-                    let complaints = history::complaints(stores).await;
-                    assert!(complaints.is_empty(), "{}", complaints.join("\n"));
-                }
+                let stores = $store;
+                let complaints = history::complaints(stores).await;
+                assert!(complaints.is_empty(), "{}", complaints.join("\n"));
             }
         }
     )* };
 }
 
 on! {
-    memory => Some(Stores::Memory(OneMember::start().await));
-    embedded => Some(Stores::Embedded(Members::start().await));
-    remote => Some(Stores::Remote(Members::start().await));
-    etcd34 => Stores::etcd().await;
+    memory => Stores::Memory(OneMember::start().await);
+    embedded => Stores::Embedded(Members::start().await);
+    remote => Stores::Remote(Members::start().await);
+    needs_etcd_server => Stores::etcd().await;
 }
 
 /// Histories prove something: a cache that loses changes, or does not wait for them, is noticed.

@@ -64,7 +64,7 @@ macro_rules! backends {
 
 backends! {
     // The reference: Debian's etcd behind `RemoteStore`.
-    etcd34 => etcd::DebianEtcd;
+    needs_etcd_server => etcd::DebianEtcd;
     embedded_alone => trireme::Trireme::Alone;
     embedded_leader => trireme::Trireme::Leader;
     embedded_follower => trireme::Trireme::Follower;

@@ -10,7 +10,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -28,10 +28,6 @@ pub struct Etcd {
 }
 
 impl Etcd {
-    pub fn is_installed() -> bool {
-        Path::new(BINARY).exists()
-    }
-
     /// Starts it with further flags and waits until it serves. Blocks.
     pub fn start(further: &[&str]) -> Etcd {
         // Another process may take a port between its choice and its use.

@@ -9,21 +9,49 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use crate::debian::{self, Etcd};
+use crate::debian::Etcd;
 use crate::support::Cluster;
 
-/// Tells a story to a member and to etcd, by their addresses.
-pub(crate) async fn on_both(story: impl AsyncFn(&str)) {
-    let cluster = Cluster::start(1).await;
-    story(&cluster.member(0).client_addresses()[0].to_string()).await;
-    if !Etcd::is_installed() {
-        println!("SKIPPED on etcd: {} is missing", debian::BINARY);
-        return;
-    }
-    let etcd = tokio::task::spawn_blocking(|| Etcd::start(&[]));
-    let etcd = etcd.await.unwrap();
-    story(etcd.endpoint.trim_start_matches("http://")).await;
+/// The server that a story runs against.
+pub(crate) enum Server {
+    Member,
+    Etcd,
 }
+
+impl Server {
+    /// Starts the server and runs a story with its address.
+    pub(crate) async fn run(self, story: impl AsyncFn(&str)) {
+        match self {
+            Self::Member => {
+                let cluster = Cluster::start(1).await;
+                story(&cluster.member(0).client_addresses()[0].to_string()).await;
+            }
+            Self::Etcd => {
+                let etcd = tokio::task::spawn_blocking(|| Etcd::start(&[]));
+                let etcd = etcd.await.unwrap();
+                story(etcd.endpoint.trim_start_matches("http://")).await;
+            }
+        }
+    }
+}
+
+/// Declares two tests for each story: one against a member, one against etcd.
+macro_rules! on_both {
+    ($($story:ident),*) => { $(
+        mod $story {
+            #[tokio::test(flavor = "multi_thread")]
+            async fn on_a_member() {
+                super::$story($crate::gateway::Server::Member).await;
+            }
+
+            #[tokio::test(flavor = "multi_thread")]
+            async fn needs_etcd_server() {
+                super::$story($crate::gateway::Server::Etcd).await;
+            }
+        }
+    )* };
+}
+pub(crate) use on_both;
 
 /// Sends a request; yields the answer's status and what follows its head.
 async fn send(address: &str, path: &str, body: &Value) -> (u16, BufReader<TcpStream>) {
@@ -55,9 +83,8 @@ async fn post(address: &str, path: &str, body: Value) -> (u16, Value) {
     (status, serde_json::from_str(&text).unwrap())
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn calls_are_answered_in_json() {
-    on_both(async |address| {
+async fn calls_are_answered_in_json(server: Server) {
+    server.run(async |address| {
         let put = json!({ "key": "YQ==", "value": "MQ==" });
         let (status, done) = post(address, "kv/put", put).await;
         assert_eq!((status, &done["header"]["revision"]), (200, &json!("2")));
@@ -94,22 +121,24 @@ async fn calls_are_answered_in_json() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn streams_are_told_line_by_line() {
-    on_both(async |address| {
-        post(address, "lease/grant", json!({ "ID": "7", "TTL": "60" })).await;
-        let (_, renewed) = post(address, "lease/keepalive", json!({ "ID": 7 })).await;
-        assert_eq!(renewed["result"]["TTL"], "60");
+async fn streams_are_told_line_by_line(server: Server) {
+    server
+        .run(async |address| {
+            post(address, "lease/grant", json!({ "ID": "7", "TTL": "60" })).await;
+            let (_, renewed) = post(address, "lease/keepalive", json!({ "ID": 7 })).await;
+            assert_eq!(renewed["result"]["TTL"], "60");
 
-        let watch = json!({ "create_request": { "key": "dw==" } });
-        let (status, mut changes) = send(address, "watch", &watch).await;
-        assert_eq!(status, 200);
-        let mut next =
-            async || -> Value { serde_json::from_str(&line(&mut changes).await).unwrap() };
-        assert_eq!(next().await["result"]["created"], true);
-        post(address, "kv/put", json!({ "key": "dw==", "value": "MQ==" })).await;
-        let event = &next().await["result"]["events"][0];
-        assert_eq!(event["kv"]["value"], "MQ==");
-    })
-    .await;
+            let watch = json!({ "create_request": { "key": "dw==" } });
+            let (status, mut changes) = send(address, "watch", &watch).await;
+            assert_eq!(status, 200);
+            let mut next =
+                async || -> Value { serde_json::from_str(&line(&mut changes).await).unwrap() };
+            assert_eq!(next().await["result"]["created"], true);
+            post(address, "kv/put", json!({ "key": "dw==", "value": "MQ==" })).await;
+            let event = &next().await["result"]["events"][0];
+            assert_eq!(event["kv"]["value"], "MQ==");
+        })
+        .await;
 }
+
+on_both!(calls_are_answered_in_json, streams_are_told_line_by_line);

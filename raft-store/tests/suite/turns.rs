@@ -18,16 +18,17 @@ use raft_store::pb::v3lockpb::{LockRequest, UnlockRequest};
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Status};
 
-use crate::gateway;
+use crate::gateway::{Server, on_both};
 use crate::support::eventually;
 
-/// Tells a story to both.
-async fn on_both(story: impl AsyncFn(Channel)) {
-    gateway::on_both(async |address| {
-        let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
-        story(endpoint.connect().await.unwrap()).await;
-    })
-    .await;
+/// Runs a story with a channel to the server.
+async fn connected(server: Server, story: impl AsyncFn(Channel)) {
+    server
+        .run(async |address| {
+            let endpoint = Endpoint::from_shared(format!("http://{address}")).unwrap();
+            story(endpoint.connect().await.unwrap()).await;
+        })
+        .await;
 }
 
 async fn lease(channel: &Channel, id: i64) -> i64 {
@@ -52,9 +53,8 @@ async fn queued(channel: &Channel, name: &str, expected: i64) {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_lock_is_held_by_one_after_the_other() {
-    on_both(async |channel| {
+async fn a_lock_is_held_by_one_after_the_other(server: Server) {
+    connected(server, async |channel| {
         let lock = |lease: i64| {
             let mut client = LockClient::new(channel.clone());
             let name = Bytes::from_static(b"l");
@@ -87,9 +87,8 @@ async fn a_lock_is_held_by_one_after_the_other() {
     .await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_leader_is_heard_until_it_resigns() {
-    on_both(async |channel| {
+async fn a_leader_is_heard_until_it_resigns(server: Server) {
+    connected(server, async |channel| {
         let client = || ElectionClient::new(channel.clone());
         let name = Bytes::from_static(b"e");
         let campaign = |lease: i64, value: &'static str| {
@@ -148,3 +147,8 @@ fn said(response: &LeaderResponse) -> String {
     let kv = response.kv.as_ref().unwrap();
     String::from_utf8_lossy(&kv.value).into_owned()
 }
+
+on_both!(
+    a_lock_is_held_by_one_after_the_other,
+    a_leader_is_heard_until_it_resigns
+);

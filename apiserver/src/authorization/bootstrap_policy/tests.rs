@@ -53,16 +53,14 @@ fn the_table_reads_as_objects() {
     assert!(node_rules().len() > 20);
 }
 
-/// Upstream's fixtures, where somebody has them: their folder is named by `RBAC_FIXTURES`.
+/// Upstream's fixtures are in the folder named by `RBAC_FIXTURES`.
 #[test]
 #[expect(
     clippy::disallowed_methods,
     reason = "a fixture outside of the repository"
 )]
-fn the_table_is_upstreams() {
-    let Ok(folder) = std::env::var("RBAC_FIXTURES") else {
-        return;
-    };
+fn the_table_is_upstreams_needs_rbac_fixtures() {
+    let folder = std::env::var("RBAC_FIXTURES").expect("RBAC_FIXTURES is set");
     let mut all = BTreeMap::new();
     for file in [
         "cluster-roles",

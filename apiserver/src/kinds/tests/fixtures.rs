@@ -1,5 +1,5 @@
 //! Upstream's fixtures have nonsense in every field: it is judged, and nothing breaks over it. They
-//! are in the folder that `TRIREME_GOLDEN` names, else in `shared/golden` beside the repository.
+//! are in `../shared/golden`.
 
 use std::path::PathBuf;
 
@@ -12,14 +12,13 @@ use crate::kinds::strategy;
 use crate::kinds::testing::{changed, with_cx};
 use crate::testing::Server;
 
-/// What can be created, with metadata that is good; nothing if the folder is absent.
+/// What can be created, with metadata that is good.
 #[allow(
     clippy::disallowed_methods,
     reason = "tests read fixtures from the disk"
 )]
 fn fixtures() -> Vec<(&'static Resource, Doc)> {
-    let beside = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/golden");
-    let folder = std::env::var_os("TRIREME_GOLDEN").map_or(beside, PathBuf::from);
+    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/golden");
     let mut found = Vec::new();
     for resource in resources()
         .iter()
@@ -35,12 +34,12 @@ fn fixtures() -> Vec<(&'static Resource, Doc)> {
             found.push((resource, doc));
         }
     }
-    assert!(found.len() > 50 || !folder.is_dir(), "{}", found.len());
+    assert!(found.len() > 50, "{} fixtures in ../shared", found.len());
     found
 }
 
 #[tokio::test]
-async fn no_fixture_is_answered_with_an_internal_error() {
+async fn no_fixture_is_answered_with_an_internal_error_needs_shared() {
     let server = Server::start().await;
     let fixtures = fixtures();
     let mut judged = 0;
@@ -62,7 +61,7 @@ async fn no_fixture_is_answered_with_an_internal_error() {
 
 /// Requests do not get everywhere: admission refuses the pod, and what is invalid is never updated.
 #[test]
-fn no_strategy_panics_over_a_fixture() {
+fn no_strategy_panics_over_a_fixture_needs_shared() {
     for (resource, mut sent) in fixtures() {
         let schema = schema::kind(resource.group, resource.version, resource.kind).unwrap();
         conform(&mut sent, schema, Unknown::Drop).unwrap();

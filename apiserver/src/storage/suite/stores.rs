@@ -8,7 +8,7 @@ use raft_store::remote::{RemoteConfig, RemoteStore};
 use seams::Seams;
 use tokio::time::{Instant, sleep};
 
-use self::debian::{BINARY, Etcd};
+use self::debian::Etcd;
 use self::support::{Cluster, free_port};
 use super::cable::Cable;
 use crate::testing::{Lie, Lossy, OneMember, PATIENCE, eventually};
@@ -36,14 +36,10 @@ pub(super) enum Stores {
 }
 
 impl Stores {
-    /// Debian's etcd, where there is one.
-    pub(super) async fn etcd() -> Option<Self> {
-        if !Etcd::is_installed() {
-            println!("SKIPPED: {BINARY} is missing: apt-get install etcd-server");
-            return None;
-        }
+    /// Debian's etcd.
+    pub(super) async fn etcd() -> Self {
         let started = Seams::real().tasks().blocking(|| Etcd::start(&[]));
-        Some(Self::Etcd(started.await))
+        Self::Etcd(started.await)
     }
 
     /// The store as one of the API servers reaches it.

@@ -16,7 +16,7 @@ pub(crate) trait Backend: Sync {
     fn name(&self) -> &'static str;
 
     /// Starts a fresh, empty store.
-    async fn start(&self) -> Result<Running, Skipped>;
+    async fn start(&self) -> Running;
 }
 
 /// A store that runs until this is dropped.

@@ -6,8 +6,8 @@ use async_trait::async_trait;
 use raft_store::remote::{RemoteConfig, RemoteStore};
 use seams::Seams;
 
-use super::backend::{Backend, Feature, Running, Skipped};
-use crate::debian::{BINARY, Etcd};
+use super::backend::{Backend, Feature, Running};
+use crate::debian::Etcd;
 
 const LACKS: &[(Feature, &str)] = &[
     (
@@ -41,21 +41,16 @@ impl Backend for DebianEtcd {
         "etcd 3.4"
     }
 
-    async fn start(&self) -> Result<Running, Skipped> {
-        if !Etcd::is_installed() {
-            return Err(Skipped(format!(
-                "{BINARY} is missing: apt-get install etcd-server"
-            )));
-        }
+    async fn start(&self) -> Running {
         let seams = Seams::real();
         let tasks = seams.tasks();
         let process = tasks.blocking(|| Etcd::start(&[])).await;
         let url = process.endpoint.clone();
         let store = RemoteStore::new(RemoteConfig::new([url]), &seams, &tasks).expect("an address");
-        Ok(Running {
+        Running {
             store: Arc::new(store),
             lacks: LACKS,
             _keep: Box::new((process, tasks)),
-        })
+        }
     }
 }

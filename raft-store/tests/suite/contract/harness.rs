@@ -48,17 +48,7 @@ pub(crate) const SOON: Duration = Duration::from_secs(10);
 
 /// Runs the cases one after the other on a fresh store, all of them, and panics if any failed.
 pub(crate) async fn run(backend: &dyn Backend, cases: &[Case]) {
-    let running = match backend.start().await {
-        Ok(running) => running,
-        Err(Skipped(reason)) => {
-            println!(
-                "SKIPPED all {} cases on {}: {reason}",
-                cases.len(),
-                backend.name()
-            );
-            return;
-        }
-    };
+    let running = backend.start().await;
     let mut failed = Vec::new();
     for case in cases {
         let t = Ctx::new(running.store.clone(), running.lacks, case.name);

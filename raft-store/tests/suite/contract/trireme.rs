@@ -8,7 +8,7 @@ use raft_store::Store;
 use raft_store::remote::{RemoteConfig, RemoteStore};
 use seams::Seams;
 
-use super::backend::{Backend, Running, Skipped};
+use super::backend::{Backend, Running};
 use crate::support::{Cluster, eventually};
 
 /// Which store is put before the cases. None lacks anything.
@@ -34,7 +34,7 @@ impl Backend for Trireme {
         }
     }
 
-    async fn start(&self) -> Result<Running, Skipped> {
+    async fn start(&self) -> Running {
         let size = if matches!(self, Trireme::Alone) { 1 } else { 3 };
         let cluster = Cluster::start_tuned(size, |config| {
             config.watch_progress_interval = Duration::from_millis(500);
@@ -57,10 +57,10 @@ impl Backend for Trireme {
             store.progress().await.ok()
         })
         .await;
-        Ok(Running {
+        Running {
             store,
             lacks: &[],
             _keep: Box::new((cluster, tasks)),
-        })
+        }
     }
 }

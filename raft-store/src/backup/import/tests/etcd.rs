@@ -20,13 +20,8 @@ mod debian;
 struct Etcd(debian::Etcd);
 
 impl Etcd {
-    /// None, with a message, when the machine has no etcd.
-    fn start() -> Option<Etcd> {
-        if !debian::Etcd::is_installed() || !Path::new("/usr/bin/etcdctl").exists() {
-            eprintln!("SKIPPED: needs Debian's etcd-server and etcd-client");
-            return None;
-        }
-        Some(Etcd(debian::Etcd::start(&["--unsafe-no-fsync"])))
+    fn start() -> Etcd {
+        Etcd(debian::Etcd::start(&["--unsafe-no-fsync"]))
     }
 
     fn command(&self, args: &[&str]) -> Command {
@@ -143,10 +138,8 @@ fn assert_same(path: &Path, hashed: bool, dump: &RangeResponse, leases: &[(i64, 
 }
 
 #[test]
-fn an_etcd_comes_over_whole() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
+fn an_etcd_comes_over_whole_needs_etcd_server_needs_etcdctl() {
+    let mut etcd = Etcd::start();
     let leases = etcd.work();
     let dump = etcd.dump();
     assert!(dump.kvs.len() > 1800 && dump.kvs.iter().any(|kv| kv.version == 5));
@@ -172,10 +165,8 @@ fn an_etcd_comes_over_whole() {
 /// Many revisions of the same keys between compactions: freed pages are used again, so that the
 /// file holds old pages, and its trees have several levels.
 #[test]
-fn a_worn_etcd_comes_over_whole() {
-    let Some(mut etcd) = Etcd::start() else {
-        return;
-    };
+fn a_worn_etcd_comes_over_whole_needs_etcd_server_needs_etcdctl() {
+    let mut etcd = Etcd::start();
     for round in 0..12 {
         let value = "z".repeat(100 + 37 * round);
         for half in 0..4 {
