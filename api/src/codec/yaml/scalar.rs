@@ -2,8 +2,7 @@
 
 use std::borrow::Cow;
 
-use saphyr_parser::{ScalarStyle, Tag};
-
+use super::Scalars;
 use crate::values::base64;
 
 /// A scalar's value.
@@ -20,20 +19,18 @@ pub(crate) enum Resolved<'a> {
 /// The value of a scalar with its style and tag.
 pub(super) fn value<'a>(
     text: &'a str,
-    style: ScalarStyle,
-    tag: Option<&Tag>,
+    is_plain: bool,
+    tag: Option<&str>,
+    scalars: Scalars,
 ) -> Result<Resolved<'a>, String> {
-    let Some(tag) = tag else {
-        return Ok(match style {
-            ScalarStyle::Plain => resolve(text),
-            _ => Resolved::Str(text.into()),
-        });
-    };
-    if !tag.is_yaml_core_schema() {
-        return Ok(Resolved::Str(text.into()));
+    if tag.is_none() && is_plain && (scalars == Scalars::Kubernetes || !is_core_string(text)) {
+        return Ok(resolve(text));
     }
-    let resolved = match &*tag.suffix {
-        "str" => return Ok(Resolved::Str(text.into())),
+    let Some(name) = tag.and_then(|tag| tag.strip_prefix("tag:yaml.org,2002:")) else {
+        return Ok(Resolved::Str(text.into()));
+    };
+    let resolved = match name {
+        "int" | "bool" | "null" | "float" => resolve(text),
         "binary" => {
             let bytes =
                 base64::decode(text).map_err(|_| "!!binary value contains invalid base64 data")?;
@@ -41,18 +38,29 @@ pub(super) fn value<'a>(
                 String::from_utf8_lossy(&bytes).into_owned().into(),
             ));
         }
-        _ => resolve(text),
+        _ => return Ok(Resolved::Str(text.into())),
     };
-    match (&*tag.suffix, resolved) {
+    match (name, resolved) {
         ("int", value @ (Resolved::Int(_) | Resolved::Unsigned(_)))
         | ("bool", value @ Resolved::Bool(_))
         | ("null", value @ Resolved::Null)
         | ("float", value @ Resolved::Float(_)) => Ok(value),
         #[expect(clippy::cast_precision_loss, reason = "as Go converts")]
         ("float", Resolved::Int(value)) => Ok(Resolved::Float(value as f64)),
-        ("timestamp", _) => Ok(Resolved::Str(text.into())),
         (name, _) => Err(format!("cannot decode {text:?} as a !!{name}")),
     }
+}
+
+/// Whether a plain scalar is a boolean or number in YAML 1.1 only.
+fn is_core_string(text: &str) -> bool {
+    let words = ["y", "n", "yes", "no", "on", "off"];
+    let unsigned = text.trim_start_matches(['+', '-']);
+    let after_zero = unsigned.strip_prefix('0').filter(|rest| !rest.is_empty());
+    words.iter().any(|word| text.eq_ignore_ascii_case(word))
+        || text.contains('_')
+        || after_zero.is_some_and(|rest| {
+            rest.starts_with(['X', 'O', 'B']) || rest.bytes().all(|byte| byte.is_ascii_digit())
+        })
 }
 
 /// What a plain scalar means.
@@ -130,5 +138,7 @@ fn float(text: &str) -> Option<f64> {
         !digits.is_empty() && all_digits(digits)
     });
     let is_float = has_digits && all_digits(whole) && all_digits(fraction) && good_exponent;
-    is_float.then(|| text.parse().ok()).flatten()
+    let value = is_float.then(|| text.parse::<f64>().ok()).flatten();
+    // Out of range, like the commit hash `12e4567`, it stays a string.
+    value.filter(|value| value.is_finite())
 }
