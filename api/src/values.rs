@@ -7,5 +7,7 @@ pub mod ip;
 pub mod quantity;
 pub mod schedule;
 pub mod time;
+mod zone;
 
 pub use quantity::Quantity;
+pub use zone::time_zone;
