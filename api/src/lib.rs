@@ -10,6 +10,8 @@
 //! - [`defaults`]: what an object means where it says nothing, and [`gates`]: what is on
 //! - [`mod@convert`]: between versions of one object
 //! - [`codec`]: JSON, YAML and protobuf
+//! - [`config`]: strict decoding of configuration files; [`kubeconfig`]: kubeconfigs, as kubectl reads them
+//! - [`tls`]: certificate verification by the rules of Go's standard library
 //! - [`patch`]: JSON patch, merge patch, strategic merge patch
 //! - [`selector`]: label and field selectors; [`name`]: what things may be called
 //! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
@@ -22,6 +24,7 @@ pub mod apply;
 pub mod at;
 pub mod bounded;
 pub mod codec;
+pub mod config;
 pub mod conform;
 pub mod convert;
 pub mod defaults;
@@ -31,6 +34,7 @@ pub mod fence;
 pub mod field;
 pub mod gates;
 pub mod in_tree;
+pub mod kubeconfig;
 pub mod legacy_token;
 pub mod metadata;
 pub mod name;
@@ -41,4 +45,5 @@ pub mod resources;
 pub mod schema;
 pub mod selector;
 pub mod status;
+pub mod tls;
 pub mod values;
