@@ -20,11 +20,11 @@ use crate::validation::pod::validate_binding;
 /// # Errors
 ///
 /// Whatever stands against it.
-pub async fn answer(_api: &Arc<Api>, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
+pub async fn answer(api: &Arc<Api>, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
     match (call.row.resource.name, &*call.info.subresource) {
         ("pods", "eviction") => eviction::evict(call, body, form).await,
         ("pods", "binding") => bind(call, body, form).await,
-        ("serviceaccounts", "token") => token(call, body, form).await,
+        ("serviceaccounts", "token") => token(api, call, body, form).await,
         (_, name) => Err(Status::method_not_supported(call.of(), name).into()),
     }
 }
@@ -79,8 +79,7 @@ async fn bind_pod(call: &Call<'_>, binding: Doc) -> Outcome<()> {
 }
 
 /// Issues a token of a service account.
-async fn token(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
-    let api = call.api;
+async fn token(api: &Api, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
     let issuer = api.issuer.as_ref();
     let issuer = issuer.ok_or_else(|| Status::unavailable("this server issues no tokens"))?;
     let kind = ("authentication.k8s.io", "v1", "TokenRequest");

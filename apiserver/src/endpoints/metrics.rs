@@ -6,6 +6,7 @@ use std::fmt::Display;
 use raft_store::metrics::ProcessView;
 
 use crate::instance::Api;
+use crate::metrics::OBJECTS;
 use crate::metrics::family::{head, line, write_labels};
 use crate::storage::Collection;
 

@@ -4,7 +4,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::status::Status;
-use http::header::X_CONTENT_TYPE_OPTIONS;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
 
@@ -15,7 +14,6 @@ use crate::discovery;
 use crate::document::{Ask, Document};
 use crate::health;
 use crate::instance::Api;
-use crate::metrics;
 use crate::request::Peer;
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Reply, text_reply};

@@ -26,7 +26,7 @@ use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
 use crate::metrics::family::{Counter, Histogram};
-use crate::metrics::request;
+use crate::metrics::scope;
 use crate::registry::{Call, Row};
 use crate::respond::{self, Form, Reply};
 use crate::storage::cache::Behind;
@@ -93,7 +93,7 @@ pub async fn watch(
     shape: Shape,
     form: Form,
 ) -> Outcome<Reply> {
-    let asked = (Instant::now(), request::scope(call.info));
+    let asked = (Instant::now(), scope(call.info));
     let selection = Selection::read(call)?;
     // A server that is cut off has nothing new to tell.
     let scope = api.storage.quorum.regained(call.deadline).await;

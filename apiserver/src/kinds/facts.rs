@@ -1,8 +1,8 @@
 //! A strategy that is mostly facts: what a kind resets, what counts its generation, which functions
 //! judge it.
 
-use api::doc::Doc;
-use api::edit::{keep, put_path, remove_path};
+use api::doc::{Doc, Id, Node};
+use api::edit::keep;
 use api::field::FieldError;
 use api::{gates, name};
 

@@ -88,7 +88,6 @@ impl NodeIdentity {
 #[cfg(test)]
 mod tests {
     use crate::outbound::node_identity::*;
-    use crate::storage::fake::Fake;
 
     #[test]
     fn a_node_is_not_trusted_while_no_authority_is_published() {
@@ -96,9 +95,8 @@ mod tests {
             let metadata = format!(r#"{{"name":"n","annotations":{{"{ANNOTATION}":"{value}"}}}}"#);
             Doc::literal(&format!(r#"{{"metadata":{metadata}}}"#))
         };
-        let objects = Fake::default();
-        assert_eq!(NodeIdentity::announced(&node(""), &objects), None);
-        let identity = NodeIdentity::announced(&node("true"), &objects).unwrap();
+        assert_eq!(NodeIdentity::announced(&node(""), || None), None);
+        let identity = NodeIdentity::announced(&node("true"), || None).unwrap();
         let error = identity.verify(&[], SystemTime::UNIX_EPOCH).unwrap_err();
         assert!(error.ends_with("holds no certificate authority"), "{error}");
     }
