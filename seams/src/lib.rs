@@ -6,6 +6,7 @@
 //! - [`clock`]: monotonic and wall time; [`rng`]: randomness.
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
+//! - [`panics`]: the record of panics behind metrics and health checks.
 //! - [`ports`]: ports for the servers of tests and benchmarks.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
@@ -17,6 +18,7 @@ pub mod disk;
 pub mod fault_disk;
 pub mod lock;
 pub mod net;
+pub mod panics;
 pub mod ports;
 pub mod rng;
 #[cfg(feature = "sim")]
@@ -32,6 +34,7 @@ pub use disk::{Disk, File, Open, RealDisk};
 pub use fault_disk::FaultDisk;
 pub use lock::lock;
 pub use net::{BoxedStream, Listener, Net, RealNet, Stream};
+pub use panics::{Panic, Panics, TaskPanics};
 pub use ports::reserve_ports;
 pub use rng::{RealRng, Rng, SeededRng};
 pub use spawn::{Tasks, Threads};

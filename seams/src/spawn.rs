@@ -19,6 +19,9 @@ use tokio_util::task::TaskTracker;
 use tokio_util::task::task_tracker::TaskTrackerToken;
 
 use crate::lock;
+use crate::panics::{Panic, Panics};
+
+mod supervise;
 
 /// How long [`Tasks::shutdown`] waits for tasks to end by themselves.
 ///
@@ -53,6 +56,10 @@ struct Inner {
     failure: OnceLock<String>,
     /// An owner above waits for these tasks too.
     parent: Option<Arc<Inner>>,
+    /// Set if a panic in these tasks ends all of them; see [`Tasks::fault_domain`].
+    domain: Option<supervise::Domain>,
+    /// Shared by the whole tree.
+    panics: Arc<Panics>,
 }
 
 #[derive(Default)]
@@ -70,13 +77,19 @@ struct Entry {
 impl Tasks {
     /// An owner without tasks.
     pub fn new(threads: Threads) -> Tasks {
-        Tasks::build(threads, CancellationToken::new(), None)
+        Tasks::build(threads, CancellationToken::new(), None, None)
     }
 
-    fn build(threads: Threads, token: CancellationToken, parent: Option<Arc<Inner>>) -> Tasks {
+    fn build(
+        threads: Threads,
+        token: CancellationToken,
+        parent: Option<Arc<Inner>>,
+        domain: Option<supervise::Domain>,
+    ) -> Tasks {
         let tracker = TaskTracker::new();
         tracker.close();
         let running = Mutex::default();
+        let panics = parent.as_ref().map(|parent| Arc::clone(&parent.panics));
         Tasks {
             inner: Arc::new(Inner {
                 threads,
@@ -85,13 +98,17 @@ impl Tasks {
                 running,
                 failure: OnceLock::new(),
                 parent,
+                domain,
+                panics: panics.unwrap_or_default(),
             }),
         }
     }
 
     /// Runs a future as a task. It should end soon after [`cancelled`](Tasks::cancelled).
     ///
-    /// The handle may be dropped; a panic is logged either way.
+    /// The handle may be dropped; a panic is logged and counted either way, and ends the
+    /// [fault domain](Tasks::fault_domain) around the task. Long-lived tasks outside one need
+    /// [`supervise`](Tasks::supervise) or [`core`](Tasks::core).
     pub fn spawn<F>(&self, name: &'static str, future: F) -> JoinHandle<F::Output>
     where
         F: Future + Send + 'static,
@@ -101,8 +118,8 @@ impl Tasks {
         let running = self.register(name);
         let id = running.id;
         let handle = tokio::spawn(async move {
-            let _running = running;
-            log_panic(name, future).await
+            let running = running;
+            record_panic(running.owner(), name, future).await
         });
         if let Some(entry) = self.inner.running().tasks.get_mut(&id) {
             entry.abort = Some(handle.abort_handle());
@@ -137,9 +154,9 @@ impl Tasks {
         let running = self.register(name);
         let runtime = Handle::try_current().ok();
         let body = move || {
-            let _running = running;
+            let running = running;
             let _entered = runtime.as_ref().map(Handle::enter);
-            block_on(log_panic(name, future));
+            block_on(record_panic(running.owner(), name, future));
         };
         if let Err(error) = thread::Builder::new().name(name.to_owned()).spawn(body) {
             // Without its workers the process is of no use, and out of threads besides.
@@ -216,7 +233,12 @@ impl Tasks {
     /// An owner whose tasks end with these, or before them.
     pub fn child(&self) -> Tasks {
         let token = self.inner.token.child_token();
-        Tasks::build(self.inner.threads, token, Some(Arc::clone(&self.inner)))
+        Tasks::build(
+            self.inner.threads,
+            token,
+            Some(Arc::clone(&self.inner)),
+            None,
+        )
     }
 
     /// Where blocking work runs.
@@ -328,6 +350,12 @@ struct Registered {
     _tokens: Vec<TaskTrackerToken>,
 }
 
+impl Registered {
+    fn owner(&self) -> &Inner {
+        &self.at[0].0
+    }
+}
+
 impl Drop for Registered {
     fn drop(&mut self) {
         for (inner, id) in &self.at {
@@ -341,23 +369,21 @@ async fn fail_on_panic<F: Future>(tasks: Tasks, name: &'static str, future: F) -
     match AssertUnwindSafe(future).catch_unwind().await {
         Ok(output) => output,
         Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str);
-            let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
             tasks.fail(format!(
                 "the task `{name}` panicked, which is a bug: {}. Start the process again, and \
                  report it with the log",
-                text.unwrap_or("no message")
+                Panic::of(&*panic).message
             ));
             resume_unwind(panic)
         }
     }
 }
 
-async fn log_panic<F: Future>(name: &'static str, future: F) -> F::Output {
+async fn record_panic<F: Future>(owner: &Inner, name: &'static str, future: F) -> F::Output {
     match AssertUnwindSafe(future).catch_unwind().await {
         Ok(output) => output,
         Err(panic) => {
-            tracing::error!(task = name, "a task panicked");
+            owner.record_panic(name, &Panic::of(&*panic));
             resume_unwind(panic)
         }
     }
