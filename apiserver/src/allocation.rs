@@ -10,6 +10,7 @@
 
 pub mod addresses;
 pub mod families;
+mod kube_dns_takeover;
 pub mod ports;
 
 use std::ops::RangeInclusive;
@@ -19,12 +20,14 @@ use api::field::FieldError;
 use api::metadata;
 use api::status::{Qualified, Status};
 use api::values::ip::Cidr;
+use async_trait::async_trait;
 
 use crate::error::Outcome;
 use crate::failure;
-use crate::registry::Call;
+use crate::registry::{Call, WriteHook};
 use crate::storage::Along;
 use crate::validation::At;
+pub(crate) use kube_dns_takeover::KubeDnsTakeover;
 use ports::Ports;
 
 /// What services may get.
@@ -90,45 +93,48 @@ impl Allocator {
     }
 }
 
-impl Call<'_> {
-    /// Gives a new or changed service what it needs, and takes back what it needs no more.
-    ///
-    /// # Errors
-    ///
-    /// If there is nothing left, or not what it asks for.
-    pub async fn allocate(
+impl Allocator {
+    fn give(
         &self,
+        call: &Call<'_>,
         new: &mut Doc,
         old: Option<&Doc>,
         along: &mut Along,
     ) -> Outcome<()> {
-        let resource = self.row.resource;
-        let is_service = (resource.group, resource.name) == ("", "services");
-        if !is_service || !self.info.subresource.is_empty() {
+        families::settle(new, old, &self.settings)?;
+        addresses::give(call, &self.settings, new, old, along)?;
+        ports::give(call, &self.ports, new, old, along)
+    }
+}
+
+#[async_trait]
+impl WriteHook for Allocator {
+    /// Gives a new or changed service what it needs, and takes back what it needs no more.
+    async fn prepare(
+        &self,
+        call: &Call<'_>,
+        new: &mut Doc,
+        old: Option<&Doc>,
+        along: &mut Along,
+    ) -> Outcome<()> {
+        if !call.info.subresource.is_empty() {
             return Ok(());
         }
         let (mut given, mut with) = (new.clone(), along.clone());
-        if self.give(&mut given, old, &mut with).is_ok() {
+        if self.give(call, &mut given, old, &mut with).is_ok() {
             (*new, *along) = (given, with);
             return Ok(());
         }
         // What seems to be taken may have been given back a moment ago.
-        let caught_up = self.api.storage.cache.catch_up(self.deadline).await;
+        let caught_up = call.api.storage.cache.catch_up(call.deadline).await;
         caught_up.map_err(|error| failure::of_read(&error))?;
-        self.give(new, old, along)
+        self.give(call, new, old, along)
     }
 
-    fn give(&self, new: &mut Doc, old: Option<&Doc>, along: &mut Along) -> Outcome<()> {
-        let allocator = &self.api.allocator;
-        families::settle(new, old, &allocator.settings)?;
-        addresses::give(self, new, old, along)?;
-        ports::give(self, &allocator.ports, new, old, along)
-    }
-
-    /// Takes back what a service has that goes.
-    pub fn release(&self, old: &Doc, along: &mut Along) {
-        if self.row.qualified().name == "services" && self.row.resource.group.is_empty() {
-            addresses::take_back(self, old, &addresses::of(old), along);
+    /// Takes back what a deleted service has.
+    fn commit(&self, call: &Call<'_>, new: Option<&Doc>, old: Option<&Doc>, along: &mut Along) {
+        if let (None, Some(old)) = (new, old) {
+            addresses::take_back(call, old, &addresses::of(old), along);
             ports::take_back(&ports::of(old), along);
         }
     }

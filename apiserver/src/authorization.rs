@@ -2,18 +2,16 @@
 //! the chain are asked one after the other, and the first that has an opinion decides.
 //!
 //! - [`rbac`]: roles and bindings; [`rules`]: what roles consist of
-//! - [`escalation`]: nobody grants what they may not do themselves
 //! - [`node`]: nodes reach what runs on them
 //! - [`webhook`]: an authorizer elsewhere
 //! - [`bootstrap_policy`]: the roles and bindings that every cluster has
 
 pub mod bootstrap_policy;
-pub mod escalation;
 pub mod node;
 pub mod rbac;
 pub mod rules;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub mod webhook;
 
 use std::borrow::Cow;

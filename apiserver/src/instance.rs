@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::allocation::Allocator;
 use crate::audit::Auditor;
 use crate::authentication::Authenticator;
 use crate::discovery::{Addresses, Build};
@@ -19,6 +20,8 @@ pub struct Api {
     pub(crate) context: Context,
     /// What every cluster has was there once: until then nobody but masters may do anything.
     pub is_bootstrapped: AtomicBool,
+    /// Gives services addresses and ports.
+    pub allocator: Arc<Allocator>,
     /// Finds out who asks.
     pub authenticator: Authenticator,
     /// Issues tokens of service accounts.

@@ -27,6 +27,8 @@ use tokio_rustls::TlsConnector;
 use any_server::AnyServerCertificate;
 
 pub mod kubeconfig;
+pub mod service;
+pub mod webhook;
 
 const ANSWER_MAX: usize = 4 * 1024 * 1024;
 /// How often a request is tried, and the pause after the first time; it grows by half each time.

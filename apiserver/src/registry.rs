@@ -4,23 +4,34 @@
 //! - `context`: the state that calls share; [`long`]: which calls run off the runtime's threads
 //! - [`call`]: a request to it; [`own`]: one of the server's own
 //! - [`object`] and `metadata`: documents between request and store
-//! - [`write`](mod@write) with [`live`] and [`change`], and [`delete`]: the verbs that write, with [`policies`]
+//! - `create`, [`write`](mod@write) with `live` and [`change`], and [`delete`]: the verbs that write
+//! - `admit` and `retry`: admission and optimistic attempts
+//! - `hooks`: what a row adds to writes, such as `policies` and `event_ttl`
 
+mod admit;
 pub mod call;
 pub mod change;
 mod context;
+mod create;
 pub mod custom;
 pub mod delete;
+mod event_ttl;
+mod hooks;
 mod live;
 pub mod long;
 mod metadata;
 pub mod object;
 pub mod own;
 mod policies;
+mod retry;
 pub mod row;
 pub mod write;
 
 pub use call::Call;
 pub use context::Context;
+pub(crate) use event_ttl::EventTtl;
+pub use hooks::{Converter, WriteHook};
 pub use own::{Own, myself};
+pub(crate) use policies::PolicyEpoch;
+pub use retry::is_restart;
 pub use row::{Registry, Row};

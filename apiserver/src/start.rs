@@ -4,14 +4,14 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
+use api::resources::Resource;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-use crate::admission::Admission;
-use crate::allocation::{self, Allocator};
+use crate::admission::{Admission, Dependencies};
+use crate::allocation::{self, Allocator, KubeDnsTakeover};
 use crate::audit::{self, Auditor};
 use crate::authentication::{self, Authenticator};
-use crate::authorization::escalation::Escalation;
 use crate::authorization::node::NodeAuthorizer;
 use crate::authorization::rbac::Rbac;
 use crate::authorization::{Authorizer, Mode, Wanted};
@@ -24,7 +24,9 @@ use crate::instance::Api;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
-use crate::registry::{Context, Registry};
+use crate::outbound::service::Dialer;
+use crate::outbound::webhook::Webhooks;
+use crate::registry::{Context, EventTtl, PolicyEpoch, Registry, WriteHook};
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Lookup, Storage};
 
@@ -80,6 +82,16 @@ fn authorizer(wanted: Vec<Wanted>, storage: &Arc<Storage>, rbac: &Arc<Rbac>) -> 
     Authorizer::new(modes.collect())
 }
 
+/// The write hooks of a built-in resource.
+fn write_hooks(resource: &Resource, allocator: &Arc<Allocator>) -> Vec<Arc<dyn WriteHook>> {
+    match (resource.group, resource.name) {
+        ("", "services") => vec![Arc::new(KubeDnsTakeover), allocator.clone()],
+        ("" | "events.k8s.io", "events") => vec![Arc::new(EventTtl)],
+        ("", "limitranges") | ("admissionregistration.k8s.io", _) => vec![Arc::new(PolicyEpoch)],
+        _ => Vec::new(),
+    }
+}
+
 impl Api {
     /// An API server over a store, serving the built-in resources. To end it in good order, shut down its
     /// [`tasks`](Context::tasks) before those that it is given.
@@ -88,7 +100,8 @@ impl Api {
         let metrics = Arc::new(Metrics::default());
         let auditor = parts.audit;
         let auditor = auditor.map(|config| Auditor::start(config, &metrics, seams, tasks));
-        let registry = Registry::built_in();
+        let allocator = Arc::new(Allocator::new(parts.services));
+        let registry = Registry::built_in(|resource| write_hooks(resource, &allocator));
         let encrypted = parts.encryption.map(|encryption| {
             let sources = registry.sources().into_iter();
             let prefixes = sources.map(|(resource, source)| (source.prefix, resource));
@@ -111,7 +124,14 @@ impl Api {
         };
         let rbac = Arc::new(Rbac::new(storage.clone()));
         let authorizer = authorizer(parts.authorization, &storage, &rbac);
-        let escalation = Escalation::new(authorizer.clone(), rbac);
+        let webhooks = Webhooks::new(Dialer::new(storage.clone(), seams));
+        let dependencies = Dependencies {
+            storage: storage.clone(),
+            authorizer: authorizer.clone(),
+            metrics: metrics.clone(),
+            seams: seams.clone(),
+            tasks: requests.clone(),
+        };
         let flow = Flow::new(
             parts.seats,
             metrics.clone(),
@@ -121,20 +141,20 @@ impl Api {
         let context = Context {
             registry,
             storage,
-            // Before others may judge it, an object must not grant too much.
-            admission: Admission::standard(Box::new(escalation)),
-            allocator: Allocator::new(parts.services),
+            admission: Admission::new(dependencies, rbac),
             leases: Leases::new(store),
             seams: seams.clone(),
             name: parts.name,
             tasks: requests,
             authorizer,
             backends: parts.backends,
+            webhooks,
             metrics,
             encrypted,
         };
         let api = Arc::new(Self {
             context,
+            allocator,
             is_bootstrapped: AtomicBool::new(false),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),
             issuer: parts.issuer,

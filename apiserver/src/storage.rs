@@ -16,6 +16,7 @@ pub mod cache;
 pub mod collection;
 pub mod compaction;
 mod doubt;
+mod endpoints;
 #[cfg(test)]
 pub(crate) mod fake;
 pub mod keys;
@@ -25,6 +26,7 @@ pub mod quorum;
 #[cfg(test)]
 mod suite;
 pub mod transact;
+mod verify;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -40,6 +42,7 @@ pub use lookup::{CatchUp, Lookup};
 pub use object::Object;
 pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
+pub use verify::ReadSet;
 
 /// What authorization, admission and strategies read of the built-in kinds: the watch cache, as
 /// fresh as it is. Whoever needs more asks the storage.

@@ -39,7 +39,7 @@ use http::{HeaderMap, Method};
 use hyper::upgrade::OnUpgrade;
 use tokio::time::Instant;
 
-use crate::admission::{Attempt, Operation};
+use crate::admission::Operation;
 use crate::authentication::impersonation;
 use crate::body::RequestBody;
 use crate::error::Outcome;
@@ -48,7 +48,6 @@ use crate::instance::Api;
 use crate::registry::Call;
 use crate::request::{Query, RequestInfo};
 use crate::respond::Reply;
-use crate::storage::Along;
 use crate::user::User;
 
 /// A request as it came, with what can become of its connection.
@@ -132,15 +131,7 @@ async fn admit(call: &Call<'_>, options: &mut Doc) -> Outcome<()> {
     if call.query.all("dryRun").any(|value| !value.is_empty()) {
         return Err(Status::bad_request("dryRun is not supported").into());
     }
-    let admission = &call.api.admission;
-    let mut attempt = Attempt::new(call, Operation::Connect);
-    admission.admit(&mut attempt, Some(options), None).await?;
-    let mut along = Along::default();
-    admission
-        .validate(&mut attempt, Some(options), None, &mut along)
-        .await?;
-    attempt.finish(0);
-    Ok(())
+    call.admit_action(Operation::Connect, options).await
 }
 
 /// Whoever connects must be allowed to create, whatever the method: WebSockets begin with a GET.

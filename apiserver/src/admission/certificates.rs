@@ -110,11 +110,10 @@ async fn require(attempt: &Attempt<'_>, verb: &str, request: At<'_>) -> Outcome<
     for name in [signer, &*format!("{domain}/*")] {
         let wanted = Attributes {
             name,
-            ..Attributes::resource(attempt.call.user, verb, GROUP, "signers")
+            ..Attributes::resource(attempt.request.user, verb, GROUP, "signers")
         };
         if attempt
-            .call
-            .api
+            .server
             .authorizer
             .authorize(&wanted)
             .await

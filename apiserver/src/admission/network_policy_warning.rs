@@ -32,7 +32,7 @@ impl Plugin for NetworkPolicyWarning {
         if attempt.operation == Operation::Create && attempt.is_of(GROUP, "networkpolicies") {
             let nodes = attempt.objects().list("", "nodes", "");
             if nodes.iter().any(|node| runs_pod_network(node)) {
-                attempt.call.warn(WARNING);
+                attempt.warn(WARNING);
             }
         }
         Ok(())

@@ -45,7 +45,7 @@ impl Plugin for NodeRestriction {
         new: Option<&mut Doc>,
         old: Option<&Doc>,
     ) -> Outcome<()> {
-        let user = attempt.call.user;
+        let user = attempt.request.user;
         if !user.is_in(NODES) || attempt.operation == Operation::Connect {
             return Ok(());
         }

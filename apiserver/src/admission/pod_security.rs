@@ -100,7 +100,7 @@ fn namespace(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()>
     let is_no_stricter = now.version == before.enforce.version && now.level <= before.enforce.level;
     if !is_no_stricter && now.level != policy::Level::Privileged {
         for warning in those_there(attempt, now) {
-            attempt.call.warn(warning);
+            attempt.warn(warning);
         }
     }
     Ok(())
@@ -163,7 +163,7 @@ fn those_there(attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
 
 fn pod(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
     let policy = policy_of(attempt)?;
-    let enforced = || attempt.call.annotate(ENFORCED, policy.enforce.to_string());
+    let enforced = || attempt.annotate(ENFORCED, policy.enforce.to_string());
     if policy.is_privileged() {
         enforced();
         return Ok(());
@@ -212,7 +212,7 @@ fn template(attempt: &Attempt<'_>, new: &Doc) {
 
 fn warn(attempt: &Attempt<'_>, rule: Rule, found: &Violations) {
     if !found.is_empty() {
-        attempt.call.warn(would_violate(rule, found));
+        attempt.warn(would_violate(rule, found));
     }
 }
 
@@ -221,7 +221,7 @@ fn audit(attempt: &Attempt<'_>, rule: Rule, pod: At<'_>) {
     let found = checks::evaluate(rule, Subject::of(pod));
     if !found.is_empty() {
         let text = would_violate(rule, &found);
-        attempt.call.annotate(VIOLATIONS, text);
+        attempt.annotate(VIOLATIONS, text);
     }
 }
 
@@ -310,7 +310,10 @@ mod tests {
         let violation = "would violate PodSecurity \"baseline:latest\": privileged (container \"c\" must not set \
             securityContext.privileged=true)";
         let want = [(ENFORCED, "privileged:latest"), (VIOLATIONS, violation)];
-        assert_eq!(*told, want.map(|(key, text)| (key, text.to_string())));
+        assert_eq!(
+            *told,
+            want.map(|(key, text)| (key.to_string(), text.to_string()))
+        );
         // Admission sees what the watch cache has: whoever read the pod saw that it is there.
         server
             .ask("GET", "/api/v1/namespaces/p/pods", "")

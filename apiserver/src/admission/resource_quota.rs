@@ -80,7 +80,7 @@ impl Plugin for ResourceQuota {
         let schema = schema::kind("", "v1", "ResourceQuota");
         let schema = schema.ok_or_else(|| Status::internal("ResourceQuota has no schema"))?;
         let charges = charge(attempt, &kind, &quotas, new, old, schema)?;
-        if !charges.is_empty() && !attempt.call.dry_run {
+        if !charges.is_empty() && !attempt.request.dry_run {
             commit(attempt, turn, charges, along, schema);
         }
         Ok(())
@@ -105,7 +105,7 @@ impl ResourceQuota {
                 }
             }
         };
-        let turn = timeout_at(attempt.call.deadline, queue.lock_owned()).await;
+        let turn = timeout_at(attempt.request.deadline, queue.lock_owned()).await;
         turn.map_err(|_| Status::internal("resource quota evaluation timed out").into())
     }
 }
@@ -128,7 +128,7 @@ fn charge(
     old: Option<&Doc>,
     schema: &Type,
 ) -> Outcome<Vec<Charge>> {
-    let now = kind.usage(At::root(new), attempt.call.moment);
+    let now = kind.usage(At::root(new), attempt.request.moment);
     let negative = now.only(|name| now.get(name).is_some_and(|amount| amount.signum() < 0));
     if !negative.0.is_empty() {
         let names: Vec<&str> = negative.0.keys().map(String::as_str).collect();
@@ -139,7 +139,7 @@ fn charge(
         return Err(attempt.forbidden(why));
     }
     let old = old.filter(|_| attempt.operation == Operation::Update);
-    let before = old.map(|old| kind.usage(At::root(old), attempt.call.moment));
+    let before = old.map(|old| kind.usage(At::root(old), attempt.request.moment));
     let mut charges = Vec::new();
     for quota in quotas {
         let doc = quota.doc();

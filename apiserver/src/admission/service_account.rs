@@ -12,6 +12,7 @@ use super::{Attempt, Operation, Plugin};
 use crate::authorization::node::graph::{self, Kind};
 use crate::error::Outcome;
 use crate::storage::{Along, Object};
+use crate::text::generate_name;
 use crate::validation::At;
 
 const DEFAULT: &str = "default";
@@ -56,7 +57,11 @@ impl Plugin for ServiceAccount {
         let account = account_of(attempt, At::root(pod)).await?;
         let account = At::root(account.kept_doc());
         if mounts_token(account, At::root(pod).get("spec")) {
-            let volume = attempt.call.generate_name(VOLUME);
+            let random = attempt
+                .request
+                .memo
+                .random(&*attempt.server.seams.rng, VOLUME);
+            let volume = generate_name(VOLUME, random);
             mount_token(pod, volume);
         }
         let secrets = account.get("imagePullSecrets");
@@ -146,7 +151,7 @@ async fn account_of(attempt: &Attempt<'_>, pod: At<'_>) -> Outcome<Arc<Object>> 
     let attempts = if name == DEFAULT { DEFAULT_ATTEMPTS } else { 1 };
     for at in 0..attempts {
         if at > 0 {
-            let jitter = attempt.call.api.seams.rng.next_u64() % RETRY_MILLIS;
+            let jitter = attempt.server.seams.rng.next_u64() % RETRY_MILLIS;
             sleep(Duration::from_millis(RETRY_MILLIS + jitter)).await;
         }
         if let Some(found) = attempt.get("", "serviceaccounts", namespace, name).await {

@@ -10,7 +10,7 @@ use api::status::Status;
 use api::values::ip::{self, Cidr};
 
 use super::families::of_address;
-use super::{invalid, kept_for_askers, spec};
+use super::{Settings, invalid, kept_for_askers, spec};
 use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::Context;
@@ -43,6 +43,7 @@ pub(crate) fn of(service: &Doc) -> Vec<String> {
 /// Gives a service the addresses that it lacks, and takes back those that it has left.
 pub(crate) fn give(
     call: &Call<'_>,
+    settings: &Settings,
     new: &mut Doc,
     old: Option<&Doc>,
     along: &mut Along,
@@ -63,12 +64,12 @@ pub(crate) fn give(
                 .map_or("", At::str)
                 .to_string();
             if asked.is_empty() {
-                let address = free(call, new, family)?;
+                let address = free(call, settings, new, family)?;
                 set(new, at, &address);
                 hold(call, new, &address, along)?;
             } else if at >= before.len() {
                 // Validation refuses another address in the place of one that it has.
-                judge(call, new, &asked)?;
+                judge(call, settings, new, &asked)?;
                 hold(call, new, &asked, along)?;
             }
         }
@@ -169,9 +170,9 @@ fn is_held(call: &Call<'_>, address: &str) -> bool {
 }
 
 /// Whether an address can be had that a service asks for.
-fn judge(call: &Call<'_>, service: &Doc, asked: &str) -> Outcome<()> {
+fn judge(call: &Call<'_>, settings: &Settings, service: &Doc, asked: &str) -> Outcome<()> {
     let why = match ip::parse(asked).map(|address| address.to_canonical()) {
-        Some(address) if !is_in(&blocks(call.api, true), address) => {
+        Some(address) if !is_in(&blocks(call.api, settings, true), address) => {
             "the provided network does not match the current range"
         }
         Some(_) if is_held(call, asked) => "provided IP is already allocated",
@@ -192,8 +193,8 @@ fn judge(call: &Call<'_>, service: &Doc, asked: &str) -> Outcome<()> {
 }
 
 /// An address that nobody holds.
-fn free(call: &Call<'_>, service: &Doc, family: &str) -> Outcome<String> {
-    for block in blocks(call.api, true) {
+fn free(call: &Call<'_>, settings: &Settings, service: &Doc, family: &str) -> Outcome<String> {
+    for block in blocks(call.api, settings, true) {
         if block.is_v6() != (family == "IPv6") {
             continue;
         }
@@ -203,7 +204,7 @@ fn free(call: &Call<'_>, service: &Doc, family: &str) -> Outcome<String> {
             if size == 0 {
                 continue;
             }
-            let start = u128::from(call.api.seams.rng.next_u64()) % size;
+            let start = u128::from(call.random(("cluster IP", family))) % size;
             let all = (start..size).chain(0..start).map(|at| range.at(from + at));
             if let Some(free) = all
                 .map(ip::canonical)
@@ -225,7 +226,7 @@ pub(crate) fn is_in(blocks: &[Cidr], address: IpAddr) -> bool {
 
 /// The blocks that services have addresses of; of those that are ready, new ones are given. The blocks of
 /// the settings are among them until there is an object of them.
-pub(crate) fn blocks(api: &Context, only_ready: bool) -> Vec<Cidr> {
+pub(crate) fn blocks(api: &Context, settings: &Settings, only_ready: bool) -> Vec<Cidr> {
     let mut blocks = Vec::new();
     let mut has_own = false;
     for object in api.objects().list(GROUP, "servicecidrs", "") {
@@ -241,7 +242,7 @@ pub(crate) fn blocks(api: &Context, only_ready: bool) -> Vec<Cidr> {
         }
     }
     if !has_own {
-        blocks.extend(&api.allocator.settings().blocks);
+        blocks.extend(&settings.blocks);
     }
     blocks
 }

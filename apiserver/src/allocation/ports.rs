@@ -22,6 +22,8 @@ pub(crate) const ROOT: &str = "/trireme/nodeports/";
 /// Of the range so much, and so many at most, is kept for those who ask.
 const KEPT_STEP: u128 = 32;
 const KEPT_MOST: u128 = 128;
+/// A port's key may be held although no Service in the cache has it, so retries move on.
+const ATTEMPTS_PER_PORT: u32 = 3;
 
 /// The services that were looked at, by their addresses in memory, and their ports.
 type Known = HashMap<usize, (Arc<Object>, Vec<i64>)>;
@@ -249,7 +251,9 @@ impl Giving<'_, '_> {
             let Ok(size) = u64::try_from(to - from + 1) else {
                 continue;
             };
-            let start = self.call.api.seams.rng.next_u64().checked_rem(size);
+            let round = self.call.memo.retries() / ATTEMPTS_PER_PORT;
+            let random = self.call.random(("node port", self.now.len(), round));
+            let start = random.checked_rem(size);
             let start = from + i64::try_from(start.unwrap_or_default()).unwrap_or_default();
             let mut all = (start..=to).chain(from..start);
             if let Some(port) = all.find(|port| self.is_free(*port)) {

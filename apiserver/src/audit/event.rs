@@ -34,7 +34,7 @@ pub const RESPONSE_BYTES_MAX: usize = 10 << 20;
 
 /// What the endpoint of a request has to say of it: comes with the reply.
 #[derive(Debug, Clone)]
-pub struct Annotations(pub Vec<(&'static str, String)>);
+pub struct Annotations(pub Vec<(String, String)>);
 
 /// What is known of a request.
 pub struct Event {

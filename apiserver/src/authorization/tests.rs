@@ -3,18 +3,18 @@
 use super::*;
 use crate::storage::fake::Fake;
 
-pub(super) fn role(rules: &str) -> String {
+pub(crate) fn role(rules: &str) -> String {
     format!(r#"{{"metadata":{{"name":"r","namespace":"a"}},"rules":{rules}}}"#)
 }
 
-pub(super) fn binding(kind: &str, role: &str, subjects: &str) -> String {
+pub(crate) fn binding(kind: &str, role: &str, subjects: &str) -> String {
     format!(
         r#"{{"metadata":{{"name":"b","namespace":"a"}},"roleRef":{{"apiGroup":"{}","kind":"{kind}","name":"{role}"}},"subjects":{subjects}}}"#,
         rbac::GROUP
     )
 }
 
-pub(super) const ALICE: &str = r#"[{"kind":"User","name":"alice"}]"#;
+pub(crate) const ALICE: &str = r#"[{"kind":"User","name":"alice"}]"#;
 
 async fn decide(chain: &Authorizer, attributes: &Attributes<'_>) -> Decision {
     chain.authorize(attributes).await

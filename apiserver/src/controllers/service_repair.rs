@@ -65,7 +65,7 @@ pub(crate) async fn look(api: &Api) -> Outcome<()> {
     let services = api.objects().list("", "services", "");
     let services: Vec<Service> = services.iter().map(|object| service_of(object)).collect();
 
-    let blocks = addresses::blocks(api, false);
+    let blocks = addresses::blocks(api, api.allocator.settings(), false);
     let is_in_block = |address| addresses::is_in(&blocks, address);
     let mut steps = plan::addresses(&services, &held, &is_in_block, api.moment());
     steps.extend(plan::ports(

@@ -6,13 +6,14 @@ use api::doc::Doc;
 use api::status::{Qualified, Status};
 
 use super::{eviction, write};
-use crate::admission::Attempt;
+use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::kinds::conditions;
-use crate::registry::Call;
 use crate::registry::write::Change;
+use crate::registry::{Call, is_restart};
 use crate::respond::{self, Form, Reply};
+use crate::storage::ReadSet;
 use crate::validation::pod::validate_binding;
 
 /// Answers a request that acts on an object.
@@ -35,13 +36,24 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, body: Vec<u8>, form: Form) 
 ///
 /// If the pod has one, or is not to have one.
 pub async fn bind(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
-    let (mut binding, _) = write::read_as(call, body, ("", "v1", "Binding"))?;
+    let (binding, _) = write::read_as(call, body, ("", "v1", "Binding"))?;
+    loop {
+        let (binding, reads) = call.admit_unverified(Operation::Create, &binding).await?;
+        check_binding(call, &binding)?;
+        match bind_pod(call, binding, reads).await {
+            Err(status) if is_restart(&status) => {}
+            done => return done.map(|()| respond::done(form)),
+        }
+    }
+}
+
+fn check_binding(call: &Call<'_>, binding: &Doc) -> Outcome<()> {
     let named = binding.root().text(&["metadata", "name"]);
     if call.row.resource.name == "pods" && named != call.info.name {
         let why = "name in URL does not match name in Binding object";
         return Err(Status::bad_request(why).into());
     }
-    let errors = validate_binding(&binding);
+    let errors = validate_binding(binding);
     if !errors.is_empty() {
         let of = Qualified {
             group: "",
@@ -49,13 +61,11 @@ pub async fn bind(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> 
         };
         return Err(Status::invalid(of, &call.info.name, &errors).into());
     }
-    Attempt::of_action(call, &mut binding).await?;
-    bind_pod(call, binding).await?;
-    Ok(respond::done(form))
+    Ok(())
 }
 
 /// Writes a binding into its pod, whichever of the two endpoints it came to.
-async fn bind_pod(call: &Call<'_>, binding: Doc) -> Outcome<()> {
+async fn bind_pod(call: &Call<'_>, binding: Doc, admitted: ReadSet) -> Outcome<()> {
     let row = call.api.registry.get("", "v1", "pods");
     let row = &row.ok_or_else(Status::no_such_resource)?;
     let mut info = call.info.clone();
@@ -64,7 +74,7 @@ async fn bind_pod(call: &Call<'_>, binding: Doc) -> Outcome<()> {
         info.subresource = "binding".to_string();
         info.name = binding.root().text(&["metadata", "name"]).to_string();
     }
-    let inner = Call::new(
+    let mut inner = Call::new(
         call.api,
         row,
         &info,
@@ -73,6 +83,7 @@ async fn bind_pod(call: &Call<'_>, binding: Doc) -> Outcome<()> {
         call.user,
         call.deadline,
     )?;
+    inner.admitted = admitted;
     let node = binding.root().text(&["target", "name"]).to_string();
     inner.update(&Bind { node, binding }).await?;
     Ok(())
@@ -85,7 +96,7 @@ async fn token(api: &Api, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome
     let kind = ("authentication.k8s.io", "v1", "TokenRequest");
     let (mut request, schema) = write::read_as(call, body, kind)?;
     let account = call.current().await?.doc();
-    Attempt::of_action(call, &mut request).await?;
+    call.admit_action(Operation::Create, &mut request).await?;
     let now = api.seams.clock.wall();
     issuer.prepare(&mut request, &account, now)?;
     let bound = issuer.bound(&request, &api.lookup).await?;

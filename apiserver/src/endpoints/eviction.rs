@@ -8,7 +8,7 @@ use api::status::{Cause, Qualified, Status};
 use tokio::time::Instant;
 
 use super::write;
-use crate::admission::Attempt;
+use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::failure;
 use crate::kinds::conditions;
@@ -36,9 +36,9 @@ pub async fn evict(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply>
         let why = "name in URL does not match name in Eviction object";
         return Err(Status::bad_request(why).into());
     }
+    call.admit_action(Operation::Create, &mut eviction).await?;
     let mut asked = options(&eviction);
     asked.dry_run |= call.dry_run;
-    Attempt::of_action(call, &mut eviction).await?;
     while !evict_once(call, &asked).await? {}
     Ok(respond::done(form))
 }
@@ -99,7 +99,7 @@ async fn remove(call: &Call<'_>, mut options: DeleteOptions) -> Outcome<()> {
     if !options.dry_run {
         let (namespace, name) = (&*call.info.namespace, &*call.info.name);
         let own = Own::new(call.api, "update", ("", "v1", "pods"), (namespace, name))?;
-        let own = own.part("status").within(call);
+        let own = own.part("status").within(call).without_extensions();
         let mut inner = own.call(call.api)?;
         inner.deadline = call.deadline;
         let written = inner.update(&Target(&options)).await?;

@@ -1,6 +1,7 @@
 //! A request to a resource, with everything that its way through the registry needs.
 
-use std::sync::Mutex;
+use std::hash::Hash;
+use std::sync::{Arc, Mutex};
 
 use api::field::FieldError;
 use api::status::{Qualified, Status};
@@ -11,15 +12,19 @@ use tokio::time::Instant;
 
 use super::Context;
 use super::row::Row;
+use crate::admission::Memo;
 use crate::authorization::Attributes;
 use crate::error::Outcome;
 use crate::request::{Query, RequestInfo};
+use crate::storage::ReadSet;
 use crate::strategy::Cx;
 use crate::user::User;
 use crate::validation::meta;
 
 /// No more would fit into the headers of an answer.
 const WARNINGS_MAX: usize = 512;
+/// Webhooks and policies choose how many audit annotations they add.
+const ANNOTATIONS_MAX: usize = 512;
 
 /// What becomes of fields that a type lacks and keys that come twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -61,7 +66,13 @@ pub struct Call<'a> {
     /// What the client is to be told besides.
     pub warnings: Mutex<Vec<String>>,
     /// What audits are to say besides.
-    pub annotations: Mutex<Vec<(&'static str, String)>>,
+    pub annotations: Mutex<Vec<(String, String)>>,
+    /// State that is kept across attempts and restarts.
+    pub memo: Arc<Memo>,
+    /// The keys that the admission of the action depended on which this call carries out.
+    pub admitted: ReadSet,
+    /// Admission webhooks and policies are skipped.
+    pub skips_extensions: bool,
 }
 
 /// The longest part of a user agent that names a manager.
@@ -98,6 +109,9 @@ impl<'a> Call<'a> {
             field_validation: FieldValidation::Warn,
             warnings: Mutex::default(),
             annotations: Mutex::default(),
+            memo: Arc::default(),
+            admitted: ReadSet::default(),
+            skips_extensions: false,
         };
         if !matches!(&*info.verb, "get" | "list" | "watch") && !info.is_handed_on() {
             call.read_options()?;
@@ -180,9 +194,18 @@ impl<'a> Call<'a> {
         }
     }
 
-    /// Has audits say something besides.
-    pub fn annotate(&self, key: &'static str, text: impl Into<String>) {
-        lock(&self.annotations).push((key, text.into()));
+    /// Has audits say something besides. The first value of a key is kept.
+    pub fn annotate(&self, key: impl Into<String>, text: impl Into<String>) {
+        let mut annotations = lock(&self.annotations);
+        let key = key.into();
+        if annotations.len() < ANNOTATIONS_MAX && annotations.iter().all(|known| known.0 != key) {
+            annotations.push((key, text.into()));
+        }
+    }
+
+    /// A random value that is the same for the same `purpose` in every attempt.
+    pub fn random(&self, purpose: impl Hash) -> u64 {
+        self.memo.random(&*self.api.seams.rng, purpose)
     }
 
     /// The scope of the resource's metadata.

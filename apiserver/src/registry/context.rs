@@ -11,13 +11,13 @@ use seams::{Seams, Tasks};
 
 use super::Registry;
 use crate::admission::Admission;
-use crate::allocation::Allocator;
 use crate::authorization::Authorizer;
 use crate::encryption::Encrypted;
 use crate::error::Outcome;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
+use crate::outbound::webhook::Webhooks;
 use crate::storage::{Along, Objects, Storage};
 use crate::user::User;
 
@@ -29,8 +29,6 @@ pub struct Context {
     pub storage: Arc<Storage>,
     /// Who judges writes.
     pub admission: Admission,
-    /// Gives services addresses and ports.
-    pub allocator: Allocator,
     /// Leases for objects that end by themselves.
     pub leases: Leases,
     /// Clock, randomness and the rest of the world.
@@ -43,6 +41,8 @@ pub struct Context {
     pub authorizer: Authorizer,
     /// Whom requests are handed on to.
     pub backends: Arc<Backends>,
+    /// Builds the clients of webhooks.
+    pub webhooks: Webhooks,
     /// What is counted.
     pub metrics: Arc<Metrics>,
     /// What encrypts, where anything does.

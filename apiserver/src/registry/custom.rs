@@ -106,6 +106,8 @@ impl Context {
             api_version: stored.api_version.clone(),
             stored: Some(stored),
             strategy: Link::Shared(definition.strategy),
+            hooks: Vec::new(),
+            converter: None,
         };
         let added = Added {
             row: Arc::new(row),

@@ -10,12 +10,12 @@ use api::values::time::Precision;
 
 use super::call::{Call, dry_run, invalid_options};
 use super::object::Expected;
-use super::write::Refusal;
-use crate::admission::{Attempt, Operation};
+use super::retry::{Backoff, Refusal};
+use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::failure;
-use crate::storage::object::{self, set_revision};
-use crate::storage::{Along, Object, WriteError, keys};
+use crate::storage::object::set_revision;
+use crate::storage::{Object, ReadSet, keys};
 use crate::strategy::Dependents;
 use crate::validation::canonical;
 
@@ -198,6 +198,7 @@ impl Call<'_> {
         let key = format!("{}{local}", stored.prefix);
         let mut is_verified = false;
         let mut live = stored.collection.get(&local);
+        let mut backoff = Backoff::default();
         loop {
             if live.is_none() && !is_verified {
                 live = self.read(&key).await?;
@@ -206,16 +207,22 @@ impl Call<'_> {
             let Some(current) = live.take() else {
                 return Err(Status::not_found(self.of(), name).into());
             };
-            match self.delete_once(&key, name, &current, options).await {
+            let reads = self.read_set();
+            match self
+                .delete_once(&key, name, &current, options, &reads)
+                .await
+            {
                 Ok(deleted) => return Ok(deleted),
                 Err(Refusal::Failed(status)) => return Err(status),
-                Err(Refusal::Final(status)) if is_verified => return Err(status),
-                // What the cache believes may be old: the store decides.
-                Err(_) => {
-                    live = self.read(&key).await?;
-                    is_verified = true;
+                Err(Refusal::Final(status)) if is_verified => {
+                    self.reject_or_settle(status, &reads, &mut backoff).await?;
                 }
+                Err(Refusal::Needs) => self.settle(name, &mut backoff).await?,
+                // What the cache believes may be old: the store decides.
+                Err(Refusal::Final(_) | Refusal::Changed(_)) => {}
             }
+            live = self.read(&key).await?;
+            is_verified = true;
             if tokio::time::Instant::now() >= self.deadline {
                 return Err(failure::of_deadline());
             }
@@ -229,50 +236,48 @@ impl Call<'_> {
         name: &str,
         live: &Object,
         options: &DeleteOptions,
+        reads: &ReadSet,
     ) -> Result<Deleted, Refusal> {
-        let old = live.doc();
+        let old = self.decode_stored(live).await?;
         self.check_delete(&old, name, options)?;
-        let mut attempt = Attempt::new(self, Operation::Delete).of(&old);
-        let mut along = Along {
-            stamp: self.api.stamp(self.user),
-            ..Along::default()
-        };
-        self.api.fence(self.headers, &mut along)?;
         let admission = &self.api.admission;
+        let mut along = self.begin(Operation::Delete).await?;
+        let mut attempt = self.attempt(Operation::Delete, reads).await?;
+        attempt.name_from(&old);
+        attempt.request.dry_run = options.dry_run;
         admission.admit(&mut attempt, None, Some(&old)).await?;
         admission
             .validate(&mut attempt, None, Some(&old), &mut along)
             .await?;
         let writer = &self.api.storage.writer;
-        let (done, mut doc, is_gone) = match self.step(&old, options)? {
-            Step::Nothing => (Ok(live.revision), old, false),
-            Step::End(doc) if options.dry_run => (Ok(live.revision), doc, true),
-            Step::End(doc) => {
-                self.release(&old, &mut along);
-                self.accompany(None, Some(&old), &mut along);
+        let step = self.step(&old, options)?;
+        let done = match &step {
+            Step::End(_) if !options.dry_run => {
+                self.accompany(None, Some(&old), reads, &mut along);
                 let done = writer.delete(key, live.revision, &along, self.deadline);
-                (done.await, doc, true)
+                done.await
             }
-            Step::Mark(doc) if options.dry_run => (Ok(live.revision), doc, false),
-            Step::Mark(doc) => {
-                let value = object::to_stored(&mut doc.clone());
+            Step::Mark(doc) if !options.dry_run => {
+                self.accompany(Some(doc), Some(&old), reads, &mut along);
+                let value = self.encode(doc.clone()).await?;
                 let done = writer.put(key, live.revision, value, &along, self.deadline);
-                (done.await, doc, false)
+                done.await
+            }
+            _ => {
+                let verified = writer.verify(key, live.revision, reads, self.deadline);
+                verified.await.map(|()| live.revision)
             }
         };
-        match done {
-            Ok(revision) => {
-                attempt.finish(revision);
-                set_revision(&mut doc, revision);
-                let doc = self.to_request(doc)?;
-                Ok(Deleted { doc, is_gone })
-            }
-            Err(WriteError::Needs) => {
-                self.check_fence(name).await?;
-                Err(failure::of_write(self.of(), name, &WriteError::Needs).into())
-            }
-            Err(error) => Err(self.refusal(name, error)),
-        }
+        let revision = done.map_err(|error| self.refusal(name, error))?;
+        attempt.finish(revision);
+        let (mut doc, is_gone) = match step {
+            Step::End(doc) => (doc, true),
+            Step::Mark(doc) => (doc, false),
+            Step::Nothing => (old, false),
+        };
+        set_revision(&mut doc, revision);
+        let doc = self.to_request(doc).map_err(Refusal::Failed)?;
+        Ok(Deleted { doc, is_gone })
     }
 
     /// Holds what a deletion expects against what there is.

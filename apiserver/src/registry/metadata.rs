@@ -9,13 +9,6 @@ use api::status::Status;
 use super::call::Call;
 use crate::error::Outcome;
 
-/// Letters of generated names, without those that make words or look alike.
-const ALPHABET: &[u8] = b"bcdfghjklmnpqrstvwxz2456789";
-/// Letters behind a generateName.
-const SUFFIX: usize = 5;
-/// The longest part of a generateName that is kept.
-const BASE_MAX: usize = 63 - SUFFIX;
-
 impl Call<'_> {
     /// Holds a body's namespace against that of the request, and sets it where it is missing.
     ///
@@ -90,9 +83,11 @@ impl Call<'_> {
         }
     }
 
-    /// What only the server sets on a new object.
-    pub fn set_system_fields(&self, doc: &mut Doc) {
+    /// Removes what only the server sets on a new object.
+    pub(super) fn clear_system_fields(&self, doc: &mut Doc) {
         for key in [
+            "uid",
+            "creationTimestamp",
             "deletionTimestamp",
             "deletionGracePeriodSeconds",
             "selfLink",
@@ -100,7 +95,14 @@ impl Call<'_> {
         ] {
             clear(doc, key);
         }
-        doc.set_path(&["metadata", "uid"], &*self.api.uuid());
+    }
+
+    /// Sets what only the server sets on a new object.
+    pub(super) fn set_system_fields(&self, doc: &mut Doc) {
+        self.clear_system_fields(doc);
+        let [high, low] = [0, 1].map(|half| u128::from(self.random(("uid", half))));
+        let uid = uuid::Builder::from_random_bytes(((high << 64) | low).to_be_bytes());
+        doc.set_path(&["metadata", "uid"], &uid.into_uuid().to_string());
         doc.set_path(&["metadata", "creationTimestamp"], &self.now);
     }
 
@@ -125,23 +127,6 @@ impl Call<'_> {
                 copy(new, old, key);
             }
         }
-    }
-
-    /// A name of a prefix.
-    pub fn generate_name(&self, prefix: &str) -> String {
-        let mut end = prefix.len().min(BASE_MAX);
-        while !prefix.is_char_boundary(end) {
-            end -= 1;
-        }
-        let mut name = prefix[..end].to_string();
-        let mut random = self.api.seams.rng.next_u64();
-        for _ in 0..SUFFIX {
-            let letters = ALPHABET.len() as u64;
-            let at = usize::try_from(random % letters).unwrap_or_default();
-            name.push(char::from(ALPHABET[at]));
-            random /= letters;
-        }
-        name
     }
 }
 

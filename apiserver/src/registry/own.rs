@@ -33,6 +33,7 @@ pub struct Own {
     query: Query,
     headers: HeaderMap,
     user: User,
+    skips_extensions: bool,
 }
 
 impl Own {
@@ -65,6 +66,7 @@ impl Own {
             query: Query::default(),
             headers: HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(MANAGER))]),
             user: myself(),
+            skips_extensions: false,
         })
     }
 
@@ -83,6 +85,13 @@ impl Own {
         self
     }
 
+    /// The same without admission webhooks and policies.
+    #[must_use]
+    pub fn without_extensions(mut self) -> Self {
+        self.skips_extensions = true;
+        self
+    }
+
     /// The resource.
     pub fn row(&self) -> &Row {
         &self.row
@@ -94,7 +103,7 @@ impl Own {
     ///
     /// If a parameter has no meaning.
     pub fn call<'a>(&'a self, api: &'a Context) -> Outcome<Call<'a>> {
-        Call::new(
+        let mut call = Call::new(
             api,
             &self.row,
             &self.info,
@@ -102,6 +111,8 @@ impl Own {
             &self.headers,
             &self.user,
             Instant::now() + PATIENCE,
-        )
+        )?;
+        call.skips_extensions = self.skips_extensions;
+        Ok(call)
     }
 }

@@ -10,6 +10,7 @@ use arc_swap::ArcSwap;
 use seams::lock;
 
 use super::custom::Added;
+use super::{Converter, WriteHook};
 use crate::catalog::{self, Catalog};
 use crate::error::Outcome;
 use crate::kinds;
@@ -32,6 +33,10 @@ pub struct Row {
     pub stored: Option<Stored>,
     /// What its kind adds.
     pub strategy: Link<dyn Strategy>,
+    /// What it adds to writes, in order.
+    pub hooks: Vec<Arc<dyn WriteHook>>,
+    /// Conversion, where the generic path cannot do it.
+    pub converter: Option<Arc<dyn Converter>>,
 }
 
 /// How the objects of a resource are stored, whatever version they are served in.
@@ -182,10 +187,10 @@ impl Served {
 }
 
 impl Registry {
-    /// The built-in resources.
-    pub fn built_in() -> Self {
+    /// The built-in resources, each with its write hooks.
+    pub fn built_in(hooks: impl Fn(&Resource) -> Vec<Arc<dyn WriteHook>>) -> Self {
         let mut collections = HashMap::new();
-        let row = |resource| Self::row(resource, &mut collections).map(Arc::new);
+        let row = |resource| Self::row(resource, hooks(resource), &mut collections).map(Arc::new);
         let built_in: Vec<_> = resources().iter().filter_map(row).collect();
         Self {
             served: ArcSwap::new(Served::of(&built_in, &[])),
@@ -204,6 +209,7 @@ impl Registry {
 
     fn row(
         resource: &'static Resource,
+        hooks: Vec<Arc<dyn WriteHook>>,
         collections: &mut HashMap<String, Arc<Collection>>,
     ) -> Option<Row> {
         let schema = schema::kind(resource.group, resource.version, resource.kind)?;
@@ -235,6 +241,8 @@ impl Registry {
             api_version: api_version(resource.group, resource.version),
             stored,
             strategy: Link::Static(kinds::strategy(resource.group, resource.name)),
+            hooks,
+            converter: None,
         })
     }
 
@@ -303,7 +311,7 @@ mod tests {
 
     #[test]
     fn versions_of_a_resource_share_their_objects() {
-        let registry = Registry::built_in();
+        let registry = Registry::built_in(|_| Vec::new());
         let stored = |group, version, name| {
             let row = registry.get(group, version, name).unwrap();
             let stored = row.stored.as_ref().unwrap();
@@ -325,7 +333,7 @@ mod tests {
 
     #[test]
     fn only_upstreams_paths_lead_somewhere() {
-        let registry = Registry::built_in();
+        let registry = Registry::built_in(|_| Vec::new());
         let code = |request: &str| {
             let (method, path) = request.split_once(' ').unwrap();
             let info = RequestInfo::new(&method.parse().unwrap(), path, &Query::default());

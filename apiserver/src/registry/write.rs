@@ -1,35 +1,26 @@
-//! Create and update: the one path that every kind takes, whatever the request changes and how.
+//! Update, whatever the request changes and how, and the steps that all writes share.
 
 use std::borrow::Cow;
 use std::pin::pin;
-use std::time::Duration;
 
 use api::doc::Doc;
 use api::field::FieldError;
 use api::metadata::{clear, text};
 use api::status::Status;
+use async_trait::async_trait;
 use bytes::Bytes;
-use raft_store::pb::mvccpb::KeyValue;
-use tokio::time::{Instant, sleep_until};
+use tokio::time::Instant;
 
 use super::call::Call;
 use super::live::Live;
+use super::long::is_long_write;
+use super::retry::{Backoff, Refusal};
 use super::row::Stored;
-use crate::admission::{Attempt, Operation};
+use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::failure;
-use crate::registry::long::is_long_write;
-use crate::storage::{Along, Object, WriteError, keys, object};
+use crate::storage::{Along, Object, ReadSet, keys, object};
 use crate::validation::meta;
-
-/// Attempts at a name that nobody has.
-const NAMES_MAX: usize = 8;
-/// Hours that events are kept, in seconds.
-const EVENT_TTL_SECONDS: i64 = 3600;
-
-/// Between two attempts at a write that needs something which others change too.
-const SETTLE_MIN: Duration = Duration::from_millis(4);
-const SETTLE_MAX: Duration = Duration::from_millis(250);
 
 /// What became of a write.
 pub struct Written {
@@ -40,6 +31,7 @@ pub struct Written {
 }
 
 /// How a request changes an object.
+#[async_trait]
 pub trait Change: Send + Sync {
     /// The object as it is to be, in the version of the request, from what it is. `live` is none if
     /// there is none yet.
@@ -63,6 +55,33 @@ pub trait Change: Send + Sync {
     fn expects_revision(&self) -> bool {
         true
     }
+
+    /// Fetches what [`Self::next`] cannot wait for. It runs before each call of that.
+    async fn prefetch(&self, _call: &Call<'_>, _live: Option<&Doc>) -> Outcome<()> {
+        Ok(())
+    }
+
+    /// How admission sees the object, if the subresource has a kind of its own.
+    fn view(&self) -> Option<&dyn View> {
+        None
+    }
+}
+
+/// The projection of an object to the kind of a subresource, such as a Scale.
+pub trait View: Send + Sync {
+    /// The projection of an object.
+    ///
+    /// # Errors
+    ///
+    /// If the object lacks what it needs.
+    fn show(&self, call: &Call<'_>, object: &Doc) -> Outcome<Doc>;
+
+    /// Writes a projection that admission changed into the object.
+    ///
+    /// # Errors
+    ///
+    /// If the projection is invalid.
+    fn merge(&self, call: &Call<'_>, object: &mut Doc, shown: &Doc) -> Outcome<()>;
 }
 
 impl Call<'_> {
@@ -81,129 +100,6 @@ impl Call<'_> {
         Ok(format!("{}{local}", self.stored()?.prefix))
     }
 
-    /// Creates an object from a document of the request's version.
-    ///
-    /// # Errors
-    ///
-    /// Whatever stands against it.
-    pub async fn create(&self, mut doc: Doc, tracks_itself: bool) -> Outcome<Object> {
-        self.check_identity(&mut doc)?;
-        let revision = text(&doc, "resourceVersion").parse::<u64>();
-        if revision.is_ok_and(|revision| revision != 0) {
-            return Err(Box::new(Status {
-                code: 500,
-                message: "resourceVersion should not be set on objects to be created".to_string(),
-                ..Status::default()
-            }));
-        }
-        self.row.strategy.decoded(&mut doc);
-        self.drop_repeated_owners(&mut doc);
-        self.set_system_fields(&mut doc);
-        if !tracks_itself {
-            doc = self.tracked(&self.nothing(), doc)?;
-        }
-        let mut doc = self.to_stored(doc)?;
-        let prefix = text(&doc, "generateName").to_string();
-        let is_generated = text(&doc, "name").is_empty() && !prefix.is_empty();
-        for _ in 1..NAMES_MAX {
-            if !is_generated {
-                break;
-            }
-            let mut named = doc.clone();
-            named.set_path(&["metadata", "name"], &self.generate_name(&prefix));
-            match self.create_settled(named).await {
-                Err(status) if status.reason == "AlreadyExists" => {}
-                done => return done,
-            }
-        }
-        if is_generated {
-            doc.set_path(&["metadata", "name"], &self.generate_name(&prefix));
-        }
-        self.create_settled(doc).await.map_err(|status| {
-            if is_generated && status.reason == "AlreadyExists" {
-                let name = status.details.name.clone();
-                return Status::generate_name_conflict(self.of(), &name, 1).into();
-            }
-            status
-        })
-    }
-
-    /// Creates an object of this name, however often what the write needs changes meanwhile.
-    async fn create_settled(&self, doc: Doc) -> Outcome<Object> {
-        let mut pause = SETTLE_MIN;
-        loop {
-            // Aliases of YAML make much of a small body.
-            let is_long = is_long_write(doc.size_hint());
-            let once = pin!(self.create_once(doc.clone()));
-            match self.api.tasks.computing(is_long, once).await {
-                Ok(object) => return Ok(object),
-                Err(Refusal::Needs) => self.settle(&mut pause).await?,
-                Err(Refusal::Final(status) | Refusal::Failed(status)) => return Err(status),
-                Err(Refusal::Changed(found)) => {
-                    return Err(self.taken(text(&doc, "name"), found)?);
-                }
-            }
-        }
-    }
-
-    /// The refusal to create what is there.
-    fn taken(&self, name: &str, found: Option<KeyValue>) -> Outcome<Box<Status>> {
-        let mut status = Status::already_exists(self.of(), name);
-        if let Some(pair) = found
-            && !text(&self.live(&pair)?.object.doc(), "deletionTimestamp").is_empty()
-        {
-            status.message = format!("object is being deleted: {}", status.message);
-        }
-        Ok(status.into())
-    }
-
-    async fn create_once(&self, mut doc: Doc) -> Result<Object, Refusal> {
-        let mut along = self.along().await?;
-        self.needs_policies(&mut along);
-        let mut attempt = Attempt::new(self, Operation::Create).of(&doc);
-        self.api
-            .admission
-            .admit(&mut attempt, Some(&mut doc), None)
-            .await?;
-        let cx = self.cx();
-        self.row.strategy.prepare_create(&cx, &mut doc);
-        self.allocate(&mut doc, None, &mut along).await?;
-        // What was prepared may ask for further defaults; upstream sets them whenever it reads.
-        self.finish(&mut doc, self.stored_schema())?;
-        let name_errors = |name: &str, is_prefix| self.row.strategy.name_errors(name, is_prefix);
-        let mut errors = meta::validate_create(&doc, self.scope(), name_errors);
-        errors.extend(self.row.strategy.validate_create(&cx, &doc));
-        self.refuse(&doc, &errors)?;
-        for warning in self.row.strategy.warnings(&cx, &doc, None) {
-            self.warn(warning);
-        }
-        self.api
-            .admission
-            .validate(&mut attempt, Some(&doc), None, &mut along)
-            .await?;
-        self.accompany(Some(&doc), None, &mut along);
-        let name = text(&doc, "name").to_string();
-        let key = self.key(&name)?;
-        let value = Bytes::from(object::to_stored(&mut doc));
-        // Before the wait, so that the next request gets this memory while the processor has it at hand.
-        drop(doc);
-        let revision = if self.dry_run {
-            let found = self.api.storage.writer.read(&key, self.deadline).await;
-            let found = found.map_err(|error| failure::of_store(&error))?;
-            match found {
-                Some(_) => Err(WriteError::Changed(found)),
-                None => Ok(0),
-            }
-        } else {
-            let writer = &self.api.storage.writer;
-            let put = writer.put(&key, 0, value.clone(), &along, self.deadline);
-            put.await
-        };
-        let revision = revision.map_err(|error| self.refusal(&name, error))?;
-        attempt.finish(revision);
-        Ok(self.written(revision, value)?)
-    }
-
     /// Changes an object.
     ///
     /// # Errors
@@ -211,12 +107,13 @@ impl Call<'_> {
     /// Whatever stands against it.
     pub async fn update(&self, change: &dyn Change) -> Outcome<Written> {
         let mut live = self.cached().await?;
-        let mut pause = SETTLE_MIN;
+        let mut backoff = Backoff::default();
         loop {
             let Some(current) = &live else {
                 return self.create_by(change).await;
             };
-            match self.update_once(change, current).await {
+            let reads = self.read_set();
+            match self.update_once(change, current, &reads).await {
                 Ok(object) => {
                     return Ok(Written {
                         object,
@@ -224,11 +121,14 @@ impl Call<'_> {
                     });
                 }
                 Err(Refusal::Failed(status)) => return Err(status),
-                Err(Refusal::Final(status)) if current.is_verified => return Err(status),
+                Err(Refusal::Final(status)) if current.is_verified => {
+                    self.reject_or_settle(status, &reads, &mut backoff).await?;
+                    live = self.verified().await?;
+                }
                 // What the cache believes may be old: the store decides.
                 Err(Refusal::Final(_)) => live = self.verified().await?,
                 Err(Refusal::Needs) => {
-                    self.settle(&mut pause).await?;
+                    self.settle(&self.info.name, &mut backoff).await?;
                     live = self.verified().await?;
                 }
                 Err(Refusal::Changed(found)) => {
@@ -250,7 +150,11 @@ impl Call<'_> {
         }
         // Whoever came to change what is there may not be allowed to make something new.
         self.api.authorizer.require(&self.as_create()).await?;
-        let mut doc = change.next(self, None)?;
+        change.prefetch(self, None).await?;
+        let mut doc = match change.next(self, None) {
+            Ok(doc) => doc,
+            Err(status) => return Err(self.confirm_refusal(status).await),
+        };
         // Upstream holds none against those who would change what is gone.
         clear(&mut doc, "resourceVersion");
         let uid = text(&doc, "uid");
@@ -273,12 +177,13 @@ impl Call<'_> {
         })
     }
 
-    /// What a change makes of an object, before anybody has judged it. Both are of the version that is stored.
-    fn changed(&self, change: &dyn Change, old: &Doc) -> Outcome<Doc> {
+    /// What a change makes of an object, before admission.
+    async fn changed(&self, change: &dyn Change, old: &Doc) -> Outcome<Doc> {
         let old_in_request = match self.row.is_stored_version() {
             true => Cow::Borrowed(old),
             false => Cow::Owned(self.to_request(old.clone())?),
         };
+        change.prefetch(self, Some(&old_in_request)).await?;
         let mut doc = change.next(self, Some(&old_in_request))?;
         self.row.strategy.decoded(&mut doc);
         self.check_identity(&mut doc)?;
@@ -290,58 +195,84 @@ impl Call<'_> {
         self.to_stored(doc)
     }
 
-    async fn update_once(&self, change: &dyn Change, live: &Live) -> Result<Object, Refusal> {
-        let old = live.object.doc();
-        let new = self.changed(change, &old)?;
+    async fn update_once(
+        &self,
+        change: &dyn Change,
+        live: &Live,
+        reads: &ReadSet,
+    ) -> Result<Object, Refusal> {
+        let old = self.decode_stored(&live.object).await?;
+        let new = self.changed(change, &old).await?;
         // A small patch may be about a large object, or make one.
-        let is_long = is_long_write(new.size_hint());
-        let replaced = pin!(self.replace(new, old, live));
+        let is_long = self.is_long(&new);
+        let replaced = pin!(self.replace(change, new, old, live, reads));
         self.api.tasks.computing(is_long, replaced).await
     }
 
-    /// Judges a changed object, and writes it.
-    async fn replace(&self, mut new: Doc, old: Doc, live: &Live) -> Result<Object, Refusal> {
-        let mut along = self.along().await?;
-        let mut attempt = Attempt::new(self, Operation::Update);
+    /// Admits and validates a changed object, and writes it.
+    async fn replace(
+        &self,
+        change: &dyn Change,
+        mut new: Doc,
+        old: Doc,
+        live: &Live,
+        reads: &ReadSet,
+    ) -> Result<Object, Refusal> {
         let admission = &self.api.admission;
-        admission
-            .admit(&mut attempt, Some(&mut new), Some(&old))
-            .await?;
-        let cx = self.cx();
+        let mut along = self.begin(Operation::Update).await?;
+        let mut attempt = self.attempt(Operation::Update, reads).await?;
+        let old_shown = self.show(change, &old)?;
+        if let Some(view) = change.view() {
+            let mut shown = view.show(self, &new)?;
+            let before = shown.clone();
+            admission
+                .admit(&mut attempt, Some(&mut shown), Some(&old_shown))
+                .await?;
+            if shown != before {
+                view.merge(self, &mut new, &shown)?;
+            }
+        } else {
+            admission
+                .admit(&mut attempt, Some(&mut new), Some(&old))
+                .await?;
+        }
+        self.check_mutated(&mut new)?;
+        self.check_preconditions(change, &mut new, &old)?;
+        let (strategy, cx) = (&self.row.strategy, self.cx());
         self.keep_system_fields(&mut new, &old);
-        self.row.strategy.prepare_update(&cx, &mut new, &old);
-        self.allocate(&mut new, Some(&old), &mut along).await?;
-        self.finish(&mut new, self.stored_schema())?;
+        strategy.prepare_update(&cx, &mut new, &old);
+        self.prepare(&mut new, Some(&old), &mut along).await?;
         self.keep_times(&mut new, &old);
         let mut errors = meta::validate_update(&new, &old, self.scope());
-        errors.extend(self.row.strategy.validate_update(&cx, &new, &old));
+        errors.extend(strategy.validate_update(&cx, &new, &old));
         self.refuse(&new, &errors)?;
-        for warning in self.row.strategy.warnings(&cx, &new, Some(&old)) {
+        for warning in strategy.warnings(&cx, &new, Some(&old)) {
             self.warn(warning);
         }
+        let shown = self.show(change, &new)?;
         admission
-            .validate(&mut attempt, Some(&new), Some(&old), &mut along)
+            .validate(&mut attempt, Some(&shown), Some(&old_shown), &mut along)
             .await?;
-        let object = self.commit(new, old, live, along).await?;
+        let object = self.commit(new, old, live, reads, along).await?;
         attempt.finish(object.revision);
         Ok(object)
     }
 
-    /// What was written, as clients see it; a creation that only was tried has no revision.
-    fn written(&self, revision: u64, value: Bytes) -> Outcome<Object> {
-        if revision == 0 {
-            return Ok(Object::new(0, value));
+    /// An object as admission sees it.
+    fn show<'d>(&self, change: &dyn Change, object: &'d Doc) -> Outcome<Cow<'d, Doc>> {
+        match change.view() {
+            Some(view) => view.show(self, object).map(Cow::Owned),
+            None => Ok(Cow::Borrowed(object)),
         }
-        let object = Object::from_stored(revision, &value, self.stored_schema());
-        Ok(object.map_err(Status::internal)?)
     }
 
     /// Writes a changed object, unless nothing changed or it is to go.
     async fn commit(
         &self,
-        mut new: Doc,
+        new: Doc,
         old: Doc,
         live: &Live,
+        reads: &ReadSet,
         mut along: Along,
     ) -> Result<Object, Refusal> {
         let name = &self.info.name;
@@ -349,28 +280,20 @@ impl Call<'_> {
         let writer = &self.api.storage.writer;
         let expected = live.object.revision;
         let is_ending = self.ends_by_update(&new, &old);
-        if is_ending {
-            self.release(&new, &mut along);
+        match is_ending {
+            true => self.accompany(None, Some(&old), reads, &mut along),
+            false => self.accompany(Some(&new), Some(&old), reads, &mut along),
         }
-        let left = (!is_ending).then_some(&new);
-        self.accompany(left, Some(&old), &mut along);
-        let value = Bytes::from(object::to_stored(&mut new));
-        drop((new, old));
+        drop(old);
+        let value = self.encode(new).await?;
         let mut is_same = !is_ending && live.object.is_stored_as(&value);
         if is_same && let Some(encrypted) = &self.api.encrypted {
             // Whoever writes what is there already has it encrypted anew.
             is_same = !encrypted.is_stale(&key).await;
         }
-        if self.dry_run || (is_same && live.is_verified) {
-            return Ok(self.written(expected, value)?);
-        }
-        let done = if is_same {
-            let found = writer.read(&key, self.deadline).await;
-            let found = found.map_err(|error| failure::of_store(&error))?;
-            match found {
-                Some(pair) if pair.mod_revision.unsigned_abs() == expected => Ok(expected),
-                found => Err(WriteError::Changed(found)),
-            }
+        let done = if self.dry_run || is_same {
+            let verified = writer.verify(&key, expected, reads, self.deadline);
+            verified.await.map(|()| expected)
         } else if is_ending {
             writer.delete(&key, expected, &along, self.deadline).await
         } else {
@@ -378,48 +301,7 @@ impl Call<'_> {
             put.await
         };
         let revision = done.map_err(|error| self.refusal(name, error))?;
-        Ok(self.written(revision, value)?)
-    }
-
-    pub(super) fn refusal(&self, name: &str, error: WriteError) -> Refusal {
-        match error {
-            WriteError::Changed(found) => Refusal::Changed(found),
-            WriteError::Needs => Refusal::Needs,
-            error => Refusal::Failed(failure::of_write(self.of(), name, &error)),
-        }
-    }
-
-    /// Something that a write needs changed meanwhile: waits until the cache knows what it is now.
-    async fn settle(&self, pause: &mut Duration) -> Outcome<()> {
-        self.check_fence(&self.info.name).await?;
-        let caught_up = self.api.storage.cache.catch_up(self.deadline).await;
-        caught_up.map_err(|error| failure::of_read(&error))?;
-        let jitter = u32::try_from(self.api.seams.rng.next_u64() % 1000).unwrap_or_default();
-        let next = Instant::now() + *pause * jitter / 1000;
-        if next >= self.deadline {
-            return Err(failure::of_deadline());
-        }
-        sleep_until(next).await;
-        *pause = (*pause * 2).min(SETTLE_MAX);
-        Ok(())
-    }
-
-    /// Refuses a request whose fence holds no more, once a write of it did not come through.
-    pub(super) async fn check_fence(&self, name: &str) -> Outcome<()> {
-        let Some(fence) = self.api.fence_of(self.headers)? else {
-            return Ok(());
-        };
-        let found = self
-            .api
-            .storage
-            .writer
-            .read(&fence.key, self.deadline)
-            .await;
-        let found = found.map_err(|error| failure::of_store(&error))?;
-        if found.map_or(0, |pair| pair.mod_revision) == fence.revision {
-            return Ok(());
-        }
-        Err(failure::of_stale_fence(self.of(), name, &fence))
+        self.written(revision, value).await.map_err(Refusal::Failed)
     }
 
     /// Whether an update lets an object go that was waiting for it.
@@ -439,7 +321,45 @@ impl Call<'_> {
             && !self.row.strategy.holds(new)
     }
 
-    fn refuse(&self, doc: &Doc, errors: &[FieldError]) -> Outcome<()> {
+    /// Whether a write of this object must leave the runtime's threads.
+    pub(super) fn is_long(&self, doc: &Doc) -> bool {
+        is_long_write(doc.size_hint()) || self.row.hooks.iter().any(|hook| hook.is_expensive())
+    }
+
+    /// Starts the transaction of an attempt.
+    pub(super) async fn begin(&self, operation: Operation) -> Outcome<Along> {
+        let mut along = Along {
+            stamp: self.api.stamp(self.user),
+            ..Along::default()
+        };
+        self.api.fence(self.headers, &mut along)?;
+        for hook in &self.row.hooks {
+            hook.begin(self, operation, &mut along).await?;
+        }
+        Ok(along)
+    }
+
+    /// Repeats the checks of a request's body that mutating admission could have undone.
+    pub(super) fn check_mutated(&self, doc: &mut Doc) -> Outcome<()> {
+        self.row.strategy.decoded(doc);
+        self.drop_repeated_owners(doc);
+        self.check_identity(doc)
+    }
+
+    /// Runs the hooks on a prepared object, then sets the defaults that their changes call for.
+    pub(super) async fn prepare(
+        &self,
+        new: &mut Doc,
+        old: Option<&Doc>,
+        along: &mut Along,
+    ) -> Outcome<()> {
+        for hook in &self.row.hooks {
+            hook.prepare(self, new, old, along).await?;
+        }
+        self.finish(new, self.stored_schema())
+    }
+
+    pub(super) fn refuse(&self, doc: &Doc, errors: &[FieldError]) -> Outcome<()> {
         if errors.is_empty() {
             return Ok(());
         }
@@ -447,94 +367,48 @@ impl Call<'_> {
         Err(Status::invalid(of, text(doc, "name"), errors).into())
     }
 
-    /// What goes along with every write of this call.
-    async fn along(&self) -> Outcome<Along> {
-        let mut along = Along {
-            stamp: self.api.stamp(self.user),
-            ..Along::default()
+    /// Completes the transaction. `new` is `None` if the key is removed.
+    pub(super) fn accompany(
+        &self,
+        new: Option<&Doc>,
+        old: Option<&Doc>,
+        reads: &ReadSet,
+        along: &mut Along,
+    ) {
+        reads.guard(along);
+        self.row.strategy.accompany(new, old, along);
+        for hook in &self.row.hooks {
+            hook.commit(self, new, old, along);
+        }
+    }
+
+    /// A stored object in the version that admission and the strategy work in.
+    pub(super) async fn decode_stored(&self, object: &Object) -> Outcome<Doc> {
+        match &self.row.converter {
+            Some(converter) => converter.read(self, object.doc()).await,
+            None => Ok(object.doc()),
+        }
+    }
+
+    /// The value that is stored for an object. The document is freed before the wait for the store.
+    pub(super) async fn encode(&self, mut doc: Doc) -> Outcome<Bytes> {
+        if let Some(converter) = &self.row.converter {
+            doc = converter.write(self, doc).await?;
+        }
+        Ok(object::to_stored(&mut doc).into())
+    }
+
+    /// The response to a write. A dry run of a create has no revision.
+    pub(super) async fn written(&self, revision: u64, value: Bytes) -> Outcome<Object> {
+        let object = match revision {
+            0 => Object::new(0, value),
+            _ => Object::from_stored(revision, &value, self.stored_schema())
+                .map_err(Status::internal)?,
         };
-        self.api.fence(self.headers, &mut along)?;
-        if (self.of().group, self.of().name) == ("", "events") && !self.dry_run {
-            along.lease = self.api.leases.lease(EVENT_TTL_SECONDS).await?;
+        if self.row.converter.is_none() {
+            return Ok(object);
         }
-        Ok(along)
-    }
-}
-
-/// Why an attempt to write did not come through.
-pub(super) enum Refusal {
-    /// It would not the next time, if the object was as the store has it.
-    Final(Box<Status>),
-    /// The store failed, and perhaps wrote it nevertheless.
-    Failed(Box<Status>),
-    /// Somebody else was faster; this is what there is now.
-    Changed(Option<KeyValue>),
-    /// Something else changed that the write needs as it was.
-    Needs,
-}
-
-impl From<Box<Status>> for Refusal {
-    fn from(status: Box<Status>) -> Self {
-        Self::Final(status)
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use crate::testing::Server;
-
-    const PATH: &str = "/api/v1/namespaces/default/configmaps";
-
-    /// A creation whose answer is lost, of an object that somebody changes before the store is asked
-    /// again.
-    #[tokio::test]
-    async fn a_creation_is_recognized_though_its_object_has_changed() {
-        let server = Server::start().await;
-        let (lossy, losses) = server.another_with_losses("two").await;
-        for (given, prefix) in [("name", "named"), ("generateName", "generated-")] {
-            losses.lose_and_change(
-                &format!("/configmaps/default/{prefix}"),
-                ("first", "second"),
-            );
-            let body = format!(r#"{{"metadata":{{"{given}":"{prefix}"}},"data":{{"a":"first"}}}}"#);
-            let created = lossy.create(PATH, &body).await.ok();
-            assert_eq!(created.root().text(&["data", "a"]), "first");
-            let list = server.ask("GET", PATH, "").await.ok();
-            let items = list.root().path(&["items"]).into_iter();
-            let names = items.flat_map(|items| items.children());
-            let names = names.map(|item| item.text(&["metadata", "name"]).to_string());
-            let made = names.filter(|name| name.starts_with(prefix)).count();
-            assert_eq!(made, 1, "{list}");
-        }
-        // Somebody else's object of that name is not mistaken for it.
-        let body = r#"{"metadata":{"name":"named"}}"#;
-        assert_eq!(lossy.create(PATH, body).await.code, 409);
-    }
-
-    #[tokio::test]
-    async fn a_name_is_taken_until_its_object_has_ended() {
-        let server = Server::start().await;
-        let held = r#"{"metadata":{"name":"a","finalizers":["x.io/y"]}}"#;
-        server.create(PATH, held).await.ok();
-        let want = "configmaps \"a\" already exists";
-        assert_eq!(server.create(PATH, held).await.refusal(), (409, want));
-        server.ask("DELETE", &format!("{PATH}/a"), "").await.ok();
-        let want = "object is being deleted: configmaps \"a\" already exists";
-        assert_eq!(server.create(PATH, held).await.refusal(), (409, want));
-    }
-
-    /// The same, of an object that somebody deletes.
-    #[tokio::test]
-    async fn what_was_created_and_deleted_does_not_come_back() {
-        let server = Server::start().await;
-        let (lossy, losses) = server.another_with_losses("two").await;
-        losses.lose_and_delete("/configmaps/default/a");
-        let body = r#"{"metadata":{"name":"a"}}"#;
-        lossy.create(PATH, body).await.ok();
-        let path = format!("{PATH}/a");
-        assert_eq!(server.ask("GET", &path, "").await.code, 404);
-        // Its name is free.
-        lossy.create(PATH, body).await.ok();
-        server.ask("GET", &path, "").await.ok();
+        let doc = self.decode_stored(&object).await?;
+        Ok(Object::new(revision, object::write(&doc)))
     }
 }

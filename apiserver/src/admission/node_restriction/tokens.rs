@@ -45,24 +45,29 @@ pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
     write.refuse(format!(
         "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens \
          for this audience",
-        attempt.call.user.name
+        attempt.request.user.name
     ))
 }
 
 async fn is_allowed(write: &Write<'_, '_>, audience: &str) -> bool {
-    let call = write.attempt.call;
+    let attempt = &*write.attempt;
     let wanted = Attributes {
         version: "v1",
         namespace: write.attempt.namespace(),
         name: &write.attempt.name,
         ..Attributes::resource(
-            call.user,
+            attempt.request.user,
             "request-serviceaccounts-token-audience",
             "",
             audience,
         )
     };
-    call.api.authorizer.authorize(&wanted).await.is_allowed()
+    attempt
+        .server
+        .authorizer
+        .authorize(&wanted)
+        .await
+        .is_allowed()
 }
 
 /// Whether a volume of a pod asks for tokens with an audience: itself, or by its driver.

@@ -11,10 +11,10 @@ use api::field::aggregate;
 use api::status::{Qualified, Status};
 use async_trait::async_trait;
 
-use super::rbac::{GROUP, Rbac};
-use super::rules::{self, Rule, full_authority};
-use super::{Attributes, Authorizer};
-use crate::admission::{Attempt, Operation, Plugin};
+use super::{Attempt, Operation, Plugin};
+use crate::authorization::rbac::{GROUP, Rbac};
+use crate::authorization::rules::{self, Rule, full_authority};
+use crate::authorization::{Attributes, Authorizer};
 use crate::error::Outcome;
 use crate::text::go_list;
 use crate::user::{MASTERS, User};
@@ -25,27 +25,27 @@ const OF_GARBAGE_COLLECTION: [&str; 4] =
 
 /// Who writes a role or binding, and where.
 #[derive(Clone, Copy)]
-pub struct Writer<'a> {
+pub(super) struct Writer<'a> {
     /// Who.
-    pub user: &'a User,
+    user: &'a User,
     /// The namespace of the request, empty for the cluster.
-    pub namespace: &'a str,
+    namespace: &'a str,
     /// `roles`, `clusterroles`, `rolebindings` or `clusterrolebindings`.
-    pub resource: &'a str,
+    resource: &'a str,
     /// The name in the request's path: empty when an object is created.
-    pub name: &'a str,
+    name: &'a str,
 }
 
 /// Checks writes of roles and bindings.
 #[derive(Clone)]
-pub struct Escalation {
+pub(super) struct Escalation {
     authorizer: Authorizer,
     rbac: Arc<Rbac>,
 }
 
 impl Escalation {
     /// `rbac` knows the rules, whether or not it is part of the chain.
-    pub fn new(authorizer: Authorizer, rbac: Arc<Rbac>) -> Self {
+    pub(super) fn new(authorizer: Authorizer, rbac: Arc<Rbac>) -> Self {
         Self { authorizer, rbac }
     }
 
@@ -55,7 +55,7 @@ impl Escalation {
     /// # Errors
     ///
     /// If it grants more than its writer holds; if a binding's role does not exist.
-    pub async fn check(
+    pub(super) async fn check(
         &self,
         writer: &Writer<'_>,
         new: &Doc,
@@ -175,14 +175,14 @@ impl Plugin for Escalation {
         new: Option<&mut Doc>,
         old: Option<&Doc>,
     ) -> Outcome<()> {
-        let call = attempt.call;
+        let request = &attempt.request;
         let writes = matches!(attempt.operation, Operation::Create | Operation::Update);
-        if let (true, GROUP, Some(new)) = (writes, &*call.info.group, new) {
+        if let (true, GROUP, Some(new)) = (writes, &*request.info.group, new) {
             let writer = Writer {
-                user: call.user,
-                namespace: &call.info.namespace,
-                resource: &call.info.resource,
-                name: &call.info.name,
+                user: request.user,
+                namespace: &request.info.namespace,
+                resource: &request.info.resource,
+                name: &request.info.name,
             };
             self.check(&writer, new, old).await?;
         }

@@ -7,10 +7,11 @@ use api::doc::Doc;
 use api::metadata;
 use async_trait::async_trait;
 
-use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
-use crate::registry::Own;
+use crate::failure;
 use crate::registry::delete::DeleteOptions;
+use crate::registry::{Call, Own, WriteHook};
+use crate::storage::Along;
 use crate::validation::At;
 
 const NAMESPACE: &str = "kube-system";
@@ -18,33 +19,32 @@ const NAME: &str = "kube-dns";
 /// `true` on the Service that the controller created.
 const ANNOTATION: &str = "trireme.io/built-in-dns";
 
-pub(super) struct KubeDnsTakeover;
+/// The write hook of Services that runs before allocation.
+pub(crate) struct KubeDnsTakeover;
 
 #[async_trait]
-impl Plugin for KubeDnsTakeover {
-    fn resources(&self) -> &'static [(&'static str, &'static str)] {
-        &[("", "services")]
-    }
-
-    async fn admit(
+impl WriteHook for KubeDnsTakeover {
+    async fn prepare(
         &self,
-        attempt: &mut Attempt<'_>,
-        new: Option<&mut Doc>,
-        _old: Option<&Doc>,
+        call: &Call<'_>,
+        new: &mut Doc,
+        old: Option<&Doc>,
+        _along: &mut Along,
     ) -> Outcome<()> {
-        let applies = attempt.operation == Operation::Create
-            && attempt.is_of("", "services")
-            && attempt.namespace() == NAMESPACE
-            && !attempt.call.dry_run;
-        let Some(new) = new.filter(|new| applies && !is_built_in(new)) else {
+        if old.is_some() || call.namespace() != NAMESPACE || call.dry_run || is_built_in(new) {
             return Ok(());
+        }
+        let api = call.api;
+        let catch_up = async || {
+            let caught_up = api.storage.cache.catch_up(call.deadline).await;
+            caught_up.map_err(|error| failure::of_read(&error))
         };
-        let existing = attempt.get("", "services", NAMESPACE, NAME).await;
+        catch_up().await?;
+        let existing = api.objects().get("", "services", NAMESPACE, NAME);
         let existing = existing.map(|service| service.doc());
         let Some(existing) = existing.filter(|old| is_built_in(old) && collides(new, old)) else {
             return Ok(());
         };
-        let api = attempt.call.api;
         let request = Own::new(api, "delete", ("", "v1", "services"), (NAMESPACE, NAME))?;
         let unchanged = DeleteOptions {
             resource_version: Some(metadata::text(&existing, "resourceVersion").to_string()),
@@ -55,7 +55,7 @@ impl Plugin for KubeDnsTakeover {
             _ => {}
         }
         // The allocator finds free addresses in the cache.
-        attempt.catch_up().await;
+        catch_up().await?;
         Ok(())
     }
 }

@@ -1,0 +1,209 @@
+//! The input of admission plugins: one attempt at a write.
+
+use std::fmt;
+use std::sync::Arc;
+
+use api::doc::Doc;
+use api::metadata;
+use api::status::{Qualified, Status};
+use api::values::time::Moment;
+use seams::{Seams, Tasks};
+use tokio::time::Instant;
+
+use super::memo::Memo;
+use crate::authorization::Authorizer;
+use crate::metrics::Metrics;
+use crate::request::RequestInfo;
+use crate::storage::{Object, Objects, ReadSet, Storage};
+use crate::user::User;
+
+/// What a request does to an object.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Operation {
+    /// It is new.
+    Create,
+    /// It changes.
+    Update,
+    /// It is deleted.
+    Delete,
+    /// A connection is handed on to it.
+    Connect,
+}
+
+impl Operation {
+    /// The name in rules, reviews and metrics.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Create => "CREATE",
+            Self::Update => "UPDATE",
+            Self::Delete => "DELETE",
+            Self::Connect => "CONNECT",
+        }
+    }
+}
+
+/// The parts of the server that plugins use.
+pub struct Dependencies {
+    /// The watch cache.
+    pub storage: Arc<Storage>,
+    /// For plugins that check permissions.
+    pub authorizer: Authorizer,
+    /// The server's metrics.
+    pub metrics: Arc<Metrics>,
+    /// Clock and randomness.
+    pub seams: Seams,
+    /// The owner of work that leaves the runtime's threads.
+    pub tasks: Tasks,
+}
+
+/// The registry's side of admission.
+pub trait Host: Send + Sync {
+    /// Adds a warning to the response.
+    fn warn(&self, text: String);
+
+    /// Adds an annotation to the audit event.
+    fn annotate(&self, key: String, text: String);
+}
+
+/// The attributes of a request.
+pub struct Request<'a> {
+    /// The authenticated user.
+    pub user: &'a User,
+    /// The requested resource, namespace and name.
+    pub info: &'a RequestInfo,
+    /// The resource as errors name it.
+    pub of: Qualified<'a>,
+    /// Whether the resource is namespaced.
+    pub is_namespaced: bool,
+    /// Nothing is written.
+    pub dry_run: bool,
+    /// Webhooks and policies are skipped.
+    pub skips_extensions: bool,
+    /// When the request must be answered.
+    pub deadline: Instant,
+    /// When the request arrived.
+    pub moment: Moment,
+    /// State that outlives the attempt.
+    pub memo: &'a Memo,
+    /// Collects the keys that the attempt's result depends on.
+    pub reads: &'a ReadSet,
+    /// The registry.
+    pub host: &'a dyn Host,
+}
+
+/// One attempt at a write, with the actions to run once it is committed.
+pub struct Attempt<'a> {
+    /// The request.
+    pub request: Request<'a>,
+    /// What it does.
+    pub operation: Operation,
+    /// The object's name. Mutating plugins see none if it is generated.
+    pub name: String,
+    pub(super) server: &'a Dependencies,
+    generate_name: String,
+    after: Vec<Box<dyn FnOnce(u64) + Send + Sync>>,
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        server: &'a Dependencies,
+        request: Request<'a>,
+        operation: Operation,
+    ) -> Self {
+        Self {
+            name: request.info.name.clone(),
+            request,
+            operation,
+            server,
+            generate_name: String::new(),
+            after: Vec::new(),
+        }
+    }
+
+    /// Takes the name from an object that the request's path does not name.
+    pub fn name_from(&mut self, doc: &Doc) {
+        metadata::text(doc, "name").clone_into(&mut self.name);
+        metadata::text(doc, "generateName").clone_into(&mut self.generate_name);
+    }
+
+    /// Runs `act` with the revision (0 if nothing was written) once the write is committed.
+    pub fn afterwards(&mut self, act: impl FnOnce(u64) + Send + Sync + 'static) {
+        self.after.push(Box::new(act));
+    }
+
+    /// The write is committed.
+    pub fn finish(self, revision: u64) {
+        for act in self.after {
+            act(revision);
+        }
+    }
+
+    /// Group and resource.
+    pub fn resource(&self) -> (&'a str, &'a str) {
+        (&self.request.info.group, &self.request.info.resource)
+    }
+
+    /// Whether the request is for this resource and no subresource.
+    pub fn is_of(&self, group: &str, resource: &str) -> bool {
+        self.resource() == (group, resource) && self.subresource().is_empty()
+    }
+
+    /// The subresource, or empty.
+    pub fn subresource(&self) -> &'a str {
+        &self.request.info.subresource
+    }
+
+    /// The object's namespace; empty if it is cluster-scoped.
+    pub fn namespace(&self) -> &'a str {
+        match self.request.is_namespaced {
+            true => &self.request.info.namespace,
+            false => "",
+        }
+    }
+
+    /// The watch cache, as fresh as it is.
+    pub fn objects(&self) -> &'a dyn Objects {
+        &*self.server.storage
+    }
+
+    /// An object from the cache. A miss waits for the cache and looks again.
+    pub async fn get(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Option<Arc<Object>> {
+        if let Some(found) = self.objects().get(group, resource, namespace, name) {
+            return Some(found);
+        }
+        self.catch_up().await;
+        self.objects().get(group, resource, namespace, name)
+    }
+
+    /// Waits until the cache has all earlier writes, or gives up.
+    pub async fn catch_up(&self) {
+        // After a failure the caller reads what there is.
+        let cache = &self.server.storage.cache;
+        let _ = cache.catch_up(self.request.deadline).await;
+    }
+
+    /// Adds a warning to the response.
+    pub fn warn(&self, text: impl Into<String>) {
+        self.request.host.warn(text.into());
+    }
+
+    /// Adds an annotation to the audit event. The first value of a key is kept.
+    pub fn annotate(&self, key: impl Into<String>, text: impl Into<String>) {
+        self.request.host.annotate(key.into(), text.into());
+    }
+
+    /// The 403 that rejects the write.
+    pub fn forbidden(&self, why: impl fmt::Display) -> Box<Status> {
+        let name = match (&*self.name, &*self.generate_name) {
+            ("", "") => "Unknown",
+            ("", name) | (name, _) => name,
+        };
+        Status::forbidden(self.request.of, name, why).into()
+    }
+}

@@ -1,0 +1,62 @@
+//! Resolves Services to their ready endpoints from the watch cache.
+//!
+//! Endpoints without pods and external names count, unlike in the service proxy subresource:
+//! only administrators can register the Services that are resolved here.
+
+use api::at::At;
+
+use super::{Objects, Storage};
+use crate::outbound::service::{Resolver, ServicePort, Unresolved};
+
+const SERVICE_NAME: &str = "kubernetes.io/service-name";
+
+impl Resolver for Storage {
+    fn addresses(&self, wanted: &ServicePort) -> Result<Vec<String>, Unresolved> {
+        let (namespace, name) = (&wanted.namespace, &wanted.name);
+        let service = self.get("", "services", namespace, name);
+        let service = service.ok_or_else(|| Unresolved::NoService(name.clone()))?;
+        let spec = At::root(service.kept_doc()).get("spec");
+        if spec.get("type").str() == "ExternalName" {
+            return Ok(vec![join(
+                spec.get("externalName").str(),
+                wanted.port.into(),
+            )]);
+        }
+        let port = spec.get("ports").items().find(|port| {
+            port.get("port").int() == i64::from(wanted.port) && port.get("protocol").str() == "TCP"
+        });
+        let port = port.ok_or_else(|| Unresolved::NoPort(name.clone(), wanted.port))?;
+        let mut addresses = Vec::new();
+        for slice in self.list("discovery.k8s.io", "endpointslices", namespace) {
+            let slice = At::root(slice.kept_doc());
+            if slice.path(&["metadata", "labels", SERVICE_NAME]).str() == name {
+                addresses.extend(ready(slice, port.get("name").str()));
+            }
+        }
+        match addresses.is_empty() {
+            true => Err(Unresolved::NoEndpoints(name.clone())),
+            false => Ok(addresses),
+        }
+    }
+}
+
+/// The ready endpoints of an EndpointSlice for a named port.
+fn ready(slice: At<'_>, port: &str) -> Vec<String> {
+    let port = slice.get("ports").find("name", port);
+    let Some(port) = port.and_then(|port| port.get("port").opt_int()) else {
+        return Vec::new();
+    };
+    let endpoints = slice.get("endpoints").items();
+    endpoints
+        .filter(|endpoint| endpoint.path(&["conditions", "ready"]).opt_flag() != Some(false))
+        .filter_map(|endpoint| endpoint.get("addresses").items().next())
+        .map(|address| join(address.str(), port))
+        .collect()
+}
+
+fn join(host: &str, port: i64) -> String {
+    match host.contains(':') {
+        true => format!("[{host}]:{port}"),
+        false => format!("{host}:{port}"),
+    }
+}
