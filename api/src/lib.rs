@@ -14,6 +14,7 @@
 //! - [`tls`]: certificate verification by the rules of Go's standard library
 //! - [`patch`]: JSON patch, merge patch, strategic merge patch
 //! - [`selector`]: label and field selectors; [`name`]: what things may be called
+//! - [`pattern`]: regular expressions in Go's syntax
 //! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
 //! - [`page`]: resource versions and continue tokens; [`fence`]: what keeps deposed leaders from writing
 //! - [`quota`]: what quotas count; [`in_tree`]: which drivers took over which old plugins;
@@ -40,6 +41,7 @@ pub mod metadata;
 pub mod name;
 pub mod page;
 pub mod patch;
+pub mod pattern;
 pub mod quota;
 pub mod resources;
 pub mod schema;

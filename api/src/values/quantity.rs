@@ -155,6 +155,11 @@ impl Quantity {
         capped(round_up(self.nanos, NANO))
     }
 
+    /// Billionths, exactly.
+    pub fn nanos(&self) -> i128 {
+        self.nanos
+    }
+
     /// Thousandths, rounded up (away from zero), capped to 64 bits.
     pub fn millis(&self) -> i64 {
         capped(round_up(self.nanos, NANO / 1_000))
