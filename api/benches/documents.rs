@@ -84,6 +84,7 @@ fn writes(doc: &Doc, schema: &'static Type) {
         subresource: "",
         reset: None,
         now: "2026-03-01T11:00:00Z",
+        versions: None,
     };
     let mut changed = doc.clone();
     patch::strategic::apply(&mut changed, change.root(), schema).expect("a patch");

@@ -188,7 +188,7 @@ impl Tables<'_> {
             "{lists}static T{at}: Type = Type {{ name: Cow::Borrowed({:?}), package: {:?}, \
              openapi: {:?}, proto: {proto:?}, role: {role}, atomic: {}, unions: &{unions:?}, \
              fields: Cow::Borrowed(&[{fields}]), slots: Cow::Borrowed(&{slots:?}), always: Cow::Borrowed(&{always:?}), \
-             by_tag: Cow::Borrowed(&{by_tag:?}), rules: &[{rules}] }};",
+             by_tag: Cow::Borrowed(&{by_tag:?}), rules: &[{rules}], structural: None }};",
             one.name,
             one.package,
             one.openapi,

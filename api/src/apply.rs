@@ -6,6 +6,8 @@
 //! to change what is somebody else's. Both leave the outcome in `metadata.managedFields`.
 
 mod atom;
+mod configuration;
+mod custom;
 mod managed;
 mod scale;
 mod set;
@@ -19,9 +21,11 @@ use crate::bounded::{Bounded, Told};
 use crate::conform::{Unknown, conform};
 use crate::doc::{Doc, Kind, Node};
 use crate::schema::Type;
+pub use configuration::merge_configuration;
 use managed::{Managed, Manager, Owned};
 pub use scale::{ReplicasPaths, owners_from_scale, owners_to_scale};
 pub use set::{Scalar, Set, Step, path_text};
+pub use versions::Versions;
 
 /// More managers of updates are folded into one.
 const MAX_UPDATERS: usize = 10;
@@ -59,6 +63,8 @@ pub struct FieldManager<'a> {
     pub reset: Option<&'a Set>,
     /// The time of the write, as metav1.Time.
     pub now: &'a str,
+    /// The versions of a custom kind; none for built-in kinds.
+    pub versions: Option<&'a dyn Versions>,
 }
 
 /// What a write does to fields.
@@ -372,6 +378,15 @@ impl FieldManager<'_> {
             subresource: self.subresource.to_string(),
         }
     }
+}
+
+/// Checks that an object's `managedFields` can be decoded.
+///
+/// # Errors
+///
+/// With the reason why they cannot.
+pub fn check_managed_fields(doc: &Doc) -> Result<(), String> {
+    Managed::read(doc).map(drop)
 }
 
 /// Group and version.

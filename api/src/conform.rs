@@ -18,6 +18,7 @@ pub(crate) use scalar::set_float;
 
 use crate::doc::{Cell, Doc, Id, Kind, New, Span};
 use crate::schema::{Field, List, Map, Presence, SchemaOr, Shape, Type};
+use crate::structural::Source;
 
 /// What becomes of fields that the type lacks.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,19 +36,42 @@ pub enum Unknown {
 ///
 /// If a value is not what the type says, in Go's words.
 pub fn conform(doc: &mut Doc, schema: &Type, unknown: Unknown) -> Result<Vec<Strict>, TypeError> {
+    if let Some(structural) = &schema.structural {
+        let source = match unknown {
+            Unknown::Drop => Source::Client,
+            Unknown::Keep => Source::Edit,
+        };
+        let found = structural.normalize(doc, source).map_err(TypeError::own)?;
+        return Ok(found.into_strict());
+    }
     let top = doc.top();
+    conform_part(doc, top, schema, unknown)
+}
+
+/// [`conform`] for one value of a built-in type; paths are relative to it.
+pub(crate) fn conform_part(
+    doc: &mut Doc,
+    id: Id,
+    schema: &Type,
+    unknown: Unknown,
+) -> Result<Vec<Strict>, TypeError> {
     let mut pass = Pass::new(doc, unknown);
-    pass.structure(top, schema, None)?;
+    pass.structure(id, schema, None)?;
     Ok(pass.strict)
 }
 
 /// Makes a document what upstream would read back from its store. That holds protobuf, which cannot tell an
-/// empty list or map from none: both are `null` where they are always written. Unknown fields are kept.
+/// empty list or map from none: both are `null` where they are always written. Unknown fields are kept,
+/// except in custom resources, which are pruned.
 ///
 /// # Errors
 ///
 /// As [`conform`].
 pub fn conform_stored(doc: &mut Doc, schema: &Type) -> Result<(), TypeError> {
+    if let Some(structural) = &schema.structural {
+        let found = structural.normalize(doc, Source::Store);
+        return found.map(drop).map_err(TypeError::own);
+    }
     let top = doc.top();
     let mut pass = Pass::new(doc, Unknown::Keep);
     pass.forgets_empty = true;

@@ -1,6 +1,6 @@
 //! Defaulting: what an object says once nothing is left to be understood. Upstream's defaulting
 //! functions are rules in the schema table; this interprets them. What types contain no rule is never
-//! looked at, custom resources have none.
+//! looked at, custom resources get the defaults of their schema.
 
 mod image;
 mod place;
@@ -19,6 +19,9 @@ use crate::values::Quantity;
 /// Sets upstream's defaults on a document that conforms to a type; it conforms afterwards. `now` is
 /// the time as metav1.Time writes it.
 pub fn apply(doc: &mut Doc, schema: &Type, now: &str) {
+    if let Some(structural) = &schema.structural {
+        return structural.apply_defaults(doc);
+    }
     let top = doc.top();
     let maps = RefCell::default();
     Pass { doc, now, maps }.structure(top, schema);

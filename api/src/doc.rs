@@ -249,6 +249,16 @@ impl Clone for Doc {
     }
 }
 
+/// A copy of one value.
+impl From<Node<'_>> for Doc {
+    fn from(node: Node<'_>) -> Self {
+        let mut doc = Self::new();
+        let copy = doc.graft(node);
+        doc.set_root(copy);
+        doc
+    }
+}
+
 impl Default for Doc {
     fn default() -> Self {
         Self::new()

@@ -8,6 +8,7 @@
 //! - [`at`]: a cursor into a document for which what is missing is zero; [`edit`] and [`metadata`]: edits by path
 //! - [`mod@conform`] makes a document conform to a type, as Go's typed round trip would
 //! - [`defaults`]: what an object means where it says nothing, and [`gates`]: what is on
+//! - [`structural`]: the schemas of custom resources; [`jsonpath`]: their printer columns
 //! - [`mod@convert`]: between versions of one object
 //! - [`codec`]: JSON, YAML and protobuf
 //! - [`config`]: strict decoding of configuration files; [`kubeconfig`]: kubeconfigs, as kubectl reads them
@@ -35,6 +36,7 @@ pub mod fence;
 pub mod field;
 pub mod gates;
 pub mod in_tree;
+pub mod jsonpath;
 pub mod kubeconfig;
 pub mod legacy_token;
 pub mod metadata;
@@ -47,5 +49,6 @@ pub mod resources;
 pub mod schema;
 pub mod selector;
 pub mod status;
+pub mod structural;
 pub mod tls;
 pub mod values;

@@ -2,8 +2,8 @@
 //! patches, in server-side apply and in defaulting.
 //!
 //! Built-in types are static data generated from `schema/types.txt` (see `schema/README.md`).
-//! Types of custom resources are built at run time out of the same parts, so that one code path
-//! serves both.
+//! Types of custom resources are built at run time around a structural schema, so that one code
+//! path serves both.
 
 mod builtin;
 mod custom;
@@ -16,8 +16,11 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 pub use builtin::{Kind, kind, kinds, type_named};
+pub use custom::object_meta;
 pub(crate) use go_type::GoType;
 pub use rule::{Rule, Setter};
+
+use crate::structural::Schema;
 
 /// A struct: its fields in the order in which Go writes them.
 #[derive(Debug)]
@@ -46,6 +49,8 @@ pub struct Type {
     pub by_tag: Cow<'static, [u8]>,
     /// Default rules in the order in which they apply; empty if nothing in it has any.
     pub rules: &'static [Rule],
+    /// The schema of a custom kind, which governs all but `kind`, `apiVersion` and `metadata`.
+    pub structural: Option<Arc<Schema>>,
 }
 
 impl Type {

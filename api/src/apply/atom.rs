@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use super::custom::Custom;
 use super::set::{Scalar, Step};
 use crate::doc::{Doc, Kind, Node};
 use crate::schema::{Field, List, ListTopology, Map, Shape, Topology, Type};
@@ -11,8 +12,10 @@ use crate::schema::{Field, List, ListTopology, Map, Shape, Topology, Type};
 pub(super) enum Place<'s> {
     /// A field or element of a known shape.
     Shaped(&'s Shape, Topology),
-    /// The root.
-    Root(&'s Type),
+    /// An object of a built-in type.
+    Struct(&'s Type),
+    /// A value of a custom resource.
+    Custom(Custom<'s>),
     /// JSON without a schema, owned field by field.
     Untyped,
 }
@@ -28,8 +31,57 @@ pub(super) enum Atom<'s> {
     Map(&'s Map),
     /// Key by key, without a schema.
     Object,
+    /// Field by field, or key by key, in a custom resource.
+    Custom(Custom<'s>),
     /// Element by element.
-    List(&'s List),
+    List(Items<'s>),
+}
+
+/// The schema of a list.
+#[derive(Clone, Copy)]
+pub(super) enum Items<'s> {
+    Shaped(&'s List),
+    Custom(Custom<'s>),
+}
+
+impl<'s> Items<'s> {
+    /// The place of every element.
+    pub(super) fn place(self) -> Place<'s> {
+        match self {
+            Self::Shaped(list) => Place::Shaped(&list.item, Topology::Natural),
+            Self::Custom(list) => list.item(),
+        }
+    }
+
+    pub(super) fn is_atomic(self) -> bool {
+        match self {
+            Self::Shaped(list) => list.topology == ListTopology::Atomic,
+            Self::Custom(list) => list.is_atomic_list(),
+        }
+    }
+
+    /// The identity of an element.
+    pub(super) fn element(self, item: Node<'_>) -> Result<Step, String> {
+        match self {
+            Self::Shaped(list) => match &list.topology {
+                ListTopology::Map(keys) => {
+                    let keys = keys.iter().map(|key| Cow::Borrowed(*key));
+                    by_keys(keys, item, |key| default(list, key))
+                }
+                _ => by_value(item),
+            },
+            Self::Custom(list) => list.element(item),
+        }
+    }
+
+    /// Whether every element of a list has an identity. In a custom resource that was stored under
+    /// another schema some may have none; merging by element would lose them.
+    pub(super) fn identifies_all(self, list: Node<'_>) -> bool {
+        match self {
+            Self::Shaped(_) => true,
+            Self::Custom(_) => list.children().all(|item| self.element(item).is_ok()),
+        }
+    }
 }
 
 impl<'s> Place<'s> {
@@ -37,11 +89,20 @@ impl<'s> Place<'s> {
         Self::Shaped(&field.shape, field.topology)
     }
 
+    /// The root of an object of a type.
+    pub(super) fn root(schema: &'s Type) -> Self {
+        match &schema.structural {
+            Some(structural) => Self::Custom(Custom::root(structural)),
+            None => Self::Struct(schema),
+        }
+    }
+
     /// The atom of what stands here; without a value, of what could.
     pub(super) fn atom(self, node: Option<Node<'_>>) -> Atom<'s> {
         let is_object = node.is_some_and(|node| node.kind() == Kind::Object);
         let (shape, topology) = match self {
-            Self::Root(schema) => return Atom::Struct(schema),
+            Self::Struct(schema) => return Atom::Struct(schema),
+            Self::Custom(custom) => return custom.atom(node),
             Self::Untyped if is_object => return Atom::Object,
             Self::Untyped => return Atom::Leaf,
             Self::Shaped(shape, topology) => (shape, topology),
@@ -51,7 +112,9 @@ impl<'s> Place<'s> {
             (Shape::Struct(schema), Topology::Natural) if schema.atomic => Atom::Leaf,
             (Shape::Struct(schema), _) => Atom::Struct(schema),
             (Shape::Map(map), _) => Atom::Map(map),
-            (Shape::List(list), _) if list.topology != ListTopology::Atomic => Atom::List(list),
+            (Shape::List(list), _) if list.topology != ListTopology::Atomic => {
+                Atom::List(Items::Shaped(list))
+            }
             (Shape::Json | Shape::Any | Shape::SchemaOr(..), _) if is_object => Atom::Object,
             _ => Atom::Leaf,
         }
@@ -65,6 +128,7 @@ impl<'s> Atom<'s> {
             Self::Struct(schema) => schema.field(key).map(Place::of),
             Self::Map(map) => Some(Place::Shaped(&map.item, Topology::Natural)),
             Self::Object => Some(Place::Untyped),
+            Self::Custom(custom) => custom.child(key),
             Self::Leaf | Self::List(_) => None,
         }
     }
@@ -99,39 +163,47 @@ impl<'s> Atom<'s> {
 
     /// Whether the schema names the key: such fields are owned only if something in them is.
     pub(super) fn names(self, key: &str) -> bool {
-        matches!(self, Self::Struct(schema) if schema.field(key).is_some())
+        match self {
+            Self::Struct(schema) => schema.field(key).is_some(),
+            Self::Custom(custom) => custom.declares(key),
+            _ => false,
+        }
     }
 }
 
-/// What tells an element of a list apart.
-pub(super) fn element(list: &List, item: Node<'_>) -> Result<Step, String> {
-    let ListTopology::Map(keys) = &list.topology else {
-        return match item.kind() {
-            Kind::Object => {
-                Err("associative list without keys has an element that's a map type".into())
-            }
-            Kind::List => Err("not supported: associative list with lists as elements".into()),
-            Kind::Null => {
-                Err("associative list without keys has an element that's an explicit null".into())
-            }
-            _ => Ok(Step::Value(Scalar::of(item).unwrap_or(Scalar::Null))),
-        };
-    };
+/// The identity of an element of a set.
+pub(super) fn by_value(item: Node<'_>) -> Result<Step, String> {
+    match item.kind() {
+        Kind::Object => {
+            Err("associative list without keys has an element that's a map type".into())
+        }
+        Kind::List => Err("not supported: associative list with lists as elements".into()),
+        Kind::Null => {
+            Err("associative list without keys has an element that's an explicit null".into())
+        }
+        _ => Ok(Step::Value(Scalar::of(item).unwrap_or(Scalar::Null))),
+    }
+}
+
+/// The identity of an element of a list with keys.
+pub(super) fn by_keys(
+    keys: impl Iterator<Item = Cow<'static, str>> + Clone,
+    item: Node<'_>,
+    default: impl Fn(&str) -> Option<Scalar>,
+) -> Result<Step, String> {
     match item.kind() {
         Kind::Object => {}
         Kind::Null => return Err("associative list with keys may not have a null element".into()),
         _ => return Err("associative list with keys may not have non-map elements".into()),
     }
     let mut found = Vec::new();
-    for key in keys.iter() {
-        let value = item
-            .get(key)
-            .and_then(Scalar::of)
-            .or_else(|| default(list, key));
-        found.extend(value.map(|value| (Cow::Borrowed(*key), value)));
+    for key in keys.clone() {
+        let value = item.get(&key).and_then(Scalar::of);
+        let value = value.or_else(|| default(&key));
+        found.extend(value.map(|value| (key, value)));
     }
     if found.is_empty() {
-        let keys: Vec<String> = keys.iter().map(|key| format!("{key:?}")).collect();
+        let keys: Vec<String> = keys.map(|key| format!("{key:?}")).collect();
         return Err(format!(
             "associative list with keys has an element that omits all key fields [{}] (and doesn't \
              have default values for any key fields)",

@@ -45,6 +45,7 @@ impl Story {
             subresource: self.subresource,
             reset: None,
             now: self.now,
+            versions: None,
         })
     }
 

@@ -8,7 +8,17 @@ use super::{Changes, FieldManager, Set, split, walk};
 use crate::conform::{Unknown, conform};
 use crate::convert::convert;
 use crate::doc::Doc;
-use crate::schema;
+use crate::schema::{self, Type};
+
+/// The versions of a custom kind. The owners that wrote through a version without a type or a
+/// conversion are forgotten.
+pub trait Versions {
+    /// The type of a `group/version`.
+    fn schema(&self, api_version: &str) -> Option<&Type>;
+
+    /// An object of any version, converted to a `group/version`.
+    fn convert(&self, doc: &Doc, api_version: &str) -> Option<Doc>;
+}
 
 impl FieldManager<'_> {
     /// Takes from all owners but one what a write changes or removes; `lost` is told what each had of the former.
@@ -88,9 +98,10 @@ impl FieldManager<'_> {
         if group != split(self.api_version).0 {
             return None;
         }
-        let schema = match api_version == self.api_version {
-            true => self.schema,
-            false => schema::kind(group, version, self.kind)?,
+        let schema = match self.versions {
+            _ if api_version == self.api_version => self.schema,
+            Some(versions) => versions.schema(api_version)?,
+            None => schema::kind(group, version, self.kind)?,
         };
         Some(FieldManager {
             schema,
@@ -103,6 +114,9 @@ impl FieldManager<'_> {
     fn converted<'d>(&self, doc: &'d Doc, from: &FieldManager<'_>) -> Option<Cow<'d, Doc>> {
         if from.api_version == self.api_version {
             return Some(Cow::Borrowed(doc));
+        }
+        if let Some(versions) = self.versions {
+            return versions.convert(doc, self.api_version).map(Cow::Owned);
         }
         let mut doc = doc.clone();
         conform(&mut doc, from.schema, Unknown::Drop).ok()?;

@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter;
 
-use super::atom::{Atom, Place, element};
+use super::atom::{Atom, Items, Place};
+use super::custom::Expected;
 use super::set::{Set, Step};
 use crate::bounded::Bounded;
 use crate::doc::{Doc, Id, Kind, New, Node};
-use crate::schema::{List, ListTopology, Shape, Topology, Type};
+use crate::schema::{Shape, Type};
 use crate::values::go;
 
 /// Objects whose keys are in different orders are compared key by key, beyond this many pairs by hash.
@@ -25,7 +26,7 @@ pub(super) struct Comparison {
 /// Complaints about a document, each with its path, in upstream's words.
 pub(super) fn validate(node: Node<'_>, schema: &Type) -> Result<(), String> {
     let mut errors = Bounded::default();
-    check(node, Place::Root(schema), &mut Vec::new(), &mut errors);
+    check(node, Place::root(schema), &mut Vec::new(), &mut errors);
     match &errors[..] {
         [] => Ok(()),
         [one] => Err(one.clone()),
@@ -40,10 +41,20 @@ fn check(node: Node<'_>, place: Place<'_>, path: &mut Vec<Step>, errors: &mut Bo
     }
     let atom = match place {
         Place::Untyped => return,
-        Place::Root(schema) => Atom::Struct(schema),
+        Place::Struct(schema) => Atom::Struct(schema),
+        Place::Custom(custom) => match custom.expected(node) {
+            Expected::Object => Atom::Custom(custom),
+            Expected::List => return check_items(node, Items::Custom(custom), path, errors),
+            Expected::Scalar(shape) => {
+                let wrong = unlike(node, &shape).into_iter();
+                return errors.extend(wrong.map(|text| complaint(path, &text)));
+            }
+        },
         Place::Shaped(Shape::Struct(schema), _) => Atom::Struct(schema),
         Place::Shaped(Shape::Map(map), _) => Atom::Map(map),
-        Place::Shaped(Shape::List(list), _) => return check_items(node, list, path, errors),
+        Place::Shaped(Shape::List(list), _) => {
+            return check_items(node, Items::Shaped(list), path, errors);
+        }
         Place::Shaped(shape, _) => {
             let wrong = unlike(node, shape).into_iter();
             return errors.extend(wrong.map(|text| complaint(path, &text)));
@@ -63,17 +74,22 @@ fn check(node: Node<'_>, place: Place<'_>, path: &mut Vec<Step>, errors: &mut Bo
     }
 }
 
-fn check_items(node: Node<'_>, list: &List, path: &mut Vec<Step>, errors: &mut Bounded<String>) {
+fn check_items(
+    node: Node<'_>,
+    list: Items<'_>,
+    path: &mut Vec<Step>,
+    errors: &mut Bounded<String>,
+) {
     if node.kind() != Kind::List {
         let text = format!("expected list, got &{{{}}}", go::plain(node));
         return errors.add(|| complaint(path, &text));
     }
-    let is_atomic = list.topology == ListTopology::Atomic;
+    let is_atomic = list.is_atomic();
     let mut seen = HashSet::new();
     for (at, item) in (0..).zip(node.children()) {
         let step = match is_atomic {
             true => Ok(Step::Index(at)),
-            false => element(list, item),
+            false => list.element(item),
         };
         let step = match step {
             Ok(step) => step,
@@ -87,7 +103,7 @@ fn check_items(node: Node<'_>, list: &List, path: &mut Vec<Step>, errors: &mut B
             errors.add(|| complaint(path, &text));
         }
         path.push(step);
-        let place = Place::Shaped(&list.item, Topology::Natural);
+        let place = list.place();
         check(item, place, path, errors);
         path.pop();
     }
@@ -130,7 +146,7 @@ fn unlike(node: Node<'_>, shape: &Shape) -> Option<String> {
 
 /// Every field that is set.
 pub(super) fn field_set(node: Node<'_>, schema: &Type) -> Set {
-    fields(node, Place::Root(schema)).1
+    fields(node, Place::root(schema)).1
 }
 
 /// Whether a value is owned itself, and what in it is.
@@ -157,14 +173,14 @@ fn fields(node: Node<'_>, place: Place<'_>) -> (bool, Set) {
 }
 
 /// Every element of a list as a member, with what `below` finds in it.
-fn elements(node: Node<'_>, list: &List, below: impl Fn(Node<'_>, Place<'_>) -> Set) -> Set {
+fn elements(node: Node<'_>, list: Items<'_>, below: impl Fn(Node<'_>, Place<'_>) -> Set) -> Set {
     let items = by_step(Some(node), list);
     let mut set = Set::with_capacity(items.len());
     let mut items = items.into_iter().peekable();
     while let Some((step, item)) = items.next() {
         // A duplicate has no one value.
         let below = match iter::from_fn(|| items.next_if(|next| next.0 == step)).count() {
-            0 => below(item, Place::Shaped(&list.item, Topology::Natural)),
+            0 => below(item, list.place()),
             _ => Set::default(),
         };
         set.push(step, true, below);
@@ -174,10 +190,10 @@ fn elements(node: Node<'_>, list: &List, below: impl Fn(Node<'_>, Place<'_>) -> 
 
 /// The elements of a list by what tells them apart, in that order; those that nothing tells apart are
 /// left out.
-fn by_step<'d>(node: Option<Node<'d>>, list: &List) -> Vec<(Step, Node<'d>)> {
+fn by_step<'d>(node: Option<Node<'d>>, list: Items<'_>) -> Vec<(Step, Node<'d>)> {
     let items = node.into_iter().flat_map(Node::children);
     let mut items: Vec<_> = items
-        .filter_map(|item| Some((element(list, item).ok()?, item)))
+        .filter_map(|item| Some((list.element(item).ok()?, item)))
         .collect();
     items.sort_by(|one, other| one.0.cmp(&other.0));
     items
@@ -186,7 +202,7 @@ fn by_step<'d>(node: Option<Node<'d>>, list: &List) -> Vec<(Step, Node<'d>)> {
 /// What differs.
 pub(super) fn compare(old: Node<'_>, new: Node<'_>, schema: &Type) -> Comparison {
     let mut comparison = Comparison::default();
-    differ(Some(old), Some(new), Place::Root(schema), &mut comparison);
+    differ(Some(old), Some(new), Place::root(schema), &mut comparison);
     comparison
 }
 
@@ -234,7 +250,9 @@ fn common<'s>(old: Option<Node<'_>>, new: Option<Node<'_>>, place: Place<'s>) ->
     let fits = |atom: &Atom<'_>, node: Option<Node<'_>>| {
         node.is_none_or(|node| match atom {
             Atom::Leaf => true,
-            Atom::List(_) => matches!(node.kind(), Kind::List | Kind::Null),
+            Atom::List(list) => {
+                matches!(node.kind(), Kind::List | Kind::Null) && list.identifies_all(node)
+            }
             _ => matches!(node.kind(), Kind::Object | Kind::Null),
         })
     };
@@ -315,7 +333,12 @@ fn additions(new: Node<'_>, place: Place<'_>) -> Set {
     }
 }
 
-fn differ_lists(old: Option<Node<'_>>, new: Option<Node<'_>>, list: &List, found: &mut Comparison) {
+fn differ_lists(
+    old: Option<Node<'_>>,
+    new: Option<Node<'_>>,
+    list: Items<'_>,
+    found: &mut Comparison,
+) {
     let (before, after) = (by_step(old, list), by_step(new, list));
     let (mut before, mut after) = (&before[..], &after[..]);
     loop {
@@ -344,10 +367,10 @@ fn take_same<'i, 'd>(items: &mut &'i [(Step, Node<'d>)], step: &Step) -> &'i [(S
 fn differ_elements(
     ours: &[(Step, Node<'_>)],
     theirs: &[(Step, Node<'_>)],
-    list: &List,
+    list: Items<'_>,
     found: &mut Comparison,
 ) -> Marks {
-    let place = Place::Shaped(&list.item, Topology::Natural);
+    let place = list.place();
     match (ours, theirs) {
         ([] | [_], [] | [_]) => {
             let old = ours.first().map(|item| item.1);
@@ -418,7 +441,7 @@ fn each_pair<'d>(
 /// A live object with a configuration merged into it.
 pub(super) fn merge(live: Node<'_>, config: Node<'_>, schema: &Type) -> Doc {
     let mut out = Doc::new();
-    if let Some(top) = merged(&mut out, Some(live), Some(config), Place::Root(schema)) {
+    if let Some(top) = merged(&mut out, Some(live), Some(config), Place::root(schema)) {
         out.set_root(top);
     }
     out
@@ -448,11 +471,16 @@ fn merged(
 }
 
 /// Elements of both lists: the configuration's in its order, the live ones where they stood.
-fn merged_list(out: &mut Doc, live: Option<Node<'_>>, config: Option<Node<'_>>, list: &List) -> Id {
+fn merged_list(
+    out: &mut Doc,
+    live: Option<Node<'_>>,
+    config: Option<Node<'_>>,
+    list: Items<'_>,
+) -> Id {
     let steps = |node: Option<Node<'_>>| -> Vec<(Step, Id)> {
         let items = node.into_iter().flat_map(Node::children);
         items
-            .filter_map(|item| Some((element(list, item).ok()?, item.id())))
+            .filter_map(|item| Some((list.element(item).ok()?, item.id())))
             .collect()
     };
     let (left, right) = (steps(live), steps(config));
@@ -471,7 +499,7 @@ fn merged_list(out: &mut Doc, live: Option<Node<'_>>, config: Option<Node<'_>>, 
         .filter(|step| observed_left.contains_key(step));
     let mut next_shared = shared.next();
     let result = out.make(New::List);
-    let place = Place::Shaped(&list.item, Topology::Natural);
+    let place = list.place();
     let live_at = |id: Option<Id>| live.zip(id).map(|(node, id)| node.doc().node(id));
     let config_at = |id: Id| config.map(|node| node.doc().node(id));
     let mut done: BTreeSet<&Step> = BTreeSet::new();
@@ -533,7 +561,7 @@ fn push_merged(
 /// What is left of a document without some fields.
 pub(super) fn remove(node: Node<'_>, unwanted: &Set, schema: &Type) -> Doc {
     let mut out = Doc::new();
-    if let Some(top) = remaining(&mut out, node, unwanted, Place::Root(schema)) {
+    if let Some(top) = remaining(&mut out, node, unwanted, Place::root(schema)) {
         out.set_root(top);
     }
     out
@@ -548,9 +576,9 @@ fn remaining(out: &mut Doc, node: Node<'_>, unwanted: &Set, place: Place<'_>) ->
         },
         Atom::List(list) => {
             let result = out.make(New::List);
-            let place = Place::Shaped(&list.item, Topology::Natural);
+            let place = list.place();
             for item in node.children() {
-                let step = element(list, item).ok();
+                let step = list.element(item).ok();
                 if step.as_ref().is_some_and(|step| unwanted.has_step(step)) {
                     continue;
                 }
@@ -593,17 +621,16 @@ fn remaining(out: &mut Doc, node: Node<'_>, unwanted: &Set, place: Place<'_>) ->
 
 /// A set in which the fields that the schema names and that have members below are members too.
 pub(super) fn with_named(set: &Set, schema: &Type) -> Set {
-    named(set, Some(Place::Root(schema)))
+    named(set, Some(Place::root(schema)))
 }
 
 fn named(set: &Set, place: Option<Place<'_>>) -> Set {
-    let object = Doc::new();
-    let atom = place.map(|place| place.atom(Some(object.root())));
+    let atom = place.map(|place| place.atom(None));
     set.mapped(|step, child| {
         let (is_named, below) = match (step, atom) {
             (Step::Field(name), Some(atom)) => (atom.names(name), atom.child(name)),
             (Step::Key(_), Some(Atom::List(list))) => {
-                let place = Place::Shaped(&list.item, Topology::Natural);
+                let place = list.place();
                 (false, Some(place))
             }
             _ => (false, None),

@@ -6,4 +6,5 @@ mod fuzz;
 mod golden;
 mod patches;
 mod properties;
+mod structural;
 mod support;

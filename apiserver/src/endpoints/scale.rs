@@ -129,6 +129,7 @@ impl Change for Rescale {
             subresource: "scale",
             reset: None,
             now: &call.now,
+            versions: None,
         };
         let mut scale = match &self.step {
             Step::Replace(scale) => scale.clone(),

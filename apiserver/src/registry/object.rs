@@ -207,6 +207,7 @@ impl Call<'_> {
             subresource,
             reset: (!reset.is_empty()).then_some(&reset),
             now: &self.now,
+            versions: None,
         })
     }
 

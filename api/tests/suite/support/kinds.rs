@@ -42,6 +42,7 @@ pub(crate) fn with_fields(kind: &Kind, version: &str, work: impl FnOnce(&FieldMa
             subresource: "",
             reset: None,
             now: "2026-01-01T00:00:00Z",
+            versions: None,
         });
     }
 }
