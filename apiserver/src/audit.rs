@@ -4,8 +4,8 @@
 //! - [`event`]: what is recorded of one request
 //! - [`log`]: to files; [`webhook`]: to a server
 //!
-//! Backends have bounded queues. What does not fit is dropped and counted: requests do not wait for
-//! whoever reads about them.
+//! As upstream, the log blocks and the webhook does not: a request that is to be recorded waits while the log is
+//! behind, and what does not fit the webhook's queue is dropped and counted.
 
 pub mod event;
 pub mod log;
@@ -15,15 +15,21 @@ pub mod webhook;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::status::Status;
 use seams::{Clock, Seams, Tasks};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, timeout};
 
 use crate::metrics::Metrics;
 use policy::Policy;
 
-/// Events that wait for a backend.
+/// Events that wait for the webhook.
 const QUEUE_MAX: usize = 10_000;
+/// Requests wait while the log is behind by this much, and fail after the timeout.
+const BACKLOG_MAX_BYTES: usize = 4 << 20;
+const BACKLOG_TIMEOUT: Duration = Duration::from_secs(30);
+/// Requests that have begun add their events without waiting. There are far fewer of them than this.
+const LOG_QUEUE_MAX: usize = 1 << 20;
 /// After the end, a backend waits this long for what connections that are closing still have to say.
 const SILENCE: Duration = Duration::from_millis(300);
 const LAST_WORDS: Duration = Duration::from_secs(6);
@@ -41,36 +47,33 @@ pub struct Config {
 /// Records requests.
 pub struct Auditor {
     policy: Policy,
-    backends: Vec<Backend>,
+    log: Option<mpsc::Sender<Arc<str>>>,
+    /// The bytes of events that the log has yet to write.
+    backlog: watch::Sender<usize>,
+    webhook: Option<mpsc::Sender<Arc<str>>>,
     metrics: Arc<Metrics>,
     clock: Arc<dyn Clock>,
-}
-
-struct Backend {
-    name: &'static str,
-    queue: mpsc::Sender<Arc<str>>,
 }
 
 impl Auditor {
     /// Starts the backends, which end with the tasks.
     pub fn start(config: Config, metrics: &Arc<Metrics>, seams: &Seams, tasks: &Tasks) -> Self {
-        let mut backends = Vec::new();
-        if let Some(log) = config.log {
+        let backlog = watch::Sender::new(0);
+        let log = config.log.map(|log| {
+            let (queue, events) = mpsc::channel(LOG_QUEUE_MAX);
+            log::start(log, events, backlog.clone(), metrics, seams, tasks);
+            queue
+        });
+        let webhook = config.webhook.map(|webhook| {
             let (queue, events) = mpsc::channel(QUEUE_MAX);
-            backends.push(Backend { name: "log", queue });
-            log::start(log, events, metrics, seams, tasks);
-        }
-        if let Some(webhook) = config.webhook {
-            let (queue, events) = mpsc::channel(QUEUE_MAX);
-            backends.push(Backend {
-                name: "webhook",
-                queue,
-            });
             webhook::start(webhook, events, metrics, tasks);
-        }
+            queue
+        });
         Self {
             policy: config.policy,
-            backends,
+            log,
+            backlog,
+            webhook,
             metrics: metrics.clone(),
             clock: seams.clock.clone(),
         }
@@ -86,11 +89,35 @@ impl Auditor {
         let metrics = &self.metrics;
         metrics.audit_events.of(&[]).inc();
         let event: Arc<str> = event.into();
-        for backend in &self.backends {
-            if backend.queue.try_send(event.clone()).is_err() {
-                metrics.audit_errors.of(&[backend.name]).inc();
+        if let Some(log) = &self.log {
+            match log.try_reserve() {
+                Ok(place) => {
+                    self.backlog.send_modify(|bytes| *bytes += event.len());
+                    place.send(event.clone());
+                }
+                Err(_) => metrics.audit_errors.of(&["log"]).inc(),
             }
         }
+        if self
+            .webhook
+            .as_ref()
+            .is_some_and(|queue| queue.try_send(event).is_err())
+        {
+            metrics.audit_errors.of(&["webhook"]).inc();
+        }
+    }
+
+    /// Waits until the log has room for another request's events.
+    async fn room(&self) -> Result<(), Status> {
+        let mut backlog = self.backlog.subscribe();
+        let room = backlog.wait_for(|bytes| *bytes < BACKLOG_MAX_BYTES);
+        if timeout(BACKLOG_TIMEOUT, room).await.is_ok() {
+            return Ok(());
+        }
+        self.metrics.audit_errors.of(&["log"]).inc();
+        Err(Status::unavailable(
+            "the audit log is not being written; the request was not processed",
+        ))
     }
 }
 
@@ -126,4 +153,58 @@ async fn next_batch(
         }
     }
     Some(batch)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const POLICY: &[u8] =
+        b"{apiVersion: audit.k8s.io/v1, kind: Policy, rules: [{level: Metadata}]}";
+
+    fn start(log: Option<log::Config>, seams: &Seams, tasks: &Tasks) -> Auditor {
+        let config = Config {
+            policy: Policy::parse(POLICY).unwrap(),
+            log,
+            webhook: None,
+        };
+        Auditor::start(config, &Arc::default(), seams, tasks)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn requests_wait_for_a_stuck_log_and_then_fail() {
+        let seams = Seams::real();
+        let mut auditor = start(None, &seams, &seams.tasks());
+        let (queue, _unread) = mpsc::channel(LOG_QUEUE_MAX);
+        auditor.log = Some(queue);
+        auditor.record("x".repeat(BACKLOG_MAX_BYTES - 1));
+        auditor.room().await.unwrap();
+        auditor.record("x".into());
+        assert_eq!(auditor.room().await.unwrap_err().code, 503);
+    }
+
+    #[tokio::test]
+    async fn a_burst_reaches_the_log_whole() {
+        let (dir, seams) = (tempfile::tempdir().unwrap(), Seams::real());
+        let (tasks, path) = (seams.tasks(), dir.path().join("audit.log"));
+        let log = log::Config {
+            path: path.clone(),
+            max_megabytes: 0,
+            max_backups: 0,
+            max_days: 0,
+        };
+        let auditor = start(Some(log), &seams, &tasks);
+        for _ in 0..50_000 {
+            auditor.room().await.unwrap();
+            auditor.record("x".repeat(199));
+        }
+        auditor
+            .backlog
+            .subscribe()
+            .wait_for(|bytes| *bytes == 0)
+            .await
+            .unwrap();
+        assert_eq!(seams.disk.read(&path).unwrap().len(), 50_000 * 200);
+        tasks.shutdown().await;
+    }
 }

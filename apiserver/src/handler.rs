@@ -208,6 +208,7 @@ impl Asked<'_> {
             Ok(identity) => identity,
             Err(status) => {
                 if let Some(mut event) = begin(parts, None) {
+                    event.wait_for_log().await?;
                     event.fails(&status);
                     event.record(Stage::ResponseStarted);
                 }
@@ -215,6 +216,7 @@ impl Asked<'_> {
             }
         };
         if let Some(mut event) = begin(parts, Some(&identity.user)) {
+            event.wait_for_log().await?;
             event.record(Stage::RequestReceived);
             for (key, value) in &identity.annotations {
                 event.annotate(key, value);

@@ -222,6 +222,15 @@ impl Event {
         ));
     }
 
+    /// Waits while the audit log is behind. Call it before the request's first stage is recorded.
+    ///
+    /// # Errors
+    ///
+    /// If the log stays behind; the request must not be processed.
+    pub async fn wait_for_log(&self) -> Result<(), Status> {
+        self.auditor.room().await
+    }
+
     /// Records a stage, unless the policy leaves it out.
     pub fn record(&self, stage: Stage) {
         if self.verdict.omit_stages.contains(&stage) {

@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 use api::values::time::{Moment, Precision};
 use seams::disk::parent;
 use seams::{Disk, File, Open, Seams, Tasks};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio::time::Instant;
 
 use super::{LAST_WORDS, next_batch};
@@ -33,10 +33,11 @@ pub struct Config {
     pub max_days: u64,
 }
 
-/// Writes events until the tasks end.
+/// Writes events until the tasks end, and subtracts them from the backlog.
 pub(super) fn start(
     config: Config,
     mut events: mpsc::Receiver<Arc<str>>,
+    backlog: watch::Sender<usize>,
     metrics: &Arc<Metrics>,
     seams: &Seams,
     tasks: &Tasks,
@@ -51,6 +52,8 @@ pub(super) fn start(
                 tracing::error!(%error, lost = batch.len(), "cannot write the audit log; events are dropped");
                 metrics.audit_errors.of(&["log"]).add(batch.len() as u64);
             }
+            let written: usize = batch.iter().map(|event| event.len()).sum();
+            backlog.send_modify(|bytes| *bytes -= written);
             if owner.is_cancelled() {
                 let end = *end.get_or_insert_with(|| Instant::now() + LAST_WORDS);
                 if Instant::now() > end {

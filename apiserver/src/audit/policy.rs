@@ -1,6 +1,9 @@
 //! The audit policy: the first rule that fits a request says how much of it is recorded.
 
+mod file;
+
 use api::doc::{Doc, Node};
+use serde::Deserialize;
 
 use crate::request::RequestInfo;
 use crate::user::User;
@@ -83,10 +86,12 @@ struct Rule {
     paths: Vec<String>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
 struct Resources {
     group: String,
     resources: Vec<String>,
+    #[serde(rename = "resourceNames")]
     names: Vec<String>,
 }
 
@@ -101,30 +106,9 @@ impl Policy {
     ///
     /// # Errors
     ///
-    /// If it is none, or a rule makes no sense.
+    /// If it is malformed, has unknown fields or no rules, or a rule is invalid.
     pub fn parse(text: &[u8]) -> Result<Self, String> {
-        let (doc, _) = api::codec::yaml::parse(text).map_err(|error| error.to_string())?;
-        let root = doc.root();
-        let (version, kind) = (root.text(&["apiVersion"]), root.text(&["kind"]));
-        if (version, kind) != ("audit.k8s.io/v1", "Policy") {
-            return Err(format!(
-                "unknown group version field {version}, Kind={kind} in policy"
-            ));
-        }
-        let stages = stages(root, "omitStages")?;
-        let omits_fields = flag(root, "omitManagedFields").unwrap_or_default();
-        let rules = root.get("rules").into_iter().flat_map(Node::children);
-        let rules: Result<Vec<Rule>, String> = rules
-            .enumerate()
-            .map(|(at, node)| {
-                let mut rule = Rule::read(node).map_err(|why| format!("rules[{at}].{why}"))?;
-                let own = flag(node, "omitManagedFields");
-                rule.verdict.omit_managed_fields = own.unwrap_or(omits_fields);
-                rule.verdict.omit_stages.extend(&stages);
-                Ok(rule)
-            })
-            .collect();
-        let rules = rules?;
+        let rules = file::rules(text).map_err(|error| error.to_string())?;
         if rules.is_empty() {
             return Err("loaded illegal policy with 0 rules".to_string());
         }
@@ -139,59 +123,6 @@ impl Policy {
 }
 
 impl Rule {
-    fn read(node: Node<'_>) -> Result<Self, String> {
-        let level = node.text(&["level"]);
-        let known = LEVELS.iter().find(|known| known.0 == level);
-        let level = known
-            .ok_or_else(|| format!("level: Unsupported value: {level:?}"))?
-            .1;
-        let resources = node.get("resources").into_iter().flat_map(Node::children);
-        let rule = Self {
-            verdict: Verdict {
-                level,
-                omit_stages: stages(node, "omitStages")?,
-                omit_managed_fields: false,
-            },
-            users: texts(node, "users"),
-            groups: texts(node, "userGroups"),
-            verbs: texts(node, "verbs"),
-            resources: resources
-                .map(|one| Resources {
-                    group: one.text(&["group"]).to_string(),
-                    resources: texts(one, "resources"),
-                    names: texts(one, "resourceNames"),
-                })
-                .collect(),
-            namespaces: texts(node, "namespaces"),
-            paths: texts(node, "nonResourceURLs"),
-        };
-        let is_about_resources = !rule.resources.is_empty() || !rule.namespaces.is_empty();
-        if is_about_resources && !rule.paths.is_empty() {
-            return Err(
-                "nonResourceURLs: Invalid value: rules cannot apply to both regular resources and \
-                 non-resource URLs"
-                    .to_string(),
-            );
-        }
-        for path in &rule.paths {
-            let star = path.find('*');
-            if path != "*" && (!path.starts_with('/') || star.is_some_and(|at| at + 1 < path.len()))
-            {
-                return Err(format!("nonResourceURLs: Invalid value: {path:?}"));
-            }
-        }
-        for one in &rule.resources {
-            if one.resources.is_empty() && !one.names.is_empty() {
-                return Err(
-                    "resources.resourceNames: Invalid value: using resourceNames requires \
-                            at least one resource"
-                        .to_string(),
-                );
-            }
-        }
-        Ok(rule)
-    }
-
     fn fits(&self, info: &RequestInfo, user: Option<&User>) -> bool {
         let is_in = |list: &[String], text: &str| list.iter().any(|known| known == text);
         if !self.users.is_empty() && !user.is_some_and(|user| is_in(&self.users, &user.name)) {
@@ -240,25 +171,6 @@ fn is_path(path: &str, spec: &str) -> bool {
     spec == path || prefix.is_some_and(|prefix| path.starts_with(prefix.trim_end_matches('*')))
 }
 
-fn texts(node: Node<'_>, key: &str) -> Vec<String> {
-    let items = node.get(key).into_iter().flat_map(Node::children);
-    items.filter_map(Node::as_str).map(str::to_string).collect()
-}
-
-fn flag(node: Node<'_>, key: &str) -> Option<bool> {
-    node.get(key).and_then(Node::as_bool)
-}
-
-fn stages(node: Node<'_>, key: &str) -> Result<Vec<Stage>, String> {
-    let names = texts(node, key);
-    let stage = |name: &String| {
-        let found = STAGES.iter().find(|known| known.0 == name);
-        let found = found.map(|known| known.1);
-        found.ok_or_else(|| format!("{key}: Unsupported value: {name:?}"))
-    };
-    names.iter().map(stage).collect()
-}
-
 /// Takes the owners of fields out of an object, or out of all of a list or table.
 pub fn without_managed_fields(doc: &mut Doc) {
     let root = doc.root();
@@ -286,6 +198,7 @@ mod tests {
     const POLICY: &str = r#"
 apiVersion: audit.k8s.io/v1
 kind: Policy
+metadata: {name: example}
 omitStages: [RequestReceived]
 omitManagedFields: true
 rules:
@@ -374,13 +287,52 @@ rules:
         for (rules, want) in [
             ("", "loaded illegal policy with 0 rules"),
             ("- level: All", "rules[0].level: Unsupported value: \"All\""),
+            ("- verbs: [get]", "rules[0].level: Required value"),
             (
-                "- {level: None, nonResourceURLs: [\"/a*b\"]}",
-                "rules[0].nonResourceURLs: Invalid value: \"/a*b\"",
+                "- {level: None, users: a}",
+                "rules[0].users: expected a list",
+            ),
+            (
+                "- {level: None, namespaces: [1]}",
+                "rules[0].namespaces[0]: expected a string",
+            ),
+            (
+                "- {level: None, resources: [pods]}",
+                "rules[0].resources[0]: expected an object",
+            ),
+            (
+                "- {level: None, user: [a]}",
+                "unknown field \"rules[0].user\"",
+            ),
+            ("- {level: None, level: Request}", "already set"),
+            ("- {level: None}\n---\nrules: []", "more than one document"),
+            (
+                "- {level: None, omitStages: [Done]}",
+                "rules[0].omitStages[0]: Invalid value",
+            ),
+            (
+                "- {level: None, nonResourceURLs: [a]}",
+                "must begin with a '/'",
+            ),
+            (
+                "- {level: None, nonResourceURLs: [/a*b]}",
+                "must be the final character",
+            ),
+            (
+                "- {level: None, nonResourceURLs: [/], namespaces: [a]}",
+                "cannot apply to both",
+            ),
+            (
+                "- {level: None, resources: [{group: apps/v1}]}",
+                "rules[0].resources.group: Invalid",
+            ),
+            (
+                "- {level: None, resources: [{resourceNames: [a]}]}",
+                "requires at least one resource",
             ),
         ] {
             let error = Policy::parse(format!("{start}{rules}").as_bytes()).unwrap_err();
-            assert_eq!(error, want);
+            assert!(error.contains(want), "{want}: {error}");
         }
         assert!(Policy::parse(b"kind: Pod").is_err());
     }

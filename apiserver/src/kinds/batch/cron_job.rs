@@ -1,7 +1,5 @@
 //! CronJobs.
 
-use std::str::FromStr;
-
 use api::values::schedule::Schedule;
 
 use super::job_spec;
@@ -99,7 +97,7 @@ fn schedule(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
 
 /// Whether there is a time zone of this name.
 fn is_zone(name: &str) -> bool {
-    chrono_tz::Tz::from_str(name).is_ok()
+    api::values::time_zone(name).is_some()
 }
 
 fn time_zone(errors: &mut Errors, at: At<'_>) {
