@@ -2,43 +2,54 @@
 //! of its own and ends within a time; answers are small. [`backend`] connects to kubelets, pods and
 //! services for streaming requests; `node_identity` verifies the certificates of nodes.
 
-mod any_server;
 pub mod backend;
 pub(crate) mod node_identity;
+mod redirect;
+mod review;
 
-use std::sync::Arc;
+use std::path::PathBuf;
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use api::tls::{Authorities, Verifier};
 use bytes::Bytes;
 use futures::future::{Either, select};
 use http::{Method, Request, Uri, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
-use rustls::crypto::ring;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject as _;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls_pki_types::ServerName;
 use seams::net::BoxedStream;
-use seams::{Net, Rng};
+use seams::{Disk, Net, Rng};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
-
-use any_server::AnyServerCertificate;
 
 pub mod kubeconfig;
 pub mod service;
 pub mod webhook;
 
+pub use review::ReviewVersion;
+
 const ANSWER_MAX: usize = 4 * 1024 * 1024;
 /// How often a request is tried, and the pause after the first time; it grows by half each time.
 const TRIES: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(500);
+/// Go's limit.
+const REDIRECTS_MAX: usize = 10;
+
+/// The machine's authorities, read once as in Go. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace them.
+static MACHINE_AUTHORITIES: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
+    let found = rustls_native_certs::load_native_certs();
+    for error in &found.errors {
+        tracing::warn!(%error, "cannot read the machine's certificate authorities");
+    }
+    Arc::new(Authorities::new(found.certs))
+});
 
 /// Whom a client trusts and what it shows.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Identity<'a> {
-    /// Authorities of servers, in PEM.
+    /// Authorities of servers, in PEM; empty means the machine's.
     pub ca: &'a [u8],
     /// Certificate chain and key of the client, in PEM.
     pub certificate: Option<(&'a [u8], &'a [u8])>,
@@ -55,6 +66,9 @@ pub struct Client {
     rng: Arc<dyn Rng>,
     tls: TlsConnector,
     token: Option<String>,
+    /// Read for every request; `token` counts while it is unreadable.
+    token_file: Option<(Arc<dyn Disk>, PathBuf)>,
+    headers: Vec<(String, String)>,
     server_name: Option<String>,
     patience: Duration,
 }
@@ -66,6 +80,8 @@ pub struct Answer {
     pub code: u16,
     /// Its body.
     pub body: Bytes,
+    /// The `Location` header.
+    pub location: Option<String>,
 }
 
 impl Client {
@@ -98,6 +114,8 @@ impl Client {
             rng: seams.rng.clone(),
             tls: connector(identity, servers)?,
             token: identity.token.map(str::to_string),
+            token_file: None,
+            headers: Vec::new(),
             server_name: identity.server_name.map(str::to_string),
             patience,
         })
@@ -155,17 +173,25 @@ impl Client {
         }
     }
 
-    /// Reads a JSON document.
+    /// Reads a JSON document. Only a client without a token or headers follows redirects.
     ///
     /// # Errors
     ///
     /// If the answer is no success or no JSON.
     pub async fn get(&self, url: &str) -> Result<api::doc::Doc, String> {
-        let answer = self.send(Method::GET, url, String::new()).await?;
-        match answer.code {
-            200 => parse(answer),
-            code => Err(format!("{url} answered {code}")),
+        let is_anonymous = self.token.is_none() && self.headers.is_empty();
+        let mut url = url.to_string();
+        for _ in 0..=REDIRECTS_MAX {
+            let answer = self.send(Method::GET, &url, String::new()).await?;
+            url = match (answer.code, &answer.location) {
+                (200, _) => return parse(answer),
+                (301..=303 | 307 | 308, Some(location)) if is_anonymous => {
+                    redirect::target(&url, location)?
+                }
+                (code, _) => return Err(format!("{url} answered {code}")),
+            };
         }
+        Err(format!("{url}: stopped after {REDIRECTS_MAX} redirects"))
     }
 
     async fn send(&self, method: Method, url: &str, body: String) -> Result<Answer, String> {
@@ -186,7 +212,10 @@ impl Client {
             )
             .header(header::ACCEPT, "application/json")
             .header(header::CONTENT_TYPE, "application/json");
-        if let Some(token) = &self.token {
+        for (name, value) in &self.headers {
+            request = request.header(name, value);
+        }
+        if let Some(token) = self.token() {
             request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
         }
         let request = request.body(Full::new(Bytes::from(body)));
@@ -198,7 +227,9 @@ impl Client {
             let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
             let body = Limited::new(body, ANSWER_MAX).collect().await;
             let body = body.map_err(|error| error.to_string())?.to_bytes();
+            let location = head.headers.get(header::LOCATION);
             Ok(Answer {
+                location: location.and_then(|value| Some(value.to_str().ok()?.to_string())),
                 code: head.status.as_u16(),
                 body,
             })
@@ -209,6 +240,17 @@ impl Client {
             Either::Right((_, exchange)) => exchange.await,
         };
         answer.map_err(|error| failed(&error))
+    }
+
+    fn token(&self) -> Option<String> {
+        let read = self
+            .token_file
+            .as_ref()
+            .and_then(|(disk, path)| disk.read(path).ok());
+        let token = read.map(|bytes| String::from_utf8_lossy(&bytes).trim().to_string());
+        token
+            .filter(|token| !token.is_empty())
+            .or_else(|| self.token.clone())
     }
 
     async fn connect(&self, uri: &Uri) -> Result<BoxedStream, String> {
@@ -246,33 +288,12 @@ pub enum Servers {
 ///
 /// If a certificate or key is malformed.
 pub fn connector(identity: &Identity<'_>, servers: Servers) -> Result<TlsConnector, String> {
-    let config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
-        .map_err(|error| error.to_string())?;
-    let config = match servers {
-        Servers::Any => {
-            let any = Arc::new(AnyServerCertificate::new());
-            config.dangerous().with_custom_certificate_verifier(any)
-        }
-        Servers::Verified => {
-            let mut roots = RootCertStore::empty();
-            for certificate in CertificateDer::pem_slice_iter(identity.ca) {
-                let certificate = certificate.map_err(|error| error.to_string())?;
-                roots.add(certificate).map_err(|error| error.to_string())?;
-            }
-            config.with_root_certificates(roots)
-        }
+    let verifier = match (servers, identity.ca) {
+        (Servers::Any, _) => Verifier::any_certificate(),
+        (Servers::Verified, []) => Verifier::new(MACHINE_AUTHORITIES.clone()),
+        (Servers::Verified, ca) => Verifier::new(Arc::new(Authorities::from_pem(ca)?)),
     };
-    let config = match identity.certificate {
-        None => config.with_no_client_auth(),
-        Some((chain, key)) => {
-            let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain).collect();
-            let chain = chain.map_err(|error| error.to_string())?;
-            let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| error.to_string())?;
-            let config = config.with_client_auth_cert(chain, key);
-            config.map_err(|error| error.to_string())?
-        }
-    };
+    let config = api::tls::client_config(verifier, identity.certificate)?;
     Ok(TlsConnector::from(Arc::new(config)))
 }
 

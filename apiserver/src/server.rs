@@ -79,7 +79,13 @@ async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc
     let stream = match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
-            tracing::debug!(%address, %error, "TLS handshake failed");
+            let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+            match cause {
+                Some(rustls::Error::InvalidCertificate(_) | rustls::Error::General(_)) => {
+                    tracing::warn!(%address, %error, "rejected a client certificate in the TLS handshake");
+                }
+                _ => tracing::debug!(%address, %error, "TLS handshake failed"),
+            }
             api.metrics.tls_errors.of(&[]).inc();
             return;
         }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::tls::Verifier;
 use arc_swap::ArcSwap;
 use rustls::ServerConfig;
 use rustls::crypto::ring;
@@ -14,8 +15,6 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use seams::{Disk, Tasks};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
-
-use crate::authentication::certificate::AnyClientCertificate;
 
 /// How often the files are compared with what was loaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
@@ -87,7 +86,7 @@ fn config(cert: &[u8], key: &[u8]) -> io::Result<ServerConfig> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(|error| invalid(error.to_string()))?
-        .with_client_cert_verifier(Arc::new(AnyClientCertificate::new()))
+        .with_client_cert_verifier(Arc::new(Verifier::any_certificate()))
         .with_single_cert(chain, key)
         .map_err(|error| invalid(error.to_string()))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];

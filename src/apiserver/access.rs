@@ -3,13 +3,14 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
 use apiserver::authentication::certificate::Trust;
 use apiserver::authentication::front_proxy::FrontProxy;
+use apiserver::authentication::jwt::ALGORITHMS;
 use apiserver::authentication::static_tokens::StaticTokens;
 use apiserver::authentication::{self, Anonymous, oidc, webhook};
 use apiserver::authorization::{self, Wanted};
-use apiserver::outbound::{self, kubeconfig};
+use apiserver::outbound::{self, ReviewVersion, kubeconfig};
 use apiserver::service_account_tokens::Issuer;
 use deploy::config::ApiConfig;
 use seams::{Seams, Tasks};
@@ -54,7 +55,14 @@ pub(super) fn authentication(
             let (client, url) = kubeconfig::client(path, WEBHOOK_PATIENCE, seams)
                 .map_err(|why| anyhow!("{why}"))?;
             let ttl = config.authentication_token_webhook_cache_ttl.0;
-            Some(webhook::webhook(client, &url, &audiences, ttl, seams))
+            let version = config
+                .authentication_token_webhook_version
+                .parse::<ReviewVersion>();
+            let version =
+                version.map_err(|why| anyhow!("authentication-token-webhook-version: {why}"))?;
+            Some(webhook::webhook(
+                client, &url, version, &audiences, ttl, seams,
+            ))
         }
     };
     let (providers, anonymous) = providers(config, seams)?;
@@ -93,11 +101,19 @@ type Providers = (Vec<oidc::Config>, Option<Anonymous>);
 /// The identity providers of the configuration file, or the one of the settings.
 fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
     if let Some(path) = &config.authentication_config {
-        return oidc::read(&read(path, seams)?).map_err(|why| wrong(path, why));
+        let reserved = std::slice::from_ref(&config.service_account_issuer);
+        return oidc::read(&read(path, seams)?, reserved).map_err(|why| wrong(path, why));
     }
     let Some(issuer) = &config.oidc_issuer_url else {
         return Ok((Vec::new(), None));
     };
+    let is_unknown = |name: &&String| !ALGORITHMS.contains(&name.as_str());
+    if let Some(name) = config.oidc_signing_algs.iter().find(is_unknown) {
+        bail!(
+            "oidc-signing-algs: {name:?} is not supported; use any of {}",
+            ALGORITHMS.join(", ")
+        );
+    }
     let ca = match &config.oidc_ca_file {
         None => String::new(),
         Some(path) => String::from_utf8_lossy(&read(path, seams)?).into_owned(),
@@ -173,8 +189,12 @@ fn authorization_webhook(config: &ApiConfig, seams: &Seams) -> Result<Wanted> {
         path.context("authorization-mode Webhook needs authorization-webhook-config-file")?;
     let (client, url) =
         kubeconfig::client(path, WEBHOOK_PATIENCE, seams).map_err(|why| anyhow!("{why}"))?;
+    let version = config
+        .authorization_webhook_version
+        .parse::<ReviewVersion>();
     let settings = authorization::webhook::Config {
         url,
+        version: version.map_err(|why| anyhow!("authorization-webhook-version: {why}"))?,
         authorized_ttl: config.authorization_webhook_cache_authorized_ttl.0,
         unauthorized_ttl: config.authorization_webhook_cache_unauthorized_ttl.0,
     };

@@ -124,6 +124,9 @@ struct ApiFlags {
     /// Kubeconfig of a token authentication webhook [default: none]
     #[arg(long, value_name = "FILE", help_heading = "Access")]
     authentication_token_webhook_config_file: Option<String>,
+    /// Version of the TokenReviews that it is sent: v1 or v1beta1 [default: v1]
+    #[arg(long, value_name = "VERSION", help_heading = "Access")]
+    authentication_token_webhook_version: Option<String>,
     /// How long the token webhook's responses are cached [default: 2m]
     #[arg(long, value_name = "TIME", help_heading = "Access")]
     authentication_token_webhook_cache_ttl: Option<String>,
@@ -178,6 +181,9 @@ struct ApiFlags {
     /// Kubeconfig of the authorization webhook
     #[arg(long, value_name = "FILE", help_heading = "Access")]
     authorization_webhook_config_file: Option<String>,
+    /// Version of the SubjectAccessReviews that it is sent: v1 or v1beta1 [default: v1]
+    #[arg(long, value_name = "VERSION", help_heading = "Access")]
+    authorization_webhook_version: Option<String>,
     /// How long the webhook's allow decisions are cached [default: 5m]
     #[arg(long, value_name = "TIME", help_heading = "Access")]
     authorization_webhook_cache_authorized_ttl: Option<String>,

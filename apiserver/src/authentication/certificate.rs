@@ -6,13 +6,8 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
 
-use arc_swap::ArcSwapOption;
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
-use rustls::server::WebPkiClientVerifier;
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, DistinguishedName, RootCertStore, SignatureScheme};
-use rustls_pki_types::pem::PemObject as _;
+use api::tls::Authorities;
+use arc_swap::ArcSwap;
 use rustls_pki_types::{CertificateDer, UnixTime};
 use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
@@ -34,11 +29,15 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 const BELIEVED: Duration = Duration::from_secs(10);
 /// Certificates that are believed at once; beyond, all are looked at anew.
 const BELIEVED_MAX: usize = 4096;
+/// A rejected certificate is logged once in this interval, and at most this many are.
+const LOG_INTERVAL: Duration = Duration::from_secs(60);
+const LOGGED_MAX: usize = 64;
 
 /// Authorities that certificates are verified against. They may be replaced at any time.
 pub struct Trust {
-    verifier: ArcSwapOption<Arc<dyn ClientCertVerifier>>,
-    authorities: Mutex<Vec<CertificateDer<'static>>>,
+    authorities: ArcSwap<Authorities>,
+    /// When each rejected certificate was logged, by its digest.
+    logged: Mutex<HashMap<Digest, SystemTime>>,
     /// Who was verified, until when, by the digest of the certificate.
     believed: Mutex<HashMap<Digest, (SystemTime, Identity)>>,
     /// How long those will live that were verified.
@@ -72,9 +71,9 @@ impl Trust {
     ///
     /// If there is none, or one is malformed.
     pub fn new(pem: &[u8]) -> Result<Self, String> {
-        let trust = Self {
-            verifier: ArcSwapOption::empty(),
-            authorities: Mutex::default(),
+        Ok(Self {
+            authorities: ArcSwap::from_pointee(Authorities::from_pem(pem)?),
+            logged: Mutex::default(),
             believed: Mutex::default(),
             lifetimes: Family::new(
                 "apiserver_client_certificate_expiration_seconds",
@@ -82,9 +81,7 @@ impl Trust {
                 &[],
                 LIFETIMES,
             ),
-        };
-        trust.replace(pem)?;
-        Ok(trust)
+        })
     }
 
     /// From now on other authorities count.
@@ -93,26 +90,15 @@ impl Trust {
     ///
     /// As [`Self::new`]; the old ones stay.
     pub fn replace(&self, pem: &[u8]) -> Result<(), String> {
-        let authorities: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pem).collect();
-        let authorities = authorities.map_err(|error| error.to_string())?;
-        let mut roots = RootCertStore::empty();
-        for certificate in &authorities {
-            let added = roots.add(certificate.clone());
-            added.map_err(|error| error.to_string())?;
-        }
-        let provider = Arc::new(ring::default_provider());
-        let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider)
-            .build()
-            .map_err(|error| error.to_string())?;
-        self.verifier.store(Some(Arc::new(verifier)));
-        *lock(&self.authorities) = authorities;
+        self.authorities
+            .store(Arc::new(Authorities::from_pem(pem)?));
         self.believed().clear();
         Ok(())
     }
 
     /// The authorities that count now.
     pub fn authorities(&self) -> Vec<CertificateDer<'static>> {
-        lock(&self.authorities).clone()
+        self.authorities.load().certificates().to_vec()
     }
 
     /// Reads the authorities again whenever their file changes, until the tasks end.
@@ -157,21 +143,30 @@ impl Trust {
         believed.insert(digest, (until, identity.clone()));
     }
 
+    fn should_log(&self, digest: Digest, now: SystemTime) -> bool {
+        let mut logged = lock(&self.logged);
+        logged.retain(|_, at| now < *at + LOG_INTERVAL);
+        let is_due = logged.len() < LOGGED_MAX && !logged.contains_key(&digest);
+        if is_due {
+            logged.insert(digest, now);
+        }
+        is_due
+    }
+
     /// Verifies a chain, the client's own certificate first, at a point in time.
     pub(super) fn verify(
         &self,
         chain: &[CertificateDer<'static>],
         now: SystemTime,
     ) -> Result<(), String> {
-        let verifier = self.verifier.load();
-        let (Some((leaf, intermediates)), Some(verifier)) = (chain.split_first(), &*verifier)
-        else {
-            return Err("no certificate".to_string());
-        };
+        let (leaf, intermediates) = chain.split_first().ok_or("no certificate")?;
         let since = now.duration_since(SystemTime::UNIX_EPOCH);
         let now = UnixTime::since_unix_epoch(since.unwrap_or(Duration::ZERO));
-        let verified = verifier.verify_client_cert(leaf, intermediates, now);
-        verified.map(|_| ()).map_err(|error| error.to_string())
+        let verified = self
+            .authorities
+            .load()
+            .verify_client(leaf, intermediates, now);
+        verified.map_err(|error| error.to_string())
     }
 }
 
@@ -192,6 +187,10 @@ pub(super) fn authenticate(
         x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
     trust.verify(chain, now).map_err(|error| {
         let serial = &certificate.tbs_certificate.serial;
+        if trust.should_log(digest, now) {
+            let subject = certificate.subject().to_string();
+            tracing::warn!(subject, %serial, error, "rejected a client certificate");
+        }
         format!("verifying certificate SN={serial} failed: {error}")
     })?;
     let Some(name) = common_name(&certificate) else {
@@ -231,71 +230,5 @@ fn uid(certificate: &X509Certificate<'_>) -> Result<String, String> {
             "expected 1 UID, but found multiple: [{}]",
             uids.join(" ")
         )),
-    }
-}
-
-/// For the TLS listener: asks for a certificate without insisting, and checks only that the client
-/// holds its key.
-#[derive(Debug)]
-pub struct AnyClientCertificate {
-    provider: CryptoProvider,
-}
-
-impl AnyClientCertificate {
-    /// With the algorithms of the server's provider.
-    pub fn new() -> Self {
-        Self {
-            provider: ring::default_provider(),
-        }
-    }
-}
-
-impl Default for AnyClientCertificate {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl ClientCertVerifier for AnyClientCertificate {
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        &[]
-    }
-
-    fn verify_client_cert(
-        &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
-        _now: UnixTime,
-    ) -> Result<ClientCertVerified, rustls::Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls12_signature(message, cert, signature, algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        cert: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, cert, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        algorithms.supported_schemes()
     }
 }

@@ -6,6 +6,8 @@ use api::doc::{Doc, New, Node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, crypto};
+use p521::ecdsa::signature::Verifier as _;
+use p521::ecdsa::{Signature, VerifyingKey};
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, SubjectPublicKeyInfoDer};
 use sha2::{Digest as _, Sha256};
@@ -15,12 +17,17 @@ use x509_parser::public_key;
 /// How far clocks may disagree, in seconds.
 pub const LEEWAY_SECONDS: i64 = 60;
 
+/// The algorithms that signatures may have.
+pub const ALGORITHMS: [&str; 9] = [
+    "RS256", "RS384", "RS512", "PS256", "PS384", "PS512", "ES256", "ES384", "ES512",
+];
+
 /// A token in its parts; nothing of it is verified.
 pub struct Token<'t> {
     /// What is signed: header and payload as they were sent.
     signed: &'t str,
     signature: &'t str,
-    algorithm: Algorithm,
+    algorithm: String,
     /// The key that signed it, if it says so, else empty.
     pub key_id: String,
     /// What it claims.
@@ -36,10 +43,12 @@ impl<'t> Token<'t> {
             return None;
         }
         let header = part(header)?;
+        let algorithm = header.root().text(&["alg"]);
+        let is_known = algorithm == "ES512" || algorithm.parse::<Algorithm>().is_ok();
         Some(Self {
             signed,
             signature,
-            algorithm: header.root().text(&["alg"]).parse().ok()?,
+            algorithm: is_known.then(|| algorithm.to_string())?,
             key_id: header.root().text(&["kid"]).to_string(),
             claims: part(payload)?,
         })
@@ -58,21 +67,14 @@ impl<'t> Token<'t> {
 
     /// The name of the signature's algorithm.
     pub fn algorithm(&self) -> String {
-        format!("{:?}", self.algorithm)
+        self.algorithm.clone()
     }
 
     /// Whether this key signed it.
     pub fn is_signed_by(&self, key: &PublicKey) -> bool {
         // The key says which algorithms make sense: a token must not choose, say, to take a public
         // key for a shared secret.
-        key.shape.algorithms().contains(&self.algorithm)
-            && crypto::verify(
-                self.signature,
-                self.signed.as_bytes(),
-                &key.shape.decoding(),
-                self.algorithm,
-            )
-            .unwrap_or(false)
+        key.shape.algorithms().contains(&&*self.algorithm) && key.shape.verify(self) == Some(true)
     }
 }
 
@@ -118,25 +120,42 @@ enum Shape {
     P256(Vec<u8>),
     /// An uncompressed point.
     P384(Vec<u8>),
+    /// An uncompressed point.
+    P521(Vec<u8>),
 }
 
 impl Shape {
-    fn algorithms(&self) -> &'static [Algorithm] {
-        use Algorithm::{ES256, ES384, PS256, PS384, PS512, RS256, RS384, RS512};
+    fn algorithms(&self) -> &'static [&'static str] {
         match self {
-            Self::Rsa { .. } => &[RS256, RS384, RS512, PS256, PS384, PS512],
-            Self::P256(_) => &[ES256],
-            Self::P384(_) => &[ES384],
+            Self::Rsa { .. } => &["RS256", "RS384", "RS512", "PS256", "PS384", "PS512"],
+            Self::P256(_) => &["ES256"],
+            Self::P384(_) => &["ES384"],
+            Self::P521(_) => &["ES512"],
         }
     }
 
-    fn decoding(&self) -> DecodingKey {
-        match self {
+    /// Whether the token's signature is valid; none if it or the key is malformed.
+    fn verify(&self, token: &Token<'_>) -> Option<bool> {
+        let message = token.signed.as_bytes();
+        let key = match self {
             Self::Rsa { modulus, exponent } => {
                 DecodingKey::from_rsa_raw_components(modulus, exponent)
             }
             Self::P256(point) | Self::P384(point) => DecodingKey::from_ec_der(point),
-        }
+            Self::P521(point) => {
+                let signature =
+                    Signature::from_slice(&URL_SAFE_NO_PAD.decode(token.signature).ok()?).ok()?;
+                let key = VerifyingKey::from_sec1_bytes(point).ok()?;
+                return Some(key.verify(message, &signature).is_ok());
+            }
+        };
+        crypto::verify(
+            token.signature,
+            message,
+            &key,
+            token.algorithm.parse().ok()?,
+        )
+        .ok()
     }
 
     /// A curve by the length of its coordinates.
@@ -144,6 +163,7 @@ impl Shape {
         match (point.first(), point.len()) {
             (Some(4), 65) => Some(Self::P256(point.to_vec())),
             (Some(4), 97) => Some(Self::P384(point.to_vec())),
+            (Some(4), 133) => Some(Self::P521(point.to_vec())),
             _ => None,
         }
     }
@@ -204,7 +224,7 @@ impl PublicKey {
                 modulus: unsigned(&bytes("n").filter(|n| !n.is_empty())?),
                 exponent: unsigned(&bytes("e").filter(|e| !e.is_empty())?),
             },
-            ("EC", "P-256" | "P-384") => {
+            ("EC", "P-256" | "P-384" | "P-521") => {
                 Shape::from_point(&[vec![4], bytes("x")?, bytes("y")?].concat())?
             }
             _ => return None,
@@ -221,6 +241,7 @@ impl PublicKey {
             Shape::Rsa { .. } => "RS256",
             Shape::P256(_) => "ES256",
             Shape::P384(_) => "ES384",
+            Shape::P521(_) => "ES512",
         }
     }
 
@@ -240,11 +261,11 @@ impl PublicKey {
                 set("n", &encode(modulus));
                 set("e", &encode(exponent));
             }
-            Shape::P256(point) | Shape::P384(point) => {
+            Shape::P256(point) | Shape::P384(point) | Shape::P521(point) => {
                 let half = point.len() / 2;
                 set("kty", "EC");
                 set("kid", &self.id);
-                set("crv", if half == 32 { "P-256" } else { "P-384" });
+                set("crv", &format!("P-{}", (half * 8).min(521)));
                 set("alg", self.algorithm());
                 set("x", &encode(&point[1..=half]));
                 set("y", &encode(&point[half + 1..]));

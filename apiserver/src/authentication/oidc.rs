@@ -2,6 +2,7 @@
 //! claims is mapped to a user by plain claims.
 
 mod config;
+mod file;
 #[cfg(test)]
 mod tests;
 
@@ -15,7 +16,7 @@ use seams::{Clock, Seams, Tasks};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
-pub use config::{Claim, Config, parse, read};
+pub use config::{Claim, Config, read};
 
 use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
 use super::service_account::{credential_id, seconds};

@@ -9,7 +9,7 @@ use seams::Seams;
 
 use super::bearer::Cache;
 use super::{Found, Identity, TokenCheck, common};
-use crate::outbound::Client;
+use crate::outbound::{Client, ReviewVersion};
 use crate::text::texts;
 use crate::user::User;
 
@@ -19,6 +19,7 @@ pub const TTL: Duration = Duration::from_secs(120);
 struct Webhook {
     client: Client,
     url: String,
+    version: ReviewVersion,
     api_audiences: Vec<String>,
 }
 
@@ -26,6 +27,7 @@ struct Webhook {
 pub fn webhook(
     client: Client,
     url: &str,
+    version: ReviewVersion,
     api_audiences: &[String],
     ttl: Duration,
     seams: &Seams,
@@ -33,6 +35,7 @@ pub fn webhook(
     let webhook = Webhook {
         client,
         url: url.to_string(),
+        version,
         api_audiences: api_audiences.to_vec(),
     };
     Arc::new(Cache::new(Arc::new(webhook), false, ttl, ttl, seams))
@@ -41,9 +44,9 @@ pub fn webhook(
 #[async_trait]
 impl TokenCheck for Webhook {
     async fn check(&self, token: &str, audiences: &[String]) -> Found {
-        let mut review = Doc::literal(
-            r#"{"kind":"TokenReview","apiVersion":"authentication.k8s.io/v1","metadata":{},"spec":{}}"#,
-        );
+        let mut review =
+            Doc::literal(r#"{"kind":"TokenReview","apiVersion":"","metadata":{},"spec":{}}"#);
+        review.set_path(&["apiVersion"], &self.version.of("authentication.k8s.io"));
         review.set_path(&["spec", "token"], token);
         if !audiences.is_empty() {
             let list = review.set_path(&["spec", "audiences"], New::List);

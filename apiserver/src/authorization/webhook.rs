@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
 use super::{Attributes, Decision, Rules};
-use crate::outbound::Client;
+use crate::outbound::{Client, ReviewVersion};
 
 const CACHED_MAX: usize = 8192;
 /// Longer questions are not kept.
@@ -22,6 +22,8 @@ const KEPT_BYTES_MAX: usize = 10_000;
 pub struct Config {
     /// Where it is.
     pub url: String,
+    /// The version of the reviews.
+    pub version: ReviewVersion,
     /// How long a yes holds.
     pub authorized_ttl: Duration,
     /// How long anything else holds.
@@ -49,7 +51,7 @@ impl Webhook {
 
     /// What it says.
     pub async fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
-        let review = question(attributes);
+        let review = question(attributes, self.config.version);
         let text = review.to_string();
         let key: [u8; 32] = Sha256::digest(&text).into();
         if let Some(decision) = self.kept(&key) {
@@ -113,11 +115,11 @@ fn read(answer: &Doc) -> Decision {
     }
 }
 
-fn question(attributes: &Attributes<'_>) -> Doc {
-    let mut doc = Doc::literal(
-        r#"{"kind":"SubjectAccessReview","apiVersion":"authorization.k8s.io/v1","metadata":{},"spec":{}}"#,
-    );
+fn question(attributes: &Attributes<'_>, version: ReviewVersion) -> Doc {
+    let mut doc =
+        Doc::literal(r#"{"kind":"SubjectAccessReview","apiVersion":"","metadata":{},"spec":{}}"#);
     let top = doc.top();
+    doc.set(top, "apiVersion", &version.of("authorization.k8s.io"));
     let spec = doc.object(top, "spec");
     let (part, texts) = match attributes.is_resource {
         true => (
@@ -145,7 +147,11 @@ fn question(attributes: &Attributes<'_>) -> Doc {
     let user = attributes.user;
     set_texts(&mut doc, spec, &[("user", &user.name)]);
     if !user.groups.is_empty() {
-        set_list(&mut doc, spec, "groups", &user.groups);
+        let key = match version {
+            ReviewVersion::V1 => "groups",
+            ReviewVersion::V1Beta1 => "group",
+        };
+        set_list(&mut doc, spec, key, &user.groups);
     }
     if !user.extra.is_empty() {
         let extra = doc.object(spec, "extra");

@@ -113,6 +113,8 @@ impl Connectors {
             node: Arc::new(node).into(),
             kubelet: match &contents.authority {
                 None => any.clone(),
+                // An empty file must not mean the machine's authorities.
+                Some(ca) if ca.is_empty() => return Err("the kubelet CA bundle is empty".into()),
                 Some(ca) => outbound::connector(&identity(ca), Servers::Verified)?,
             },
             any_kubelet: any,

@@ -1,81 +1,70 @@
-//! Where a server is and what to show it, from a file as kubectl reads it: its current context.
+//! A webhook's client from a kubeconfig: that of its current context.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use api::doc::Node;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use seams::{Disk, Seams};
+use api::kubeconfig::{Connection, Kubeconfig, Source};
+use seams::Seams;
 
-use super::{Client, Identity};
+use super::{Client, Identity, Servers};
 
 /// A client for the server that a file names, and the server's URL.
 ///
 /// # Errors
 ///
-/// If the file, or one that it names, cannot be read or makes no sense.
+/// If the file, or one that it names, cannot be read or makes no sense, or it has `exec` or `proxy-url`.
 pub fn client(path: &Path, patience: Duration, seams: &Seams) -> Result<(Client, String), String> {
-    let wrong = |why: String| format!("{}: {why}", path.display());
-    let text = seams
-        .disk
-        .read(path)
-        .map_err(|error| wrong(error.to_string()))?;
-    let (doc, _) = api::codec::yaml::parse(&text).map_err(|error| wrong(error.to_string()))?;
-    let root = doc.root();
-    let current = root.text(&["current-context"]);
-    let context = named(root, "contexts", current, "context");
-    let of = |key: &str| context.map_or("", |context| context.text(&[key]));
-    let cluster = named(root, "clusters", of("cluster"), "cluster");
-    let cluster = cluster.ok_or_else(|| wrong("the current context has no cluster".to_string()))?;
-    let user = named(root, "users", of("user"), "user");
-    let directory = path.parent().map(Path::to_path_buf).unwrap_or_default();
-    let read =
-        |node: Option<Node<'_>>, key| part(node, key, &directory, &*seams.disk).map_err(wrong);
-    let ca = read(Some(cluster), "certificate-authority")?;
-    let certificate = read(user, "client-certificate")?;
-    let key = read(user, "client-key")?;
-    let token = user.map_or("", |user| user.text(&["token"]));
-    let identity = Identity {
-        ca: &ca,
-        certificate: (!certificate.is_empty()).then_some((&certificate, &key)),
-        token: (!token.is_empty()).then_some(token),
-        ..Identity::default()
-    };
-    let client = Client::new(&identity, patience, seams).map_err(wrong)?;
-    Ok((client, cluster.text(&["server"]).to_string()))
+    let file = Kubeconfig::load(&[path.to_path_buf()], |path| seams.disk.read(path));
+    let connection = file.map_err(|error| error.to_string())?.connection(None);
+    let connection = connection.map_err(|error| error.to_string());
+    let client = connection.and_then(|connection| connect(connection, patience, seams));
+    client.map_err(|why| format!("{}: {why}", path.display()))
 }
 
-fn named<'d>(root: Node<'d>, list: &str, name: &str, inner: &str) -> Option<Node<'d>> {
-    let mut entries = root.get(list)?.children();
-    let found = entries.find(|entry| entry.text(&["name"]) == name)?;
-    found.get(inner)
-}
-
-/// What stands in the file itself, or in one that it names.
-fn part(
-    node: Option<Node<'_>>,
-    key: &str,
-    directory: &Path,
-    disk: &dyn Disk,
-) -> Result<Vec<u8>, String> {
-    let Some(node) = node else {
-        return Ok(Vec::new());
-    };
-    let data = node.text(&[&format!("{key}-data")]);
-    if !data.is_empty() {
-        return STANDARD
-            .decode(data)
-            .map_err(|error| format!("{key}-data: {error}"));
+fn connect(
+    connection: Connection,
+    patience: Duration,
+    seams: &Seams,
+) -> Result<(Client, String), String> {
+    if connection.exec.is_some() {
+        return Err(
+            "exec is not supported for webhooks; use tokenFile or a client certificate".into(),
+        );
     }
-    match node.text(&[key]) {
-        "" => Ok(Vec::new()),
-        file => {
-            let file: PathBuf = directory.join(file);
-            let bytes = disk.read(&file);
-            bytes.map_err(|error| format!("{}: {error}", file.display()))
+    if connection.proxy_url.is_some() {
+        return Err("proxy-url is not supported for webhooks".into());
+    }
+    let read = |source: Option<&Source>| match source {
+        None => Ok(Vec::new()),
+        Some(Source::Bytes(bytes)) => Ok(bytes.clone()),
+        Some(Source::File(path)) => {
+            let bytes = seams.disk.read(path);
+            bytes.map_err(|error| format!("{}: {error}", path.display()))
         }
+    };
+    let pair = connection.certificate.as_ref();
+    let (chain, key) = (
+        read(pair.map(|pair| &pair.0))?,
+        read(pair.map(|pair| &pair.1))?,
+    );
+    let token = read(connection.token.as_ref())?;
+    let token = String::from_utf8_lossy(&token);
+    let identity = Identity {
+        ca: &read(connection.ca.as_ref())?,
+        certificate: pair.map(|_| (&chain[..], &key[..])),
+        token: connection.token.as_ref().map(|_| token.trim()),
+        server_name: connection.server_name.as_deref(),
+    };
+    let servers = match connection.is_insecure {
+        true => Servers::Any,
+        false => Servers::Verified,
+    };
+    let mut client = Client::to(servers, &identity, patience, seams)?;
+    client.headers = connection.headers;
+    if let Some(Source::File(path)) = connection.token {
+        client.token_file = Some((seams.disk.clone(), path));
     }
+    Ok((client, connection.server))
 }
 
 #[cfg(test)]
@@ -83,20 +72,39 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_current_context_counts() {
-        let dir = tempfile::tempdir().unwrap();
-        let path = dir.path().join("config");
-        let text = "current-context: b\ncontexts:\n- {name: a, context: {cluster: x, user: x}}\n\
-            - {name: b, context: {cluster: y, user: y}}\nclusters:\n- {name: x, cluster: {server: \"https://x\"}}\n\
-            - {name: y, cluster: {server: \"http://y:1/audit\"}}\nusers:\n- {name: y, user: {token: t}}\n";
-        seams::RealDisk
-            .write_atomic(&path, text.as_bytes())
-            .unwrap();
-        let seams = Seams::real();
-        let (client, url) = client(&path, Duration::from_secs(1), &seams).unwrap();
+    fn fields_are_used_or_rejected_by_name() {
+        let (dir, seams) = (tempfile::tempdir().unwrap(), Seams::real());
+        let write = |name: &str, text: &str| {
+            let path = dir.path().join(name);
+            seams.disk.write_atomic(&path, text.as_bytes()).unwrap();
+            path
+        };
+        let load = |cluster: &str, user: &str| {
+            let text = format!(
+                "current-context: b\ncontexts: [{{name: b, context: {{cluster: b, user: b}}}}]\n\
+                 clusters: [{{name: a}}, {{name: b, cluster: {{server: 'https://b/audit', {cluster}}}}}]\n\
+                 users: [{{name: b, user: {{{user}}}}}]"
+            );
+            client(&write("config", &text), Duration::from_secs(1), &seams)
+        };
+        write("token", "one\n");
+        let (client, url) = load("tls-server-name: z", "tokenFile: token, as: jane").unwrap();
         assert_eq!(
-            (&*url, client.token.as_deref()),
-            ("http://y:1/audit", Some("t"))
+            (&*url, client.server_name.as_deref()),
+            ("https://b/audit", Some("z"))
         );
+        assert_eq!(client.headers, [("Impersonate-User".into(), "jane".into())]);
+        assert_eq!(client.token().unwrap(), "one");
+        write("token", "two");
+        assert_eq!(client.token().unwrap(), "two");
+        let exec = "exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: a}";
+        for (cluster, user, reason) in [
+            ("proxy-url: 'http://p'", "", "proxy-url"),
+            ("", exec, "exec"),
+            ("certificate-authority: token", "", "no PEM certificate"),
+        ] {
+            let error = load(cluster, user).err().unwrap();
+            assert!(error.contains(reason), "{error}");
+        }
     }
 }

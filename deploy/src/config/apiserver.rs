@@ -58,6 +58,8 @@ pub struct ApiConfig {
     pub authentication_config: Option<PathBuf>,
     /// A server that knows further tokens, as a kubeconfig. Default: none.
     pub authentication_token_webhook_config_file: Option<PathBuf>,
+    /// The version of its TokenReviews: v1 or v1beta1. Default: v1.
+    pub authentication_token_webhook_version: String,
     /// How long its answers hold. Default: 2m.
     #[serde(with = "text")]
     pub authentication_token_webhook_cache_ttl: Span,
@@ -104,6 +106,8 @@ pub struct ApiConfig {
     pub authorization_mode: Vec<String>,
     /// The server that mode Webhook asks, as a kubeconfig.
     pub authorization_webhook_config_file: Option<PathBuf>,
+    /// The version of its SubjectAccessReviews: v1 or v1beta1. Default: v1.
+    pub authorization_webhook_version: String,
     /// How long it is believed when it allows. Default: 5m.
     #[serde(with = "text")]
     pub authorization_webhook_cache_authorized_ttl: Span,
@@ -181,6 +185,7 @@ impl Default for ApiConfig {
             anonymous_auth: true,
             authentication_config: None,
             authentication_token_webhook_config_file: None,
+            authentication_token_webhook_version: "v1".into(),
             authentication_token_webhook_cache_ttl: Span::from_millis(120_000),
             oidc_issuer_url: None,
             oidc_client_id: None,
@@ -199,6 +204,7 @@ impl Default for ApiConfig {
             requestheader_extra_headers_prefix: vec!["X-Remote-Extra-".into()],
             authorization_mode: vec!["Node".into(), "RBAC".into()],
             authorization_webhook_config_file: None,
+            authorization_webhook_version: "v1".into(),
             authorization_webhook_cache_authorized_ttl: Span::from_millis(300_000),
             authorization_webhook_cache_unauthorized_ttl: Span::from_millis(30_000),
             service_cluster_ip_range: "10.96.0.0/12".into(),

@@ -1,10 +1,17 @@
 //! Which providers are believed, from an AuthenticationConfiguration. Expressions are refused: what
 //! cannot be evaluated must not be ignored.
 
-use api::doc::{Doc, Node};
+use api::config::validated;
 
+use super::file::{Authenticator, File, Mapping};
 use crate::authentication::Anonymous;
-use crate::text::texts;
+use crate::authentication::jwt::ALGORITHMS;
+
+const API_VERSIONS: [&str; 3] = [
+    "apiserver.config.k8s.io/v1",
+    "apiserver.config.k8s.io/v1beta1",
+    "apiserver.config.k8s.io/v1alpha1",
+];
 
 /// A claim and what its values are prefixed with.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -38,96 +45,168 @@ pub struct Config {
     pub required: Vec<(String, String)>,
 }
 
-/// Reads the text of an AuthenticationConfiguration, as [`parse`].
+/// Reads an AuthenticationConfiguration: its providers, and where anonymous requests are allowed, if it says so.
+/// No provider may have one of the `reserved_issuers`, which are those of service account tokens.
 ///
 /// # Errors
 ///
-/// If it is not YAML, incomplete, or has expressions.
-pub fn read(text: &[u8]) -> Result<(Vec<Config>, Option<Anonymous>), String> {
-    let (doc, _) = api::codec::yaml::parse(text).map_err(|error| error.to_string())?;
-    parse(&doc)
+/// If it is malformed or invalid, or has expressions.
+pub fn read(
+    text: &[u8],
+    reserved_issuers: &[String],
+) -> Result<(Vec<Config>, Option<Anonymous>), String> {
+    let file = api::config::decode::<File>(text, "AuthenticationConfiguration", &API_VERSIONS);
+    let file = file.map_err(|error| error.to_string())?;
+    validated(&file.validate(reserved_issuers)).map_err(|error| error.to_string())?;
+    let anonymous = file.anonymous.map(|anonymous| {
+        let paths = Vec::from_iter(anonymous.conditions.into_iter().map(|one| one.path));
+        match (anonymous.enabled, paths.is_empty()) {
+            (true, true) => Anonymous::Everywhere,
+            (true, false) => Anonymous::On(paths),
+            (false, _) => Anonymous::Nowhere,
+        }
+    });
+    Ok((file.jwt.into_iter().map(provider).collect(), anonymous))
 }
 
-/// Reads an AuthenticationConfiguration: its providers, and where nobody in particular may ask, if it
-/// says so.
-///
-/// # Errors
-///
-/// If it is incomplete, or has expressions.
-pub fn parse(configuration: &Doc) -> Result<(Vec<Config>, Option<Anonymous>), String> {
-    let root = configuration.root();
-    let providers = root.get("jwt").into_iter().flat_map(Node::children);
-    let providers: Result<Vec<Config>, String> = providers.map(provider).collect();
-    let anonymous = root
-        .get("anonymous")
-        .filter(|node| !node.is_null())
-        .map(|node| {
-            let paths = node.get("conditions").into_iter().flat_map(Node::children);
-            let paths: Vec<String> = paths.map(|one| one.text(&["path"]).to_string()).collect();
-            match (node.get("enabled").and_then(Node::as_bool), &paths[..]) {
-                (Some(true), []) => Anonymous::Everywhere,
-                (Some(true), _) => Anonymous::On(paths),
-                _ => Anonymous::Nowhere,
-            }
-        });
-    Ok((providers?, anonymous))
-}
-
-fn provider(jwt: Node<'_>) -> Result<Config, String> {
-    let issuer = jwt.text(&["issuer", "url"]);
-    if !issuer.starts_with("https://") {
-        return Err(format!(
-            "jwt.issuer.url: Invalid value: {issuer:?}: URL scheme must be https"
-        ));
-    }
-    let audiences = jwt
-        .path(&["issuer", "audiences"])
-        .map(texts)
-        .unwrap_or_default();
-    if audiences.is_empty() {
-        return Err("jwt.issuer.audiences: Required value: at least one is required".to_string());
-    }
-    if has_expression(jwt) {
-        return Err(format!(
-            "jwt: expressions are not supported (issuer {issuer})"
-        ));
-    }
-    let mapping = |name: &str| {
-        let node = jwt.path(&["claimMappings", name])?;
-        let claim = node.text(&["claim"]).to_string();
-        let prefix = node.text(&["prefix"]).to_string();
-        (!claim.is_empty()).then_some(Claim { claim, prefix })
+fn provider(jwt: Authenticator) -> Config {
+    let claim = |mapping: Mapping| Claim {
+        claim: mapping.claim,
+        prefix: mapping.prefix.unwrap_or_default(),
     };
-    let rules = jwt
-        .get("claimValidationRules")
-        .into_iter()
-        .flat_map(Node::children);
-    let discovery_url = jwt.text(&["issuer", "discoveryURL"]);
-    Ok(Config {
-        issuer: issuer.to_string(),
-        discovery_url: (!discovery_url.is_empty()).then(|| discovery_url.to_string()),
-        ca: jwt.text(&["issuer", "certificateAuthority"]).to_string(),
-        audiences,
-        algorithms: vec!["RS256".to_string()],
-        username: mapping("username")
-            .ok_or("jwt.claimMappings.username: Required value: claim or expression is required")?,
-        groups: mapping("groups"),
-        uid: mapping("uid").map(|mapping| mapping.claim),
+    let (issuer, mappings) = (jwt.issuer, jwt.claim_mappings);
+    let rules = jwt.claim_validation_rules.into_iter();
+    Config {
+        issuer: issuer.url,
+        discovery_url: Some(issuer.discovery_url).filter(|url| !url.is_empty()),
+        ca: issuer.certificate_authority,
+        audiences: issuer.audiences,
+        algorithms: ALGORITHMS.map(String::from).into(),
+        username: claim(mappings.username),
+        groups: Some(claim(mappings.groups)).filter(|groups| !groups.claim.is_empty()),
+        uid: Some(mappings.uid.claim).filter(|claim| !claim.is_empty()),
         required: rules
-            .map(|rule| {
-                let text = |key: &str| rule.text(&[key]).to_string();
-                (text("claim"), text("requiredValue"))
-            })
+            .map(|rule| (rule.claim, rule.required_value))
             .collect(),
-    })
+    }
 }
 
-/// Whether there is an expression, or what consists of nothing else.
-fn has_expression(node: Node<'_>) -> bool {
-    node.children().any(|child| {
-        let is_one = matches!(child.key(), "expression" | "extra" | "userValidationRules");
-        let is_set = child.as_str() != Some("") && !child.is_null();
-        let is_set = is_set && !(child.kind() == api::doc::Kind::List && child.is_empty());
-        is_one && is_set || has_expression(child)
-    })
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const FILE: &str = "apiVersion: apiserver.config.k8s.io/v1
+kind: AuthenticationConfiguration
+anonymous: {enabled: true, conditions: [{path: /livez}]}
+jwt:
+- &one
+  issuer: {url: 'https://i', audiences: [a]}
+  claimMappings: {username: {claim: sub, prefix: 'p:'}, uid: {claim: u}}
+  claimValidationRules: [{claim: hd, requiredValue: x}]
+";
+
+    #[test]
+    fn a_file_allows_every_algorithm() {
+        let (providers, anonymous) = read(FILE.as_bytes(), &[]).unwrap();
+        let want = Config {
+            issuer: "https://i".into(),
+            discovery_url: None,
+            ca: String::new(),
+            audiences: vec!["a".into()],
+            algorithms: ALGORITHMS.map(String::from).into(),
+            username: Claim {
+                claim: "sub".into(),
+                prefix: "p:".into(),
+            },
+            groups: None,
+            uid: Some("u".into()),
+            required: vec![("hd".into(), "x".into())],
+        };
+        assert_eq!(providers, [want]);
+        assert_eq!(anonymous, Some(Anonymous::On(vec!["/livez".into()])));
+    }
+
+    #[test]
+    fn mistakes_are_rejected_with_their_field() {
+        for (from, to, want) in [
+            ("kind: Authen", "kind: Author", "no kind"),
+            (
+                "claimValidationRules",
+                "claimValidation",
+                "unknown field \"jwt[0].claimValidation\"",
+            ),
+            (
+                "[{path: /livez}]",
+                "/livez",
+                "anonymous.conditions: expected a list",
+            ),
+            (
+                "Value: x",
+                "Value: true",
+                "requiredValue: expected a string",
+            ),
+            (
+                "enabled: true",
+                "enabled: false",
+                "enabled should be set to true",
+            ),
+            ("https://i", "", "jwt[0].issuer.url: Required"),
+            ("https://i", "http://i", "URL scheme must be https"),
+            ("https://i", "https://u@i", "username or password"),
+            ("https://i", "https://i?a", "must not contain a query"),
+            ("https://i", "https://i#a", "must not contain a fragment"),
+            ("https://i", "https://cluster", "disallowed issuers"),
+            (
+                "[a]",
+                "[a], discoveryURL: 'https://i/'",
+                "must be different from URL",
+            ),
+            ("[a]", "[]", "jwt[0].issuer.audiences: Required"),
+            ("[a]", "[a, b]", "must be MatchAny for multiple audiences"),
+            (
+                "[a]",
+                "[a, a], audienceMatchPolicy: MatchAny",
+                "audiences[1]: Duplicate",
+            ),
+            (
+                "[a]",
+                "[a], audienceMatchPolicy: All",
+                "must be empty or MatchAny",
+            ),
+            (
+                "[a]",
+                "[a], certificateAuthority: /ca.crt",
+                "certificateAuthority: Invalid",
+            ),
+            (
+                "[a]",
+                "[a], egressSelectorType: cluster",
+                "egressSelectorType: Forbidden",
+            ),
+            ("x}]\n", "x}]\n- *one\n", "jwt[1].issuer.url: Duplicate"),
+            (
+                "x}]",
+                "x}, {claim: hd}]",
+                "claimValidationRules[1].claim: Duplicate",
+            ),
+            (
+                "x}]",
+                "x, message: m}]",
+                "may not be specified when claim is set",
+            ),
+            ("claim: hd, ", "", "claimValidationRules[0]: Required"),
+            ("claim: sub, ", "", "claimMappings.username: Required"),
+            (", prefix: 'p:'", "", "username.prefix: Required"),
+            ("claim: u}", "claim: u, expression: e}", "can't both be set"),
+            (
+                "claim: u}",
+                "expression: e}",
+                "expressions are not supported",
+            ),
+        ] {
+            let text = FILE.replacen(from, to, 1);
+            let error = read(text.as_bytes(), &["https://cluster".into()]).unwrap_err();
+            assert!(error.contains(want), "{want}: {error}");
+        }
+    }
 }

@@ -8,13 +8,13 @@ use super::*;
 use crate::authentication::webhook;
 use crate::authorization::webhook as authorizer;
 use crate::authorization::{Attributes, Authorizer, Decision, Mode};
-use crate::outbound::Identity as Shown;
+use crate::outbound::{Identity as Shown, ReviewVersion};
 use crate::reviews;
 use crate::service_account_tokens::SigningKey;
 
 const RSA: &[u8] = include_bytes!("../../service_account_tokens/testdata/rsa.pem");
 
-/// Answers every request by its path and body.
+/// Answers every request by its path and body. An answer that is a path is a redirect.
 async fn serve(
     seams: &Seams,
     tasks: &Tasks,
@@ -33,9 +33,12 @@ async fn serve(
                     let body = request.into_body().collect().await?.to_bytes();
                     let body = api::codec::json::parse(body.to_vec()).unwrap_or_default();
                     let text = answer(&path, &body);
-                    Ok::<_, hyper::Error>(http::Response::new(http_body_util::Full::new(
-                        bytes::Bytes::from(text),
-                    )))
+                    let mut response = http::Response::builder();
+                    if text.starts_with('/') {
+                        response = response.status(302).header("location", &text);
+                    }
+                    let body = http_body_util::Full::new(bytes::Bytes::from(text));
+                    Ok::<_, hyper::Error>(response.body(body).unwrap())
                 }
             });
             let builder = hyper::server::conn::http1::Builder::new();
@@ -182,6 +185,7 @@ async fn webhooks_are_asked() {
     let tokens = webhook::webhook(
         client(&seams),
         &format!("{url}/authn"),
+        ReviewVersion::V1,
         &ours,
         webhook::TTL,
         &seams,
@@ -197,6 +201,7 @@ async fn webhooks_are_asked() {
 
     let config = authorizer::Config {
         url: format!("{url}/authz"),
+        version: ReviewVersion::V1,
         authorized_ttl: Duration::from_secs(60),
         unauthorized_ttl: Duration::from_secs(60),
     };
@@ -248,33 +253,85 @@ async fn webhooks_are_asked() {
     both.require(&unknown).await.unwrap();
 }
 
+#[tokio::test]
+async fn webhooks_get_v1beta1_reviews_on_request() {
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let echo = |_: &str, body: &Doc| {
+        let body = body.to_string();
+        format!(r#"{{"status":{{"reason":{body:?},"error":{body:?}}}}}"#)
+    };
+    let url = serve(&seams, &tasks, echo).await;
+    let (version, ttl) = (ReviewVersion::V1Beta1, webhook::TTL);
+    let tokens = webhook::webhook(client(&seams), &url, version, &[], ttl, &seams);
+    let sent = tokens.check("t", &[]).await.unwrap_err();
+    assert!(
+        sent.contains(r#""authentication.k8s.io/v1beta1""#),
+        "{sent}"
+    );
+    let config = authorizer::Config {
+        url,
+        version,
+        authorized_ttl: ttl,
+        unauthorized_ttl: ttl,
+    };
+    let user = User::new("x", &["g"]);
+    let webhook = authorizer::Webhook::new(client(&seams), config, &seams);
+    let decision = webhook
+        .authorize(&Attributes::resource(&user, "get", "", "pods"))
+        .await;
+    let Decision::NoOpinion(sent) = decision else {
+        panic!("{decision:?}");
+    };
+    assert!(sent.contains(r#""authorization.k8s.io/v1beta1""#), "{sent}");
+    assert!(sent.contains(r#""group":["g"]"#), "{sent}");
+    tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn redirects_are_followed_up_to_a_limit() {
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let url = serve(&seams, &tasks, |path, _| match path {
+        "/old" => "/new".into(),
+        "/loop" => "/loop".into(),
+        _ => r#"{"keys":[]}"#.into(),
+    })
+    .await;
+    let keys = client(&seams).get(&format!("{url}/old")).await;
+    assert_eq!(keys.unwrap().to_string(), r#"{"keys":[]}"#);
+    let error = client(&seams)
+        .get(&format!("{url}/loop"))
+        .await
+        .unwrap_err();
+    assert!(error.ends_with("stopped after 10 redirects"), "{error}");
+    tasks.shutdown().await;
+}
+
 #[test]
-fn configurations_are_read() {
-    let doc = Doc::literal(
-        r#"{"jwt":[{"issuer":{"url":"https://i","audiences":["a"],"certificateAuthority":"pem"},"claimMappings":{"username":{"claim":"sub","prefix":"p:"},"uid":{"claim":"u"}},"claimValidationRules":[{"claim":"hd","requiredValue":"x"}]}],"anonymous":{"enabled":true,"conditions":[{"path":"/livez"}]}}"#,
-    );
-    let (providers, anonymous) = parse(&doc).unwrap();
-    assert_eq!(providers[0].username.prefix, "p:");
-    assert_eq!(
-        (providers[0].uid.as_deref(), &providers[0].groups),
-        (Some("u"), &None)
-    );
-    assert_eq!(
-        anonymous,
-        Some(super::super::Anonymous::On(vec!["/livez".to_string()]))
-    );
-    for (from, to, want) in [
-        ("https://i", "http://i", "URL scheme must be https"),
-        (r#"["a"]"#, "[]", "audiences: Required"),
-        (
-            r#""claim":"u""#,
-            r#""expression":"claims.u""#,
-            "expressions are not supported",
-        ),
-        (r#""claim":"sub","#, "", "username: Required"),
-    ] {
-        let doc = Doc::literal(&doc.to_string().replacen(from, to, 1));
-        let error = parse(&doc).unwrap_err();
-        assert!(error.contains(want), "{error}");
-    }
+fn es512_tokens_are_verified() {
+    use base64::Engine as _;
+    use p521::ecdsa::signature::Signer as _;
+
+    let mut secret = [7; 66];
+    secret[0] = 0;
+    let key = p521::ecdsa::SigningKey::from_slice(&secret).unwrap();
+    let point = key.verifying_key().to_sec1_point(false);
+    let [x, y] = [1..67, 67..133].map(|part| {
+        base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(&point.as_bytes()[part])
+    });
+    let jwks = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-521","x":"{x}","y":"{y}"}}]}}"#);
+    let keys = KeySet::from_jwks(&Doc::literal(&jwks));
+    let is_valid = |algorithm: &str, suffix: &[u8]| {
+        let header = Doc::literal(&format!(r#"{{"alg":"{algorithm}"}}"#));
+        let text = crate::authentication::jwt::compact(&header, &Doc::new(), |message| {
+            let signature: p521::ecdsa::Signature = key.sign(&[message, suffix].concat());
+            Some(signature.to_bytes().to_vec())
+        });
+        Token::parse(&text.unwrap())
+            .unwrap()
+            .is_signed_by(&keys.all()[0])
+    };
+    assert!(is_valid("ES512", b""));
+    assert!(!is_valid("ES512", b"x") && !is_valid("ES384", b""));
 }
