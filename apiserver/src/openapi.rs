@@ -3,8 +3,11 @@
 //! Version 3 has a document for each version of each group and an index of them, version 2 has one
 //! for everything. All are derived from the catalog and the schema table when they are first asked
 //! for. The largest has some megabytes, so that what was built can be dropped ([`OpenApi::trim`]);
-//! hashes stay, since clients keep documents by them.
+//! hashes stay, since clients keep documents by them. The hash of a document with custom resources
+//! is that of its inputs, so that the index builds none of them and is equal on all servers.
 
+mod aggregated;
+mod custom;
 mod descriptions;
 mod enums;
 mod gnostic;
@@ -17,17 +20,19 @@ mod v3;
 mod writer;
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
+pub use aggregated::Aggregated;
 use bytes::Bytes;
-pub use schema::Custom;
+pub use custom::Custom;
 use seams::lock;
 
+use self::aggregated::Merged;
 use self::descriptions::Descriptions;
 use self::routes::Path;
-use self::schema::Definitions;
+use self::schema::{Definitions, Dialect};
 use self::writer::Writer;
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Served};
 use crate::document::{Ask, Cache, Document, hash};
 use crate::negotiate::clauses;
 
@@ -41,15 +46,19 @@ const PROTOBUF_AT: &str = "application/com.github.proto-openapi.spec.v2@v1.0+pro
 /// The OpenAPI documents of a catalog. When the catalog changes, make another.
 pub struct OpenApi {
     catalog: Arc<Catalog>,
+    /// Sorted by group and plural.
     custom: Vec<Custom>,
+    /// The hashes of the documents of version 3, by key.
+    hashes: OnceLock<BTreeMap<String, String>>,
     kept: Mutex<BTreeMap<String, Kept>>,
 }
 
-/// What is left of a document that was built.
+/// A document that was built.
 struct Kept {
     hash: String,
-    /// None once it was dropped.
-    body: Option<Bytes>,
+    body: Bytes,
+    /// The hashes of the aggregated documents that are merged into it.
+    merged: String,
 }
 
 /// What a document of version 3 is about.
@@ -63,10 +72,12 @@ struct Subject<'c> {
 
 impl OpenApi {
     /// The documents of a catalog, with the definitions of the custom kinds in it.
-    pub fn new(catalog: Arc<Catalog>, custom: Vec<Custom>) -> Self {
+    pub fn new(catalog: Arc<Catalog>, mut custom: Vec<Custom>) -> Self {
+        custom.sort_by(|a, b| (&a.group, &a.plural).cmp(&(&b.group, &b.plural)));
         Self {
             catalog,
             custom,
+            hashes: OnceLock::new(),
             kept: Mutex::default(),
         }
     }
@@ -74,12 +85,17 @@ impl OpenApi {
     /// The answer to a request; none if there is no such document. It may take as long as building
     /// the documents does: some tenths of a second.
     pub fn respond(&self, ask: &Ask<'_>) -> Option<Document> {
+        self.respond_with(ask, &[])
+    }
+
+    /// The same with aggregated APIs. Their own documents of version 3 are the caller's to serve.
+    pub fn respond_with(&self, ask: &Ask<'_>, aggregated: &[Aggregated]) -> Option<Document> {
         if ask.plain_path() == VERSION_2 {
-            return Some(self.version_2(ask));
+            return Some(self.version_2(ask, aggregated));
         }
         let rest = ask.plain_path().strip_prefix(INDEX)?;
         match rest.strip_prefix('/') {
-            None if rest.is_empty() => Some(self.index(ask)),
+            None if rest.is_empty() => Some(self.index(ask, aggregated)),
             None => None,
             Some(key) => self.version_3(key, ask),
         }
@@ -87,39 +103,61 @@ impl OpenApi {
 
     /// Drops what was built.
     pub fn trim(&self) {
-        for kept in self.lock().values_mut() {
-            kept.body = None;
-        }
+        self.lock().clear();
     }
 
     /// How many bytes are kept.
     #[cfg(test)]
     fn kept_bytes(&self) -> usize {
-        let kept = self.lock();
-        let sizes = kept.values().filter_map(|kept| kept.body.as_ref());
-        sizes.map(Bytes::len).sum()
+        self.lock().values().map(|kept| kept.body.len()).sum()
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Kept>> {
         lock(&self.kept)
     }
 
-    fn index(&self, ask: &Ask<'_>) -> Document {
-        let mut kept = self.lock();
-        let mut descriptions = None;
+    fn custom(&self, group: &str, served: &Served) -> Option<&Custom> {
+        let order = |one: &Custom| (&*one.group, &*one.plural).cmp(&(group, &*served.name));
+        self.custom.binary_search_by(order).ok().map(|at| &self.custom[at])
+    }
+
+    fn hashes(&self) -> &BTreeMap<String, String> {
+        self.hashes.get_or_init(|| {
+            let mut descriptions = None;
+            let subjects = self.subjects();
+            let hashed = subjects.iter().map(|one| (one.key.clone(), self.hash(one, &mut descriptions)));
+            hashed.collect()
+        })
+    }
+
+    fn hash(&self, subject: &Subject<'_>, descriptions: &mut Option<Descriptions>) -> String {
+        /// The hashes of built-in documents by those of their inputs; they outlast catalogs.
+        static BUILT_IN: Mutex<BTreeMap<String, String>> = Mutex::new(BTreeMap::new());
+        let group = self.catalog.group(subject.group);
+        let version = group.and_then(|group| group.version(subject.version));
+        let resources = version.map_or(&[][..], |version| &version.resources);
+        let custom = resources.iter().filter_map(|one| self.custom(subject.group, one));
+        let custom: Vec<_> = custom.map(|one| (&one.uid, one.generation)).collect();
+        let inputs = (env!("CARGO_PKG_VERSION"), &subject.key, resources, &custom);
+        let inputs = hash(format!("{inputs:?}").as_bytes());
+        if !custom.is_empty() {
+            return inputs;
+        }
+        let mut known = lock(&BUILT_IN);
+        let known = known.entry(inputs).or_insert_with(|| {
+            hash(&self.build(subject, descriptions.get_or_insert_with(Descriptions::load)))
+        });
+        known.clone()
+    }
+
+    fn index(&self, ask: &Ask<'_>, aggregated: &[Aggregated]) -> Document {
+        let aggregated = aggregated.iter().filter(|one| !one.hash.is_empty());
+        let mut hashes: BTreeMap<&String, &String> = self.hashes().iter().collect();
+        hashes.extend(aggregated.map(|one| (&one.key, &one.hash)));
         let body = Writer::document(|out| {
             out.object("paths", |out| {
-                for subject in self.subjects() {
-                    let known = kept.entry(subject.key.clone()).or_insert_with(|| {
-                        let descriptions = descriptions.get_or_insert_with(Descriptions::load);
-                        Kept {
-                            hash: hash(&self.build(&subject, descriptions)),
-                            body: None,
-                        }
-                    });
-                    out.object(&subject.key, |out| {
-                        out.text("serverRelativeURL", &url(&subject.key, &known.hash));
-                    });
+                for (key, hash) in hashes {
+                    out.object(key, |out| out.text("serverRelativeURL", &url(key, hash)));
                 }
             });
         });
@@ -145,27 +183,20 @@ impl OpenApi {
             });
         }
         let mut kept = self.lock();
-        let (hash, body) = match kept.get(key) {
-            Some(Kept {
+        let kept = kept.entry(key.to_string()).or_insert_with(|| {
+            let mut descriptions = None;
+            let hash = self.hash(subject, &mut descriptions);
+            let body = self.build(subject, &descriptions.unwrap_or_else(Descriptions::load));
+            Kept {
                 hash,
-                body: Some(body),
-            }) => (hash.clone(), body.clone()),
-            _ => {
-                let body = Bytes::from(self.build(subject, &Descriptions::load()));
-                let hash = hash(&body);
-                let fresh = Kept {
-                    hash: hash.clone(),
-                    body: Some(body.clone()),
-                };
-                kept.insert(key.to_string(), fresh);
-                (hash, body)
+                body: body.into(),
+                merged: String::new(),
             }
-        };
-        drop(kept);
-        Some(versioned(key, &hash, body, ask))
+        });
+        Some(versioned(key, &kept.hash, kept.body.clone(), ask))
     }
 
-    fn version_2(&self, ask: &Ask<'_>) -> Document {
+    fn version_2(&self, ask: &Ask<'_>, aggregated: &[Aggregated]) -> Document {
         let accept = if ask.accept.is_empty() {
             "*/*"
         } else {
@@ -186,15 +217,14 @@ impl OpenApi {
             Some(JSON) => JSON,
             Some(_) => PROTOBUF,
         };
+        let documents = aggregated.iter().filter_map(|one| Some((&one.key, hash(one.v2.as_ref()?))));
+        let merged = format!("{:?}", Vec::from_iter(documents));
         let mut kept = self.lock();
         // The tag is that of the JSON, whatever the encoding.
         let (hash, body) = match kept.get(media_type) {
-            Some(Kept {
-                hash,
-                body: Some(body),
-            }) => (hash.clone(), body.clone()),
+            Some(kept) if kept.merged == merged => (kept.hash.clone(), kept.body.clone()),
             _ => {
-                let json = self.build_2();
+                let json = self.build_2(&Merged::of(aggregated));
                 let hash = hash(&json);
                 let encoded = match media_type {
                     JSON => Ok(json),
@@ -205,7 +235,8 @@ impl OpenApi {
                 };
                 let fresh = Kept {
                     hash: hash.clone(),
-                    body: Some(body.clone()),
+                    body: body.clone(),
+                    merged,
                 };
                 kept.insert(media_type.to_string(), fresh);
                 (hash, body)
@@ -220,14 +251,14 @@ impl OpenApi {
         document.unless_known(ask)
     }
 
-    fn build_2(&self) -> Vec<u8> {
-        let mut definitions = Definitions::new(&self.custom);
+    fn build_2(&self, merged: &Merged) -> Vec<u8> {
+        let mut definitions = Definitions::default();
         let mut paths = Vec::new();
         for subject in self.subjects() {
-            paths.extend(self.paths(&subject, &mut definitions));
+            paths.extend(self.paths(&subject, Dialect::V2, &mut definitions));
         }
         paths.sort_by(|a, b| a.path.cmp(&b.path));
-        v2::document(&paths, &definitions, &Descriptions::load())
+        v2::document(&paths, &definitions, &Descriptions::load(), merged)
     }
 
     /// What there are documents of, sorted by key.
@@ -252,7 +283,11 @@ impl OpenApi {
             let root = match &*group.name {
                 "" => "api".to_string(),
                 name => {
-                    all.push(subject(format!("apis/{name}"), name, ""));
+                    // As upstream, a group of custom resources has no document of its own.
+                    let mut resources = group.versions.iter().flat_map(|one| &one.resources);
+                    if resources.any(|served| self.custom(name, served).is_none()) {
+                        all.push(subject(format!("apis/{name}"), name, ""));
+                    }
                     format!("apis/{name}")
                 }
             };
@@ -266,17 +301,25 @@ impl OpenApi {
     }
 
     fn build(&self, subject: &Subject<'_>, descriptions: &Descriptions) -> Vec<u8> {
-        let mut definitions = Definitions::new(&self.custom);
-        let paths = self.paths(subject, &mut definitions);
+        let mut definitions = Definitions::default();
+        let paths = self.paths(subject, Dialect::V3, &mut definitions);
         v3::document(subject, &paths, &definitions, descriptions)
     }
 
-    fn paths<'c>(&'c self, subject: &Subject<'_>, definitions: &mut Definitions<'c>) -> Vec<Path> {
+    fn paths(&self, subject: &Subject<'_>, dialect: Dialect, definitions: &mut Definitions) -> Vec<Path> {
         let Some(group) = self.catalog.group(subject.group) else {
             return Vec::new();
         };
         match (group.version(subject.version), subject.group) {
-            (Some(version), _) => routes::paths(group, version, definitions),
+            (Some(version), _) => {
+                for served in &version.resources {
+                    if let Some(custom) = self.custom(&group.name, served) {
+                        custom.define((&version.name, served), dialect, definitions);
+                    }
+                }
+                let is_custom = |served: &Served| self.custom(&group.name, served).is_some();
+                routes::paths(group, version, is_custom, definitions)
+            }
             (None, "") => other::path(&subject.key, definitions).into_iter().collect(),
             (None, name) => vec![other::group(name, definitions)],
         }

@@ -11,6 +11,12 @@ use api::doc::Node;
 enum As {
     Text,
     Yes,
+    Int,
+    Double,
+    /// Any value as YAML.
+    Value,
+    /// `additionalProperties`: a schema or a boolean.
+    SchemaOrBool,
     /// A text in a message of its own, repeated there (`TypeItem`).
     TextList,
     /// Each text of a list.
@@ -180,18 +186,33 @@ static SCHEMA: Message = structure(
         ("format", 2, As::Text),
         ("title", 3, As::Text),
         ("description", 4, As::Text),
+        ("multipleOf", 6, As::Double),
+        ("maximum", 7, As::Double),
+        ("exclusiveMaximum", 8, As::Yes),
+        ("minimum", 9, As::Double),
+        ("exclusiveMinimum", 10, As::Yes),
+        ("maxLength", 11, As::Int),
+        ("minLength", 12, As::Int),
         ("pattern", 13, As::Text),
+        ("maxItems", 14, As::Int),
+        ("minItems", 15, As::Int),
         ("uniqueItems", 16, As::Yes),
+        ("maxProperties", 17, As::Int),
+        ("minProperties", 18, As::Int),
         ("required", 19, As::Texts),
         ("enum", 20, As::Values),
-        ("additionalProperties", 21, As::Choice(1, &SCHEMA)),
+        ("additionalProperties", 21, As::SchemaOrBool),
         ("type", 22, As::TextList),
         ("items", 23, As::Choice(1, &SCHEMA)),
         ("allOf", 24, As::Messages(&SCHEMA)),
         ("properties", 25, As::Message(&SCHEMAS)),
+        ("externalDocs", 29, As::Message(&EXTERNAL_DOCS)),
+        ("example", 30, As::Value),
     ],
     31,
 );
+
+static EXTERNAL_DOCS: Message = structure(&[("description", 1, As::Text), ("url", 2, As::Text)], 3);
 
 /// The message of a document.
 ///
@@ -284,6 +305,19 @@ impl Out {
                     self.varint(1);
                 }
             }
+            As::Int => {
+                self.varint(u64::from(tag) << 3);
+                self.varint(node.as_i64().unwrap_or_default().cast_unsigned());
+            }
+            As::Double => {
+                self.varint(u64::from(tag) << 3 | 1);
+                self.bytes.extend(node.as_f64().unwrap_or_default().to_le_bytes());
+            }
+            As::Value => self.within(tag, |out| out.yaml(node)),
+            As::SchemaOrBool => self.within(tag, |out| match node.as_bool() {
+                Some(allowed) => out.bytes.extend([2 << 3, u8::from(allowed)]),
+                None => out.within(1, |out| out.message(node, &SCHEMA)),
+            }),
             As::TextList => self.within(tag, |out| match node.as_str() {
                 Some(text) => out.text(1, text),
                 None => texts().for_each(|text| out.text(1, text)),

@@ -4,7 +4,7 @@ use super::routes::{self, Path, Payload, Produces};
 use super::schema::Definitions;
 
 /// The path that tells about a group.
-pub(super) fn group(group: &str, definitions: &mut Definitions<'_>) -> Path {
+pub(super) fn group(group: &str, definitions: &mut Definitions) -> Path {
     let id = format!("get{}APIGroup", routes::word(group, true));
     let payload = object(definitions, "APIGroup");
     routes::document(
@@ -16,7 +16,7 @@ pub(super) fn group(group: &str, definitions: &mut Definitions<'_>) -> Path {
 }
 
 /// Paths that belong to no group.
-pub(super) fn path(key: &str, definitions: &mut Definitions<'_>) -> Option<Path> {
+pub(super) fn path(key: &str, definitions: &mut Definitions) -> Option<Path> {
     let versions = "get available API versions";
     let path = format!("/{key}/");
     let made = match key {
@@ -54,7 +54,7 @@ pub(super) fn path(key: &str, definitions: &mut Definitions<'_>) -> Option<Path>
     Some(made)
 }
 
-fn object(definitions: &mut Definitions<'_>, kind: &str) -> Payload {
+fn object(definitions: &mut Definitions, kind: &str) -> Payload {
     let known = definitions.kind("", "v1", kind);
     known.map_or(Payload::Text, Payload::Object)
 }

@@ -55,6 +55,8 @@ pub(crate) enum Produces {
     Objects,
     /// Objects, or events.
     Events,
+    /// Custom resources.
+    Custom,
     /// Text, or errors.
     Log,
     /// Whatever the other side says.
@@ -80,6 +82,7 @@ impl Produces {
                 "application/json;stream=watch",
                 "application/vnd.kubernetes.protobuf;stream=watch",
             ],
+            Self::Custom => &["application/json", "application/yaml"],
             Self::Log => &[
                 "text/plain",
                 "application/json",
@@ -93,13 +96,20 @@ impl Produces {
     }
 }
 
-/// The media types of a patch.
-pub(crate) const PATCHES: [&str; 4] = [
-    "application/json-patch+json",
-    "application/merge-patch+json",
-    "application/strategic-merge-patch+json",
-    "application/apply-patch+yaml",
-];
+impl Operation {
+    /// The media types of a patch. kubectl sends a strategic merge patch wherever one is listed.
+    pub(crate) fn patch_types(&self) -> Vec<&'static str> {
+        let strategic = "application/strategic-merge-patch+json";
+        let mut all = vec![
+            "application/json-patch+json",
+            "application/merge-patch+json",
+            strategic,
+            "application/apply-patch+yaml",
+        ];
+        all.retain(|one| self.produces != Produces::Custom || *one != strategic);
+        all
+    }
+}
 
 /// A document that has no parameters, such as those of discovery.
 pub(crate) fn document(

@@ -3,7 +3,6 @@
 mod pen;
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use api::schema::{self, SchemaOr, Shape, Type};
 
@@ -11,7 +10,6 @@ use self::pen::Pen;
 pub(crate) use self::pen::group_version_kind;
 use super::descriptions::Descriptions;
 use super::writer::Writer;
-use crate::catalog::Text;
 
 /// A version of OpenAPI. They differ in small things.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -37,31 +35,12 @@ impl Dialect {
     }
 }
 
-/// The definition of a custom kind: JSON, since nothing else knows it.
-#[derive(Debug, Clone)]
-pub struct Custom {
-    /// Group of the kind.
-    pub group: Text,
-    /// Version of the kind.
-    pub version: Text,
-    /// The kind.
-    pub kind: Text,
-    /// Name of the definition, such as `com.example.stable.v1.CronTab`.
-    pub definition: String,
-    /// The schema in OpenAPI 2.0.
-    pub v2: Arc<str>,
-    /// The schema in OpenAPI 3.0.
-    pub v3: Arc<str>,
-    /// Built-in types that both refer to.
-    pub refers: Vec<&'static Type>,
-}
-
 /// What a definition is made from.
-#[derive(Clone, Copy)]
-enum Source<'c> {
-    Table(&'c Type),
+enum Source {
+    Table(&'static Type),
     Special(&'static Special),
-    Custom(&'c Custom),
+    /// JSON, in the dialect of the document.
+    Custom(String),
 }
 
 /// A type that has a codec of its own.
@@ -158,33 +137,30 @@ fn target(shape: &Shape) -> Option<Target<'_>> {
 
 /// The definitions of a document: what its operations name, and all that these refer to.
 #[derive(Default)]
-pub(crate) struct Definitions<'c> {
-    all: BTreeMap<String, Source<'c>>,
-    custom: &'c [Custom],
+pub(crate) struct Definitions {
+    all: BTreeMap<String, Source>,
 }
 
-impl<'c> Definitions<'c> {
-    pub(crate) fn new(custom: &'c [Custom]) -> Self {
-        Self {
-            all: BTreeMap::new(),
-            custom,
-        }
+impl Definitions {
+    /// Adds a custom kind and returns its definition's name. Built-in definitions keep their names.
+    pub(crate) fn add_custom(&mut self, of: (&str, &str, &str), json: Vec<u8>) -> String {
+        let name = custom_name(of);
+        let source = Source::Custom(String::from_utf8(json).unwrap_or_default());
+        self.all.entry(name.clone()).or_insert(source);
+        name
     }
 
-    /// Adds a kind; its definition's name, or none if the kind is not known.
+    /// The names of all definitions.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.all.keys().map(String::as_str)
+    }
+
+    /// Adds a built-in kind, or finds a custom one; its definition's name, or none if the kind is not known.
     pub(crate) fn kind(&mut self, group: &str, version: &str, kind: &str) -> Option<String> {
-        let same = |known: &&Custom| {
-            (&*known.group, &*known.version, &*known.kind) == (group, version, kind)
+        let Some(found) = schema::kind(group, version, kind) else {
+            let name = custom_name((group, version, kind));
+            return self.all.contains_key(&name).then_some(name);
         };
-        if let Some(found) = self.custom.iter().find(same) {
-            self.all
-                .insert(found.definition.clone(), Source::Custom(found));
-            for refers in &found.refers {
-                self.add(refers);
-            }
-            return Some(found.definition.clone());
-        }
-        let found = schema::kind(group, version, kind)?;
         self.add(found);
         Some(found.definition())
     }
@@ -204,11 +180,11 @@ impl<'c> Definitions<'c> {
         name.to_string()
     }
 
-    fn add(&mut self, first: &'c Type) {
+    fn add(&mut self, first: &'static Type) {
         let mut todo = vec![first];
         while let Some(known) = todo.pop() {
             let name = known.definition();
-            if self.all.contains_key(&name) {
+            if matches!(self.all.get(&name), Some(Source::Table(_))) {
                 continue;
             }
             self.all.insert(name, Source::Table(known));
@@ -251,16 +227,16 @@ impl<'c> Definitions<'c> {
                     out.text_if_any("description", record.own());
                     out.members(members);
                 }),
-                Source::Custom(known) => {
-                    let json = match dialect {
-                        Dialect::V2 => &known.v2,
-                        Dialect::V3 => &known.v3,
-                    };
-                    out.raw(name, json);
-                }
+                Source::Custom(json) => out.raw(name, json),
             }
         }
     }
+}
+
+/// Such as `com.example.stable.v1.CronTab`.
+fn custom_name((group, version, kind): (&str, &str, &str)) -> String {
+    let parts: Vec<&str> = group.rsplit('.').chain([version, kind]).collect();
+    parts.join(".")
 }
 
 fn innermost(shape: &Shape) -> &Shape {

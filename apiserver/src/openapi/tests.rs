@@ -217,45 +217,6 @@ fn the_index_names_every_document() {
     }
 }
 
-#[test]
-fn custom_kinds_are_described_in_their_own_words() {
-    use crate::catalog::Row;
-    let mut row = Row::from(api::resources::resource("apps", "v1", "deployments").unwrap());
-    row.group = "stable.example.com".into();
-    (row.resource.name, row.resource.singular) = ("crontabs".into(), "crontab".into());
-    (row.resource.kind, row.resource.list_kind) = ("CronTab".into(), "CronTabList".into());
-    row.resource.subresources.clear();
-    let custom = |kind: &str| Custom {
-        group: "stable.example.com".into(),
-        version: "v1".into(),
-        kind: kind.to_string().into(),
-        definition: format!("com.example.stable.v1.{kind}"),
-        v2: r#"{"type":"object"}"#.into(),
-        v3: r#"{"type":"object","description":"ours"}"#.into(),
-        refers: vec![api::schema::type_named("meta/v1.ObjectMeta").unwrap()],
-    };
-    let catalog = Arc::new(Catalog::new([row]));
-    let open = OpenApi::new(catalog, vec![custom("CronTab"), custom("CronTabList")]);
-    let document = value(
-        &open
-            .respond(&ask("/openapi/v3/apis/stable.example.com/v1"))
-            .unwrap(),
-    );
-    let path = "/apis/stable.example.com/v1/namespaces/{namespace}/crontabs/{name}";
-    let patch = &document["paths"][path]["patch"];
-    assert_eq!(
-        patch["operationId"],
-        "patchStableExampleComV1NamespacedCronTab"
-    );
-    assert_eq!(patch["tags"][0], "stableExampleCom_v1");
-    let schemas = &document["components"]["schemas"];
-    assert_eq!(
-        schemas["com.example.stable.v1.CronTab"]["description"],
-        "ours"
-    );
-    assert!(schemas["io.k8s.apimachinery.pkg.apis.meta.v1.ObjectMeta"].is_object());
-}
-
 /// Makes two documents comparable: without descriptions, without what is off by default (CBOR), and
 /// without enumerations, which upstream publishes while running and not in its repository.
 fn comparable(node: &mut Value) {

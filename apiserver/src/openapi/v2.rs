@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 
+use super::aggregated::Merged;
 use super::descriptions::Descriptions;
 use super::parameters::Parameter;
-use super::routes::{Body, Operation, PATCHES, Path, Payload, Produces};
+use super::routes::{Body, Operation, Path, Payload, Produces};
 use super::schema::{Definitions, Dialect, Scope, group_version_kind};
 use super::writer::Writer;
 
@@ -51,8 +52,9 @@ const REGISTERED: &[(&str, &[&str])] = &[
 /// The document of all paths, which are sorted.
 pub(super) fn document(
     paths: &[Path],
-    definitions: &Definitions<'_>,
+    definitions: &Definitions,
     descriptions: &Descriptions,
+    merged: &Merged,
 ) -> Vec<u8> {
     let versions = REGISTERED
         .iter()
@@ -64,17 +66,20 @@ pub(super) fn document(
     Writer::document(|out| {
         out.object("definitions", |out| {
             definitions.write(Dialect::V2, (&scope, descriptions), out);
+            merged.write("definitions", definitions.names(), out);
         });
         out.object("info", super::info);
         out.object("parameters", |out| {
-            for (name, json) in shared {
-                out.raw(&name, &json);
+            for (name, json) in &shared {
+                out.raw(name, json);
             }
+            merged.write("parameters", shared.keys().map(String::as_str), out);
         });
         out.object("paths", |out| {
             for path in paths {
                 out.object(&path.path, |out| write_path(path, out));
             }
+            merged.write("paths", paths.iter().map(|path| &*path.path), out);
         });
         out.list("security", |out| {
             out.item(|out| out.texts("BearerToken", []));
@@ -94,7 +99,8 @@ fn write_path(path: &Path, out: &mut Writer) {
 fn write_operation(operation: &Operation, out: &mut Writer) {
     let produces = operation.produces.media_types();
     let consumes: &[&str] = match (operation.action, operation.produces) {
-        ("patch", _) => &PATCHES,
+        ("patch", _) => &operation.patch_types(),
+        (_, Produces::Custom) => produces,
         ("", Produces::Objects) => produces,
         ("", _) if operation.tag == "version" => produces,
         ("", _) => &[],

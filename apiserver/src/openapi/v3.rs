@@ -3,7 +3,7 @@
 use super::Subject;
 use super::descriptions::Descriptions;
 use super::parameters::Parameter;
-use super::routes::{Operation, PATCHES, Path, Payload};
+use super::routes::{Operation, Path, Payload, Produces};
 use super::schema::{Definitions, Dialect, Scope, group_version_kind};
 use super::writer::Writer;
 
@@ -11,7 +11,7 @@ use super::writer::Writer;
 pub(super) fn document(
     subject: &Subject<'_>,
     paths: &[Path],
-    definitions: &Definitions<'_>,
+    definitions: &Definitions,
     descriptions: &Descriptions,
 ) -> Vec<u8> {
     let mut versions = vec![("", "v1"), (subject.group, subject.version)];
@@ -48,13 +48,14 @@ fn write_operation(operation: &Operation, out: &mut Writer) {
     out.text("operationId", &operation.id);
     parameters(&operation.parameters, out);
     if let Some(body) = &operation.body {
-        let media_types: &[&str] = match operation.action {
-            "patch" => &PATCHES,
-            _ => &["*/*"],
+        let media_types = match (operation.action, operation.produces) {
+            ("patch", _) => operation.patch_types(),
+            (_, Produces::Custom) => Produces::Custom.media_types().to_vec(),
+            _ => vec!["*/*"],
         };
         out.object("requestBody", |out| {
             let payload = Payload::Object(body.definition.clone());
-            content(media_types, &payload, out);
+            content(&media_types, &payload, out);
             if body.required {
                 out.yes("required");
             }

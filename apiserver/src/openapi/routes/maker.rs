@@ -5,16 +5,21 @@ use crate::catalog::{Group, Served, Sub, Text, Version, group_version, returns_d
 use crate::openapi::parameters::{Parameter, options, options_of};
 use crate::openapi::schema::{Definitions, PATCH};
 
-/// The paths of a version, sorted.
+/// The paths of a version, sorted. Custom kinds must be among the definitions already.
 pub(crate) fn paths(
     group: &Group,
     version: &Version,
-    definitions: &mut Definitions<'_>,
+    is_custom: impl Fn(&Served) -> bool,
+    definitions: &mut Definitions,
 ) -> Vec<Path> {
     let names = (&*group.name, &*version.name);
     let mut maker = Maker::new(names, definitions);
-    let mut all = vec![maker.resource_list()];
+    let mut all = Vec::new();
+    if version.resources.is_empty() || !version.resources.iter().all(&is_custom) {
+        all.push(maker.resource_list());
+    }
     for served in &version.resources {
+        maker.is_custom = is_custom(served);
         all.extend(maker.resource(served));
         for sub in &served.subresources {
             all.extend(maker.subresource(served, sub));
@@ -24,14 +29,16 @@ pub(crate) fn paths(
     all
 }
 
-struct Maker<'m, 'c> {
+struct Maker<'m> {
     group: &'m str,
     version: &'m str,
     root: String,
     tag: String,
     /// What stands between the verb and the kind in an operation's id.
     infix: String,
-    definitions: &'m mut Definitions<'c>,
+    /// The current resource is custom: it has no protobuf, and its old watch paths are not published.
+    is_custom: bool,
+    definitions: &'m mut Definitions,
 }
 
 /// An operation of a resource before it is spelled out.
@@ -47,8 +54,8 @@ struct Sketch<'s> {
     of: (&'s str, &'s str, &'s str),
 }
 
-impl<'m, 'c> Maker<'m, 'c> {
-    fn new((group, version): (&'m str, &'m str), definitions: &'m mut Definitions<'c>) -> Self {
+impl<'m> Maker<'m> {
+    fn new((group, version): (&'m str, &'m str), definitions: &'m mut Definitions) -> Self {
         let prefix = if group.is_empty() { "/api" } else { "/apis" };
         Self {
             group,
@@ -56,6 +63,7 @@ impl<'m, 'c> Maker<'m, 'c> {
             root: format!("{prefix}/{}", group_version(group, version)),
             tag: format!("{}_{version}", word(group, false)),
             infix: format!("{}{}", word(group, true), title(version)),
+            is_custom: false,
             definitions,
         }
     }
@@ -126,7 +134,7 @@ impl<'m, 'c> Maker<'m, 'c> {
                 tag: self.tag.clone(),
                 parameters,
                 body: sketch.body,
-                produces,
+                produces: if self.is_custom { Produces::Custom } else { produces },
                 responses,
                 payload: sketch.payload,
                 of: Some((group.to_string(), version.to_string(), kind.to_string())),
@@ -169,7 +177,7 @@ impl<'m, 'c> Maker<'m, 'c> {
             let path = format!("{}/{}", self.root, served.name);
             all.push(self.path(path, &pretty, vec![list]));
         }
-        if served.allows("watch") {
+        if served.allows("watch") && !self.is_custom {
             let watched = format!("{}/watch{scope}/{}", self.root, served.name);
             let one = self.watch(served, "watch", format!("{namespaced}{}", served.kind));
             let path = format!("{watched}/{{name}}");

@@ -30,14 +30,12 @@ fn definition() -> Definition {
         Field::new(name, Shape::Struct(Link::Shared(Arc::new(part.unwrap()))))
     };
     let schema = Type::new("Party", Role::Object, ["spec", "status"].map(part));
-    let described = |kind: &'static str| openapi::Custom {
+    let described = openapi::Custom {
         group: GROUP.into(),
-        version: "v1".into(),
-        kind: kind.into(),
-        definition: format!("com.example.v1.{kind}"),
-        v2: r#"{"type":"object"}"#.into(),
-        v3: r#"{"type":"object"}"#.into(),
-        refers: Vec::new(),
+        plural: PLURAL.into(),
+        uid: "u".into(),
+        generation: 1,
+        json: "{}".into(),
     };
     Definition {
         names: Names {
@@ -55,7 +53,7 @@ fn definition() -> Definition {
             status: facts::Status::Created,
             ..Facts::PLAIN
         }),
-        openapi: ["Party", "Parties"].map(described).into(),
+        openapi: vec![described],
     }
 }
 
