@@ -2,7 +2,7 @@
 //! [`mod@pod`], which is large.
 //!
 //! Most are [`Facts`]: what a kind resets, what counts its generation, which functions judge it. Several
-//! groups share [`conditions`], [`lists`] and [`webhook`].
+//! groups share [`conditions`], [`lists`] and [`webhook`]. [`CustomKind`] is the strategy of custom resources.
 
 pub mod admissionregistration;
 pub mod apiextensions;
@@ -14,6 +14,7 @@ pub mod certificates;
 pub mod conditions;
 pub mod coordination;
 pub mod core;
+mod custom;
 pub mod discovery;
 pub mod facts;
 pub mod flowcontrol;
@@ -33,6 +34,7 @@ mod tests;
 pub mod webhook;
 
 use crate::strategy::Strategy;
+pub use custom::CustomKind;
 pub use facts::Facts;
 
 /// The strategy of a built-in resource.

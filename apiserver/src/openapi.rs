@@ -118,14 +118,19 @@ impl OpenApi {
 
     fn custom(&self, group: &str, served: &Served) -> Option<&Custom> {
         let order = |one: &Custom| (&*one.group, &*one.plural).cmp(&(group, &*served.name));
-        self.custom.binary_search_by(order).ok().map(|at| &self.custom[at])
+        self.custom
+            .binary_search_by(order)
+            .ok()
+            .map(|at| &self.custom[at])
     }
 
     fn hashes(&self) -> &BTreeMap<String, String> {
         self.hashes.get_or_init(|| {
             let mut descriptions = None;
             let subjects = self.subjects();
-            let hashed = subjects.iter().map(|one| (one.key.clone(), self.hash(one, &mut descriptions)));
+            let hashed = subjects
+                .iter()
+                .map(|one| (one.key.clone(), self.hash(one, &mut descriptions)));
             hashed.collect()
         })
     }
@@ -136,7 +141,9 @@ impl OpenApi {
         let group = self.catalog.group(subject.group);
         let version = group.and_then(|group| group.version(subject.version));
         let resources = version.map_or(&[][..], |version| &version.resources);
-        let custom = resources.iter().filter_map(|one| self.custom(subject.group, one));
+        let custom = resources
+            .iter()
+            .filter_map(|one| self.custom(subject.group, one));
         let custom: Vec<_> = custom.map(|one| (&one.uid, one.generation)).collect();
         let inputs = (env!("CARGO_PKG_VERSION"), &subject.key, resources, &custom);
         let inputs = hash(format!("{inputs:?}").as_bytes());
@@ -217,7 +224,9 @@ impl OpenApi {
             Some(JSON) => JSON,
             Some(_) => PROTOBUF,
         };
-        let documents = aggregated.iter().filter_map(|one| Some((&one.key, hash(one.v2.as_ref()?))));
+        let documents = aggregated
+            .iter()
+            .filter_map(|one| Some((&one.key, hash(one.v2.as_ref()?))));
         let merged = format!("{:?}", Vec::from_iter(documents));
         let mut kept = self.lock();
         // The tag is that of the JSON, whatever the encoding.
@@ -306,7 +315,12 @@ impl OpenApi {
         v3::document(subject, &paths, &definitions, descriptions)
     }
 
-    fn paths(&self, subject: &Subject<'_>, dialect: Dialect, definitions: &mut Definitions) -> Vec<Path> {
+    fn paths(
+        &self,
+        subject: &Subject<'_>,
+        dialect: Dialect,
+        definitions: &mut Definitions,
+    ) -> Vec<Path> {
         let Some(group) = self.catalog.group(subject.group) else {
             return Vec::new();
         };

@@ -1,20 +1,26 @@
 //! apiextensions.k8s.io: definitions of custom resources. What all versions have in common upstream
 //! judges, and tells, as if it stood in the spec itself.
 
+mod defaults;
 mod formats;
 mod paths;
+mod previous;
 mod schema;
 mod structural;
+#[cfg(test)]
+mod tests;
 
 use std::collections::HashSet;
 
 use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::name;
+use api::values::base64;
 
+use self::previous::Previous;
 use super::facts::{Facts, Generation, Status, dns_1035_label};
 use super::webhook;
-use crate::validation::{At, Errors, internal, same};
+use crate::validation::{At, Errors, internal, pem, same};
 
 const APPROVED: &str = "api-approved.kubernetes.io";
 const COLUMN_TYPES: [&str; 5] = ["boolean", "date", "integer", "number", "string"];
@@ -91,8 +97,8 @@ fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
             errors.push(FieldError::invalid("metadata.name", object_name, detail));
         }
     }
-    let leave = old.map_or_else(schema::Leave::default, schema::Leave::of_old);
-    spec(errors, spec_at, old, leave);
+    let previous = old.map(|old| Previous::of(old, new)).unwrap_or_default();
+    spec(errors, spec_at, old, &previous);
     if let Some(old) = old {
         let before = old.get("spec");
         if is_established(old) {
@@ -116,19 +122,24 @@ fn definition(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     }
 }
 
-fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, leave: schema::Leave) {
+fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, previous: &Previous<'_>) {
     group(errors, spec.get("group"));
     errors.need_one_of(spec.get("scope"), &["Cluster", "Namespaced"]);
     let versions = spec.get("versions");
-    if !leave.no_schema {
-        for version in versions.items() {
-            let schema = version.path(&["schema", "openAPIV3Schema"]);
-            if !schema.is_set() {
-                errors.required(schema, "");
-            }
+    let prunes = !spec.get("preserveUnknownFields").flag();
+    for version in versions.items() {
+        let schema = schema::of_version(version);
+        if !schema.is_set() && !previous.lacks_schema {
+            errors.required(schema, "");
+        } else if !schema.is_set() && prunes && version.get("served").flag() {
+            errors.required(schema, "because otherwise all fields are pruned");
         }
     }
-    each_version(errors, spec, leave);
+    if !prunes && schema::any(spec, |at| at.has("default")) {
+        let detail = "must be false in order to use defaults in the schema";
+        errors.invalid(spec.get("preserveUnknownFields"), detail);
+    }
+    each_version(errors, spec, previous);
     let mut seen = HashSet::new();
     if !versions
         .items()
@@ -152,7 +163,7 @@ fn spec(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>, leave: schema::L
         errors.need(spec.get("names").get(field), "");
     }
     names(errors, spec.get("names"));
-    common_parts(errors, spec, leave);
+    common_parts(errors, spec, previous);
     conversion(errors, spec, old);
 }
 
@@ -203,7 +214,7 @@ fn invalid_versions(errors: &mut Errors, spec: At<'_>, detail: &str) {
     );
 }
 
-fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
+fn each_version(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
     let mut own = PARTS.to_vec();
     own.retain(|(part, _)| !is_common(spec, part));
     for version in spec.get("versions").items() {
@@ -211,12 +222,12 @@ fn each_version(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
         deprecation(errors, version);
         let has_status = version.path(&["subresources", "status"]).is_set();
         for (part, _) in &own {
-            judge_part(errors, version, part, has_status, leave);
+            judge_part(errors, version, part, has_status, previous);
         }
     }
 }
 
-fn common_parts(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
+fn common_parts(errors: &mut Errors, spec: At<'_>, previous: &Previous<'_>) {
     let mut versions = spec.get("versions").items();
     let has_status = versions.any(|version| version.path(&["subresources", "status"]).is_set());
     let Some(version) = spec.get("versions").items().next() else {
@@ -225,7 +236,7 @@ fn common_parts(errors: &mut Errors, spec: At<'_>, leave: schema::Leave) {
     for (part, told) in PARTS.iter().filter(|(part, _)| is_common(spec, part)) {
         let (from, to) = (format!("spec.versions[0].{part}"), format!("spec.{told}"));
         let mut found = Errors::default();
-        judge_part(&mut found, version, part, has_status, leave);
+        judge_part(&mut found, version, part, has_status, previous);
         for mut error in found.into_vec() {
             error.field = error.field.replacen(&from, &to, 1);
             error.detail = error.detail.replace(&from, &to);
@@ -239,16 +250,11 @@ fn judge_part(
     version: At<'_>,
     part: &str,
     has_status: bool,
-    leave: schema::Leave,
+    previous: &Previous<'_>,
 ) {
     match part {
-        "schema" => {
-            let at = version.path(&["schema", "openAPIV3Schema"]);
-            if at.is_set() {
-                schema::validate(errors, at, has_status, leave);
-            }
-        }
-        "selectableFields" => paths::selectable(errors, version),
+        "schema" => schema::validate(errors, version, has_status, previous),
+        "selectableFields" => paths::selectable(errors, version, previous),
         "subresources" => scale(errors, version.path(&["subresources", "scale"])),
         _ => {
             for column in version.get("additionalPrinterColumns").items() {
@@ -412,6 +418,7 @@ fn conversion(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
         }
         if client.is_set() {
             webhook::client_config(errors, client);
+            ca_bundle(errors, client.get("caBundle"), old);
         } else {
             errors.required(client, "required when strategy is set to Webhook");
         }
@@ -431,6 +438,24 @@ fn conversion(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
             judge,
         );
     });
+}
+
+/// Installers create a definition with a placeholder and inject the bundle later, so a malformed
+/// one is rejected only once the definition is established without one.
+fn ca_bundle(errors: &mut Errors, at: At<'_>, old: Option<At<'_>>) {
+    let is_malformed = |at: At<'_>| {
+        let blocks = pem::blocks(&base64::decode(at.str()).unwrap_or_default());
+        !at.is_empty() && !blocks.iter().any(|block| block.kind == "CERTIFICATE")
+    };
+    let path = ["spec", "conversion", "webhook", "clientConfig", "caBundle"];
+    if is_malformed(at)
+        && old.is_some_and(|old| is_established(old) && !is_malformed(old.path(&path)))
+    {
+        errors.invalid(
+            at,
+            "unable to load root certificates: unable to parse bytes as PEM block",
+        );
+    }
 }
 
 fn stored_versions(errors: &mut Errors, new: At<'_>) {
@@ -508,196 +533,4 @@ fn approval(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
 fn is_url(text: &str) -> bool {
     let (scheme, rest) = text.split_once("://").unwrap_or_default();
     !scheme.is_empty() && !rest.is_empty()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::kinds::testing::{Case, cases, prepared_create, warnings};
-
-    const GOOD: &str = r#"{"apiVersion":"apiextensions.k8s.io/v1","kind":"CustomResourceDefinition","metadata":{"name":"foos.a.b"},"spec":{
-        "group":"a.b","scope":"Namespaced","names":{"plural":"foos","singular":"foo","kind":"Foo","listKind":"FooList","shortNames":["f"]},
-        "conversion":{"strategy":"None"},"versions":[{"name":"v1","served":true,"storage":true,
-        "schema":{"openAPIV3Schema":{"type":"object","properties":{"spec":{"type":"object","properties":{
-            "l":{"type":"array","items":{"type":"object","properties":{"k":{"type":"string"}},"required":["k"]},"x-kubernetes-list-type":"map","x-kubernetes-list-map-keys":["k"]},
-            "m":{"type":"object","additionalProperties":{"type":"string"}}}}}}},
-        "subresources":{"status":{},"scale":{"specReplicasPath":".spec.r","statusReplicasPath":".status.r"}},
-        "additionalPrinterColumns":[{"name":"A","type":"string","jsonPath":".spec.a"}]}]},
-        "status":{"conditions":[{"type":"Established","status":"True","lastTransitionTime":null}],"acceptedNames":{"plural":"foos","kind":"Foo"},"storedVersions":["v1"]}}"#;
-
-    #[test]
-    fn wrong_definitions_are_told() {
-        let root = "spec versions 0 schema openAPIV3Schema";
-        let at = |rest: &str| format!("{root} {rest}");
-        cases(
-            &DEFINITION,
-            GOOD,
-            &[
-                Case::create(
-                    "metadata name",
-                    r#""x""#,
-                    &[
-                        r#"metadata.name: Invalid value: "x": must be spec.names.plural+"."+spec.group"#,
-                    ],
-                ),
-                Case::create(
-                    "spec group",
-                    r#""a""#,
-                    &[
-                        r#"metadata.name: Invalid value: "foos.a.b": must be spec.names.plural+"."+spec.group"#,
-                        r#"spec.group: Invalid value: "a": should be a domain with at least one dot"#,
-                    ],
-                ),
-                Case::create(
-                    "spec scope",
-                    r#""x""#,
-                    &[
-                        r#"spec.scope: Unsupported value: "x": supported values: "Cluster", "Namespaced""#,
-                    ],
-                ),
-                Case::create(
-                    "spec versions 0 storage",
-                    "false",
-                    &[
-                        r#"spec.versions: Invalid value: [{"Name":"v1","Served":true,"Storage":false,"Deprecated":false,"DeprecationWarning":null,"Schema":null,"Subresources":null,"AdditionalPrinterColumns":null,"SelectableFields":null}]: must have exactly one version marked as storage version"#,
-                    ],
-                ),
-                Case::create(
-                    "spec versions 0 schema",
-                    "-",
-                    &["spec.versions[0].schema.openAPIV3Schema: Required value"],
-                ),
-                Case::create(
-                    "spec names listKind",
-                    r#""Foo""#,
-                    &[
-                        r#"spec.names.listKind: Invalid value: "Foo": kind and listKind may not be the same"#,
-                    ],
-                ),
-                Case::create(
-                    "spec names shortNames 0",
-                    r#""F""#,
-                    &["spec.names.shortNames[0]: Invalid value: \"F\": a DNS-1035 label…"],
-                ),
-                Case::create(
-                    "spec versions 0 additionalPrinterColumns 0 type",
-                    r#""x""#,
-                    &[
-                        r#"spec.additionalPrinterColumns[0].type: Invalid value: "x": must be one of boolean,date,integer,number,string"#,
-                    ],
-                ),
-                Case::create(
-                    "spec versions 0 additionalPrinterColumns 0 jsonPath",
-                    r#""x""#,
-                    &[
-                        r#"spec.additionalPrinterColumns[0].JSONPath: Invalid value: "x": must be a simple json path starting with ."#,
-                    ],
-                ),
-                Case::create(
-                    "spec versions 0 subresources scale specReplicasPath",
-                    r#"".x""#,
-                    &[
-                        r#"spec.subresources.scale.specReplicasPath: Invalid value: ".x": should be a json path under .spec"#,
-                    ],
-                ),
-                Case::create(
-                    "spec conversion strategy",
-                    r#""Webhook""#,
-                    &[
-                        "spec.conversion.webhookClientConfig: Required value: required when strategy is set to Webhook",
-                        "spec.conversion.conversionReviewVersions: Required value",
-                    ],
-                ),
-                Case::create(
-                    "status storedVersions",
-                    r#"["v0","v1"]"#,
-                    &[
-                        r#"status.storedVersions[0]: Invalid value: "v0": missing from spec.versions; v0 was previously…"#,
-                    ],
-                ),
-                Case::update(
-                    "spec scope",
-                    r#""Cluster""#,
-                    &[r#"spec.scope: Invalid value: "Cluster": field is immutable"#],
-                ),
-                Case::create(
-                    &at("properties spec type"),
-                    "-",
-                    &[
-                        "spec.validation.openAPIV3Schema.properties[spec].type: Required value: must not be empty for specified object fields",
-                    ],
-                ),
-                Case::create(
-                    &at("type"),
-                    r#""array""#,
-                    &[
-                        r#"spec.validation.openAPIV3Schema.type: Invalid value: "array": only "object" is allowed as the type at the root of the schema if the status subresource is enabled"#,
-                        "spec.validation.openAPIV3Schema.items: Required value: must be specified",
-                        r#"spec.validation.openAPIV3Schema.type: Invalid value: "array": must be object at the root"#,
-                    ],
-                ),
-                Case::create(
-                    &at("properties spec properties l items required"),
-                    "-",
-                    &[
-                        "spec.validation.openAPIV3Schema.properties[spec].properties[l].items.properties[k].default: Required value: this property is in x-kubernetes-list-map-keys, so it must have a default or be a required property",
-                    ],
-                ),
-                Case::create(
-                    &at("properties spec properties l x-kubernetes-list-map-keys"),
-                    r#"["z"]"#,
-                    &[
-                        r#"spec.validation.openAPIV3Schema.properties[spec].properties[l].x-kubernetes-list-map-keys: Invalid value: ["z"]: entries must all be names of item properties"#,
-                    ],
-                ),
-                Case::create(
-                    &at("properties spec properties m properties"),
-                    r#"{"a":{"type":"string"}}"#,
-                    &[
-                        "spec.validation.openAPIV3Schema.properties[spec].properties[m].additionalProperties: Forbidden: additionalProperties and properties are mutual exclusive",
-                    ],
-                ),
-                Case::create(
-                    &at("properties spec anyOf"),
-                    r#"[{"properties":{"q":{"minLength":1}}}]"#,
-                    &[
-                        "spec.validation.openAPIV3Schema.properties[spec].properties[q]: Required value: because it is defined in spec.validation.openAPIV3Schema.properties[spec].anyOf[0].properties[q]",
-                    ],
-                ),
-                Case::create(
-                    &at("properties spec x-kubernetes-validations"),
-                    r#"[{"rule":" "}]"#,
-                    &[
-                        "spec.validation.openAPIV3Schema.properties[spec].x-kubernetes-validations[0].rule: Required value: rule is not specified",
-                    ],
-                ),
-            ],
-        );
-    }
-
-    #[test]
-    fn new_unknown_formats_are_warned_of() {
-        let with = |name: &str| GOOD.replace(r#""k":{"#, &format!(r#""k":{{"format":"{name}","#));
-        let odd = with("int32");
-        let want = [r#"unrecognized format "int32""#];
-        assert_eq!(warnings(&DEFINITION, &odd, None), want);
-        assert_eq!(warnings(&DEFINITION, &odd, Some(GOOD)), want);
-        assert!(warnings(&DEFINITION, &odd, Some(&odd)).is_empty());
-        assert!(warnings(&DEFINITION, &with("date-time"), None).is_empty());
-    }
-
-    #[test]
-    fn the_stored_version_is_recorded() {
-        let made = prepared_create(
-            &DEFINITION,
-            r#"{"spec":{"versions":[{"name":"v1","storage":true}]}}"#,
-        );
-        assert_eq!(
-            made.root()
-                .path(&["status", "storedVersions"])
-                .unwrap()
-                .to_string(),
-            r#"["v1"]"#
-        );
-    }
 }

@@ -194,7 +194,9 @@ impl Pen<'_> {
         }
         match node.get("additionalProperties") {
             Some(schema) if is_object(&schema) => {
-                out.object("additionalProperties", |out| self.schema(schema, depth + 1, out));
+                out.object("additionalProperties", |out| {
+                    self.schema(schema, depth + 1, out)
+                });
             }
             Some(allowed) => out.raw("additionalProperties", &allowed.to_string()),
             None => {}

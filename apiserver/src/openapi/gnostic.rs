@@ -311,7 +311,8 @@ impl Out {
             }
             As::Double => {
                 self.varint(u64::from(tag) << 3 | 1);
-                self.bytes.extend(node.as_f64().unwrap_or_default().to_le_bytes());
+                self.bytes
+                    .extend(node.as_f64().unwrap_or_default().to_le_bytes());
             }
             As::Value => self.within(tag, |out| out.yaml(node)),
             As::SchemaOrBool => self.within(tag, |out| match node.as_bool() {

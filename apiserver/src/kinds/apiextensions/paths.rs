@@ -4,32 +4,15 @@ use std::collections::HashSet;
 
 use api::field::FieldError;
 
+use super::previous::Previous;
+use crate::kinds::custom::field_path;
 use crate::validation::{At, Errors};
 
 const SELECTABLE_MAX: usize = 8;
-const DELIMITERS: [char; 3] = ['.', '[', ']'];
 
 /// The schema of the field at a path such as `.a.b` or, with `brackets`, `.a['b.c']`.
-pub(super) fn follow<'d>(
-    mut schema: At<'d>,
-    mut path: &str,
-    brackets: bool,
-) -> Result<At<'d>, String> {
-    while !path.is_empty() {
-        let name = match token(&mut path) {
-            "." if path.is_empty() => return Err("unexpected end of JSON path".into()),
-            "." => token(&mut path).to_string(),
-            "[" if !brackets => return Err("array notation is not allowed".into()),
-            "[" => {
-                let quoted = path
-                    .strip_prefix('\'')
-                    .and_then(|rest| rest.split_once("']"));
-                let (name, rest) = quoted.ok_or("expected single quoted string")?;
-                path = rest;
-                name.replace("\\'", "'").replace("\\\\", "\\")
-            }
-            other => return Err(format!("expected [ or . but got: {other}")),
-        };
+pub(super) fn follow<'d>(mut schema: At<'d>, path: &str, brackets: bool) -> Result<At<'d>, String> {
+    for name in field_path::keys(path, brackets)? {
         let found = match schema.get("properties") {
             named if !named.is_empty() => named.entry(&name),
             _ => Some(schema.get("additionalProperties")).filter(|any| any.is_set()),
@@ -39,16 +22,8 @@ pub(super) fn follow<'d>(
     Ok(schema)
 }
 
-/// Takes a delimiter, or what stands before the next.
-fn token<'p>(path: &mut &'p str) -> &'p str {
-    let end = path.find(DELIMITERS).map_or(path.len(), |at| at.max(1));
-    let (token, rest) = path.split_at(end);
-    *path = rest;
-    token
-}
-
 /// The selectable fields of a version.
-pub(super) fn selectable(errors: &mut Errors, version: At<'_>) {
+pub(super) fn selectable(errors: &mut Errors, version: At<'_>, previous: &Previous<'_>) {
     let list = version.get("selectableFields");
     let schema = version.path(&["schema", "openAPIV3Schema"]);
     if !list.is_empty() && !schema.is_set() {
@@ -82,7 +57,7 @@ pub(super) fn selectable(errors: &mut Errors, version: At<'_>) {
             errors.duplicate(path);
         }
     }
-    if seen.len() > SELECTABLE_MAX {
+    if seen.len() > SELECTABLE_MAX && !previous.keeps(version, &["selectableFields"]) {
         let place = errors.path(list);
         errors.push(FieldError::too_many(place, seen.len(), SELECTABLE_MAX));
     }

@@ -3,13 +3,16 @@
 use std::collections::HashSet;
 
 use api::field::FieldError;
+use api::pattern::Pattern;
+use api::structural::Schema;
 
-use super::structural;
+use super::previous::Previous;
+use super::{defaults, structural};
 use crate::validation::{At, Errors, Raw};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
 /// Fields that a schema may have at its root if there is a status endpoint.
-const AT_ROOT: [&str; 27] = [
+const AT_ROOT: [&str; 22] = [
     "description",
     "type",
     "format",
@@ -32,11 +35,6 @@ const AT_ROOT: [&str; 27] = [
     "example",
     "x-kubernetes-preserve-unknown-fields",
     "x-kubernetes-validations",
-    "x-kubernetes-map-type",
-    "nullable",
-    "additionalProperties",
-    "default",
-    "x-kubernetes-embedded-resource",
 ];
 /// What OpenAPI has and the server does not know, in upstream's order.
 const UNSUPPORTED: [&str; 6] = [
@@ -48,70 +46,95 @@ const UNSUPPORTED: [&str; 6] = [
     "$ref",
 ];
 
-/// What schemas may have because those of the old definition have it.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Leave {
-    /// Versions without schema.
-    pub(super) no_schema: bool,
-    not_structural: bool,
+/// The limit on the compile time of a schema's patterns together: some seconds.
+const PATTERN_WEIGHT_MAX: u64 = 20_000_000;
+
+/// The root schema of a version.
+pub(super) fn of_version(version: At<'_>) -> At<'_> {
+    version.path(&["schema", "openAPIV3Schema"])
 }
 
-impl Leave {
-    pub(super) fn of_old(old: At<'_>) -> Self {
-        let schemas: Vec<At<'_>> = old
-            .path(&["spec", "versions"])
-            .items()
-            .map(|version| version.path(&["schema", "openAPIV3Schema"]))
-            .collect();
-        let is_structural = |schema: &At<'_>| {
-            let mut errors = Errors::default();
-            structural::validate(&mut errors, *schema);
-            errors.is_empty()
-        };
-        Self {
-            no_schema: !schemas.iter().all(|schema| schema.is_set()),
-            not_structural: !schemas
-                .iter()
-                .filter(|schema| schema.is_set())
-                .all(is_structural),
-        }
-    }
+/// Whether any schema in a definition's spec, at any depth, passes a test.
+pub(super) fn any(spec: At<'_>, test: fn(At<'_>) -> bool) -> bool {
+    let versions = spec.get("versions").items();
+    versions.map(of_version).flat_map(all).any(test)
 }
 
-/// The schema of a version.
-pub(super) fn validate(errors: &mut Errors, at: At<'_>, has_status: bool, leave: Leave) {
-    if has_status {
-        for field in at.items() {
-            if field.key() == "type" {
-                if field.str() != "object" {
-                    errors.invalid(
-                        field,
-                        "only \"object\" is allowed as the type at the root of the schema if the \
-                         status subresource is enabled",
-                    );
-                    break;
-                }
-            } else if !AT_ROOT.contains(&field.key()) {
-                let detail = format!(
-                    "only [{}] fields are allowed at the root of the schema if the status \
-                     subresource is enabled",
-                    AT_ROOT[..23].join(" ")
-                );
-                errors.invalid(at, detail);
-                break;
-            }
-        }
+/// Validates the schema of a version, unless it is stored already.
+pub(super) fn validate(
+    errors: &mut Errors,
+    version: At<'_>,
+    has_status: bool,
+    previous: &Previous<'_>,
+) {
+    let (at, is_stored) = (of_version(version), previous.keeps(version, &["schema"]));
+    let Some(node) = at.node() else {
+        return;
+    };
+    if has_status && !(is_stored && previous.keeps(version, &["subresources", "status"])) {
+        root_with_status(errors, at);
     }
+    if is_stored && !previous.preserved_unknown {
+        return;
+    }
+    // This bounds the depth, so it precedes the recursive checks.
+    let compiled = match Schema::compile(node) {
+        Ok(compiled) => compiled,
+        Err(error) => return errors.forbidden(at, error.to_string()),
+    };
     if at.get("nullable").flag() {
         errors.forbidden(at.get("nullable"), "nullable cannot be true at the root");
     }
+    let (before, all) = (errors.len(), all(at));
     // Upstream cannot make out a structure then, and leaves it at what the walk says.
     let denies =
-        |at: At<'_>| at.get("x-kubernetes-preserve-unknown-fields").opt_flag() == Some(false);
-    if !leave.not_structural && !all(at).into_iter().any(denies) {
+        |at: &At<'_>| at.get("x-kubernetes-preserve-unknown-fields").opt_flag() == Some(false);
+    let is_structured = !previous.is_unstructured && !all.iter().any(denies);
+    if is_structured {
         structural::validate(errors, at);
     }
-    walk(errors, at, Inside::default());
+    pattern_weight(errors, at, &all);
+    if is_structured && errors.len() == before {
+        defaults::validate(errors, at, &compiled);
+    }
+    let inside = Inside {
+        is_root: true,
+        is_meta: false,
+        no_default: None,
+        checks_items: !previous.has_invalid_items,
+    };
+    walk(errors, at, inside);
+}
+
+/// The status subresource validates `status` alone, so the root may not constrain it otherwise.
+fn root_with_status(errors: &mut Errors, at: At<'_>) {
+    let is_wrong = |field: &At<'_>| match field.key() {
+        "type" => field.str() != "object",
+        key => !AT_ROOT.contains(&key),
+    };
+    match at.items().find(is_wrong) {
+        Some(field) if field.key() == "type" => errors.invalid(
+            field,
+            "only \"object\" is allowed as the type at the root of the schema if the status \
+             subresource is enabled",
+        ),
+        Some(_) => errors.invalid(
+            at,
+            "only [Description Type Format Title Maximum ExclusiveMaximum Minimum ExclusiveMinimum \
+             MaxLength MinLength Pattern MaxItems MinItems UniqueItems MultipleOf Required Items \
+             Properties ExternalDocs Example XPreserveUnknownFields XValidations] fields are \
+             allowed at the root of the schema if the status subresource is enabled",
+        ),
+        None => {}
+    }
+}
+
+fn pattern_weight(errors: &mut Errors, root: At<'_>, all: &[At<'_>]) {
+    let texts: HashSet<&str> = all.iter().map(|at| at.get("pattern").str()).collect();
+    let patterns = texts.into_iter().filter_map(|text| Pattern::new(text).ok());
+    if patterns.map(|pattern| pattern.weight()).sum::<u64>() > PATTERN_WEIGHT_MAX {
+        errors.forbidden(root, "its patterns are too large together");
+    }
 }
 
 /// A schema and those in it, each before its parts.
@@ -143,16 +166,8 @@ struct Inside {
     is_meta: bool,
     /// Why there may be no default.
     no_default: Option<&'static str>,
-}
-
-impl Default for Inside {
-    fn default() -> Self {
-        Self {
-            is_root: true,
-            is_meta: false,
-            no_default: None,
-        }
-    }
+    /// The items of lists of type `set` and `map` are checked.
+    checks_items: bool,
 }
 
 fn walk(errors: &mut Errors, at: At<'_>, inside: Inside) {
@@ -198,14 +213,13 @@ fn walk(errors: &mut Errors, at: At<'_>, inside: Inside) {
         }
     }
     let items = at.get("items");
-    if items.is_set() && items.get("properties").node().is_none() && is_list(items) {
-        for item in items.items() {
-            walk(errors, item, below);
-        }
-    } else if items.is_set() {
+    if items.is_set() && !is_list(items) {
         walk(errors, items, below);
     }
     extensions(errors, at);
+    if inside.checks_items {
+        list_items(errors, at);
+    }
     rules(errors, at);
 }
 
@@ -235,6 +249,7 @@ fn of_property(at: At<'_>, property: &str, inside: Inside) -> Inside {
             true => Some(at_top),
             false => inside.no_default,
         },
+        ..inside
     }
 }
 
@@ -284,10 +299,7 @@ fn extensions(errors: &mut Errors, at: At<'_>) {
     }
     let items = at.get("items");
     if list_type.is_set() {
-        let is_array = of_type(errors, at, "array", "x-kubernetes-list-type");
-        if is_array && list_type.str() == "set" {
-            atomic_items(errors, items);
-        }
+        of_type(errors, at, "array", "x-kubernetes-list-type");
         errors.one_of(list_type, &["atomic", "set", "map"]);
     }
     let keys = at.get("x-kubernetes-list-map-keys");
@@ -300,20 +312,32 @@ fn extensions(errors: &mut Errors, at: At<'_>) {
     if list_type.str() == "map" {
         list_map(errors, keys, items);
     }
-    if ["set", "map"].contains(&list_type.str()) && items.is_set() {
-        map_keys(errors, list_type.str(), keys, items);
+}
+
+/// The items of a list of type `set` or `map` must have an identity.
+pub(super) fn list_items(errors: &mut Errors, at: At<'_>) {
+    let (list_type, items) = (at.get("x-kubernetes-list-type").str(), at.get("items"));
+    if list_type == "set" && at.get("type").str() == "array" {
+        atomic_items(errors, items);
+    }
+    if ["set", "map"].contains(&list_type) && items.is_set() {
+        map_keys(
+            errors,
+            list_type,
+            at.get("x-kubernetes-list-map-keys"),
+            items,
+        );
     }
 }
 
-fn of_type(errors: &mut Errors, at: At<'_>, wanted: &str, extension: &str) -> bool {
+fn of_type(errors: &mut Errors, at: At<'_>, wanted: &str, extension: &str) {
     let kind = at.get("type");
     let detail = format!("must be {wanted} if {extension} is specified");
     match kind.str() {
         "" => errors.required(kind, detail),
         kind_str if kind_str != wanted => errors.invalid(kind, detail),
-        _ => return true,
+        _ => {}
     }
-    false
 }
 
 fn atomic_items(errors: &mut Errors, items: At<'_>) {

@@ -3,6 +3,7 @@
 
 use api::doc::Kind;
 use api::field::FieldError;
+use api::pattern::Pattern;
 
 use crate::validation::{At, Errors};
 
@@ -51,7 +52,8 @@ const FORBIDDEN: [(&str, &str); 11] = [
 pub(super) fn validate(errors: &mut Errors, schema: At<'_>) {
     let mut found = Errors::default();
     invariants(&mut found, schema, Level::Root);
-    complete(&mut found, schema);
+    // As upstream, only the conditions of the root are checked against the skeleton.
+    conditions(&mut found, schema, schema);
     let mut found = found.into_vec();
     found.sort_by_key(ToString::to_string);
     for error in found {
@@ -193,6 +195,15 @@ fn values(errors: &mut Errors, at: At<'_>, skips_any: bool, level: Level) {
     if at.has("not") {
         nested(errors, at.get("not"), false, level);
     }
+    let pattern = at.get("pattern");
+    if !pattern.is_empty()
+        && let Err(error) = Pattern::new(pattern.str())
+    {
+        errors.invalid(
+            pattern,
+            format!("must be a valid regular expression, but isn't: {error}"),
+        );
+    }
 }
 
 fn nested(errors: &mut Errors, at: At<'_>, skips_any: bool, level: Level) {
@@ -225,19 +236,6 @@ fn nested(errors: &mut Errors, at: At<'_>, skips_any: bool, level: Level) {
 }
 
 /// Whatever conditions speak of must be in the skeleton.
-fn complete(errors: &mut Errors, at: At<'_>) {
-    conditions(errors, at, at);
-    if is_schema(at.get("items")) {
-        complete(errors, at.get("items"));
-    }
-    for property in at.get("properties").items() {
-        complete(errors, property);
-    }
-    if is_schema(at.get("additionalProperties")) {
-        complete(errors, at.get("additionalProperties"));
-    }
-}
-
 fn conditions(errors: &mut Errors, values: At<'_>, skeleton: At<'_>) {
     let lists = JUNCTORS
         .iter()

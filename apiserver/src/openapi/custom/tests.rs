@@ -42,30 +42,41 @@ fn get(open: &OpenApi, path: &str, aggregated: &[Aggregated]) -> Value {
 }
 
 fn example() -> OpenApi {
-    with_schema(&json!({"type": "object", "description": "ours", "required": ["null", "port"], "properties": {
-        "null": {"type": "array", "items": {"type": "string"}, "nullable": true},
-        "open": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {"a": {"type": "string"}}},
-        "port": {"x-kubernetes-int-or-string": true, "default": 1, "minimum": 1},
-        "inner": {"type": "object", "x-kubernetes-embedded-resource": true, "properties": {"a": {"type": "string"}}},
-    }}))
+    with_schema(
+        &json!({"type": "object", "description": "ours", "required": ["null", "port"], "properties": {
+            "null": {"type": "array", "items": {"type": "string"}, "nullable": true},
+            "open": {"type": "object", "x-kubernetes-preserve-unknown-fields": true, "properties": {"a": {"type": "string"}}},
+            "port": {"x-kubernetes-int-or-string": true, "default": 1, "minimum": 1},
+            "inner": {"type": "object", "x-kubernetes-embedded-resource": true, "properties": {"a": {"type": "string"}}},
+        }}),
+    )
 }
 
 #[test]
 fn version_3_has_the_whole_schema() {
     let document = get(&example(), &format!("/openapi/v3/{KEY}"), &[]);
     let patch = &document["paths"][PATH]["patch"];
-    assert_eq!(patch["operationId"], "patchStableExampleComV1NamespacedCronTab");
+    assert_eq!(
+        patch["operationId"],
+        "patchStableExampleComV1NamespacedCronTab"
+    );
     let patches = patch["requestBody"]["content"].as_object().unwrap();
     assert!(patches.len() == 3 && !patches.contains_key("application/strategic-merge-patch+json"));
     assert_eq!(document["paths"].as_object().unwrap().len(), 3);
     let schemas = &document["components"]["schemas"];
     let (kind, properties) = (&schemas[KIND], &schemas[KIND]["properties"]);
     assert_eq!(kind["description"], "ours");
-    assert_eq!(kind["x-kubernetes-group-version-kind"][0]["kind"], "CronTab");
+    assert_eq!(
+        kind["x-kubernetes-group-version-kind"][0]["kind"],
+        "CronTab"
+    );
     assert_eq!(properties["null"]["items"]["type"], "string");
     assert_eq!(properties["port"]["anyOf"][1]["type"], "string");
     assert_eq!(properties["port"]["default"], 1);
-    assert_eq!(properties["inner"]["required"], json!(["kind", "apiVersion"]));
+    assert_eq!(
+        properties["inner"]["required"],
+        json!(["kind", "apiVersion"])
+    );
     let metadata = properties["metadata"]["allOf"][0]["$ref"].as_str().unwrap();
     assert!(schemas[metadata.rsplit('/').next().unwrap()]["properties"]["name"].is_object());
     let items = &schemas[format!("{KIND}List")]["properties"]["items"]["items"];
@@ -78,13 +89,20 @@ fn version_2_leaves_out_what_kubectl_would_misread() {
     let kind = &document["definitions"][KIND];
     assert_eq!(kind["required"], json!(["port"]));
     assert_eq!(kind["properties"]["null"], json!({}));
-    assert_eq!(kind["properties"]["open"], json!({"x-kubernetes-preserve-unknown-fields": true}));
-    assert_eq!(kind["properties"]["port"], json!({"x-kubernetes-int-or-string": true, "minimum": 1}));
+    assert_eq!(
+        kind["properties"]["open"],
+        json!({"x-kubernetes-preserve-unknown-fields": true})
+    );
+    assert_eq!(
+        kind["properties"]["port"],
+        json!({"x-kubernetes-int-or-string": true, "minimum": 1})
+    );
 }
 
 #[test]
 fn hashes_follow_the_generation_and_read_no_definition() {
-    let url = |open: &OpenApi| get(open, "/openapi/v3", &[])["paths"][KEY]["serverRelativeURL"].clone();
+    let url =
+        |open: &OpenApi| get(open, "/openapi/v3", &[])["paths"][KEY]["serverRelativeURL"].clone();
     let unreadable = serving("{".to_string(), 1);
     assert_eq!(url(&example()), url(&unreadable));
     assert_ne!(url(&example()), url(&serving("{".to_string(), 2)));
@@ -96,12 +114,19 @@ fn hashes_follow_the_generation_and_read_no_definition() {
         ..Ask::default()
     };
     assert_eq!(unreadable.respond(&ask).unwrap().status, 200);
-    assert_eq!(get(&unreadable, path, &[])["components"]["schemas"][KIND]["type"], "object");
+    assert_eq!(
+        get(&unreadable, path, &[])["components"]["schemas"][KIND]["type"],
+        "object"
+    );
 }
 
 #[test]
 fn the_deepest_stored_schema_fits_the_stack() {
-    let schema = format!("{}{{}}{}", r#"{"type":"array","items":"#.repeat(990), "}".repeat(990));
+    let schema = format!(
+        "{}{{}}{}",
+        r#"{"type":"array","items":"#.repeat(990),
+        "}".repeat(990)
+    );
     let version = format!(r#"{{"name":"v1","schema":{{"openAPIV3Schema":{schema}}}}}"#);
     let ask = Ask {
         path: "/openapi/v2",
@@ -125,7 +150,10 @@ fn aggregated_documents_add_only_their_own_paths_and_new_names() {
     }];
     let open = example();
     let index = get(&open, "/openapi/v3", &aggregated);
-    assert_eq!(index["paths"]["apis/a.b/v1"]["serverRelativeURL"], "/openapi/v3/apis/a.b/v1?hash=AB");
+    assert_eq!(
+        index["paths"]["apis/a.b/v1"]["serverRelativeURL"],
+        "/openapi/v3/apis/a.b/v1?hash=AB"
+    );
     assert!(get(&open, "/openapi/v2", &[])["definitions"]["a.Thing"].is_null());
     let merged = get(&open, "/openapi/v2", &aggregated);
     assert_eq!(merged["definitions"]["a.Thing"]["type"], "object");

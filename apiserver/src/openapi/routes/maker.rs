@@ -134,7 +134,11 @@ impl<'m> Maker<'m> {
                 tag: self.tag.clone(),
                 parameters,
                 body: sketch.body,
-                produces: if self.is_custom { Produces::Custom } else { produces },
+                produces: if self.is_custom {
+                    Produces::Custom
+                } else {
+                    produces
+                },
                 responses,
                 payload: sketch.payload,
                 of: Some((group.to_string(), version.to_string(), kind.to_string())),
