@@ -18,12 +18,16 @@ const ALL: &[&str] = &[
     "client",
     "controllers",
     "deploy",
+    "expression",
     "node",
     "raft-store",
     "scheduler",
 ];
 
 const COMPONENT: &[&str] = &["api", "client"];
+
+/// The components that evaluate CEL.
+const EVALUATING: &[&str] = &["api", "client", "expression"];
 
 /// Components meet the real API conventions in their tests.
 const SERVER: &[&str] = &["apiserver"];
@@ -51,23 +55,28 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
+        name: "expression",
+        may: &["api"],
+        tests_may: &[],
+    },
+    Row {
         name: "client",
         may: &["api"],
         tests_may: SERVER,
     },
     Row {
         name: "apiserver",
-        may: &["api", "raft-store"],
+        may: &["api", "expression", "raft-store"],
         tests_may: &[],
     },
     Row {
         name: "controllers",
-        may: COMPONENT,
+        may: EVALUATING,
         tests_may: SERVER,
     },
     Row {
         name: "scheduler",
-        may: COMPONENT,
+        may: EVALUATING,
         tests_may: SERVER,
     },
     Row {
