@@ -184,7 +184,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         compaction_interval: config.etcd_compaction_interval.0,
         encryption: None,
         seats: config.max_requests_inflight + config.max_mutating_requests_inflight,
-        memory_limit: config.memory_limit.0,
+        memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
     })

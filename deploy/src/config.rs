@@ -8,6 +8,7 @@
 
 mod apiserver;
 mod control_plane;
+mod memory_limit;
 mod node;
 mod store;
 pub mod values;
@@ -25,6 +26,7 @@ pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,
 };
+pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
 

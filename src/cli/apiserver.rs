@@ -209,7 +209,8 @@ struct ApiFlags {
     /// Added to --max-requests-inflight to give that concurrency limit [default: 200]
     #[arg(long, value_name = "NUMBER", help_heading = "API")]
     max_mutating_requests_inflight: Option<String>,
-    /// Resident memory above which lists, new watches and creates are rejected [default: 0, no limit]
+    /// Resident memory above which creates, large lists and new watches are rejected; 0 is no limit
+    /// [default: auto, 80% of the memory of the cgroup or machine]
     #[arg(long, value_name = "SIZE", help_heading = "API")]
     memory_limit: Option<String>,
     /// EncryptionConfiguration file for encryption at rest [default: none]

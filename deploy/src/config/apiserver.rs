@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 use super::store::CLIENT_PORT;
-use super::values::{ByteSize, LogFormat, Span, Url, text, texts};
-use super::{ControlPlaneConfig, Problem, Settings, StoreConfig};
+use super::values::{LogFormat, Span, Url, text, texts};
+use super::{ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
 
 /// By which of their addresses nodes are reached, the preferred ones first.
 const ADDRESS_TYPES: [&str; 5] = [
@@ -134,10 +134,10 @@ pub struct ApiConfig {
     /// See the last one. Default: 200.
     #[serde(with = "text")]
     pub max_mutating_requests_inflight: u32,
-    /// While the process needs more memory, lists, new watches and new objects are refused with 429; 0 is
-    /// no limit. Default: 0.
+    /// While the process needs more memory, large lists, new watches and new objects are refused with 429;
+    /// 0 is no limit. Default: `auto`.
     #[serde(with = "text")]
-    pub memory_limit: ByteSize,
+    pub memory_limit: MemoryLimit,
     /// What is encrypted at rest, and how. Default: nothing.
     pub encryption_provider_config: Option<PathBuf>,
     /// What of requests is recorded. Default: nothing.
@@ -213,7 +213,7 @@ impl Default for ApiConfig {
             shutdown_delay_duration: Span::from_millis(0),
             max_requests_inflight: 400,
             max_mutating_requests_inflight: 200,
-            memory_limit: ByteSize(0),
+            memory_limit: MemoryLimit::Auto,
             encryption_provider_config: None,
             audit_policy_file: None,
             audit_log_path: None,
