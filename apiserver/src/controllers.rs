@@ -1,10 +1,12 @@
 //! Control loops that run in every API server. They are idempotent and need no leader.
 //!
 //! - [`bootstrap`]: the objects that every cluster has
+//! - `decryption`: objects whose key was missing
 //! - `flow_schemas`: the configuration of API Priority and Fairness
 //! - `service_repair`: cluster IPs and node ports
 
 pub mod bootstrap;
+mod decryption;
 mod flow_schemas;
 pub(crate) mod service_repair;
 
@@ -14,6 +16,7 @@ use crate::instance::Api;
 
 /// Starts all loops. They end with the server's tasks.
 pub(crate) fn start(api: &Arc<Api>) {
+    decryption::keep(api);
     flow_schemas::start(api);
     bootstrap::keep(api);
     service_repair::keep(api);

@@ -34,7 +34,9 @@ use tokio::time::sleep;
 
 use ciphers::Cipher;
 use config::Provider;
-use kms::Plugin;
+use kms::{Plugin, Wait};
+
+use crate::storage::unreadable::ENCRYPTED;
 
 pub use store::Encrypted;
 
@@ -42,8 +44,8 @@ pub use store::Encrypted;
 const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 /// How long the last generation's plugins are kept for reads that are under way.
 const LAST_READS: Duration = Duration::from_secs(30);
-/// What encrypted values start with.
-const ENCRYPTED: &[u8] = b"k8s:enc:";
+/// The failure for a value whose prefix no provider of its resource has.
+const MISSING_KEY: &str = "the encryption configuration does not have it for this resource";
 
 /// Why a value could not be encrypted or decrypted.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -192,13 +194,14 @@ impl Encryption {
         (group, resource): (&str, &str),
         key: &[u8],
         value: Bytes,
+        wait: Wait,
     ) -> Result<Bytes, Failure> {
         if !value.starts_with(ENCRYPTED) {
             // Whatever is not encrypted can be read, so that encryption can be turned on.
             return Ok(value);
         }
         let rules = self.rules.load_full();
-        let mut failure = Failure::Broken("no matching prefix found".to_string());
+        let mut failure = Failure::Broken(MISSING_KEY.to_string());
         for transformer in rules.of(group, resource).unwrap_or_default() {
             let Some(rest) = transformer.strip(&value) else {
                 continue;
@@ -206,7 +209,7 @@ impl Encryption {
             let opened = match transformer {
                 Transformer::Identity => return Ok(value),
                 Transformer::Local(_, cipher) => cipher.open(rest, key).map_err(Failure::Broken),
-                Transformer::Plugin(_, plugin) => plugin.open(rest, key).await,
+                Transformer::Plugin(_, plugin) => plugin.open(rest, key, wait).await,
             };
             match opened {
                 Ok(opened) => return Ok(opened.into()),
@@ -254,11 +257,6 @@ impl Rules {
                         Transformer::Plugin(known.1.prefix(), known.1.clone())
                     }
                 });
-            }
-            if let Some(Transformer::Local(prefix, Cipher::AesCbc(_))) = transformers.first() {
-                return Err(format!(
-                    "{prefix} is first: aescbc is read and not written any more"
-                ));
             }
             rules.push((rule, transformers));
         }

@@ -2,6 +2,7 @@
 //!
 //! - [`keys`]: where objects stand in the store
 //! - [`object`]: one stored object, as bytes that are ready to be sent
+//! - [`unreadable`]: stored values that cannot be decrypted or decoded
 //! - [`collection`]: the objects of one resource in memory, now and a while ago
 //! - [`bells`]: who is woken by which change
 //! - [`cache`]: the watch cache, which keeps all of them
@@ -27,6 +28,7 @@ pub mod quorum;
 mod suite;
 pub mod transact;
 mod verify;
+pub mod unreadable;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -43,9 +45,12 @@ pub use object::Object;
 pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
 pub use verify::ReadSet;
+pub use unreadable::Unreadable;
 
 /// What authorization, admission and strategies read of the built-in kinds: the watch cache, as
 /// fresh as it is. Whoever needs more asks the storage.
+///
+/// `get`, `list` and `since` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.
 pub trait Objects: Send + Sync + 'static {
     /// One object; `namespace` is empty for those of the cluster.
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Object>>;
@@ -53,6 +58,40 @@ pub trait Objects: Send + Sync + 'static {
     /// All objects of a resource in a namespace, or everywhere if it is empty, sorted by namespace
     /// and name.
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Object>>;
+
+    /// As [`Self::get`].
+    ///
+    /// # Errors
+    ///
+    /// If the object exists but cannot be read.
+    fn try_get(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Object>>, Unreadable> {
+        Ok(self.get(group, resource, namespace, name))
+    }
+
+    /// As [`Self::list`].
+    ///
+    /// # Errors
+    ///
+    /// If one of the objects cannot be read.
+    fn try_list(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+    ) -> Result<Vec<Arc<Object>>, Unreadable> {
+        Ok(self.list(group, resource, namespace))
+    }
+
+    /// Whether [`Self::try_list`] would fail now. The cost does not depend on the number of objects.
+    fn has_unreadable(&self, _group: &str, _resource: &str, _namespace: &str) -> bool {
+        false
+    }
 
     /// A number that changes whenever an object of the resource does: what was compiled from them
     /// holds as long as it stays.
@@ -124,8 +163,7 @@ impl Storage {
 
 impl Objects for Storage {
     fn get(&self, group: &str, resource: &str, namespace: &str, name: &str) -> Option<Arc<Object>> {
-        self.collection(group, resource)?
-            .get(&keys::local(namespace, name))
+        self.try_get(group, resource, namespace, name).ok()?
     }
 
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Object>> {
@@ -134,8 +172,42 @@ impl Objects for Storage {
         };
         let tree = collection.tree();
         collection::within(&tree, namespace)
+            .filter(|(_, object)| object.is_readable())
             .map(|(_, object)| object.clone())
             .collect()
+    }
+
+    fn try_get(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+        name: &str,
+    ) -> Result<Option<Arc<Object>>, Unreadable> {
+        match self.collection(group, resource) {
+            Some(collection) => collection.try_get(&keys::local(namespace, name)),
+            None => Ok(None),
+        }
+    }
+
+    fn try_list(
+        &self,
+        group: &str,
+        resource: &str,
+        namespace: &str,
+    ) -> Result<Vec<Arc<Object>>, Unreadable> {
+        let Some(collection) = self.collection(group, resource) else {
+            return Ok(Vec::new());
+        };
+        let tree = collection.tree();
+        collection::within(&tree, namespace)
+            .map(|(_, object)| object.readable().map(|()| object.clone()))
+            .collect()
+    }
+
+    fn has_unreadable(&self, group: &str, resource: &str, namespace: &str) -> bool {
+        self.collection(group, resource)
+            .is_some_and(|collection| collection.has_unreadable(namespace))
     }
 
     fn version(&self, group: &str, resource: &str) -> u64 {
@@ -149,11 +221,13 @@ impl Objects for Storage {
         };
         if let Some(place) = place
             && let Pulled::Changes(changes) = collection.pull(place, usize::MAX)
+            && changes.iter().all(|change| change.is_readable())
         {
             return Since::Changes(changes);
         }
         let (tree, _, end) = collection.state();
         *place = Some(end);
-        Since::All(tree.values().cloned().collect())
+        let readable = tree.values().filter(|object| object.is_readable());
+        Since::All(readable.cloned().collect())
     }
 }

@@ -152,7 +152,7 @@ async fn object(call: &Call<'_>, resource: &str, namespace: &str, name: &str) ->
     let cache = &call.api.storage.cache;
     let caught_up = cache.catch_up(call.deadline).await;
     caught_up.map_err(|error| failure::of_read(&error))?;
-    let found = call.api.objects().get("", resource, namespace, name);
+    let found = call.api.objects().try_get("", resource, namespace, name)?;
     let of = api::status::Qualified {
         group: "",
         name: resource,

@@ -206,10 +206,21 @@ impl NodeAuthorizer {
             .leads_to(node, kind, wanted.namespace, wanted.name)
         {
             true => allow(),
+            false if self.is_incomplete() => Decision::Failed(Cow::Borrowed(
+                "node authorizer: some objects that relate nodes to others cannot be read",
+            )),
             false => no_because(format!(
                 "no relationship found between node '{node}' and this object"
             )),
         }
+    }
+
+    /// Whether the graph lacks the edges of unreadable objects.
+    fn is_incomplete(&self) -> bool {
+        self.objects.as_ref().is_some_and(|objects| {
+            let mut sources = graph::SOURCES.into_iter();
+            sources.any(|(group, resource)| objects.has_unreadable(group, resource, ""))
+        })
     }
 }
 

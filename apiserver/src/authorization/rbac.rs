@@ -86,6 +86,21 @@ impl Rbac {
                 Err(error) => errors.push(error.clone()),
             }
         }
+        // An unreadable binding may be for anybody; an unreadable role matters if a binding lacks its role.
+        let namespace = attributes.namespace;
+        let roles = (!errors.is_empty()).then_some(("clusterroles", "roles"));
+        for (of_cluster, of_namespace) in [("clusterrolebindings", "rolebindings")]
+            .into_iter()
+            .chain(roles)
+        {
+            if self.objects.has_unreadable(GROUP, of_cluster, "")
+                || !namespace.is_empty()
+                    && self.objects.has_unreadable(GROUP, of_namespace, namespace)
+            {
+                let why = format!("RBAC: some {of_namespace} or {of_cluster} cannot be read");
+                return Decision::Failed(Cow::Owned(why));
+            }
+        }
         match errors.is_empty() {
             true => Decision::NONE,
             false => Decision::NoOpinion(Cow::Owned(format!("RBAC: {}", aggregate(&errors)))),

@@ -60,9 +60,11 @@ pub(crate) async fn look(api: &Api) -> Outcome<()> {
     let held_ports: Vec<(i64, u64)> = held_ports.collect();
     let caught_up = api.storage.cache.catch_up(deadline).await;
     caught_up.map_err(|error| failure::of_read(&error))?;
-    let held = api.objects().list(addresses::GROUP, "ipaddresses", "");
+    let held = api
+        .objects()
+        .try_list(addresses::GROUP, "ipaddresses", "")?;
     let held: Vec<Held> = held.iter().map(|object| held_of(object)).collect();
-    let services = api.objects().list("", "services", "");
+    let services = api.objects().try_list("", "services", "")?;
     let services: Vec<Service> = services.iter().map(|object| service_of(object)).collect();
 
     let blocks = addresses::blocks(api, api.allocator.settings(), false);

@@ -1,7 +1,7 @@
 //! The ciphers whose keys the server has: bytes in, bytes out, as kube-apiserver writes them.
 
 use aes::cipher::block_padding::Pkcs7;
-use aes::cipher::{BlockModeDecrypt, KeyIvInit};
+use aes::cipher::{BlockModeDecrypt, BlockModeEncrypt, KeyIvInit};
 use crypto_secretbox::XSalsa20Poly1305;
 use crypto_secretbox::aead::{Aead, KeyInit};
 use ring::aead::{AES_128_GCM, AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
@@ -18,8 +18,8 @@ pub const SEED: usize = 32;
 pub enum Cipher {
     /// AES in Galois counter mode: a random nonce, then the sealed data.
     AesGcm(Box<LessSafeKey>),
-    /// AES in cipher block chaining: a random first block, then padded data. Nothing protects the
-    /// data from changes, so that it is only read.
+    /// AES in cipher block chaining: a random first block, then padded data. It does not
+    /// authenticate the data.
     AesCbc(Vec<u8>),
     /// NaCl's secretbox: a random nonce, then the sealed data.
     Secretbox(Box<XSalsa20Poly1305>),
@@ -85,11 +85,16 @@ impl Cipher {
     ///
     /// # Errors
     ///
-    /// If the cipher is for reading only.
+    /// If the data is too long for the cipher.
     pub fn seal(&self, data: &[u8], belongs_to: &[u8], rng: &dyn Rng) -> Result<Vec<u8>, String> {
         match self {
             Self::AesGcm(key) => gcm_seal(key, data, belongs_to, rng, Vec::new()),
-            Self::AesCbc(_) => Err("aescbc is read and not written".to_string()),
+            Self::AesCbc(key) => {
+                let mut out = vec![0; BLOCK];
+                rng.fill(&mut out);
+                out.extend(cbc_seal(key, &out, data)?);
+                Ok(out)
+            }
             Self::Secretbox(cipher) => {
                 let mut out = vec![0; SECRETBOX_NONCE];
                 rng.fill(&mut out);
@@ -171,6 +176,18 @@ fn gcm_open(key: &LessSafeKey, data: &[u8], belongs_to: &[u8]) -> Result<Vec<u8>
     Ok(data)
 }
 
+fn cbc_seal(key: &[u8], first: &[u8], data: &[u8]) -> Result<Vec<u8>, String> {
+    let sealed = match key.len() {
+        16 => cbc::Encryptor::<aes::Aes128>::new_from_slices(key, first)
+            .map(|cipher| cipher.encrypt_padded_vec::<Pkcs7>(data)),
+        24 => cbc::Encryptor::<aes::Aes192>::new_from_slices(key, first)
+            .map(|cipher| cipher.encrypt_padded_vec::<Pkcs7>(data)),
+        _ => cbc::Encryptor::<aes::Aes256>::new_from_slices(key, first)
+            .map(|cipher| cipher.encrypt_padded_vec::<Pkcs7>(data)),
+    };
+    sealed.map_err(|error| error.to_string())
+}
+
 fn cbc_open(key: &[u8], first: &[u8], data: &[u8]) -> Result<Vec<u8>, String> {
     let failed = || "invalid padding on input".to_string();
     let opened = match key.len() {
@@ -204,7 +221,6 @@ fn derive(seed: &Prk, info: &[u8]) -> Result<LessSafeKey, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use aes::cipher::BlockModeEncrypt;
 
     fn hex(text: &str) -> Vec<u8> {
         let byte = |at: usize| u8::from_str_radix(&text[at..at + 2], 16).unwrap();
@@ -256,7 +272,19 @@ mod tests {
         let cipher = Cipher::aes_cbc(&key).unwrap();
         assert_eq!(cipher.open(&stored, b"x").unwrap(), b"sixteen bytes ok");
         assert!(cipher.open(&stored[..40], b"x").is_err());
-        assert!(cipher.seal(b"a", b"x", &seams::SeededRng::new(1)).is_err());
+    }
+
+    #[test]
+    fn cbc_is_written_with_a_random_first_block() {
+        let rng = seams::SeededRng::new(1);
+        for size in [16, 24, 32] {
+            let cipher = Cipher::aes_cbc(&vec![7; size]).unwrap();
+            let sealed = cipher.seal(b"sixteen bytes ok", b"x", &rng).unwrap();
+            assert_eq!(sealed.len(), 3 * BLOCK);
+            assert_eq!(cipher.open(&sealed, b"x").unwrap(), b"sixteen bytes ok");
+            let again = cipher.seal(b"sixteen bytes ok", b"x", &rng).unwrap();
+            assert_ne!(sealed[BLOCK..], again[BLOCK..]);
+        }
     }
 
     #[test]

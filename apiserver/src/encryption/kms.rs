@@ -29,6 +29,22 @@ const SEED_TIME: Duration = Duration::from_secs(180);
 /// Seeds that are remembered; there are as many as there were keys and servers.
 const SEEDS_MAX: usize = 1000;
 
+/// The longest that a read from the store waits for the plugin: the watch cache of all resources waits with it.
+const BRIEF_WAIT: Duration = Duration::from_millis(500);
+/// After such a read has failed, the following ones do not call the plugin for this long.
+const SUSPENSION: Duration = Duration::from_secs(30);
+/// A seed that could not be decrypted is not sent again for this long: many objects share one.
+const FAILURE_TTL: Duration = Duration::from_secs(1);
+
+/// How long a read may wait for a plugin to decrypt a seed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Wait {
+    /// Up to [`BRIEF_WAIT`], and not at all after a recent failure.
+    Briefly,
+    /// Up to the configured timeout.
+    Fully,
+}
+
 /// A plugin, as a cipher.
 pub(super) struct Plugin {
     config: Kms,
@@ -39,6 +55,10 @@ pub(super) struct Plugin {
     unwell: Mutex<Option<String>>,
     /// Ciphers by what they were made from.
     reading: Mutex<HashMap<Vec<u8>, Arc<Cipher>>>,
+    /// Recent failures to decrypt a seed, with the time at which they expire.
+    failures: Mutex<HashMap<Vec<u8>, (Instant, Failure)>>,
+    /// Until then, reads that wait briefly fail at once for unknown seeds.
+    suspended_until: Mutex<Option<Instant>>,
 }
 
 /// What objects are encrypted with now.
@@ -68,6 +88,8 @@ impl Plugin {
             writing: Mutex::default(),
             unwell: Mutex::new(Some("no answer yet".to_string())),
             reading: Mutex::default(),
+            failures: Mutex::default(),
+            suspended_until: Mutex::default(),
         });
         let (kept, owner) = (plugin.clone(), tasks.clone());
         tasks.spawn("kms", async move {
@@ -176,12 +198,18 @@ impl Plugin {
     }
 
     /// Decrypts what belongs to a key of the store.
-    pub(super) async fn open(&self, data: &[u8], key: &[u8]) -> Result<Vec<u8>, Failure> {
+    pub(super) async fn open(
+        &self,
+        data: &[u8],
+        key: &[u8],
+        wait: Wait,
+    ) -> Result<Vec<u8>, Failure> {
         let envelope = pb::EncryptedObject::decode(data);
         let envelope = envelope.map_err(|error| Failure::Broken(error.to_string()))?;
         let cipher = match self.remembered(&envelope) {
             Some(cipher) => cipher,
-            None => self.ask(&envelope).await?,
+            None if wait == Wait::Briefly => self.ask_briefly(&envelope).await?,
+            None => self.ask_unless_failed(&envelope).await?,
         };
         cipher
             .open(&envelope.encrypted_data, key)
@@ -201,6 +229,38 @@ impl Plugin {
         })
     }
 
+    async fn ask_briefly(&self, envelope: &pb::EncryptedObject) -> Result<Arc<Cipher>, Failure> {
+        let unavailable = || Failure::Unwell("the plugin is slow or failing".to_string());
+        let now = self.seams.clock.now();
+        if lock(&self.suspended_until).is_some_and(|until| now < until) {
+            return Err(unavailable());
+        }
+        let answer = timeout(BRIEF_WAIT, self.ask(envelope)).await;
+        let answer = answer.unwrap_or_else(|_| Err(unavailable()));
+        if answer.is_err() {
+            *lock(&self.suspended_until) = Some(now + SUSPENSION);
+        }
+        answer
+    }
+
+    async fn ask_unless_failed(
+        &self,
+        envelope: &pb::EncryptedObject,
+    ) -> Result<Arc<Cipher>, Failure> {
+        let (seed, now) = (origin(envelope), self.seams.clock.now());
+        {
+            let mut failures = lock(&self.failures);
+            failures.retain(|_, (until, _)| now < *until);
+            if let Some((_, failure)) = failures.get(&seed) {
+                return Err(failure.clone());
+            }
+        }
+        self.ask(envelope).await.inspect_err(|failure| {
+            let until = self.seams.clock.now() + FAILURE_TTL;
+            lock(&self.failures).insert(seed, (until, failure.clone()));
+        })
+    }
+
     /// Has a seed decrypted.
     async fn ask(&self, envelope: &pb::EncryptedObject) -> Result<Arc<Cipher>, Failure> {
         let request = pb::DecryptRequest {
@@ -211,9 +271,13 @@ impl Plugin {
         };
         let mut client = self.client.clone();
         let answer = self.call(client.decrypt(request)).await;
-        let source = answer
-            .map_err(|why| Failure::Unwell(format!("failed to decrypt DEK, error: {why}")))?
-            .plaintext;
+        let failed = |why| {
+            let id = &envelope.key_id;
+            Failure::Unwell(format!(
+                "failed to decrypt DEK with key {id:?}, error: {why}"
+            ))
+        };
+        let source = answer.map_err(failed)?.plaintext;
         let cipher = match pb::SourceType::try_from(envelope.encrypted_dek_source_type) {
             Ok(pb::SourceType::AesGcmKey) => Cipher::aes_gcm(&source),
             Ok(pb::SourceType::HkdfSha256XnonceAesGcmSeed) => Cipher::seeded(&source),

@@ -19,7 +19,7 @@ use raft_store::pb::etcdserverpb::{
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Error, Result, Store, WatchItem, WatchStream};
 
-use super::{Encryption, Failure};
+use super::{Encryption, Failure, MISSING_KEY, Wait};
 
 /// Which resources stand under which prefixes of keys.
 type Prefixes = BTreeMap<String, (String, String)>;
@@ -56,6 +56,19 @@ impl Encrypted {
     /// What is wrong with a plugin that guards keys, if anything is.
     pub fn complaint(&self) -> Option<String> {
         self.values.encryption.complaint()
+    }
+
+    /// Decrypts the value of a key, waiting for a KMS plugin as long as its timeout allows.
+    ///
+    /// # Errors
+    ///
+    /// The reason why no provider could decrypt it.
+    pub async fn decrypt(&self, key: &str, value: &Bytes) -> Result<Bytes, String> {
+        let Values { encryption, .. } = &*self.values;
+        let resource = self.values.resource(key.as_bytes()).ok_or(MISSING_KEY)?;
+        let opened = encryption.open(resource, key.as_bytes(), value.clone(), Wait::Fully);
+        let opened = opened.await;
+        opened.map_err(|(Failure::Unwell(why) | Failure::Broken(why))| why)
     }
 
     /// Whether what stands at a key would be encrypted otherwise if it were written now.
@@ -102,32 +115,25 @@ impl Values {
         sealed.map_err(|failure| error(&failure))
     }
 
-    /// Decrypts a pair. One that nobody can ever decrypt stays as it is, and whoever reads it finds
-    /// no object there: it must not stand in the way of all others.
-    async fn open(&self, pair: &mut KeyValue) -> Result<()> {
+    /// Decrypts a pair. One that cannot be decrypted now stays encrypted, so that it does not hold up the other
+    /// keys of a range or watch. Its readers recognise it as unreadable by its prefix.
+    async fn open(&self, pair: &mut KeyValue) {
         let Some(resource) = self.resource(&pair.key) else {
-            return Ok(());
+            return;
         };
         let value = pair.value.clone();
-        match self.encryption.open(resource, &pair.key, value).await {
-            Ok(value) => {
-                pair.value = value;
-                Ok(())
-            }
-            Err(Failure::Broken(why)) => {
-                let key = String::from_utf8_lossy(&pair.key);
-                tracing::error!(%key, why, "a stored value cannot be decrypted");
-                Ok(())
-            }
-            Err(failure) => Err(error(&failure)),
+        let opened = self
+            .encryption
+            .open(resource, &pair.key, value, Wait::Briefly);
+        if let Ok(value) = opened.await {
+            pair.value = value;
         }
     }
 
-    async fn open_all(&self, pairs: &mut [KeyValue]) -> Result<()> {
+    async fn open_all(&self, pairs: &mut [KeyValue]) {
         for pair in pairs {
-            self.open(pair).await?;
+            self.open(pair).await;
         }
-        Ok(())
     }
 
     fn seal_operations(&self, operations: &mut [RequestOp]) -> Result<()> {
@@ -144,32 +150,31 @@ impl Values {
         Ok(())
     }
 
-    async fn open_responses(&self, responses: &mut [ResponseOp]) -> Result<()> {
+    async fn open_responses(&self, responses: &mut [ResponseOp]) {
         // Nested transactions are opened after those that they are in.
         let mut todo: VecDeque<&mut ResponseOp> = responses.iter_mut().collect();
         while let Some(response) = todo.pop_front() {
             match &mut response.response {
-                Some(Done::ResponseRange(range)) => self.open_all(&mut range.kvs).await?,
+                Some(Done::ResponseRange(range)) => self.open_all(&mut range.kvs).await,
                 Some(Done::ResponsePut(put)) => {
                     if let Some(before) = &mut put.prev_kv {
-                        self.open(before).await?;
+                        self.open(before).await;
                     }
                 }
                 Some(Done::ResponseDeleteRange(gone)) => {
-                    self.open_all(&mut gone.prev_kvs).await?;
+                    self.open_all(&mut gone.prev_kvs).await;
                 }
                 Some(Done::ResponseTxn(nested)) => todo.extend(nested.responses.iter_mut()),
                 None => {}
             }
         }
-        Ok(())
     }
 }
 
 fn error(failure: &Failure) -> Error {
     match failure {
         Failure::Unwell(why) => {
-            tracing::warn!(why, "values cannot be encrypted or decrypted");
+            tracing::warn!(why, "cannot encrypt a value");
             Error::Unhealthy
         }
         Failure::Broken(why) => Error::InvalidArgument(why.clone()),
@@ -180,7 +185,7 @@ fn error(failure: &Failure) -> Error {
 impl Store for Encrypted {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
         let mut response = self.inner.range(request).await?;
-        self.values.open_all(&mut response.kvs).await?;
+        self.values.open_all(&mut response.kvs).await;
         Ok(response)
     }
 
@@ -188,7 +193,7 @@ impl Store for Encrypted {
         request.value = self.values.seal(&request.key, &request.value)?;
         let mut response = self.inner.put(request, metadata).await?;
         if let Some(before) = &mut response.prev_kv {
-            self.values.open(before).await?;
+            self.values.open(before).await;
         }
         Ok(response)
     }
@@ -199,7 +204,7 @@ impl Store for Encrypted {
         metadata: Bytes,
     ) -> Result<DeleteRangeResponse> {
         let mut response = self.inner.delete_range(request, metadata).await?;
-        self.values.open_all(&mut response.prev_kvs).await?;
+        self.values.open_all(&mut response.prev_kvs).await;
         Ok(response)
     }
 
@@ -207,7 +212,7 @@ impl Store for Encrypted {
         self.values.seal_operations(&mut request.success)?;
         self.values.seal_operations(&mut request.failure)?;
         let mut response = self.inner.txn(request, metadata).await?;
-        self.values.open_responses(&mut response.responses).await?;
+        self.values.open_responses(&mut response.responses).await;
         Ok(response)
     }
 
@@ -276,7 +281,7 @@ impl WatchStream for Opened {
         if let Some(WatchItem::Events { events, .. }) = &mut self.item {
             while let Some(event) = events.get_mut(self.opened) {
                 for pair in [&mut event.kv, &mut event.prev_kv].into_iter().flatten() {
-                    self.values.open(pair).await?;
+                    self.values.open(pair).await;
                 }
                 self.opened += 1;
             }

@@ -14,7 +14,7 @@ use tonic::{Request, Response, Status};
 
 use super::pb::key_management_service_server::{KeyManagementService, KeyManagementServiceServer};
 use super::*;
-use crate::testing::{OneMember, eventually};
+use crate::testing::{OneMember, Server, eventually, until};
 
 const START: &str =
     "apiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n";
@@ -63,7 +63,9 @@ impl World {
     }
 
     async fn open(&self, value: &Bytes) -> Result<Bytes, Failure> {
-        self.encryption.open(SECRETS, KEY, value.clone()).await
+        self.encryption
+            .open(SECRETS, KEY, value.clone(), Wait::Fully)
+            .await
     }
 }
 
@@ -92,12 +94,15 @@ async fn the_first_key_writes_and_all_read() {
     assert_eq!(world.open(&first).await.unwrap(), "v");
     assert!(world.encryption.is_stale(SECRETS, &first));
     world.use_rules(&format!("[{{aesgcm: {{keys: [{one}]}}}}]"));
-    let failure = Failure::Broken("no matching prefix found".to_string());
+    let failure = Failure::Broken(MISSING_KEY.to_string());
     assert_eq!(world.open(&second).await, Err(failure));
     // Another place, another resource.
-    let elsewhere = world
-        .encryption
-        .open(SECRETS, b"/registry/secrets/default/b", first.clone());
+    let elsewhere = world.encryption.open(
+        SECRETS,
+        b"/registry/secrets/default/b",
+        first.clone(),
+        Wait::Fully,
+    );
     assert!(matches!(elsewhere.await, Err(Failure::Broken(_))));
     let other = Bytes::from_static(b"v");
     assert_eq!(
@@ -115,10 +120,6 @@ async fn what_cannot_be_used_is_refused() {
     let seams = Seams::real();
     let tasks = seams.tasks();
     assert!(Encryption::load(path, &seams, &tasks).is_err());
-    let cbc = format!("[{{aescbc: {{keys: [{{name: a, secret: {ONE}}}]}}}}]");
-    let text = format!("{START}- resources: [secrets]\n  providers: {cbc}\n");
-    let error = Rules::build(text.as_bytes(), &seams, &tasks).err().unwrap();
-    assert!(error.contains("aescbc is read and not written"), "{error}");
     tasks.shutdown().await;
 }
 
@@ -127,6 +128,8 @@ async fn what_cannot_be_used_is_refused() {
 struct Shift {
     key: Arc<Mutex<u8>>,
     decrypted: Arc<Mutex<u32>>,
+    /// Requests to decrypt get no response while this is held.
+    gate: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[tonic::async_trait]
@@ -159,6 +162,7 @@ impl KeyManagementService for Shift {
         &self,
         request: Request<pb::DecryptRequest>,
     ) -> Result<Response<pb::DecryptResponse>, Status> {
+        drop(self.gate.lock().await);
         *self.decrypted.lock().unwrap() += 1;
         let request = request.into_inner();
         let key: u8 = request
@@ -300,4 +304,78 @@ async fn the_store_holds_no_secrets_and_readers_see_no_ciphers() {
     world.use_rules("[{identity: {}}]");
     assert!(store.is_stale("/registry/secrets/default/a").await);
     world.tasks.shutdown().await;
+}
+
+const SECRETS_PATH: &str = "/api/v1/namespaces/default/secrets";
+
+async fn server_of(first: &Server, name: &str, world: &World) -> Server {
+    let encryption = Some(world.encryption.clone());
+    let server = first.another_with(name, |parts| parts.encryption = encryption);
+    server.await
+}
+
+async fn until_readable(server: &Server) {
+    until("the Secrets are readable", || async {
+        server.ask("GET", SECRETS_PATH, "").await.code == 200
+    })
+    .await;
+    let one = format!("{SECRETS_PATH}/a");
+    server.ask("GET", &one, "").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_key_is_named_until_it_is_loaded() {
+    let cbc = |name: &str| format!("[{{aescbc: {{keys: [{{name: {name}, secret: {ONE}}}]}}}}]");
+    let plain = Server::start().await;
+    let (right, mistyped) = (world(|_| cbc("one")), world(|_| cbc("onne")));
+    let writer = server_of(&plain, "right", &right).await;
+    let secret = r#"{"metadata":{"name":"a"}}"#;
+    writer.create(SECRETS_PATH, secret).await.ok();
+    let reader = server_of(&plain, "mistyped", &mistyped).await;
+    for server in [&plain, &reader] {
+        for path in [SECRETS_PATH, &format!("{SECRETS_PATH}/a")] {
+            let answer = server.ask("GET", path, "").await;
+            let (code, message) = answer.refusal();
+            assert_eq!(code, 500);
+            assert!(message.contains(r#"aescbc key "one""#), "{message}");
+        }
+    }
+    mistyped.use_rules(&cbc("one"));
+    until_readable(&reader).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_plugin_that_hangs_holds_up_only_its_own_objects() {
+    let (plugin, serving) = (Shift::default(), Seams::real().tasks());
+    let first = world(|dir| {
+        serve(plugin.clone(), &dir.join("kms"), &serving);
+        kms(dir)
+    });
+    // Longer than any request may take.
+    let second = world(|_| kms(first._dir.path()).replace("name: k", "name: k, timeout: 1h"));
+    sealed(&first, b"v").await;
+    let plain = Server::start().await;
+    let writer = server_of(&plain, "writer", &first).await;
+    let running = server_of(&plain, "running", &second).await;
+    let hanging = plugin.gate.lock().await;
+    let named = r#"{"metadata":{"name":"a"}}"#;
+    let maps = "/api/v1/namespaces/default/configmaps";
+    writer.create(SECRETS_PATH, named).await.ok();
+    writer.create(maps, named).await.ok();
+    let started = server_of(&plain, "started", &second).await;
+    for server in [&running, &started] {
+        server.ask("GET", &format!("{maps}/a"), "").await.ok();
+        let answer = server.ask("GET", SECRETS_PATH, "").await;
+        let (code, message) = answer.refusal();
+        assert!(
+            code == 500 && message.contains(r#"KMS plugin "k""#),
+            "{message}"
+        );
+    }
+    drop(hanging);
+    until_readable(&running).await;
+    until_readable(&started).await;
+    for tasks in [&first.tasks, &second.tasks, &serving] {
+        tasks.cancel();
+    }
 }

@@ -146,7 +146,10 @@ async fn charge(call: &Call<'_>, pod: &Doc, dry_run: bool) -> Outcome<Leave> {
     let labels = pod.root().path(&["metadata", "labels"]);
     let caught_up = call.api.storage.cache.catch_up(call.deadline).await;
     caught_up.map_err(|error| failure::of_read(&error))?;
-    let budgets = call.api.objects().list("policy", BUDGETS.name, namespace);
+    let budgets = call
+        .api
+        .objects()
+        .try_list("policy", BUDGETS.name, namespace)?;
     let budgets = budgets.iter().map(|budget| budget.doc());
     let covering: Vec<Doc> = budgets.filter(|budget| covers(budget, labels)).collect();
     let [budget] = &covering[..] else {

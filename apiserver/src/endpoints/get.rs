@@ -59,6 +59,6 @@ pub async fn find(call: &Call<'_>) -> Outcome<Arc<Object>> {
         }
     }
     let local = keys::local(call.namespace(), &call.info.name);
-    let found = collection.get(&local);
+    let found = collection.try_get(&local)?;
     found.ok_or_else(|| Status::not_found(call.of(), &call.info.name).into())
 }

@@ -124,6 +124,7 @@ async fn select(call: &Call<'_>, looked_at: &mut u64) -> Outcome<Page> {
     let one = selection.one(call.row.resource.namespaced);
     if let (Some((namespace, name)), true) = (one, start.is_empty()) {
         let found = tree.get(&*crate::storage::keys::local(namespace, name));
+        found.map_or(Ok(()), |object| object.readable())?;
         let found = found.filter(|object| selection.matches(object));
         page.objects.extend(found.cloned());
         return Ok(page);
@@ -132,7 +133,7 @@ async fn select(call: &Call<'_>, looked_at: &mut u64) -> Outcome<Page> {
     let mut last = None;
     for (key, object) in rest.by_ref() {
         *looked_at += 1;
-        if !selection.matches(object) {
+        if !selection.selects(key, object)? {
             continue;
         }
         if page.objects.len() == options.limit {

@@ -9,7 +9,7 @@ use api::status::Status;
 use crate::error::Outcome;
 use crate::registry::Call;
 use crate::storage::bells::{Interest, indexed};
-use crate::storage::{Object, keys};
+use crate::storage::{Object, Unreadable, keys};
 
 /// Which objects are meant.
 #[derive(Debug, Clone, Default)]
@@ -114,6 +114,31 @@ impl Selection {
             || key
                 .strip_prefix(&*self.namespace)
                 .is_some_and(|rest| rest.starts_with('/'))
+    }
+
+    /// Whether an object may be selected, as far as its key tells.
+    pub fn covers(&self, key: &str) -> bool {
+        let (namespace, name) = key.split_once('/').unwrap_or(("", key));
+        let mut terms = self.fields.terms.iter();
+        self.is_in_namespace(key)
+            && terms.all(|term| match &*term.field {
+                "metadata.name" => (term.value == name) != term.is_negated,
+                "metadata.namespace" => (term.value == namespace) != term.is_negated,
+                _ => true,
+            })
+    }
+
+    /// Whether an entry of a collection is selected.
+    ///
+    /// # Errors
+    ///
+    /// If it is unreadable and its key does not exclude it.
+    pub fn selects(&self, key: &str, object: &Arc<Object>) -> Result<bool, Unreadable> {
+        match object.readable() {
+            Ok(()) => Ok(self.matches(object)),
+            Err(error) if self.covers(key) => Err(error),
+            Err(_) => Ok(false),
+        }
     }
 
     /// Whether an object of the namespace is meant.

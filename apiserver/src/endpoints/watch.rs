@@ -136,7 +136,7 @@ pub async fn watch(
     };
     watcher.set_alarm();
     if let Some(tree) = start.initial {
-        watcher.take_initial(&tree);
+        watcher.take_initial(&tree)?;
     }
     let media_type = match form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
@@ -227,17 +227,41 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
 }
 
 impl Watcher {
-    fn take_initial(&mut self, tree: &Tree) {
+    fn take_initial(&mut self, tree: &Tree) -> Outcome<()> {
         let one = self.selection.one(self.row.resource.namespaced);
         if let Some((namespace, name)) = one {
             let found = tree.get(&*crate::storage::keys::local(namespace, name));
+            found.map_or(Ok(()), |object| object.readable())?;
             let found = found.filter(|object| self.selection.matches(object));
             self.initial.extend(found.cloned());
-            return;
+            return Ok(());
         }
-        let all = collection::within(tree, &self.selection.namespace);
-        let selected = all.filter(|(_, object)| self.selection.matches(object));
-        self.initial = selected.map(|(_, object)| object.clone()).collect();
+        for (key, object) in collection::within(tree, &self.selection.namespace) {
+            if self.selection.selects(key, object)? {
+                self.initial.push_back(object.clone());
+            }
+        }
+        Ok(())
+    }
+
+    /// The last piece of the stream, if a change that may concern this watcher is unreadable: the events before it,
+    /// then 500, or 410 if a new list would succeed.
+    fn end_at_unreadable(&mut self, changes: &[Arc<Change>]) -> Option<Bytes> {
+        let at = changes.iter().position(|change| {
+            !change.is_readable()
+                && change.revision > self.since
+                && self.selection.covers(&change.key)
+        })?;
+        let events = self.gather(&changes[..at]).unwrap_or_default();
+        let status = match self.collection.try_get(&changes[at].key) {
+            Err(error) => Status::internal(error),
+            Ok(_) => {
+                let (after, revision) = (self.after, changes[at].revision);
+                Status::expired(format!("too old resource version: {after} ({revision})"))
+            }
+        };
+        self.is_over = true;
+        Some([events, self.error(&status)].concat().into())
     }
 
     /// The next piece of the stream; none at its end.
@@ -320,6 +344,9 @@ impl Watcher {
                 }
                 Pulled::Changes(changes) if is_closed && changes.is_empty() => return None,
                 Pulled::Changes(changes) => {
+                    if let Some(piece) = self.end_at_unreadable(&changes) {
+                        return Some(piece);
+                    }
                     if let Some(piece) = self.gather(&changes) {
                         return Some(piece);
                     }
@@ -361,6 +388,9 @@ impl Watcher {
             return None;
         }
         self.after = change.revision;
+        if !change.is_readable() {
+            return None;
+        }
         let before = change.before.as_ref();
         let (was, is) = if self.selection.is_everything() {
             (before.is_some(), change.now.is_some())

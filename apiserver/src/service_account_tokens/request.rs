@@ -138,7 +138,7 @@ impl Issuer {
             group: "",
             name: &resource,
         };
-        let object = lookup.latest("", &resource, namespace, name).await;
+        let object = lookup.latest("", &resource, namespace, name).await?;
         let object = object.ok_or_else(|| Status::not_found(of, name))?.doc();
         let bound = bind(kind, &object, root.text(&["metadata", "name"]), lookup).await?;
         let wanted = reference.text(&["uid"]);

@@ -66,7 +66,8 @@ impl Bells {
     pub fn ring(&self, changes: &[Arc<Change>], version: u64) {
         let mut few = self.few();
         few.changes += changes.len();
-        if few.changes >= ALL_AFTER {
+        // The fields of an unreadable object are unknown.
+        if few.changes >= ALL_AFTER || changes.iter().any(|change| !change.is_readable()) {
             few.ring_all(version);
             return;
         }

@@ -5,11 +5,12 @@
 //! the stream has come that far: no read ever scans the store.
 
 mod feed;
+mod reread;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
@@ -23,9 +24,10 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use super::collection::{Change, Pulled, Update};
 use super::compaction::Horizon;
 use super::keys::{self, ROOT};
-use super::{Collection, Object};
+use super::{Collection, Object, object};
 use api::schema::{Link, Type};
 pub use feed::Feed;
+pub use reread::UnreadableObjects;
 
 /// Objects that are read at once while the cache fills.
 const PAGE: i64 = 10_000;
@@ -71,6 +73,8 @@ pub struct Cache {
     position: AtomicU64,
     /// What the store had once the cache was filled: readers see nothing older.
     floor: AtomicU64,
+    /// The contents came from data that the store has replaced.
+    is_invalid: AtomicBool,
     /// The revision at which policies changed last.
     policies: AtomicU64,
     /// How much of the past is told.
@@ -100,6 +104,7 @@ impl Cache {
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
             floor: AtomicU64::new(UNKNOWN),
+            is_invalid: AtomicBool::new(false),
             policies: AtomicU64::new(0),
             horizon: Horizon::new(past),
             impatient: Notify::new(),
@@ -174,15 +179,15 @@ impl Cache {
 
     async fn run(&self, seams: &Seams) {
         let mut pause = RETRY_MIN;
-        let mut is_filled = false;
+        let (mut is_filled, mut is_reconnect) = (false, false);
         loop {
             let started = Instant::now();
             let result = if is_filled {
-                self.resume().await
+                self.resume(is_reconnect).await
             } else {
                 match self.fill().await {
                     Ok(()) => {
-                        is_filled = true;
+                        (is_filled, is_reconnect) = (true, false);
                         continue;
                     }
                     Err(error) => Err(error),
@@ -191,7 +196,12 @@ impl Cache {
             if let Err(error) = result {
                 tracing::warn!(%error, applied = self.applied(), "the watch cache lost its store watch; reconnecting");
                 // History is gone: start anew, which ends the watches that it would have served.
-                is_filled &= !matches!(error, Error::Compacted { .. } | Error::FutureRevision);
+                is_filled &= !matches!(error, Error::Compacted { .. });
+                if error == Error::Quarantined || is_filled && error == Error::FutureRevision {
+                    self.invalidate();
+                    is_filled = false;
+                }
+                is_reconnect = true;
             }
             if started.elapsed() > RETRY_MAX {
                 pause = RETRY_MIN;
@@ -208,6 +218,18 @@ impl Cache {
         }
     }
 
+    /// The store's data is being replaced, so the cache may hold objects that no other server has. Readers wait for
+    /// the next fill, and watches end with 410 so that their clients list again.
+    fn invalidate(&self) {
+        if self.is_invalid.swap(true, Ordering::Relaxed) {
+            return;
+        }
+        tracing::warn!("the store's data is being replaced; refilling the watch cache");
+        self.applied.send_replace(0);
+        self.horizon.reset();
+        collections(&self.sources.load()).for_each(Collection::forget_history);
+    }
+
     /// Reads everything at one revision, a little way back where the store still has it.
     ///
     /// It reads what this member has, which may be behind: so it need not wait until there is a leader.
@@ -215,6 +237,7 @@ impl Cache {
     async fn fill(&self) -> Result<(), Error> {
         let local = self.local_revision().await?;
         let revision = self.read_back(local).await?;
+        self.is_invalid.store(false, Ordering::Relaxed);
         self.floor.store(UNKNOWN, Ordering::Relaxed);
         self.position
             .store(revision.unsigned_abs(), Ordering::Relaxed);
@@ -224,7 +247,11 @@ impl Cache {
     /// Reads everything as far before a revision as the store still has it, but nothing that is older than
     /// what readers have seen; yields how far that is.
     async fn read_back(&self, latest: i64) -> Result<i64, Error> {
-        let seen = i64::try_from(self.applied()).unwrap_or(i64::MAX);
+        let seen = match self.is_invalid.load(Ordering::Relaxed) {
+            // No watch may resume from a revision at which it saw the old data.
+            true => latest,
+            false => i64::try_from(self.applied()).unwrap_or(i64::MAX),
+        };
         let wanted = (latest - HISTORY).max(seen.min(latest)).max(1);
         let oldest = match self.read_all(wanted).await {
             Err(Error::Compacted { compact_revision }) if compact_revision > 0 => {
@@ -308,9 +335,8 @@ impl Cache {
         let sources = self.sources.load_full();
         let mut found: BTreeMap<&str, Vec<Entry>> = BTreeMap::new();
         let take = |pair: KeyValue| {
-            if let Some((source, local)) = source_of(&sources, &pair.key)
-                && let Some(object) = read(source, &pair)
-            {
+            if let Some((source, local)) = source_of(&sources, &pair.key) {
+                let object = read(source, local, pair.mod_revision.unsigned_abs(), &pair.value);
                 let objects = found.entry(&source.prefix).or_default();
                 objects.push((local.into(), object));
             }
@@ -335,9 +361,13 @@ impl Cache {
     }
 
     /// Follows the store from where the cache is, until the stream ends.
-    async fn resume(&self) -> Result<(), Error> {
+    async fn resume(&self, is_reconnect: bool) -> Result<(), Error> {
         self.learn_floor().await?;
         let position = self.position.load(Ordering::Relaxed);
+        // A watch from a future revision would wait in silence, and then skip the revisions before it.
+        if is_reconnect && self.store.progress().await?.unsigned_abs() < position {
+            return Err(Error::FutureRevision);
+        }
         let next = i64::try_from(position).unwrap_or(i64::MAX - 1) + 1;
         let request = WatchCreateRequest {
             key: vec![0].into(),
@@ -418,14 +448,11 @@ impl Cache {
                 }
                 continue;
             };
+            let revision = u64::try_from(pair.mod_revision).unwrap_or_default();
             let now = match event.r#type() {
                 EventType::Delete => None,
-                EventType::Put => match read(source, pair) {
-                    Some(object) => Some(object),
-                    None => continue,
-                },
+                EventType::Put => Some(read(source, key, revision, &pair.value)),
             };
-            let revision = u64::try_from(pair.mod_revision).unwrap_or_default();
             let update = Update { revision, key, now };
             updates.entry(&source.prefix).or_default().push(update);
         }
@@ -443,6 +470,13 @@ impl Cache {
     /// Whether a key is that of an object which the cache holds, if it is there.
     pub(super) fn holds(&self, key: &str) -> bool {
         source_of(&self.sources.load(), key.as_bytes()).is_some()
+    }
+
+    /// The value for a key as protobuf, if its resource has that encoding.
+    pub(super) fn to_protobuf(&self, key: &str, value: &[u8]) -> Option<Vec<u8>> {
+        let sources = self.sources.load_full();
+        let (source, _) = source_of(&sources, key.as_bytes())?;
+        object::to_stored_protobuf(value, &source.schema)
     }
 
     /// What happened to a key after a revision; none if that is forgotten.
@@ -483,14 +517,17 @@ impl Drop for Rest<'_> {
     }
 }
 
-fn read(source: &Source, pair: &KeyValue) -> Option<Arc<Object>> {
-    let revision = u64::try_from(pair.mod_revision).unwrap_or_default();
-    match Object::from_stored(revision, &pair.value, &source.schema) {
-        Ok(object) => Some(Arc::new(object)),
-        Err(error) => {
-            let key = String::from_utf8_lossy(&pair.key);
-            tracing::error!(%key, revision, error, "cannot decode a stored object; skipping it");
-            None
-        }
-    }
+/// The object of a stored value, or a placeholder. `local` is its key below the resource's prefix.
+fn read(source: &Source, local: &str, revision: u64, value: &[u8]) -> Arc<Object> {
+    let object = Object::from_stored(revision, value, &source.schema).unwrap_or_else(|reason| {
+        let key = format!("{}{local}", source.prefix);
+        tracing::error!(
+            key,
+            revision,
+            reason,
+            "cannot read a stored object; requests for it and lists that hold it fail"
+        );
+        Object::unreadable(revision, key, value, reason)
+    });
+    Arc::new(object)
 }

@@ -7,7 +7,7 @@
 //! Where many watch, they are not woken for every event: those that come shortly after each other are
 //! found together, and leave in one piece.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -19,10 +19,10 @@ use seams::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::Object;
 use super::bells::{Bells, Interest};
+use super::{Object, Unreadable};
 
-/// Objects by `namespace/name`, or `name`.
+/// Objects by `namespace/name`, or `name`. Some may be placeholders: see [`Object::readable`].
 pub type Tree = OrdMap<Arc<str>, Arc<Object>>;
 
 /// The objects of a namespace, or all if it is empty.
@@ -93,6 +93,12 @@ impl Change {
         }
     }
 
+    /// Whether neither state is a placeholder.
+    pub fn is_readable(&self) -> bool {
+        let mut states = [&self.before, &self.now].into_iter().flatten();
+        states.all(|object| object.is_readable())
+    }
+
     fn forget_frames(&self) {
         *lock(&self.frames) = Default::default();
     }
@@ -132,6 +138,8 @@ pub struct Collection {
 #[derive(Default)]
 struct Inner {
     tree: Tree,
+    /// The keys of the placeholders in the tree.
+    unreadable: BTreeSet<Arc<str>>,
     bytes: usize,
     ring: VecDeque<Arc<Change>>,
     ring_bytes: usize,
@@ -194,6 +202,7 @@ impl Collection {
         let pins = std::mem::take(&mut inner.pins);
         *inner = Inner {
             pins,
+            unreadable: unreadable_keys(&tree),
             bytes: tree.values().map(|object| object.size()).sum(),
             tree,
             first,
@@ -204,6 +213,35 @@ impl Collection {
         drop(inner);
         self.ring_bytes.store(0, Ordering::Relaxed);
         self.fillings.fetch_add(1, Ordering::Relaxed);
+        self.wake_all();
+    }
+
+    /// Replaces placeholders of the same revision with their objects. The history holds the placeholders too, so it is
+    /// dropped.
+    pub(super) fn restore(&self, objects: Vec<(Arc<str>, Arc<Object>)>) {
+        let mut inner = self.write();
+        for (key, object) in objects {
+            let current = inner.tree.get(&key);
+            if current.is_some_and(|old| !old.is_readable() && old.revision == object.revision) {
+                inner.put(&key, Some(&object));
+            }
+        }
+        self.drop_history(inner);
+    }
+
+    /// Drops changes and pinned states: open watches and paginated lists get 410.
+    pub(super) fn forget_history(&self) {
+        self.drop_history(self.write());
+    }
+
+    fn drop_history(&self, mut inner: RwLockWriteGuard<'_, Inner>) {
+        inner.first = inner.end().0 + 1;
+        inner.complete_above = inner.latest;
+        inner.ring.clear();
+        inner.ring_bytes = 0;
+        inner.pins.clear();
+        self.ring_bytes.store(0, Ordering::Relaxed);
+        drop(inner);
         self.wake_all();
     }
 
@@ -220,6 +258,7 @@ impl Collection {
             return;
         };
         *inner = Inner {
+            unreadable: unreadable_keys(&tree),
             tree,
             bytes,
             complete_above: revision,
@@ -357,9 +396,38 @@ impl Collection {
         self.read().tree.clone()
     }
 
-    /// One object.
+    /// One object; none also if it is unreadable, so a caller must confirm absence with the store.
     pub fn get(&self, key: &str) -> Option<Arc<Object>> {
-        self.read().tree.get(key).cloned()
+        self.try_get(key).ok()?
+    }
+
+    /// One object.
+    ///
+    /// # Errors
+    ///
+    /// If it exists but cannot be read.
+    pub fn try_get(&self, key: &str) -> Result<Option<Arc<Object>>, Unreadable> {
+        let found = self.read().tree.get(key).cloned();
+        let checked = found.map(|object| object.readable().map(|()| object));
+        checked.transpose()
+    }
+
+    /// Whether an object of a namespace, or of any if that is empty, is unreadable.
+    pub fn has_unreadable(&self, namespace: &str) -> bool {
+        let keys = &self.read().unreadable;
+        if keys.is_empty() || namespace.is_empty() {
+            return !keys.is_empty();
+        }
+        let prefix = format!("{namespace}/");
+        let mut from = keys.range::<str, _>((Bound::Included(&*prefix), Bound::Unbounded));
+        from.next().is_some_and(|key| key.starts_with(&prefix))
+    }
+
+    /// The placeholders, by key.
+    pub(super) fn unreadable(&self) -> Vec<(Arc<str>, Arc<Object>)> {
+        let inner = self.read();
+        let entry = |key: &Arc<str>| Some((key.clone(), inner.tree.get(key)?.clone()));
+        inner.unreadable.iter().filter_map(entry).collect()
     }
 
     /// Bytes of all objects and of the ring, about.
@@ -429,7 +497,27 @@ impl Collection {
     }
 }
 
+fn unreadable_keys(tree: &Tree) -> BTreeSet<Arc<str>> {
+    let placeholders = tree.iter().filter(|(_, object)| !object.is_readable());
+    placeholders.map(|(key, _)| key.clone()).collect()
+}
+
 impl Inner {
+    /// Sets or removes the object at a key, and returns the previous one.
+    fn put(&mut self, key: &Arc<str>, now: Option<&Arc<Object>>) -> Option<Arc<Object>> {
+        let before = match now {
+            Some(object) => self.tree.insert(key.clone(), object.clone()),
+            None => self.tree.remove(key),
+        };
+        match now.is_some_and(|object| !object.is_readable()) {
+            true => self.unreadable.insert(key.clone()),
+            false => self.unreadable.remove(key),
+        };
+        let size = |object: Option<&Arc<Object>>| object.map_or(0, |o| o.size());
+        self.bytes = (self.bytes + size(now)).saturating_sub(size(before.as_ref()));
+        before
+    }
+
     fn take_in(&mut self, update: Update<'_>) {
         let Update { revision, key, now } = update;
         if let Some(early) = &mut self.early {
@@ -440,15 +528,10 @@ impl Inner {
         }
         let known = self.tree.get_key_value(key).map(|(key, _)| key.clone());
         let key = known.unwrap_or_else(|| key.into());
-        let before = match &now {
-            Some(object) => self.tree.insert(key.clone(), object.clone()),
-            None => self.tree.remove(&key),
-        };
+        let before = self.put(&key, now.as_ref());
         if before.is_none() && now.is_none() {
             return;
         }
-        let size = |object: &Option<Arc<Object>>| object.as_ref().map_or(0, |o| o.size());
-        self.bytes = (self.bytes + size(&now)).saturating_sub(size(&before));
         let last = match (&before, &now) {
             (Some(before), None) => Some(before.at(revision)),
             _ => None,
@@ -525,160 +608,4 @@ impl Inner {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn object(revision: u64) -> Arc<Object> {
-        let json = format!(
-            r#"{{"kind":"A","apiVersion":"v1","metadata":{{"resourceVersion":"{revision}","name":"a"}}}}"#
-        );
-        Arc::new(Object::new(revision, json))
-    }
-
-    fn change(collection: &Collection, revision: u64, key: &str, now: Option<Arc<Object>>) {
-        collection.apply([Update { revision, key, now }]);
-    }
-
-    fn revisions(tree: &Tree) -> Vec<(&str, u64)> {
-        let entries = tree.iter().map(|(key, object)| (&**key, object.revision));
-        entries.collect()
-    }
-
-    fn pulled(collection: &Collection, cursor: &mut Cursor) -> Vec<u64> {
-        match collection.pull(cursor, 100) {
-            Pulled::Changes(changes) => changes.iter().map(|c| c.revision).collect(),
-            Pulled::Behind => panic!("behind"),
-        }
-    }
-
-    #[test]
-    fn the_past_is_found_as_far_as_the_ring_reaches() {
-        let collection = Collection::default();
-        collection.reset([("a".into(), object(3))], 5);
-        change(&collection, 6, "b", Some(object(6)));
-        change(&collection, 7, "a", Some(object(7)));
-        change(&collection, 9, "b", None);
-        assert_eq!(revisions(&collection.tree()), [("a", 7)]);
-        assert_eq!(
-            revisions(&collection.tree_at(7, false).unwrap()),
-            [("a", 7), ("b", 6)]
-        );
-        assert_eq!(
-            revisions(&collection.tree_at(5, false).unwrap()),
-            [("a", 3)]
-        );
-        assert!(collection.tree_at(4, false).is_none());
-        let mut cursor = collection.cursor_after(6).unwrap();
-        assert_eq!(pulled(&collection, &mut cursor), [7, 9]);
-        assert!(pulled(&collection, &mut cursor).is_empty());
-        assert!(collection.cursor_after(4).is_none());
-    }
-
-    #[test]
-    fn many_watchers_are_woken_together() {
-        let collection = Collection::default();
-        let start = Instant::now();
-        let write = |revision, millis| {
-            let now = Some(object(revision));
-            let key = "a";
-            let when = start + Duration::from_millis(millis);
-            collection.apply_at([Update { revision, key, now }], when)
-        };
-        let few: Vec<_> = (0..10).map(|_| collection.bell(Interest::All)).collect();
-        assert_eq!((write(1, 0), write(2, 0)), (None, None));
-        let many: Vec<_> = (0..490).map(|_| collection.bell(Interest::All)).collect();
-        assert_eq!(write(3, 50), None);
-        let due = start + Duration::from_millis(100);
-        assert_eq!(write(4, 51), Some(due));
-        assert_eq!(write(5, 99), Some(due));
-        assert_eq!(*few[0].borrow(), 3);
-        assert_eq!(collection.ring_if_due(due), None);
-        assert_eq!((*few[0].borrow(), *many[0].borrow()), (5, 5));
-        assert_eq!(collection.ring_if_due(due), None);
-    }
-
-    #[test]
-    fn whoever_wants_little_is_woken_for_little() {
-        let labels = api::resources::resource("", "v1", "pods").unwrap().labels;
-        let collection = Collection::default();
-        let pod = |revision: u64, node: &str| {
-            let json = format!(r#"{{"metadata":{{"name":"a"}},"spec":{{"nodeName":"{node}"}}}}"#);
-            Some(Arc::new(Object::new(revision, json)))
-        };
-        let mut one = collection.bell(Interest::Object("n/a".into()));
-        let mut first = collection.bell(Interest::Field(labels, "first".into()));
-        let mut second = collection.bell(Interest::Field(labels, "second".into()));
-        let mut woken = || {
-            let bells = [&mut one, &mut first, &mut second];
-            bells.map(|bell| {
-                let is_rung = bell.has_changed().unwrap();
-                bell.mark_unchanged();
-                is_rung
-            })
-        };
-        change(&collection, 1, "n/a", pod(1, "first"));
-        assert_eq!(woken(), [true, true, false]);
-        change(&collection, 2, "n/b", pod(2, "second"));
-        assert_eq!(woken(), [false, false, true]);
-        change(&collection, 3, "n/b", pod(3, "first"));
-        assert_eq!(woken(), [false, true, true]);
-        change(&collection, 4, "n/b", None);
-        assert_eq!(woken(), [false, true, false]);
-        for revision in 5..2000 {
-            change(&collection, revision, "n/c", pod(revision, "third"));
-        }
-        assert_eq!(woken(), [true; 3]);
-    }
-
-    #[test]
-    fn a_ring_forgets_its_oldest_changes_for_others() {
-        let collection = Collection::default();
-        for revision in 1..=100 {
-            change(&collection, revision, "a", Some(object(revision)));
-        }
-        let bytes = collection.ring_bytes();
-        collection.trim(bytes / 2);
-        assert!(collection.ring_bytes() <= bytes / 2);
-        assert!(collection.cursor_after(40).is_none());
-        assert!(collection.cursor_after(60).is_some());
-    }
-
-    #[test]
-    fn whoever_falls_behind_is_told() {
-        let collection = Collection::default();
-        let (_, _, mut cursor) = collection.state();
-        for revision in 1..=(RING_EVENTS_MAX as u64 + 5) {
-            change(&collection, revision, "a", Some(object(revision)));
-        }
-        assert!(matches!(collection.pull(&mut cursor, 1), Pulled::Behind));
-        assert!(collection.tree_at(3, false).is_none());
-        let mut cursor = collection.cursor_after(RING_EVENTS_MAX as u64).unwrap();
-        assert_eq!(pulled(&collection, &mut cursor).len(), 5);
-        collection.reset([], RING_EVENTS_MAX as u64 + 9);
-        assert!(matches!(collection.pull(&mut cursor, 1), Pulled::Behind));
-    }
-
-    #[test]
-    fn a_pinned_state_outlives_the_ring() {
-        let collection = Collection::default();
-        change(&collection, 1, "a", Some(object(1)));
-        collection.tree_at(1, true).unwrap();
-        collection.reset([], 50);
-        assert_eq!(
-            revisions(&collection.tree_at(1, false).unwrap()),
-            [("a", 1)]
-        );
-    }
-
-    #[test]
-    fn a_deletion_reports_the_last_state_at_its_own_revision() {
-        let collection = Collection::default();
-        let (_, _, mut cursor) = collection.state();
-        change(&collection, 1, "a", Some(object(1)));
-        change(&collection, 2, "a", None);
-        let Pulled::Changes(changes) = collection.pull(&mut cursor, 9) else {
-            panic!("behind");
-        };
-        assert_eq!(changes[1].last.as_ref().unwrap().revision, 2);
-    }
-}
+mod tests;

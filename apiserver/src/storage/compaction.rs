@@ -56,6 +56,13 @@ impl Horizon {
         revision < self.oldest.load(Ordering::Acquire)
     }
 
+    /// Starts again, because the store's revisions may have gone back.
+    pub(super) fn reset(&self) {
+        let mut notes = lock(&self.notes);
+        notes.clear();
+        self.oldest.store(0, Ordering::Release);
+    }
+
     /// Takes in where the store is now.
     fn note(&self, now: Instant, revision: u64) {
         let mut notes = lock(&self.notes);

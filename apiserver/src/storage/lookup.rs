@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::{Object, Objects, Storage};
+use super::{Object, Objects, Storage, Unreadable};
 
 /// Waits for the watch cache.
 #[async_trait::async_trait]
@@ -24,7 +24,8 @@ pub struct Lookup {
 }
 
 impl Lookup {
-    /// An object as the cache has it; what the cache does not know yet is waited for.
+    /// An object as the cache has it; what the cache does not know yet is waited for. An unreadable object is
+    /// none, so the credentials that depend on it are rejected.
     pub async fn get(
         &self,
         group: &str,
@@ -34,23 +35,27 @@ impl Lookup {
     ) -> Option<Arc<Object>> {
         let found = self.objects.get(group, resource, namespace, name);
         match (&found, &self.catch_up) {
-            (None, Some(_)) => self.latest(group, resource, namespace, name).await,
+            (None, Some(_)) => self.latest(group, resource, namespace, name).await.ok()?,
             _ => found,
         }
     }
 
     /// An object as it was when the call began, or newer.
+    ///
+    /// # Errors
+    ///
+    /// If it exists but cannot be read.
     pub async fn latest(
         &self,
         group: &str,
         resource: &str,
         namespace: &str,
         name: &str,
-    ) -> Option<Arc<Object>> {
+    ) -> Result<Option<Arc<Object>>, Unreadable> {
         if let Some(catch_up) = &self.catch_up {
             catch_up.catch_up().await;
         }
-        self.objects.get(group, resource, namespace, name)
+        self.objects.try_get(group, resource, namespace, name)
     }
 }
 

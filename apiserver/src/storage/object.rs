@@ -12,6 +12,8 @@ use api::schema::Type;
 use bytes::Bytes;
 use seams::lock;
 
+use super::unreadable::{ENCRYPTED, Placeholder, Unreadable, undecryptable};
+
 /// One object at one revision. Its namespace and name are the key that it is held under.
 #[derive(Debug)]
 pub struct Object {
@@ -25,6 +27,8 @@ pub struct Object {
     is_asked: AtomicBool,
     selectable: OnceLock<Box<Selectable>>,
     kept: OnceLock<Box<Doc>>,
+    /// Set if the stored value cannot be read; `json` is then `{}`.
+    placeholder: Option<Box<Placeholder>>,
 }
 
 /// What selectors look at: all texts in one piece, since every object that is watched has it.
@@ -50,20 +54,73 @@ impl Object {
             is_asked: AtomicBool::new(false),
             selectable: OnceLock::new(),
             kept: OnceLock::new(),
+            placeholder: None,
         }
     }
 
     /// An object of stored bytes, which are JSON without resourceVersion, or whatever upstream
     /// stored.
+    ///
+    /// # Errors
+    ///
+    /// If the value is still encrypted, or is no object of the type.
     pub fn from_stored(revision: u64, value: &[u8], schema: &Type) -> Result<Self, String> {
+        if value.starts_with(ENCRYPTED) {
+            return Err(undecryptable(value, "the key is not available"));
+        }
+        let undecodable = |why| format!("the stored value cannot be decoded: {why}");
         if is_current(value, schema)
             && let Some(json) = splice(value, revision)
         {
+            verify(value, schema).map_err(undecodable)?;
             return Ok(Self::new(revision, json));
         }
-        let mut doc = decode(value, schema)?;
-        set_revision(&mut doc, revision);
-        Ok(Self::new(revision, write(&doc)))
+        let mut doc = decode(value, schema).map_err(undecodable)?;
+        let json = splice(&to_stored(&mut doc), revision).unwrap_or_else(|| {
+            set_revision(&mut doc, revision);
+            write(&doc)
+        });
+        Ok(Self::new(revision, json))
+    }
+
+    /// The same for bytes that this process has encoded, which need no check.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::from_stored`].
+    pub fn from_written(revision: u64, value: &[u8], schema: &Type) -> Result<Self, String> {
+        match splice(value, revision).filter(|_| is_current(value, schema)) {
+            Some(json) => Ok(Self::new(revision, json)),
+            None => Self::from_stored(revision, value, schema),
+        }
+    }
+
+    /// A placeholder for the value at a key of the store.
+    pub(super) fn unreadable(revision: u64, key: String, value: &[u8], reason: String) -> Self {
+        Self {
+            placeholder: Some(Box::new(Placeholder::new(key, value, reason))),
+            ..Self::new(revision, "{}")
+        }
+    }
+
+    /// Checks that this is an object and not a placeholder.
+    ///
+    /// # Errors
+    ///
+    /// If the stored value cannot be decrypted or decoded.
+    pub fn readable(&self) -> Result<(), Unreadable> {
+        self.placeholder()
+            .map_or(Ok(()), |found| Err(found.error()))
+    }
+
+    /// Whether this is an object and not a placeholder.
+    pub fn is_readable(&self) -> bool {
+        self.placeholder.is_none()
+    }
+
+    /// The state of an unreadable object.
+    pub fn placeholder(&self) -> Option<&Placeholder> {
+        self.placeholder.as_deref()
     }
 
     /// The object as a document, in its storage version.
@@ -128,13 +185,17 @@ impl Object {
 
     /// The same object as of a later revision: what a deletion reports.
     pub fn at(&self, revision: u64) -> Arc<Self> {
+        if let Err(Unreadable { key, reason }) = self.readable() {
+            return Arc::new(Self::unreadable(revision, key, &[], reason));
+        }
         let json = splice_over(&self.json, revision).unwrap_or_else(|| self.json.clone());
         Arc::new(Self::new(revision, json))
     }
 
     /// Bytes that it occupies, about.
     pub fn size(&self) -> usize {
-        self.json.len() + 160
+        let ciphertext = self.placeholder().and_then(Placeholder::ciphertext);
+        self.json.len() + ciphertext.map_or(0, Bytes::len) + 160
     }
 }
 
@@ -243,6 +304,19 @@ pub fn to_stored(doc: &mut Doc) -> Vec<u8> {
     write(doc)
 }
 
+/// Stored JSON as the protobuf that upstream stores, which is read as the same object. None if the type has no
+/// protobuf or the object would not survive the round trip.
+pub(super) fn to_stored_protobuf(value: &[u8], schema: &Type) -> Option<Vec<u8>> {
+    if !schema.has_protobuf() {
+        return None;
+    }
+    let doc = json::parse(value.to_vec()).ok()?;
+    let mut message = Vec::new();
+    protobuf::encode_enveloped(&doc, schema, &mut message);
+    let is_lossless = to_stored(&mut decode(&message, schema).ok()?) == value;
+    is_lossless.then_some(message)
+}
+
 /// Sets a document's resourceVersion.
 pub fn set_revision(doc: &mut Doc, revision: u64) {
     doc.set_path(&["metadata", "resourceVersion"], &revision.to_string());
@@ -260,9 +334,25 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
     } else {
         json::parse(value.to_vec()).map_err(|e| e.to_string())?
     };
+    has_name(&doc)?;
     from_upstream(&mut doc, schema);
     conform(&mut doc, schema, Unknown::Keep).map_err(|e| e.to_string())?;
     Ok(doc)
+}
+
+/// Checks JSON that begins like ours: anybody with access to the store may have written the rest.
+fn verify(value: &[u8], schema: &Type) -> Result<(), String> {
+    let mut doc = json::parse(value.to_vec()).map_err(|e| e.to_string())?;
+    has_name(&doc)?;
+    conform(&mut doc, schema, Unknown::Keep).map_err(|e| e.to_string())?;
+    Ok(())
+}
+
+fn has_name(doc: &Doc) -> Result<(), String> {
+    match doc.root().text(&["metadata", "name"]) {
+        "" => Err("metadata.name is missing".to_string()),
+        _ => Ok(()),
+    }
 }
 
 const METADATA: &[u8] = b"\"metadata\":{";
@@ -372,6 +462,34 @@ mod tests {
         );
         assert_eq!(read.doc().root().text(&["spec", "nodeName"]), "m");
         assert!(Object::from_stored(1, b"k8s\0\xff", schema).is_err());
+    }
+
+    #[test]
+    fn damaged_values_are_rejected_however_they_begin() {
+        let schema = schema::kind("", "v1", "Pod").unwrap();
+        let wrong_type = POD.replace(r#""nodeName":"m""#, r#""nodeName":[]"#);
+        for value in ["", "garbage", "{}", "null", &POD[..60], &wrong_type] {
+            let read = Object::from_stored(1, value.as_bytes(), schema);
+            assert!(read.is_err(), "{value}");
+        }
+        let why = Object::from_stored(1, b"k8s:enc:aesgcm:v1:old:xyz", schema).unwrap_err();
+        assert!(
+            why.starts_with("encrypted with aesgcm key \"old\""),
+            "{why}"
+        );
+    }
+
+    #[test]
+    fn an_object_stored_as_protobuf_is_the_same_object() {
+        let schema = schema::kind("", "v1", "ConfigMap").unwrap();
+        let value = br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"a"},"data":{"a":"\u003c"}}"#;
+        let message = to_stored_protobuf(value, schema).unwrap();
+        let read = Object::from_stored(4, &message, schema).unwrap();
+        assert!(read.is_stored_as(value));
+        let deleted = read.at(9).doc();
+        assert_eq!(deleted.root().text(&["metadata", "resourceVersion"]), "9");
+        let unknown = br#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"a"},"new":1}"#;
+        assert_eq!(to_stored_protobuf(unknown, schema), None);
     }
 
     #[test]

@@ -21,8 +21,8 @@ const LAG: Duration = Duration::from_millis(50);
 pub struct Lossy {
     store: Arc<dyn Store>,
     plan: Mutex<Option<Plan>>,
-    /// Watches end, and none begin.
-    is_silent: watch::Sender<bool>,
+    /// Watches end with this error, and none begin.
+    silence: watch::Sender<Option<Error>>,
     /// Nothing is committed any more, and nothing new is heard of.
     is_cut_off: watch::Sender<bool>,
     /// The key of a read that is to be held, and where.
@@ -78,7 +78,7 @@ impl Lossy {
             store,
             plan: Mutex::default(),
             held: Mutex::default(),
-            is_silent: watch::Sender::new(false),
+            silence: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
             lie,
         }
@@ -130,7 +130,14 @@ impl Lossy {
 
     /// Ends all watches, and lets none begin until it is called with `false`.
     pub fn silence(&self, is_silent: bool) {
-        self.is_silent.send_replace(is_silent);
+        self.silence
+            .send_replace(is_silent.then_some(Error::NoLeader));
+    }
+
+    /// The same as a member does while its data is replaced.
+    pub fn quarantine(&self, is_quarantined: bool) {
+        self.silence
+            .send_replace(is_quarantined.then_some(Error::Quarantined));
     }
 
     fn plan(&self, key: &str, meanwhile: Meanwhile) {
@@ -160,7 +167,7 @@ fn text(bytes: &Bytes) -> String {
 /// A watch that ends when the store falls silent.
 struct Frail {
     stream: Box<dyn WatchStream>,
-    is_silent: watch::Receiver<bool>,
+    silence: watch::Receiver<Option<Error>>,
     is_cut_off: watch::Receiver<bool>,
     lie: Option<Lie>,
 }
@@ -170,7 +177,7 @@ impl WatchStream for Frail {
     async fn next(&mut self) -> Result<WatchItem> {
         let Self {
             stream,
-            is_silent,
+            silence,
             is_cut_off,
             lie,
         } = self;
@@ -190,7 +197,10 @@ impl WatchStream for Frail {
             };
             tokio::select! {
                 biased;
-                _ = is_silent.wait_for(|is_silent| *is_silent) => return Err(Error::NoLeader),
+                error = silence.wait_for(Option::is_some) => {
+                    let error = error.ok().and_then(|error| error.clone());
+                    return Err(error.unwrap_or(Error::Stopped));
+                }
                 _ = cut.changed() => {}
                 item = held_back => return item,
             }
@@ -262,14 +272,14 @@ impl Store for Lossy {
     }
 
     async fn watch(&self, request: WatchCreateRequest) -> Result<Box<dyn WatchStream>> {
-        let is_silent = self.is_silent.subscribe();
-        if *is_silent.borrow() {
-            return Err(Error::NoLeader);
+        let silence = self.silence.subscribe();
+        if let Some(error) = silence.borrow().clone() {
+            return Err(error);
         }
         let stream = self.store.watch(request).await?;
         Ok(Box::new(Frail {
             stream,
-            is_silent,
+            silence,
             is_cut_off: self.is_cut_off.subscribe(),
             lie: self.lie,
         }))

@@ -9,7 +9,7 @@ use api::doc::{Doc, Node};
 use crate::storage::{Change, Cursor, Object, Objects, Since};
 
 /// The resources that edges come from, and their groups.
-const SOURCES: [(&str, &str); 4] = [
+pub(super) const SOURCES: [(&str, &str); 4] = [
     ("", "pods"),
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),

@@ -47,9 +47,8 @@ impl Feed {
         let sources = cache.sources.load_full();
         let mut tree = Tree::new();
         let take = |pair: KeyValue| {
-            if let Some((_, local)) = source_of(&sources, &pair.key)
-                && let Some(object) = read(source, &pair)
-            {
+            if let Some((_, local)) = source_of(&sources, &pair.key) {
+                let object = read(source, local, pair.mod_revision.unsigned_abs(), &pair.value);
                 tree.insert(local.into(), object);
             }
         };

@@ -1,0 +1,63 @@
+//! Retries the decryption of unreadable objects, which succeeds after the configuration was reloaded with their key
+//! or their KMS plugin has recovered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use crate::encryption::Encrypted;
+use crate::instance::Api;
+use crate::storage::Cache;
+
+/// The backoff between passes. The maximum is also the interval while all objects are readable.
+const RETRY_MIN: Duration = Duration::from_millis(100);
+const RETRY_MAX: Duration = Duration::from_secs(2);
+
+/// Runs until the server stops.
+pub(super) fn keep(api: &Arc<Api>) {
+    if api.encrypted.is_none() {
+        return;
+    }
+    api.keep("decryption", |api| async move {
+        let Some(encrypted) = &api.encrypted else {
+            return;
+        };
+        let mut pause = RETRY_MIN;
+        loop {
+            pause = match retry(&api.storage.cache, encrypted).await {
+                0 => (pause * 2).min(RETRY_MAX),
+                _ => RETRY_MIN,
+            };
+            sleep(api.seams.rng.jitter(pause)).await;
+        }
+    });
+}
+
+/// One pass; returns the number of objects that were decrypted.
+async fn retry(cache: &Cache, encrypted: &Encrypted) -> usize {
+    let mut total = 0;
+    for resource in cache.unreadable() {
+        let mut plaintexts = Vec::new();
+        for (at, (_, object)) in resource.objects.iter().enumerate() {
+            let Some(placeholder) = object.placeholder() else {
+                continue;
+            };
+            let Some(value) = placeholder.ciphertext() else {
+                continue;
+            };
+            match encrypted.decrypt(placeholder.key(), value).await {
+                Ok(plaintext) => plaintexts.push((at, plaintext)),
+                Err(why) => placeholder.decryption_failed(&why),
+            }
+            tokio::task::consume_budget().await;
+        }
+        if !plaintexts.is_empty() {
+            let (count, prefix) = (plaintexts.len(), resource.prefix());
+            tracing::info!(count, prefix, "decrypted objects that were unreadable");
+            total += count;
+            resource.restore(plaintexts);
+        }
+    }
+    total
+}

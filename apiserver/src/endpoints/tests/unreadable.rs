@@ -1,0 +1,193 @@
+//! Objects that cannot be decoded are errors, never absent, and affect only the requests that cover them.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use http::Request;
+use raft_store::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use tokio::time::Instant;
+
+use super::{call, whole};
+use crate::authorization::Wanted;
+use crate::controllers::service_repair;
+use crate::storage::Object;
+use crate::storage::collection::Update;
+use crate::testing::{PATIENCE, Server};
+use crate::user::{NODES, User};
+
+const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+const BAD: &str = "/registry/configmaps/default/bad";
+const POD: &str =
+    r#"{"metadata":{"name":"p"},"spec":{"nodeName":"n","containers":[{"name":"c","image":"i"}]}}"#;
+
+/// Overwrites a key of the store with a value that is no object.
+async fn damage(server: &Server, key: &str) {
+    let put = PutRequest {
+        key: key.to_string().into(),
+        value: Bytes::from_static(b"garbage"),
+        ..PutRequest::default()
+    };
+    server.store().put(put, Bytes::new()).await.unwrap();
+    catch_up(server).await;
+}
+
+async fn remove(server: &Server, key: &str) {
+    let delete = DeleteRangeRequest {
+        key: key.to_string().into(),
+        ..DeleteRangeRequest::default()
+    };
+    let store = server.store();
+    store.delete_range(delete, Bytes::new()).await.unwrap();
+    catch_up(server).await;
+}
+
+async fn catch_up(server: &Server) {
+    let cache = &server.api.storage.cache;
+    cache.catch_up(Instant::now() + PATIENCE).await.unwrap();
+}
+
+/// Creates a ConfigMap and returns its resourceVersion.
+async fn create(server: &Server, name: &str) -> String {
+    let body = format!(r#"{{"metadata":{{"name":"{name}"}}}}"#);
+    let created = server.create(MAPS, &body).await.ok();
+    api::metadata::text(&created, "resourceVersion").to_string()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_that_cover_the_object_fail_and_others_do_not() {
+    let first = Server::start().await;
+    for name in ["a", "b", "bad"] {
+        create(&first, name).await;
+    }
+    damage(&first, BAD).await;
+    // One server sees the damage as a change, the other finds it at start.
+    let second = first.another("two").await;
+    let bad = format!("{MAPS}/bad");
+    for server in [&first, &second] {
+        for (method, path, body) in [
+            ("GET", bad.clone(), ""),
+            ("GET", format!("{bad}?resourceVersion=0"), ""),
+            ("GET", MAPS.to_string(), ""),
+            ("GET", "/api/v1/configmaps".to_string(), ""),
+            ("GET", format!("{MAPS}?labelSelector=a"), ""),
+            ("GET", format!("{MAPS}?fieldSelector=metadata.name=bad"), ""),
+            ("GET", format!("{MAPS}?watch=1"), ""),
+            ("PUT", bad.clone(), r#"{"metadata":{"name":"bad"}}"#),
+            ("PATCH", bad.clone(), "{}"),
+            ("DELETE", bad.clone(), ""),
+        ] {
+            let answer = server.ask(method, &path, body).await;
+            let (code, message) = answer.refusal();
+            assert_eq!(code, 500, "{method} {path}: {message}");
+            assert!(message.contains("cannot be decoded"), "{message}");
+        }
+        assert_eq!(server.ask("DELETE", MAPS, "").await.code, 500);
+        for path in [
+            format!("{MAPS}/a"),
+            format!("{MAPS}?limit=1"),
+            format!("{MAPS}?fieldSelector=metadata.name!=bad"),
+            "/api/v1/namespaces/kube-system/configmaps".to_string(),
+        ] {
+            server.ask("GET", &path, "").await.ok();
+        }
+    }
+    remove(&first, BAD).await;
+    assert_eq!(first.ask("GET", &bad, "").await.code, 404);
+    second.ask("GET", MAPS, "").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_watch_ends_at_an_unreadable_change_and_reports_no_deletion() {
+    let server = Server::start().await;
+    let version = create(&server, "bad").await;
+    let from = format!("{MAPS}?watch=1&resourceVersion={version}");
+    let open = server.watch(&from).await;
+    create(&server, "before").await;
+    damage(&server, BAD).await;
+    create(&server, "later").await;
+    let text = String::from_utf8(whole(open).await.to_vec()).unwrap();
+    let events: Vec<&str> = text.lines().collect();
+    assert_eq!(events.len(), 2, "{text}");
+    assert!(events[0].contains(r#""name":"before""#), "{text}");
+    assert!(events[1].contains(r#""code":500"#), "{text}");
+
+    let other = format!("{from}&fieldSelector=metadata.name=later");
+    server.watch_until(&other, r#""name":"later""#).await;
+    remove(&server, BAD).await;
+    server.watch_until(&from, r#""code":410"#).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn authorizers_fail_instead_of_denying() {
+    let first = Server::start().await;
+    let modes = vec![Wanted::Node, Wanted::Rbac];
+    let server = first.another_with("two", |parts| parts.authorization = modes);
+    let server = server.await;
+    let code = async |user: &User, path: &str| {
+        let answer = call(&server, user.clone(), Request::get(path), "").await;
+        answer.status()
+    };
+    let (anna, node) = (User::new("anna", &[]), User::new("system:node:n", &[NODES]));
+    let secret = "/api/v1/namespaces/kube-public/secrets/s";
+    assert_eq!(code(&anna, MAPS).await, 403);
+    assert_eq!(code(&node, secret).await, 403);
+    damage(&server, "/registry/rolebindings/default/b").await;
+    damage(&server, "/registry/pods/kube-public/p").await;
+    assert_eq!(code(&anna, MAPS).await, 500);
+    assert_eq!(code(&anna, secret).await, 403);
+    assert_eq!(code(&node, secret).await, 500);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_disruption_budget_blocks_evictions() {
+    let server = Server::start().await;
+    server.namespace("n").await;
+    let pods = "/api/v1/namespaces/n/pods";
+    server.create(pods, POD).await.ok();
+    let running = r#"{"status":{"phase":"Running"}}"#;
+    let status = format!("{pods}/p/status");
+    server.ask("PATCH", &status, running).await.ok();
+    damage(&server, "/registry/poddisruptionbudgets/n/b").await;
+    let eviction = format!("{pods}/p/eviction");
+    let refused = server.create(&eviction, r#"{"metadata":{"name":"p"}}"#);
+    assert_eq!(refused.await.code, 500);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_service_keeps_its_node_port() {
+    let server = Server::start().await;
+    let service = r#"{"metadata":{"name":"s"},"spec":{"type":"NodePort","ports":[{"port":80,"nodePort":30001}]}}"#;
+    let services = "/api/v1/namespaces/default/services";
+    server.create(services, service).await.ok();
+    damage(&server, "/registry/services/specs/default/s").await;
+    service_repair::look(&server.api).await.unwrap_err();
+    let writer = &server.api.storage.writer;
+    let held = writer.read("/trireme/nodeports/30001", Instant::now() + PATIENCE);
+    assert!(held.await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_cache_is_refilled_when_the_data_of_the_member_is_replaced() {
+    let first = Server::start().await;
+    let (server, store) = first.another_with_losses("two").await;
+    let revision = create(&server, "real").await.parse().unwrap();
+    catch_up(&server).await;
+    // An object that only the member's wrong data had.
+    let row = server.api.registry.get("", "v1", "configmaps").unwrap();
+    let json = r#"{"kind":"ConfigMap","apiVersion":"v1","metadata":{"name":"phantom"}}"#;
+    row.stored.as_ref().unwrap().collection.apply([Update {
+        revision,
+        key: "default/phantom",
+        now: Some(Arc::new(Object::new(revision, json))),
+    }]);
+    let phantom = format!("{MAPS}/phantom");
+    server.ask("GET", &phantom, "").await.ok();
+    let open = server.watch(&format!("{MAPS}?watch=1")).await;
+
+    store.quarantine(true);
+    let text = String::from_utf8(whole(open).await.to_vec()).unwrap();
+    assert!(text.contains(r#""code":410"#), "{text}");
+    store.quarantine(false);
+    assert_eq!(server.ask("GET", &phantom, "").await.code, 404);
+    server.ask("GET", &format!("{MAPS}/real"), "").await.ok();
+}
