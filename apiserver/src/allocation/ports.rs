@@ -1,6 +1,6 @@
 //! Ports of nodes: each held by a key of its own in the store.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::RangeInclusive;
 use std::sync::{Arc, Mutex};
 
@@ -24,6 +24,8 @@ const KEPT_STEP: u128 = 32;
 const KEPT_MOST: u128 = 128;
 /// A port's key may be held although no Service in the cache has it, so retries move on.
 const ATTEMPTS_PER_PORT: u32 = 3;
+/// More new ports are guarded by one compare of all ports, since a transaction has at most 128 compares.
+const COMPARED_MAX: usize = 32;
 
 /// The services that were looked at, by their addresses in memory, and their ports.
 type Known = HashMap<usize, (Arc<Object>, Vec<i64>)>;
@@ -98,8 +100,8 @@ struct Giving<'g, 'c> {
     call: &'g Call<'c>,
     range: &'g RangeInclusive<i64>,
     taken: HashSet<i64>,
-    before: Vec<i64>,
-    now: Vec<i64>,
+    before: HashSet<i64>,
+    now: BTreeSet<i64>,
 }
 
 /// Gives a service the ports that it lacks, and takes back those that it has left.
@@ -116,6 +118,8 @@ pub(crate) fn give(
     if !needs_ports && before.is_empty() {
         return Ok(());
     }
+    // Before the services are read: they are at least as recent.
+    let revision = call.api.storage.cache.applied();
     let mut giving = Giving {
         call,
         range: &ports.range,
@@ -124,28 +128,34 @@ pub(crate) fn give(
         } else {
             HashSet::new()
         },
-        before,
-        now: Vec::new(),
+        before: before.iter().copied().collect(),
+        now: BTreeSet::new(),
     };
     if needs_ports {
         giving.each_port(new, old)?;
     }
     giving.health_check(new, old)?;
-    for port in giving
+    let added = giving
         .now
         .iter()
-        .filter(|port| !giving.before.contains(port))
-    {
-        let holder = format!("{}/{}", call.info.namespace, metadata::text(new, "name"));
-        along.needs(key(*port), 0);
-        along.puts(key(*port), holder);
+        .filter(|port| !giving.before.contains(port));
+    let added: Vec<i64> = added.copied().collect();
+    // The ports of an unreadable Service are known only by their keys.
+    if added.len() > COMPARED_MAX {
+        call.api.objects().try_list("", "services", "")?;
+        along.needs_unchanged(ROOT, revision);
+    } else {
+        added.iter().for_each(|port| along.needs(key(*port), 0));
+    }
+    let holder = format!("{}/{}", call.info.namespace, metadata::text(new, "name"));
+    for port in added {
+        along.puts(key(port), holder.clone());
     }
     let kept = of(new);
-    let left: Vec<i64> = giving
-        .before
+    let left = before
         .into_iter()
-        .filter(|port| !kept.contains(port))
-        .collect();
+        .filter(|port| kept.binary_search(port).is_err());
+    let left: Vec<i64> = left.collect();
     take_back(&left, along);
     Ok(())
 }
@@ -156,6 +166,12 @@ impl Giving<'_, '_> {
             || spec(new).get("allocateLoadBalancerNodePorts").opt_flag() != Some(false);
         // What the same port gets for another protocol.
         let mut given: HashMap<i64, i64> = HashMap::new();
+        let requested = requested(new);
+        // Not the port of the health check.
+        let old_ports = old
+            .into_iter()
+            .flat_map(|old| spec(old).get("ports").items());
+        let old_ports: HashSet<i64> = old_ports.map(|port| port.get("nodePort").int()).collect();
         for (at, port) in items_at(new, &["spec", "ports"]).into_iter().enumerate() {
             let of = |key| At::of(new.node(port)).get(key).int();
             let (number, asked) = (of("port"), of("nodePort"));
@@ -163,10 +179,12 @@ impl Giving<'_, '_> {
                 continue;
             }
             let asked = match asked {
-                0 => given
-                    .get(&number)
-                    .copied()
-                    .unwrap_or_else(|| self.asked_for(new, number)),
+                0 => {
+                    let sibling = requested
+                        .get(&number)
+                        .filter(|port| !self.before.contains(port));
+                    given.get(&number).or(sibling).copied().unwrap_or(0)
+                }
                 asked => asked,
             };
             let got = match asked {
@@ -176,7 +194,8 @@ impl Giving<'_, '_> {
                 // Only an update may give one port of nodes to different ports of the service.
                 asked if given.get(&number) == Some(&asked) => asked,
                 asked
-                    if old.is_some_and(|old| self.now.contains(&asked) || leads_to(old, asked)) =>
+                    if old.is_some()
+                        && (self.now.contains(&asked) || old_ports.contains(&asked)) =>
                 {
                     asked
                 }
@@ -193,17 +212,6 @@ impl Giving<'_, '_> {
             set_port(new, port, got);
         }
         Ok(())
-    }
-
-    /// What a service asks for at this port, whatever the protocol.
-    fn asked_for(&self, new: &Doc, number: i64) -> i64 {
-        let ports = spec(new).get("ports").items();
-        let mut same = ports.filter(|port| port.get("port").int() == number);
-        let asked =
-            same.find_map(|port| Some(port.get("nodePort").int()).filter(|port| *port != 0));
-        asked
-            .filter(|asked| !self.before.contains(asked))
-            .unwrap_or(0)
     }
 
     fn health_check(&mut self, new: &mut Doc, old: Option<&Doc>) -> Outcome<()> {
@@ -238,7 +246,7 @@ impl Giving<'_, '_> {
         if !self.is_free(port) {
             return Err("provided port is already allocated".to_string());
         }
-        self.now.push(port);
+        self.now.insert(port);
         Ok(())
     }
 
@@ -257,7 +265,7 @@ impl Giving<'_, '_> {
             let start = from + i64::try_from(start.unwrap_or_default()).unwrap_or_default();
             let mut all = (start..=to).chain(from..start);
             if let Some(port) = all.find(|port| self.is_free(*port)) {
-                self.now.push(port);
+                self.now.insert(port);
                 return Ok(port);
             }
         }
@@ -269,10 +277,16 @@ impl Giving<'_, '_> {
     }
 }
 
-/// Whether a port of nodes leads to one of a service's own, which that of its health check does not.
-fn leads_to(service: &Doc, node_port: i64) -> bool {
-    let mut ports = spec(service).get("ports").items();
-    ports.any(|port| port.get("nodePort").int() == node_port)
+/// The first node port that a service requests for each of its ports, whatever the protocol.
+fn requested(service: &Doc) -> HashMap<i64, i64> {
+    let mut requested = HashMap::new();
+    for port in spec(service).get("ports").items() {
+        let node_port = port.get("nodePort").int();
+        if node_port != 0 {
+            requested.entry(port.get("port").int()).or_insert(node_port);
+        }
+    }
+    requested
 }
 
 fn set_port(new: &mut Doc, port: Id, number: i64) {

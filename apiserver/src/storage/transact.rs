@@ -32,6 +32,13 @@ pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(5);
 /// How long the store may take to tell of itself.
 const STATUS_MAX: Duration = Duration::from_secs(1);
 
+/// Larger JSON is stored as protobuf, as upstream stores it. With its escapes, base64 and field names JSON can be
+/// several times as large, and would exceed the store's request limit for objects that upstream accepts.
+const JSON_BYTES_MAX: usize = 1 << 20;
+/// More operations are grouped into nested transactions. The store's limit of 128 applies to the sum of the
+/// lengths of nested lists, so two levels hold some 3900.
+const FLAT_OPERATIONS_MAX: usize = 64;
+
 /// What else a write needs or does.
 #[derive(Debug, Clone, Default)]
 pub struct Along {
@@ -49,6 +56,16 @@ impl Along {
     /// Needs a key to have a revision; 0 means that it must not exist.
     pub fn needs(&mut self, key: impl Into<Bytes>, mod_revision: i64) {
         self.compares.push(has_revision(key.into(), mod_revision));
+    }
+
+    /// Needs no key below a prefix to have been written after a revision.
+    pub fn needs_unchanged(&mut self, prefix: &str, revision: u64) {
+        let next = i64::try_from(revision).unwrap_or(i64::MAX - 1) + 1;
+        self.compares.push(Compare {
+            range_end: keys::end(prefix.as_bytes()).into(),
+            result: CompareResult::Less.into(),
+            ..has_revision(Bytes::copy_from_slice(prefix.as_bytes()), next)
+        });
     }
 
     /// Writes another key.
@@ -187,9 +204,15 @@ impl Writer {
         let after = self.cache.applied().max(expected);
         let mut pause = RETRY_MIN;
         let mut is_doubtful = false;
+        let compact = match write {
+            Write::Put(value) if value.len() > JSON_BYTES_MAX => self.cache.to_protobuf(key, value),
+            _ => None,
+        };
+        let compact = compact.map(|message| Write::Put(message.into()));
+        let stored = compact.as_ref().unwrap_or(write);
         loop {
             let ticket = (is_held && expected == 0).then(|| self.ticket());
-            let request = transaction(key, expected, write, along, ticket.as_ref());
+            let request = transaction(key, expected, stored, along, ticket.as_ref());
             let sent = self.store.txn(request, along.stamp.clone());
             let sent = sent.instrument(trace::transaction(key));
             let error = match timeout_at(deadline, sent).await {
@@ -281,7 +304,7 @@ fn transaction(
         Write::Put(value) => put(key.clone(), value.clone(), along.lease),
         Write::Delete => delete(key.clone()),
     }];
-    success.extend(along.operations.iter().cloned());
+    success.extend(grouped(&along.operations));
     let read = RangeRequest {
         key,
         ..RangeRequest::default()
@@ -293,6 +316,21 @@ fn transaction(
             request: Some(Op::RequestRange(read)),
         }],
     }
+}
+
+/// The same operations, in nested transactions if there are many.
+fn grouped(operations: &[RequestOp]) -> Vec<RequestOp> {
+    if operations.len() <= FLAT_OPERATIONS_MAX {
+        return operations.to_vec();
+    }
+    let nested = |group: &[RequestOp]| RequestOp {
+        request: Some(Op::RequestTxn(TxnRequest {
+            success: group.to_vec(),
+            ..TxnRequest::default()
+        })),
+    };
+    let groups = operations.chunks(operations.len().isqrt());
+    groups.map(nested).collect()
 }
 
 fn judge(
