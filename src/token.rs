@@ -1,6 +1,6 @@
 //! `trireme token`: the tokens with which machines join.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -17,7 +17,6 @@ use deploy::master::{KUBECONFIG, Master};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client};
-use seams::Rng;
 use serde_json::{Value, json};
 
 use crate::access::Cluster;
@@ -26,6 +25,8 @@ use crate::output::{Format, say, table};
 
 /// Nobody joins faster: whoever asks for less forgot the unit.
 const TTL_MIN: Duration = Duration::from_secs(60);
+/// How long the local API server may take to report its settings.
+const FLAGS_TIMEOUT: Duration = Duration::from_secs(10);
 /// What tells this program's writes from others.
 const FIELD_MANAGER: &str = "trireme";
 
@@ -110,7 +111,7 @@ async fn create(
         command.push_str(&format!(" --pin {pin}"));
     }
     if let Some(dir) = bundle_of {
-        let key = hand_over(client, dir, &token, &secret, &*cluster.seams.rng).await?;
+        let key = hand_over(cluster, client, dir, &token, &secret).await?;
         command.push_str(&format!(" --address ADDRESS --certificate-key {key}"));
     }
     say(&command);
@@ -119,12 +120,13 @@ async fn create(
 
 /// Stores what a master needs, as long as the token is there.
 async fn hand_over(
+    cluster: &Cluster,
     client: &Client,
     dir: &Path,
     token: &Token,
     secret: &Value,
-    rng: &dyn Rng,
 ) -> Result<BundleKey> {
+    let rng = &*cluster.seams.rng;
     let urls = Master::store_urls(dir)?;
     let connection = crate::cli::Connection {
         endpoints: urls.iter().map(Url::to_string).collect(),
@@ -136,13 +138,36 @@ async fn hand_over(
     let members = crate::client::Client::new(&connection)?.members().await?;
     let names = members.iter().map(|member| member.name.clone()).collect();
     let urls = members.into_iter().flat_map(|member| member.peer_ur_ls);
-    let bundle = Master::bundle(dir, (names, urls.collect()))?;
+    let mut bundle = Master::bundle(dir, (names, urls.collect()))?;
+    if let Some(path) = encryption_file(cluster, dir).await? {
+        let file = cluster.seams.disk.read(&path).with_context(|| {
+            let path = path.display();
+            format!("cannot read {path}, the encryption configuration that a new master needs")
+        })?;
+        bundle.set_encryption(file);
+    }
     let key = BundleKey::generate(rng);
     let sealed = bundle.seal(&key, rng)?;
     let uid = secret["metadata"]["uid"].as_str().unwrap_or_default();
     let object = objects::bundle(&sealed, &token.secret_name(), uid);
     apply(client, &object).await?;
     Ok(key)
+}
+
+/// The `encryption-provider-config` of the master with this directory. The running server is asked first, because it may
+/// have the setting from a flag or a variable.
+async fn encryption_file(cluster: &Cluster, dir: &Path) -> Result<Option<PathBuf>> {
+    const FLAGS: &str = "application/json;as=Flagz;v=v1beta1;g=config.k8s.io";
+    let settings = Master::api_settings(dir)?;
+    let url = settings.advertise_api_urls.first();
+    let url = url.unwrap_or(&settings.listen_api_url).to_string();
+    let request = http::Request::get("/flagz").header(http::header::ACCEPT, FLAGS);
+    let server = cluster.of_one(&url, FLAGS_TIMEOUT)?;
+    let flags = server.request::<Value>(request.body(Vec::new())?).await;
+    let flags = flags.with_context(|| format!("cannot read the settings of {url}"))?;
+    let running = flags["flags"]["encryption-provider-config"].as_str();
+    let running = running.filter(|path| !path.is_empty()).map(PathBuf::from);
+    Ok(running.or(settings.encryption_provider_config))
 }
 
 async fn list(client: &Client, now: Timestamp, output: Format) -> Result<()> {

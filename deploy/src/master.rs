@@ -121,6 +121,8 @@ const UNFINISHED: &str = "unfinished";
 /// The name of the administrator's certificate.
 const ADMINISTRATOR: &str = "api-admin";
 const SERVICE_ACCOUNT_KEY: &str = "service-accounts.key";
+/// The encryption configuration that a joining master received, beside its other keys.
+const ENCRYPTION_FILE: &str = "encryption.yaml";
 /// One request in a thousand, as upstream recommends where there are several servers: after a master was restarted,
 /// clients that stay connected for long come back to it.
 const GOAWAY_CHANCE: f64 = 0.001;
@@ -243,7 +245,16 @@ impl Master {
             names,
             peer_urls,
             control_plane: Self::told_control_plane(dir)?,
+            encryption: None,
         })
+    }
+
+    /// The API server's settings in the configuration file of the master with this directory.
+    ///
+    /// # Errors
+    /// If its configuration cannot be read.
+    pub fn api_settings(dir: &Path) -> Result<ApiConfig, MasterError> {
+        Ok(settings_of(dir)?.api)
     }
 
     /// The control plane's address that the master with this directory was told: where its administrator
@@ -315,6 +326,10 @@ impl Master {
             };
             let path = pki.join(name);
             files::create(&path, text.as_bytes(), mode).map_err(failed("create", &path))?;
+        }
+        if let Some(contents) = &bundle.encryption {
+            let path = pki.join(ENCRYPTION_FILE);
+            files::create(&path, contents, files::SECRET).map_err(failed("create", &path))?;
         }
         Ok(())
     }
@@ -401,6 +416,7 @@ impl Master {
             kubelet_client_certificate: file("kubelet-client.crt"),
             kubelet_client_key: file("kubelet-client.key"),
             goaway_chance: GOAWAY_CHANCE,
+            encryption_provider_config: file(ENCRYPTION_FILE).filter(|path| path.exists()),
             ..ApiConfig::default()
         };
         let wrong = |error: serde_yaml_ng::Error| MasterError::Settings(error.to_string());
@@ -544,6 +560,29 @@ mod tests {
             master(dir.path(), "c").join(&evil),
             Err(MasterError::Settings(_))
         ));
+    }
+
+    #[test]
+    fn a_second_master_encrypts_as_the_first_does() {
+        use std::os::unix::fs::PermissionsExt;
+
+        let dir = tempfile::tempdir().unwrap();
+        let (first, second) = (master(dir.path(), "a"), master(dir.path(), "b"));
+        first.found().unwrap();
+        let configured = |dir| {
+            Master::api_settings(dir)
+                .unwrap()
+                .encryption_provider_config
+        };
+        assert_eq!(configured(&first.dir), None);
+        let masters = (vec!["a".into()], vec![first.peer_url().to_string()]);
+        let mut bundle = Master::bundle(&first.dir, masters).unwrap();
+        bundle.set_encryption(b"keys".to_vec());
+        second.join(&bundle).unwrap();
+        let path = configured(&second.dir).unwrap();
+        assert_eq!(std::fs::read(&path).unwrap(), b"keys");
+        let mode = path.metadata().unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, files::SECRET);
     }
 
     #[test]

@@ -1,5 +1,5 @@
-//! What one master hands to another: the authorities and the key of service accounts, sealed with a
-//! key that is told to the operator and stored nowhere.
+//! What one master hands to another: the authorities, the key of service accounts and the encryption
+//! configuration, sealed with a key that is told to the operator and stored nowhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -46,10 +46,15 @@ pub struct Bundle {
     /// Where clients reach the API whichever master is up, if there is such a place.
     #[serde(default)]
     pub control_plane: Option<String>,
+    /// The file of `encryption-provider-config`, if the cluster encrypts at rest.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<Vec<u8>>,
 }
 
-/// The format of bundles that this version writes.
+/// The format of bundles without an encryption configuration.
 pub const FORMAT: u32 = 1;
+/// The format of those with one. Releases that would ignore it, and store Secrets in plain text, reject this format.
+pub const FORMAT_WITH_ENCRYPTION: u32 = 2;
 
 impl BundleKey {
     /// Draws a key.
@@ -99,6 +104,12 @@ impl fmt::Debug for BundleKey {
 }
 
 impl Bundle {
+    /// Adds the contents of an EncryptionConfiguration file.
+    pub fn set_encryption(&mut self, file: Vec<u8>) {
+        self.encryption = Some(file);
+        self.format = FORMAT_WITH_ENCRYPTION;
+    }
+
     /// Seals the bundle: a nonce, then AES-256-GCM.
     ///
     /// # Errors
@@ -133,7 +144,7 @@ impl Bundle {
             .map_err(|_| BundleError::Sealed)?;
         let bundle: Bundle = serde_json::from_slice(plain).map_err(|_| BundleError::Content)?;
         match bundle.format {
-            FORMAT => Ok(bundle),
+            FORMAT | FORMAT_WITH_ENCRYPTION => Ok(bundle),
             _ => Err(BundleError::Content),
         }
     }
@@ -144,6 +155,19 @@ mod tests {
     use seams::SeededRng;
 
     use super::*;
+
+    #[test]
+    fn both_formats_are_read() {
+        let old = r#"{"format":1,"files":{},"names":[],"peer_urls":[],"control_plane":null}"#;
+        let mut bundle: Bundle = serde_json::from_str(old).unwrap();
+        assert_eq!(serde_json::to_string(&bundle).unwrap(), old);
+        bundle.set_encryption(b"keys".to_vec());
+        assert_eq!(bundle.format, 2);
+        let rng = SeededRng::new(1);
+        let key = BundleKey::generate(&rng);
+        let sealed = bundle.seal(&key, &rng).unwrap();
+        assert_eq!(Bundle::open(&sealed, &key), Ok(bundle));
+    }
 
     #[test]
     fn only_its_key_opens_a_bundle() {
