@@ -14,6 +14,15 @@ const PAGE_BYTES: u64 = 4096;
 /// What is shed is taken again once this part of the limit is free.
 const CALM_PART: u64 = 20;
 
+/// The largest page that users may list while memory is short: kubectl's, with which it finds what to delete.
+const PAGE_ITEMS_MAX: usize = 500;
+/// Components that must keep their informers, or deletions and scale-downs would have no effect.
+const CONTROL_PLANE: [&str; 3] = [
+    "system:kube-controller-manager",
+    "system:cloud-controller-manager",
+    "system:kube-scheduler",
+];
+
 /// What the process may need, and whether it needs more.
 #[derive(Default)]
 pub struct Memory {
@@ -56,7 +65,7 @@ impl Memory {
                 true => tracing::warn!(
                     resident,
                     limit,
-                    "memory is near its limit; rejecting lists, new watches and creates"
+                    "memory is near its limit; rejecting creates, large lists and new watches"
                 ),
                 false => tracing::info!(
                     resident,
@@ -74,15 +83,31 @@ impl Memory {
             && info.is_resource
             && !user.is_in(MASTERS)
             && match &*info.verb {
-                "list" => info.name.is_empty(),
+                "list" | "watch" if is_control_plane(user) => false,
+                "list" => info.name.is_empty() && query.limit() > PAGE_ITEMS_MAX,
                 "watch" => {
                     let starts_anew = matches!(query.text("resourceVersion"), "" | "0");
                     info.name.is_empty() && (starts_anew || query.flag("sendInitialEvents"))
                 }
-                "create" => info.subresource.is_empty(),
+                // Leases elect the controllers that free memory. Reviews store nothing.
+                "create" => {
+                    info.subresource.is_empty()
+                        && !matches!(
+                            &*info.group,
+                            "coordination.k8s.io"
+                                | "authentication.k8s.io"
+                                | "authorization.k8s.io"
+                        )
+                }
                 _ => false,
             }
     }
+}
+
+fn is_control_plane(user: &User) -> bool {
+    let account = user.service_account();
+    CONTROL_PLANE.contains(&&*user.name)
+        || account.is_some_and(|(namespace, _)| namespace == "kube-system")
 }
 
 #[cfg(test)]
@@ -90,6 +115,41 @@ mod tests {
     use http::Method;
 
     use super::*;
+
+    #[test]
+    fn controllers_stop_creating_and_users_can_still_free_memory() {
+        let memory = Memory::new(1000);
+        memory.take_in(2000);
+        let controller = "system:serviceaccount:kube-system:statefulset-controller";
+        let pods = "/api/v1/namespaces/a/pods";
+        let scale = "/apis/apps/v1/namespaces/a/statefulsets/s/scale";
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-system/leases";
+        let reviews = "/apis/authorization.k8s.io/v1/subjectaccessreviews";
+        for (user, method, path, query, want) in [
+            (controller, Method::POST, pods, "", true),
+            (CONTROL_PLANE[0], Method::POST, pods, "", true),
+            (controller, Method::GET, pods, "", false),
+            (CONTROL_PLANE[0], Method::GET, pods, "watch=1", false),
+            (CONTROL_PLANE[0], Method::POST, leases, "", false),
+            (
+                CONTROL_PLANE[0],
+                Method::PUT,
+                &format!("{leases}/l"),
+                "",
+                false,
+            ),
+            ("system:node:n", Method::POST, reviews, "", false),
+            ("anna", Method::PATCH, scale, "", false),
+            ("anna", Method::DELETE, pods, "", false),
+            ("anna", Method::GET, pods, "limit=500", false),
+            ("anna", Method::GET, pods, "limit=501", true),
+        ] {
+            let query = Query::parse(query);
+            let info = RequestInfo::new(&method, path, &query);
+            let is_refused = memory.refuses(&info, &query, &User::new(user, &[]));
+            assert_eq!(is_refused, want, "{user} {method} {path}");
+        }
+    }
 
     #[test]
     fn what_needs_memory_waits_until_there_is_some() {
