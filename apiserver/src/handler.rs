@@ -183,6 +183,7 @@ impl Asked<'_> {
         upgrade: OnUpgrade,
         trail: &mut Trail,
     ) -> Outcome<Reply> {
+        self.check_timeout(parts, trail)?;
         let deadline = Instant::now() + self.time_allowed();
         let user = self.identify(parts, trail).await?;
         let span = trace::request(parts, self.info, &user, &trail.id);
@@ -327,6 +328,28 @@ impl Asked<'_> {
             "watch" => streams::watch::answer(api, &parts.headers, arrival.upgrade, reply),
             _ => reply,
         })
+    }
+
+    /// Rejects an invalid `timeout` parameter. As upstream, this comes before authentication and is audited.
+    fn check_timeout(self, parts: &Parts, trail: &Trail) -> Outcome<()> {
+        let text = self.query.text("timeout");
+        if text.is_empty() || self.info.is_long_running() {
+            return Ok(());
+        }
+        let Err(error) = api::values::duration::parse(text) else {
+            return Ok(());
+        };
+        let status = Status::bad_request(format!(
+            "invalid timeout specified in the request URL - {error}"
+        ));
+        if let Some(auditor) = &self.api.auditor
+            && let Some(mut event) =
+                Event::begin(auditor, self.peer, parts, self.info, &trail.id, None)
+        {
+            event.fails(&status);
+            event.record(Stage::ResponseStarted);
+        }
+        Err(status.into())
     }
 
     fn time_allowed(self) -> Duration {

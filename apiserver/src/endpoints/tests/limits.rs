@@ -158,3 +158,24 @@ async fn errors_and_warnings_have_a_bound() {
         .collect();
     assert_eq!(lengths, [256; 16]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_invalid_timeout_is_a_bad_request() {
+    let server = Server::start().await;
+    let refused = get(&server, &format!("{MAPS}?timeout=foo")).await;
+    assert_eq!(refused.status(), 400);
+    let status = Doc::literal(&String::from_utf8_lossy(&whole(refused.into_body()).await));
+    let want = r#"invalid timeout specified in the request URL - time: invalid duration "foo""#;
+    assert_eq!(status.root().text(&["message"]), want);
+    assert_eq!(get(&server, "/version?timeout=5").await.status(), 400);
+    for query in [
+        "timeout=",
+        "timeout=0",
+        "timeout=-1s",
+        "watch=1&timeout=foo",
+    ] {
+        let request = Request::get(format!("{MAPS}?{query}"));
+        let answer = call(&server, myself(), request, "").await;
+        assert_eq!(answer.status(), 200, "{query}");
+    }
+}
