@@ -1,5 +1,8 @@
 //! A cursor into a document: a value, or the place where one is missing.
 
+mod index;
+
+pub use self::index::Index;
 use crate::doc::{Doc, Kind, Node};
 use crate::field::Shown;
 

@@ -8,6 +8,7 @@ use std::fmt;
 
 use crate::conform::{Strict, TypeError, Unknown, conform};
 use crate::doc::{Doc, Kind};
+use crate::limits;
 use crate::schema::Type;
 
 /// Columns beyond which what is written for people is indented no further. At the greatest depth a
@@ -38,6 +39,8 @@ pub enum DecodeError {
     Type(TypeError),
     /// `kind` or `apiVersion` is no text, or what stands around it is no object.
     NotAnObject(String),
+    /// It would take too much memory.
+    TooLarge(limits::TooManyObjects),
 }
 
 impl std::error::Error for DecodeError {}
@@ -51,6 +54,7 @@ impl fmt::Display for DecodeError {
             Self::Yaml(error) => error.fmt(out),
             Self::Protobuf(error) => error.fmt(out),
             Self::Type(error) => error.fmt(out),
+            Self::TooLarge(error) => error.fmt(out),
             Self::NotAnObject(found) => {
                 write!(out, "couldn't get version/kind; json parse error: {found}")
             }
@@ -137,6 +141,7 @@ impl Incoming {
                 (doc, None, true)
             }
         };
+        limits::check_body(doc.root()).map_err(DecodeError::TooLarge)?;
         let found = conform(&mut doc, schema, unknown).map_err(DecodeError::Type)?;
         // On the wire a field may come twice.
         let found = if is_message { Vec::new() } else { found };

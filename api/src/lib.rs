@@ -18,6 +18,7 @@
 //! - [`selector`]: label and field selectors; [`name`]: what things may be called
 //! - [`pattern`]: regular expressions in Go's syntax
 //! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
+//! - [`limits`]: how long the lists and maps of one object may be
 //! - [`page`]: resource versions and continue tokens; [`fence`]: what keeps deposed leaders from writing
 //! - [`quota`]: what quotas count; [`in_tree`]: which drivers took over which old plugins;
 //!   [`legacy_token`]: where the use of old tokens is noted
@@ -40,6 +41,7 @@ pub mod in_tree;
 pub mod jsonpath;
 pub mod kubeconfig;
 pub mod legacy_token;
+pub mod limits;
 pub mod metadata;
 pub mod name;
 pub mod page;

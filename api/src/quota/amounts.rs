@@ -89,9 +89,13 @@ pub fn of_pod(spec: At<'_>, which: &'static str) -> Amounts {
         if is_sidecar(container) {
             total.add(&needs);
             sidecars.add(&needs);
-            needs = sidecars.clone();
-        } else {
-            needs.add(&sidecars);
+            continue;
+        }
+        // Only the resources that it names: for the others, the sidecars need no more than they do later.
+        for (name, amount) in &mut needs.0 {
+            if let Some(running) = sidecars.get(name) {
+                *amount = amount.clone() + running;
+            }
         }
         start.raise(&needs);
     }

@@ -270,7 +270,8 @@ fn replication_controller(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>)
         return errors.required(template, "");
     }
     let labels = template.path(&["metadata", "labels"]);
-    let is_matching = |want: At<'_>| labels.entry(want.key()).is_some_and(|has| same(has, want));
+    let entries = labels.by_key();
+    let is_matching = |want: At<'_>| entries.get(want.key()).is_some_and(|has| same(has, want));
     if !selector.items().all(is_matching) {
         errors.invalid(labels, NO_MATCH);
     }

@@ -321,7 +321,7 @@ fn projections<'d>(spec: At<'d>) -> impl Iterator<Item = At<'d>> {
 fn merge_label_keys(new: &mut Doc) {
     const AFFINITIES: [&str; 2] = ["podAffinity", "podAntiAffinity"];
     let pod = At::root(new);
-    let labels = pod.path(&["metadata", "labels"]);
+    let labels = pod.path(&["metadata", "labels"]).by_key();
     let mut added: Vec<(Id, String, &'static str, String)> = Vec::new();
     let mut add = |term: At<'_>, keys: &'static str, operator: &'static str| {
         let Some(selector) = term.get("labelSelector").node() else {
@@ -329,7 +329,7 @@ fn merge_label_keys(new: &mut Doc) {
         };
         for key in term.get(keys).items() {
             // Validation comes later and refuses longer ones: a copy for each key could be gigabytes.
-            if let Some(value) = labels.entry(key.str())
+            if let Some(value) = labels.get(key.str())
                 && value.str().len() <= name::LABEL_VALUE_MAX
             {
                 let (key, value) = (key.str().to_string(), value.str().to_string());

@@ -80,6 +80,7 @@ impl Patch {
             };
             Status::bad_request(format!("{of}{error}"))
         })?;
+        check_size(&doc)?;
         if kind == PatchKind::Json {
             strict.extend(patch::json::unknown_fields(doc.root()));
             let of_patch = |one: &Strict| Strict::Other(format!("json patch {one}"));
@@ -169,6 +170,11 @@ impl Change for Patch {
     }
 }
 
+fn check_size(body: &Doc) -> Outcome<()> {
+    let checked = api::limits::check_body(body.root());
+    Ok(checked.map_err(|error| Status::too_large(&error.to_string()))?)
+}
+
 /// Reads a configuration that is to be applied.
 ///
 /// # Errors
@@ -185,6 +191,7 @@ pub fn read_config(call: &Call<'_>, body: &[u8]) -> Outcome<Doc> {
     }
     let bad = |why: String| Status::bad_request(format!("error decoding YAML: {why}"));
     let (mut config, strict) = yaml::parse(body).map_err(|error| bad(error.to_string()))?;
+    check_size(&config)?;
     let root = config.root();
     if !matches!(root.kind(), Kind::Object | Kind::Null) {
         let found = root.kind().go_name();

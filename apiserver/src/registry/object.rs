@@ -1,7 +1,7 @@
 //! Documents between a request and the store: decoding, versions, ownership, system fields.
 
 use api::apply::{FieldManager, Set};
-use api::codec::{Encoding, Incoming, strict_decoding_error};
+use api::codec::{DecodeError, Encoding, Incoming, strict_decoding_error};
 use api::conform::{Strict, Unknown, conform, conform_stored};
 use api::convert::convert;
 use api::defaults;
@@ -78,9 +78,13 @@ impl Call<'_> {
                 "{kind} in version {version:?} cannot be handled as a {kind}: {why}"
             ))
         };
-        let (mut doc, strict) = incoming
-            .decode(expected.schema, Unknown::Drop)
-            .map_err(|error| cannot(error.to_string()))?;
+        let (mut doc, strict) =
+            incoming
+                .decode(expected.schema, Unknown::Drop)
+                .map_err(|error| match error {
+                    DecodeError::TooLarge(error) => Status::too_large(&error.to_string()),
+                    error => cannot(error.to_string()),
+                })?;
         self.judge_strict(&strict, cannot)?;
         let top = doc.top();
         let is_named = ["kind", "apiVersion"].map(|key| doc.find(top, key).is_some());

@@ -12,8 +12,10 @@ const NOT_A_CIDR: &str = "must be a valid CIDR value, (e.g. 10.9.8.0/24 or 2001:
 
 /// An address in a field that once took sloppy ones: what the old object had stays good.
 pub fn legacy_ip(errors: &mut Errors, at: At<'_>, old: &[&str]) {
-    if !old.contains(&at.str()) {
-        for complaint in ip_complaints(at.str()) {
+    // `old` is searched only for the few addresses that are wrong.
+    let complaints = ip_complaints(at.str());
+    if !complaints.is_empty() && !errors.is_full() && !old.contains(&at.str()) {
+        for complaint in complaints {
             errors.invalid(at, complaint);
         }
     }
@@ -41,8 +43,9 @@ pub fn canonical_ip_complaints(text: &str) -> Vec<String> {
 
 /// A block in a field that once took sloppy ones.
 pub fn legacy_cidr(errors: &mut Errors, at: At<'_>, old: &[&str]) {
-    if !old.contains(&at.str())
-        && let Some(complaint) = cidr_complaint(at.str())
+    if let Some(complaint) = cidr_complaint(at.str())
+        && !errors.is_full()
+        && !old.contains(&at.str())
     {
         errors.invalid(at, complaint);
     }

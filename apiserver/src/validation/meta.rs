@@ -184,6 +184,7 @@ fn finalizers(errors: &mut Errors, at: At<'_>, standard: bool) {
 }
 
 fn no_new_finalizers(errors: &mut Errors, new: At<'_>, old: At<'_>) {
+    let old = old.by_value();
     let mut extra: Vec<&str> = new
         .items()
         .map(At::str)

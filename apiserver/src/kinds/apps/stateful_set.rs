@@ -1,5 +1,7 @@
 //! StatefulSets.
 
+use std::collections::HashSet;
+
 use api::doc::{Doc, Id};
 use api::edit::{items_at, keep, remove_path};
 use api::gates;
@@ -173,25 +175,24 @@ fn as_made(spec: At<'_>) -> Option<Doc> {
         .items()
         .map(|at| at.path(&["metadata", "name"]).str())
         .collect();
+    let mut missing: HashSet<&str> = names.iter().copied().collect();
     let pod = copy.find_path(&["spec", "template", "spec"])?;
     let volumes = copy.list(pod, "volumes");
     let replaced: Vec<Id> = copy
         .node(volumes)
         .children()
-        .filter(|volume| names.contains(&volume.text(&["name"])))
+        .filter(|volume| missing.contains(volume.text(&["name"])))
         .map(|volume| volume.id())
         .collect();
     for volume in replaced {
         copy.unlink(volumes, volume);
     }
-    let mut added: Vec<&str> = Vec::new();
     for name in names {
-        if !added.contains(&name) {
+        if missing.remove(name) {
             let volume = copy.push(volumes, api::doc::New::Object);
             copy.set(volume, "name", name);
             let source = copy.object(volume, "persistentVolumeClaim");
             copy.set(source, "claimName", name);
-            added.push(name);
         }
     }
     Some(copy)

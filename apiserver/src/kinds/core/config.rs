@@ -60,9 +60,11 @@ fn closed(errors: &mut Errors, new: At<'_>, old: At<'_>, bags: &[&'static str]) 
 }
 
 fn same_entries(new: At<'_>, old: At<'_>) -> bool {
+    let entries = old.by_key();
     new.len() == old.len()
         && new.items().all(|entry| {
-            old.entry(entry.key())
+            entries
+                .get(entry.key())
                 .is_some_and(|was| was.str() == entry.str())
         })
 }
@@ -70,9 +72,10 @@ fn same_entries(new: At<'_>, old: At<'_>) -> bool {
 fn config_map(errors: &mut Errors, new: At<'_>) {
     let (data, binary) = (new.get("data"), new.get("binaryData"));
     let mut bytes = 0;
+    let binary_keys = binary.by_key();
     for entry in data.items() {
         key(errors, entry);
-        if binary.entry(entry.key()).is_some() {
+        if binary_keys.contains(entry.key()) {
             let detail = "duplicate of key present in binaryData";
             errors.invalid_value(entry, entry.key(), detail);
         }

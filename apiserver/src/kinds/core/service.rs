@@ -357,8 +357,9 @@ fn annotation(at: At<'_>) -> Option<At<'_>> {
 /// For historical reasons there may be spaces around it.
 fn source_range(errors: &mut Errors, at: At<'_>, text: &str, known: &[&str]) {
     let text = text.trim();
-    if !known.contains(&text)
-        && let Some(complaint) = cidr_complaint(text)
+    if let Some(complaint) = cidr_complaint(text)
+        && !errors.is_full()
+        && !known.contains(&text)
     {
         errors.invalid_value(at, text, complaint);
     }

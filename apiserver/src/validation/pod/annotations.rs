@@ -1,5 +1,7 @@
 //! Annotations of pods that mean something to the server.
 
+use std::collections::HashSet;
+
 use api::codec::json;
 
 use super::options::Options;
@@ -31,13 +33,24 @@ pub(crate) fn validate(errors: &mut Errors, at: At<'_>, spec: At<'_>, options: &
         let cost = at.entry(DELETION_COST).unwrap_or(at);
         errors.invalid(cost, "must be a 32bit integer");
     }
+    let mut containers = None;
     for annotation in at.items() {
         let key = annotation.key();
         if key == SECCOMP_POD || key.starts_with(SECCOMP_CONTAINER) {
             seccomp(errors, at, annotation);
         }
         if let Some(container) = key.strip_prefix(app_armor::PREFIX) {
-            app_armor_annotation(errors, annotation, container, spec);
+            let names = || {
+                walk::all_containers(spec)
+                    .map(|at| at.get("name").str())
+                    .collect()
+            };
+            app_armor_annotation(
+                errors,
+                annotation,
+                container,
+                containers.get_or_insert_with(names),
+            );
         }
     }
 }
@@ -84,8 +97,8 @@ fn seccomp(errors: &mut Errors, at: At<'_>, annotation: At<'_>) {
     }
 }
 
-fn app_armor_annotation(errors: &mut Errors, at: At<'_>, container: &str, spec: At<'_>) {
-    if !walk::all_containers(spec).any(|known| known.get("name").str() == container) {
+fn app_armor_annotation(errors: &mut Errors, at: At<'_>, container: &str, known: &HashSet<&str>) {
+    if !known.contains(container) {
         errors.invalid_value(at, container, "container not found");
     }
     let text = at.str();
@@ -97,15 +110,15 @@ fn app_armor_annotation(errors: &mut Errors, at: At<'_>, container: &str, spec: 
 
 /// Fields and the annotations that said the same must still say the same.
 pub(crate) fn agree_with_fields(errors: &mut Errors, meta: At<'_>, spec: At<'_>) {
-    let annotations = meta.get("annotations");
+    let annotations = meta.get("annotations").by_key();
     let profile = spec.path(&["securityContext", "seccompProfile"]);
-    if let Some(annotation) = annotations.entry(SECCOMP_POD) {
+    if let Some(annotation) = annotations.get(SECCOMP_POD) {
         agree(errors, annotation.str(), profile, &SECCOMP);
     }
     for container in walk::all_containers(spec) {
         let key = format!("{SECCOMP_CONTAINER}{}", container.get("name").str());
         let profile = container.path(&["securityContext", "seccompProfile"]);
-        if let Some(annotation) = annotations.entry(&key) {
+        if let Some(annotation) = annotations.get(&key) {
             agree(errors, annotation.str(), profile, &SECCOMP);
         }
     }
@@ -115,7 +128,7 @@ pub(crate) fn agree_with_fields(errors: &mut Errors, meta: At<'_>, spec: At<'_>)
     let of_pod = spec.path(&["securityContext", "appArmorProfile"]);
     for container in walk::all_containers(spec) {
         let key = format!("{}{}", app_armor::PREFIX, container.get("name").str());
-        let Some(annotation) = annotations.entry(&key) else {
+        let Some(annotation) = annotations.get(&key) else {
             continue;
         };
         let own = container.path(&["securityContext", "appArmorProfile"]);
@@ -188,9 +201,10 @@ pub(crate) fn updates(
     options: &Options,
 ) {
     let path_of = |errors: &mut Errors, key: &str| format!("{}[{key}]", errors.path(new));
+    let (new_entries, old_entries) = (new.by_key(), old.by_key());
     for before in old.items() {
         let key = before.key();
-        if new.entry(key).is_some_and(|now| same(now, before)) {
+        if new_entries.get(key).is_some_and(|now| same(now, before)) {
             continue;
         }
         if let Some(what) = fixed(key) {
@@ -199,7 +213,7 @@ pub(crate) fn updates(
             errors.push(api::field::FieldError::forbidden(path, detail));
         }
     }
-    for now in new.items().filter(|now| old.entry(now.key()).is_none()) {
+    for now in new.items().filter(|now| !old_entries.contains(now.key())) {
         if let Some(what) = fixed(now.key()) {
             errors.forbidden(now, format!("may not add {what}"));
         }

@@ -37,13 +37,14 @@ pub(crate) fn annotations_to_fields(pod: &mut Doc) {
         return;
     }
     let of_pod = spec.path(&["securityContext", "appArmorProfile"]);
+    let annotations = root.path(&["metadata", "annotations"]).by_key();
     let mut found: Vec<(Id, &'static str, Option<String>)> = Vec::new();
     for container in walk::all_containers(spec) {
         if container.get("securityContext").has("appArmorProfile") {
             continue;
         }
         let key = format!("{PREFIX}{}", container.get("name").str());
-        let annotation = root.path(&["metadata", "annotations"]).entry(&key);
+        let annotation = annotations.get(&key);
         let Some(profile) = annotation.and_then(|at| self::profile(at.str())) else {
             continue;
         };

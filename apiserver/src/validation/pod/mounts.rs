@@ -12,6 +12,7 @@ pub(crate) fn of_container(errors: &mut Errors, container: At<'_>, place: &Place
         container.get("volumeMounts"),
         container.get("volumeDevices"),
     );
+    let (device_names, device_paths) = (devices.by_field("name"), devices.by_field("devicePath"));
     let mut points = HashSet::new();
     for mount in mounts.items() {
         let (name, point) = (mount.get("name"), mount.get("mountPath"));
@@ -23,10 +24,10 @@ pub(crate) fn of_container(errors: &mut Errors, container: At<'_>, place: &Place
         if !points.insert(point.str()) {
             errors.invalid(point, "must be unique");
         }
-        if devices.find("name", name.str()).is_some() {
+        if device_names.contains(name.str()) {
             errors.invalid(name, "must not already exist in volumeDevices");
         }
-        if devices.find("devicePath", point.str()).is_some() {
+        if device_paths.contains(point.str()) {
             errors.invalid(point, "must not already exist as a path in volumeDevices");
         }
         sub_paths(errors, mounts, mount);
@@ -107,6 +108,10 @@ fn recursive_read_only(errors: &mut Errors, mounts: At<'_>, mount: At<'_>) {
 }
 
 fn volume_devices(errors: &mut Errors, devices: At<'_>, mounts: At<'_>, place: &Place<'_, '_>) {
+    if devices.is_empty() {
+        return;
+    }
+    let (mount_names, mount_paths) = (mounts.by_field("name"), mounts.by_field("mountPath"));
     let (mut names, mut paths) = (HashSet::new(), HashSet::new());
     for device in devices.items() {
         let (name, path) = (device.get("name"), device.get("devicePath"));
@@ -132,10 +137,10 @@ fn volume_devices(errors: &mut Errors, devices: At<'_>, mounts: At<'_>, place: &
         } else {
             errors.invalid(path, "can not contain backsteps ('..')");
         }
-        if mounts.find("name", name.str()).is_some() {
+        if mount_names.contains(name.str()) {
             errors.invalid(name, "must not already exist in volumeMounts");
         }
-        if mounts.find("mountPath", path.str()).is_some() {
+        if mount_paths.contains(path.str()) {
             errors.invalid(path, "must not already exist as a path in volumeMounts");
         }
     }

@@ -230,7 +230,7 @@ fn claim_names(errors: &mut Errors, list: At<'_>, known: &HashSet<&str>) {
             errors.push(FieldError::duplicate(path, key.as_str()));
         }
         seen.insert(key);
-        if !known.contains(name) {
+        if !known.contains(name) && !errors.is_full() {
             unknown_claim(errors, claim, name, known);
         }
     }
@@ -325,8 +325,9 @@ pub(crate) fn of_pod(errors: &mut Errors, place: &Place<'_, '_>) {
 
 fn contains_containers(errors: &mut Errors, spec: At<'_>) {
     let at = spec.get("resources");
+    let (requests, limits) = (aggregate(spec, "requests"), aggregate(spec, "limits"));
     for request in at.get("requests").items() {
-        if let Some(sum) = aggregate(spec, "requests").get(request.key())
+        if let Some(sum) = requests.get(request.key())
             && *sum > quantity(request)
         {
             let detail =
@@ -339,7 +340,7 @@ fn contains_containers(errors: &mut Errors, spec: At<'_>) {
         .items()
         .filter(|limit| is_huge_page(limit.key()))
     {
-        if let Some(sum) = aggregate(spec, "limits").get(limit.key())
+        if let Some(sum) = limits.get(limit.key())
             && *sum > quantity(limit)
         {
             let detail =
@@ -371,16 +372,16 @@ pub(crate) fn aggregate<'d>(spec: At<'d>, list: &'static str) -> BTreeMap<&'d st
         add(&mut running, of(container));
     }
     for container in spec.get("initContainers").items() {
-        let now = if walk::is_sidecar(container) {
+        // Only the resources that it names: for the others, the sidecars need no more than they do later.
+        let names = of(container).items().map(At::key);
+        let of_sidecars = |name| Some((name, Quantity::clone(sidecars.get(name)?)));
+        let mut now: BTreeMap<&str, Quantity> = names.filter_map(of_sidecars).collect();
+        add(&mut now, of(container));
+        raise(&mut most, now);
+        if walk::is_sidecar(container) {
             add(&mut running, of(container));
             add(&mut sidecars, of(container));
-            sidecars.clone()
-        } else {
-            let mut now = sidecars.clone();
-            add(&mut now, of(container));
-            now
-        };
-        raise(&mut most, now);
+        }
     }
     raise(&mut running, most);
     running

@@ -134,19 +134,17 @@ pub(crate) fn label_keys(errors: &mut Errors, term: At<'_>) {
     let (keys, others) = (term.get("matchLabelKeys"), term.get("mismatchLabelKeys"));
     let labels = selector.get("matchLabels").items();
     let mut seen: HashSet<&str> = labels.map(At::key).collect();
+    // Of equal keys the last counts.
+    let positions: HashMap<&str, usize> = keys.items().map(At::str).zip(0..).collect();
     for expression in selector.get("matchExpressions").items() {
         let key = expression.get("key").str();
-        let index = keys
-            .items()
-            .collect::<Vec<_>>()
-            .iter()
-            .rposition(|at| at.str() == key);
-        if let Some(index) = index.filter(|_| seen.contains(key)) {
+        if let Some(index) = positions.get(key).filter(|_| seen.contains(key)) {
             let detail = "exists in both matchLabelKeys and labelSelector";
             errors.invalid_below(term, &format!("[{index}]"), key, detail);
         }
         seen.insert(key);
     }
+    let others = others.by_value();
     for key in keys.items().filter(|key| others.contains(key.str())) {
         errors.invalid(key, "exists in both matchLabelKeys and mismatchLabelKeys");
     }
@@ -161,12 +159,11 @@ fn old_label_keys(errors: &mut Errors, term: At<'_>) {
     if !selector.is_set() {
         errors.forbidden(keys, "must not be specified when labelSelector is not set");
     }
+    let labels = selector.get("matchLabels").by_key();
+    let expressions = selector.get("matchExpressions").by_field("key");
     for key in keys.items() {
         errors.names(key, name::label_key);
-        let mut expressions = selector.get("matchExpressions").items();
-        if selector.get("matchLabels").entry(key.str()).is_some()
-            || expressions.any(|at| at.get("key").str() == key.str())
-        {
+        if labels.contains(key.str()) || expressions.contains(key.str()) {
             errors.invalid(key, "exists in both matchLabelKeys and labelSelector");
         }
     }

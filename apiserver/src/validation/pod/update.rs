@@ -157,8 +157,9 @@ fn rest(errors: &mut Errors, new: At<'_>, old: At<'_>) {
 fn gated(errors: &mut Errors, copy: &mut Doc, new: At<'_>, old: At<'_>) {
     let before = old.doc();
     let selector = new.path(&["spec", "nodeSelector"]);
+    let entries = selector.by_key();
     let is_kept = |at: At<'_>| {
-        let now = selector.entry(at.key());
+        let now = entries.get(at.key());
         now.is_some_and(|now| now.str() == at.str())
     };
     if !old.path(&["spec", "nodeSelector"]).items().all(is_kept) {
