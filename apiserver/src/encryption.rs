@@ -22,7 +22,6 @@ mod pb {
 }
 pub mod store;
 
-use std::collections::HashMap;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,7 +77,8 @@ impl Transformer {
 
 /// What is encrypted, and how.
 struct Rules {
-    rules: Vec<(config::Rule, Vec<Transformer>)>,
+    /// The first pattern that matches applies.
+    rules: Vec<(config::Pattern, Vec<Arc<Transformer>>)>,
 }
 
 /// What is encrypted, and how; changes with its file.
@@ -155,7 +155,7 @@ impl Encryption {
             .rules
             .iter()
             .flat_map(|(_, transformers)| transformers);
-        all.find_map(|transformer| match transformer {
+        all.find_map(|transformer| match &**transformer {
             Transformer::Plugin(_, plugin) => plugin.complaint(),
             _ => None,
         })
@@ -173,7 +173,7 @@ impl Encryption {
         value: &Bytes,
     ) -> Result<Bytes, Failure> {
         let rules = self.rules.load();
-        let (prefix, sealed) = match rules.of(group, resource).and_then(<[_]>::first) {
+        let (prefix, sealed) = match rules.writer(group, resource) {
             None | Some(Transformer::Identity) => return Ok(value.clone()),
             Some(Transformer::Local(prefix, cipher)) => {
                 let sealed = cipher.seal(value, key, &*self.seams.rng);
@@ -202,11 +202,11 @@ impl Encryption {
         }
         let rules = self.rules.load_full();
         let mut failure = Failure::Broken(MISSING_KEY.to_string());
-        for transformer in rules.of(group, resource).unwrap_or_default() {
+        for transformer in rules.of(group, resource) {
             let Some(rest) = transformer.strip(&value) else {
                 continue;
             };
-            let opened = match transformer {
+            let opened = match &**transformer {
                 Transformer::Identity => return Ok(value),
                 Transformer::Local(_, cipher) => cipher.open(rest, key).map_err(Failure::Broken),
                 Transformer::Plugin(_, plugin) => plugin.open(rest, key, wait).await,
@@ -222,7 +222,7 @@ impl Encryption {
     /// Whether what is stored would be stored otherwise now.
     fn is_stale(&self, (group, resource): (&str, &str), value: &[u8]) -> bool {
         let rules = self.rules.load();
-        match rules.of(group, resource).and_then(<[_]>::first) {
+        match rules.writer(group, resource) {
             None => false,
             Some(first) => match (first.strip(value), first) {
                 (None, _) => true,
@@ -235,40 +235,38 @@ impl Encryption {
 
 impl Rules {
     fn build(text: &[u8], seams: &Seams, tasks: &Tasks) -> Result<Self, String> {
-        let mut plugins: HashMap<String, (config::Kms, Arc<Plugin>)> = HashMap::new();
-        let mut rules = Vec::new();
-        for mut rule in config::parse(text)? {
-            let mut transformers = Vec::new();
-            for provider in std::mem::take(&mut rule.providers) {
-                transformers.push(match provider {
-                    Provider::Identity => Transformer::Identity,
-                    Provider::Local(prefix, cipher) => Transformer::Local(prefix, cipher),
-                    Provider::Kms(kms) => {
-                        let known = plugins.entry(kms.name.clone());
-                        let known = known.or_insert_with(|| {
-                            (kms.clone(), Plugin::start(kms.clone(), seams, tasks))
-                        });
-                        if known.0 != kms {
-                            return Err(format!(
-                                "kms.name: {:?} is given to two plugins",
-                                kms.name
-                            ));
-                        }
-                        Transformer::Plugin(known.1.prefix(), known.1.clone())
-                    }
-                });
+        let mut rules: Vec<(config::Pattern, Vec<Arc<Transformer>>)> = Vec::new();
+        for rule in config::parse(text)? {
+            let transformers = rule.providers.into_iter().map(|provider| match provider {
+                Provider::Identity => Transformer::Identity,
+                Provider::Local(prefix, cipher) => Transformer::Local(prefix, cipher),
+                Provider::Kms(kms) => {
+                    let plugin = Plugin::start(kms, seams, tasks);
+                    Transformer::Plugin(plugin.prefix(), plugin)
+                }
+            });
+            let transformers: Vec<_> = transformers.map(Arc::new).collect();
+            for pattern in rule.resources {
+                // As upstream, a resource that several rules name has the providers of all.
+                match rules.iter_mut().find(|(known, _)| *known == pattern) {
+                    Some((_, known)) => known.extend(transformers.iter().cloned()),
+                    None => rules.push((pattern, transformers.clone())),
+                }
             }
-            rules.push((rule, transformers));
         }
         Ok(Self { rules })
     }
 
-    fn of(&self, group: &str, resource: &str) -> Option<&[Transformer]> {
-        let found = self
-            .rules
-            .iter()
-            .find(|(rule, _)| rule.fits(group, resource));
-        found.map(|(_, transformers)| &**transformers)
+    /// The transformers that read a resource.
+    fn of(&self, group: &str, resource: &str) -> &[Arc<Transformer>] {
+        let mut rules = self.rules.iter();
+        let found = rules.find(|(pattern, _)| pattern.matches(group, resource));
+        found.map_or(&[], |(_, transformers)| transformers)
+    }
+
+    /// The one that writes it.
+    fn writer(&self, group: &str, resource: &str) -> Option<&Transformer> {
+        self.of(group, resource).first().map(|first| &**first)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Values on their way to the store and back, with keys that change and a plugin that answers.
 
+use std::collections::HashMap;
 use std::path::Path;
 use std::sync::Mutex;
 
@@ -96,6 +97,10 @@ async fn the_first_key_writes_and_all_read() {
     world.use_rules(&format!("[{{aesgcm: {{keys: [{one}]}}}}]"));
     let failure = Failure::Broken(MISSING_KEY.to_string());
     assert_eq!(world.open(&second).await, Err(failure));
+    let later =
+        format!("- {{resources: [secrets], providers: [{{secretbox: {{keys: [{two}]}}}}]}}");
+    world.use_rules(&format!("[{{aesgcm: {{keys: [{one}]}}}}]\n{later}"));
+    assert_eq!(world.open(&second).await.unwrap(), "v");
     // Another place, another resource.
     let elsewhere = world.encryption.open(
         SECRETS,
