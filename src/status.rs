@@ -66,6 +66,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     match arguments.output {
         Format::Table => {
             say(&report.tables().join("\n\n"));
+            let warnings = report.masters.iter().flat_map(masters::warnings);
+            warnings.for_each(|warning| complain(&warning));
             troubles.iter().for_each(|trouble| complain(trouble));
         }
         Format::Json => say(&report.document(&troubles).to_string()),

@@ -23,12 +23,12 @@ mod pb {
 pub mod store;
 
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use seams::{Seams, Tasks};
+use seams::{Seams, Tasks, lock};
 use tokio::time::sleep;
 
 use ciphers::Cipher;
@@ -109,43 +109,47 @@ impl Encryption {
         Ok(encryption)
     }
 
-    fn follow(self: &Arc<Self>, mut loaded: Vec<u8>, mut of_rules: Tasks, tasks: &Tasks) {
+    fn follow(self: &Arc<Self>, text: Vec<u8>, of_rules: Tasks, tasks: &Tasks) {
         let (encryption, owner) = (self.clone(), tasks.clone());
-        tasks.spawn("encryption-reload", async move {
-            loop {
-                tokio::select! {
-                    () = sleep(RELOAD_INTERVAL) => {}
-                    () = owner.cancelled() => return,
+        let loaded = Arc::new(Mutex::new((text, of_rules)));
+        tasks.supervise("encryption-reload", move |domain| {
+            let (encryption, owner, loaded) = (encryption.clone(), owner.clone(), loaded.clone());
+            domain.token().run_until_cancelled_owned(async move {
+                loop {
+                    sleep(RELOAD_INTERVAL).await;
+                    encryption.reload(&mut lock(&loaded), &owner);
                 }
-                let Ok(text) = encryption.seams.disk.read(&encryption.path) else {
-                    continue;
-                };
-                if text == loaded {
-                    continue;
-                }
-                let next = owner.child();
-                match Rules::build(&text, &encryption.seams, &next) {
-                    Ok(rules) => {
-                        encryption.rules.store(Arc::new(rules));
-                        tracing::info!("the encryption configuration was reloaded");
-                        let last = std::mem::replace(&mut of_rules, next);
-                        owner.spawn("encryption-end", async move {
-                            tokio::select! {
-                                () = sleep(LAST_READS) => last.shutdown().await,
-                                () = last.cancelled() => {}
-                            }
-                        });
-                    }
-                    Err(why) => {
-                        tracing::error!(
-                            why,
-                            "cannot reload the encryption configuration; keeping the previous one"
-                        );
-                    }
-                }
-                loaded = text;
-            }
+            })
         });
+    }
+
+    /// Loads the file if it differs from the text seen last. `of_rules` owns the plugins of the rules in force.
+    fn reload(&self, (seen, of_rules): &mut (Vec<u8>, Tasks), owner: &Tasks) {
+        let text = self.seams.disk.read(&self.path);
+        let Some(text) = text.ok().filter(|text| text != seen) else {
+            return;
+        };
+        *seen = text;
+        let next = owner.child();
+        match Rules::build(seen, &self.seams, &next) {
+            Ok(rules) => {
+                self.rules.store(Arc::new(rules));
+                tracing::info!("the encryption configuration was reloaded");
+                let last = std::mem::replace(of_rules, next);
+                owner.spawn("encryption-end", async move {
+                    tokio::select! {
+                        () = sleep(LAST_READS) => last.shutdown().await,
+                        () = last.cancelled() => {}
+                    }
+                });
+            }
+            Err(why) => {
+                tracing::error!(
+                    why,
+                    "cannot reload the encryption configuration; keeping the previous one"
+                );
+            }
+        }
     }
 
     /// What is wrong with a plugin, if anything is.

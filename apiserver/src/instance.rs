@@ -44,6 +44,8 @@ pub struct Api {
     pub auditor: Option<Arc<Auditor>>,
     /// How many requests in one make their client connect anew, perhaps to another server.
     pub goaway_chance: f64,
+    /// When the server was started.
+    pub(crate) started: tokio::time::Instant,
     /// Clients are to go elsewhere.
     pub(crate) leaving: AtomicBool,
 }
@@ -67,14 +69,17 @@ impl Api {
         self.leaving.load(Ordering::Relaxed) || self.tasks.is_cancelled()
     }
 
-    /// Does something until the server ends; what is under way then is given up.
-    pub fn keep<F>(self: &Arc<Self>, name: &'static str, work: impl FnOnce(Arc<Self>) -> F)
-    where
+    /// Runs a task until the server ends, and restarts it if it panics. Work in progress at the end is dropped.
+    pub fn keep<F>(
+        self: &Arc<Self>,
+        name: &'static str,
+        work: impl Fn(Arc<Self>) -> F + Send + 'static,
+    ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (ends, work) = (self.tasks.token(), work(self.clone()));
-        self.tasks.spawn(name, async move {
-            ends.run_until_cancelled(work).await;
+        let api = self.clone();
+        self.tasks.supervise(name, move |domain| {
+            domain.token().run_until_cancelled_owned(work(api.clone()))
         });
     }
 }

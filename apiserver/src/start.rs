@@ -167,6 +167,7 @@ impl Api {
             auditor: auditor.map(Arc::new),
             goaway_chance: parts.goaway_chance,
             more_metrics: parts.more_metrics,
+            started: seams.clock.now(),
             leaving: AtomicBool::new(false),
         });
         controllers::start(&api);

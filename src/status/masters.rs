@@ -19,15 +19,56 @@ use crate::access::Cluster;
 
 /// For checks: a server without its store says so after two seconds.
 const CHECKS_PATIENCE: Duration = Duration::from_secs(3);
+/// Failing checks that one line names.
+const NAMED_MAX: usize = 3;
 
 /// What one API server says of itself.
 pub(super) struct Report {
     server: Server,
-    /// Its `/livez`: names of checks that fail, or why it does not answer.
-    live: Result<Vec<String>, String>,
+    /// Its `/livez`, or why it does not answer.
+    live: Result<Checks, String>,
     /// Its `/readyz`.
-    ready: Result<Vec<String>, String>,
+    ready: Result<Checks, String>,
     certificate: Result<Validity, String>,
+}
+
+/// A verbose health page.
+#[derive(Debug, Default)]
+struct Checks {
+    /// The names of the checks that fail.
+    failing: Vec<String>,
+    /// Their reasons, where the server gives them, such as a missing encryption key.
+    reasons: Vec<String>,
+    /// Faults that fail no check, such as a task that panicked.
+    warnings: Vec<String>,
+}
+
+impl Checks {
+    fn parse(page: &str) -> Self {
+        let mut checks = Self::default();
+        for line in page.lines() {
+            if let Some(failure) = line.strip_prefix("[-]") {
+                let (name, reason) = failure.split_once(" failed: ").unwrap_or((failure, ""));
+                checks.failing.push(name.to_string());
+                if !matches!(reason, "" | "reason withheld") {
+                    checks.reasons.push(reason.to_string());
+                }
+            }
+            checks
+                .warnings
+                .extend(line.strip_prefix("warn: ").map(str::to_string));
+        }
+        checks
+    }
+
+    /// The failing checks. Dozens of start-up checks fail together, so only the first few are named.
+    fn summary(&self) -> String {
+        let named = self.failing[..self.failing.len().min(NAMED_MAX)].join(", ");
+        match self.failing.len().saturating_sub(NAMED_MAX) {
+            0 => named,
+            more => format!("{named} and {more} more"),
+        }
+    }
 }
 
 /// Asks all API servers: those of the kubeconfig, and those that the cluster knows.
@@ -62,7 +103,7 @@ async fn of(cluster: &Cluster, server: &Server) -> Report {
 }
 
 /// The checks of a path that fail.
-async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Vec<String>, String> {
+async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Checks, String> {
     let asked = async {
         let client = cluster.of_one(url, PATIENCE)?;
         let request = Request::get(format!("/{path}?verbose")).body(Body::empty())?;
@@ -74,9 +115,10 @@ async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Vec<String>, 
     match timeout(CHECKS_PATIENCE, asked).await {
         Err(_) => Err(late(CHECKS_PATIENCE)),
         Ok(Err(error)) => Err(crate::output::chain(&error)),
-        Ok(Ok((status, _))) if status.is_success() => Ok(Vec::new()),
-        Ok(Ok((status, text))) => match failing(&text) {
-            checks if checks.is_empty() => Err(format!("/{path} answers {status}")),
+        Ok(Ok((status, text))) => match Checks::parse(&text) {
+            checks if checks.failing.is_empty() && !status.is_success() => {
+                Err(format!("/{path} answers {status}"))
+            }
             checks => Ok(checks),
         },
     }
@@ -84,13 +126,6 @@ async fn check(cluster: &Cluster, url: &str, path: &str) -> Result<Vec<String>, 
 
 pub(super) fn late(patience: Duration) -> String {
     format!("no answer within {} s", patience.as_secs())
-}
-
-/// The names behind `[-]`.
-fn failing(text: &str) -> Vec<String> {
-    let lines = text.lines().filter_map(|line| line.strip_prefix("[-]"));
-    let names = lines.filter_map(|line| line.split(' ').next());
-    names.map(str::to_string).collect()
 }
 
 /// Servers that the cluster knows of; none if nobody tells.
@@ -114,9 +149,9 @@ pub(super) fn answers(report: &Report) -> bool {
 pub(super) const HEAD: [&str; 4] = ["API SERVER", "URL", "LIVE", "READY"];
 
 pub(super) fn row(report: &Report) -> Vec<String> {
-    let verdict = |checks: &Result<Vec<String>, String>| match checks {
-        Ok(failing) if failing.is_empty() => "yes".to_string(),
-        Ok(failing) => format!("no: {}", failing.join(", ")),
+    let verdict = |checks: &Result<Checks, String>| match checks {
+        Ok(checks) if checks.failing.is_empty() => "yes".to_string(),
+        Ok(checks) => format!("no: {}", checks.summary()),
         Err(_) => "unreachable".to_string(),
     };
     vec![
@@ -128,8 +163,13 @@ pub(super) fn row(report: &Report) -> Vec<String> {
 }
 
 pub(super) fn document(report: &Report) -> Value {
-    let checks = |checks: &Result<Vec<String>, String>| match checks {
-        Ok(failing) => json!({ "ok": failing.is_empty(), "failing": failing }),
+    let checks = |checks: &Result<Checks, String>| match checks {
+        Ok(checks) => json!({
+            "ok": checks.failing.is_empty(),
+            "failing": checks.failing,
+            "reasons": checks.reasons,
+            "warnings": checks.warnings,
+        }),
         Err(why) => json!({ "ok": false, "failing": [], "error": why }),
     };
     json!({
@@ -142,15 +182,25 @@ pub(super) fn document(report: &Report) -> Value {
 
 pub(super) fn troubles(report: &Report) -> Vec<String> {
     let url = &report.server.url;
-    let of = |(path, checks): (&str, &Result<Vec<String>, String>)| match checks {
-        Ok(failing) if failing.is_empty() => None,
-        Ok(failing) => Some(format!("{url}: /{path} fails: {}", failing.join(", "))),
+    let of = |(path, checks): (&str, &Result<Checks, String>)| match checks {
+        Ok(checks) if checks.failing.is_empty() => None,
+        Ok(checks) => {
+            let mut trouble = format!("{url}: /{path} fails: {}", checks.summary());
+            trouble.extend(checks.reasons.iter().flat_map(|reason| ["; ", reason]));
+            Some(trouble)
+        }
         Err(why) => Some(format!("{url}: {why}")),
     };
     let both = [("livez", &report.live), ("readyz", &report.ready)];
     let mut troubles: Vec<String> = both.into_iter().filter_map(of).collect();
     troubles.dedup();
     troubles
+}
+
+/// Faults that leave the server healthy.
+pub(super) fn warnings(report: &Report) -> impl Iterator<Item = String> + '_ {
+    let warnings = report.ready.iter().flat_map(|checks| &checks.warnings);
+    warnings.map(|warning| format!("warning: {}: {warning}", report.server.url))
 }
 
 /// The certificates that were shown.
@@ -169,19 +219,19 @@ mod tests {
 
     #[test]
     fn failing_checks_are_named() {
-        let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]shutdown failed: x\nreadyz check failed\n";
-        assert_eq!(failing(text), ["etcd", "shutdown"]);
+        let text = "[+]ping ok\n[-]etcd failed: reason withheld\n[-]shutdown failed: x\nwarn: y\nreadyz check failed\n";
         let report = Report {
             server: Server {
                 name: "a".into(),
                 url: "https://a:1".into(),
             },
-            live: Ok(Vec::new()),
-            ready: Ok(failing(text)),
+            live: Ok(Checks::default()),
+            ready: Ok(Checks::parse(text)),
             certificate: Err("none".into()),
         };
         assert_eq!(row(&report)[2..], ["yes", "no: etcd, shutdown"]);
-        let said = ["https://a:1: /readyz fails: etcd, shutdown"];
+        let said = ["https://a:1: /readyz fails: etcd, shutdown; x"];
+        assert!(warnings(&report).eq(["warning: https://a:1: y"]));
         assert_eq!(troubles(&report), said);
         assert_eq!(document(&report)["readyz"]["failing"][0], "etcd");
         assert_eq!(certificates(&[report]).count(), 0);

@@ -91,31 +91,34 @@ impl Plugin {
             failures: Mutex::default(),
             suspended_until: Mutex::default(),
         });
-        let (kept, owner) = (plugin.clone(), tasks.clone());
-        tasks.spawn("kms", async move {
-            let mut is_new = true;
-            loop {
-                let refreshed = kept.refresh().await;
-                *lock(&kept.unwell) = refreshed.as_ref().err().cloned();
-                let pause = match refreshed {
-                    Ok(()) => WELL_INTERVAL,
-                    Err(why) => {
-                        tracing::warn!(plugin = kept.config.name, why, "KMS plugin is unhealthy");
-                        if is_new {
-                            FIRST_INTERVAL
-                        } else {
-                            UNWELL_INTERVAL
-                        }
-                    }
-                };
-                is_new &= pause == FIRST_INTERVAL;
-                tokio::select! {
-                    () = sleep(kept.seams.rng.jitter(pause)) => {}
-                    () = owner.cancelled() => return,
-                }
-            }
+        let kept = plugin.clone();
+        tasks.supervise("kms", move |domain| {
+            domain
+                .token()
+                .run_until_cancelled_owned(kept.clone().poll())
         });
         plugin
+    }
+
+    async fn poll(self: Arc<Self>) {
+        let mut is_new = true;
+        loop {
+            let refreshed = self.refresh().await;
+            *lock(&self.unwell) = refreshed.as_ref().err().cloned();
+            let pause = match refreshed {
+                Ok(()) => WELL_INTERVAL,
+                Err(why) => {
+                    tracing::warn!(plugin = self.config.name, why, "KMS plugin is unhealthy");
+                    if is_new {
+                        FIRST_INTERVAL
+                    } else {
+                        UNWELL_INTERVAL
+                    }
+                }
+            };
+            is_new &= pause == FIRST_INTERVAL;
+            sleep(self.seams.rng.jitter(pause)).await;
+        }
     }
 
     /// What is wrong with it, if anything is.

@@ -33,6 +33,7 @@ pub(super) async fn page(api: &Api) -> String {
     samples(&mut out, "go_goroutines", "gauge", help, tasks);
     built(api, &mut out);
     api.authenticator.write_metrics(&mut out);
+    api.tasks.panics().write_metrics(&mut out);
     (api.more_metrics)(&mut out);
     out
 }

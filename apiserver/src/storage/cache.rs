@@ -168,12 +168,11 @@ impl Cache {
 
     /// Fills the cache and follows the store until the tasks end.
     pub fn follow(self: &Arc<Self>, seams: &Seams, tasks: &Tasks) {
-        let (cache, seams, owner) = (self.clone(), seams.clone(), tasks.clone());
-        tasks.spawn("watch-cache", async move {
-            tokio::select! {
-                () = cache.run(&seams) => {}
-                () = owner.cancelled() => {}
-            }
+        let (cache, seams) = (self.clone(), seams.clone());
+        tasks.supervise("watch-cache", move |domain| {
+            let (cache, seams) = (cache.clone(), seams.clone());
+            let run = async move { cache.run(&seams).await };
+            domain.token().run_until_cancelled_owned(run)
         });
     }
 

@@ -82,25 +82,27 @@ pub(super) fn keep(cache: &Arc<Cache>, store: Arc<dyn Store>, tasks: &Tasks) {
     if interval.is_zero() {
         return;
     }
-    let (cache, ends) = (cache.clone(), tasks.token());
-    tasks.spawn("compaction", async move {
-        let mut turn = Turn::default();
-        for round in 1_u32.. {
-            tokio::select! {
-                () = sleep(interval / NOTES) => {}
-                () = ends.cancelled() => return,
-            }
-            cache.horizon.note(Instant::now(), cache.applied());
-            if round % NOTES != 0 {
-                continue;
-            }
-            match timeout(PATIENCE, turn.take(&*store)).await {
-                Ok(Ok(())) => {}
-                Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
-                Err(_) => tracing::warn!("store compaction timed out"),
-            }
-        }
+    let cache = cache.clone();
+    tasks.supervise("compaction", move |domain| {
+        let run = run(cache.clone(), store.clone());
+        domain.token().run_until_cancelled_owned(run)
     });
+}
+
+async fn run(cache: Arc<Cache>, store: Arc<dyn Store>) {
+    let mut turn = Turn::default();
+    for round in 1_u32.. {
+        sleep(cache.horizon.interval / NOTES).await;
+        cache.horizon.note(Instant::now(), cache.applied());
+        if round % NOTES != 0 {
+            continue;
+        }
+        match timeout(PATIENCE, turn.take(&*store)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(error)) => tracing::warn!(%error, "store compaction failed"),
+            Err(_) => tracing::warn!("store compaction timed out"),
+        }
+    }
 }
 
 /// What a server knows of the key when its turn comes.

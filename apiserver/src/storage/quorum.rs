@@ -28,28 +28,8 @@ impl Quorum {
         let owner = tasks.token();
         let scope = watch::Sender::new(owner.child_token());
         let (cache, current) = (cache.clone(), scope.clone());
-        tasks.spawn("quorum", async move {
-            let mut seen = 0;
-            while owner.run_until_cancelled(sleep(LOOK)).await.is_some() {
-                let is_there = cache.applied() != seen
-                    || owner.run_until_cancelled(commits(&*store)).await != Some(false)
-                    || cache.applied() != seen;
-                seen = cache.applied();
-                let was_there = !current.borrow().is_cancelled();
-                match (was_there, is_there) {
-                    (true, false) => {
-                        tracing::warn!(
-                            "the store has no quorum; sending clients to other API servers"
-                        );
-                        current.borrow().cancel();
-                    }
-                    (false, true) if !owner.is_cancelled() => {
-                        tracing::info!("the store has a quorum again");
-                        current.send_replace(owner.child_token());
-                    }
-                    _ => {}
-                }
-            }
+        tasks.supervise("quorum", move |_| {
+            observe(cache.clone(), store.clone(), current.clone(), owner.clone())
         });
         Self(scope)
     }
@@ -64,6 +44,34 @@ impl Quorum {
         let mut scope = self.0.subscribe();
         let found = timeout_at(deadline, scope.wait_for(|scope| !scope.is_cancelled())).await;
         Some(found.ok()?.ok()?.clone())
+    }
+}
+
+/// Cancels and renews the current scope as the quorum goes and returns, until `owner` is cancelled.
+async fn observe(
+    cache: Arc<Cache>,
+    store: Arc<dyn Store>,
+    current: watch::Sender<CancellationToken>,
+    owner: CancellationToken,
+) {
+    let mut seen = 0;
+    while owner.run_until_cancelled(sleep(LOOK)).await.is_some() {
+        let is_there = cache.applied() != seen
+            || owner.run_until_cancelled(commits(&*store)).await != Some(false)
+            || cache.applied() != seen;
+        seen = cache.applied();
+        let was_there = !current.borrow().is_cancelled();
+        match (was_there, is_there) {
+            (true, false) => {
+                tracing::warn!("the store has no quorum; sending clients to other API servers");
+                current.borrow().cancel();
+            }
+            (false, true) if !owner.is_cancelled() => {
+                tracing::info!("the store has a quorum again");
+                current.send_replace(owner.child_token());
+            }
+            _ => {}
+        }
     }
 }
 

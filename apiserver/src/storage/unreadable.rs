@@ -89,6 +89,11 @@ impl Placeholder {
 
 /// The reason for an encrypted value, with the key that its prefix names.
 pub(super) fn undecryptable(value: &[u8], why: &str) -> String {
+    format!("encrypted with {}: {why}", key_name(value))
+}
+
+/// The key or KMS plugin that the prefix of an encrypted value names.
+pub fn key_name(value: &[u8]) -> String {
     let mut parts = value.split(|byte| *byte == b':').skip(2).map(|part| {
         let shown = &part[..part.len().min(NAME_BYTES_MAX)];
         String::from_utf8_lossy(shown).into_owned()
@@ -96,10 +101,7 @@ pub(super) fn undecryptable(value: &[u8], why: &str) -> String {
     let (provider, name) = (parts.next(), parts.nth(1));
     let (provider, name) = (provider.unwrap_or_default(), name.unwrap_or_default());
     match &*provider {
-        "kms" => format!("encrypted with KMS plugin {name:?}: {why}"),
-        other => {
-            let provider = other.escape_debug();
-            format!("encrypted with {provider} key {name:?}: {why}")
-        }
+        "kms" => format!("KMS plugin {name:?}"),
+        other => format!("{} key {name:?}", other.escape_debug()),
     }
 }

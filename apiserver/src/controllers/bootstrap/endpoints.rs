@@ -47,20 +47,24 @@ pub(super) fn keep(api: &Arc<Api>) {
         );
         return;
     };
-    owner.clone().spawn("apiserver-lease", async move {
-        let kept = async {
-            let mut seen = Seen::new();
-            loop {
-                if let Err(status) = turn(&api, address, &mut seen).await {
-                    tracing::debug!(%status, "cannot reconcile the API server endpoints");
-                }
-                sleep(api.seams.clock.until_tick(INTERVAL)).await;
-            }
-        };
-        owner.token().run_until_cancelled(kept).await;
-        // Should the store be gone already, others notice soon enough.
-        let _ = timeout(FAREWELL, leave(&api)).await;
+    owner.supervise("apiserver-lease", move |domain| {
+        run(api.clone(), address, domain)
     });
+}
+
+async fn run(api: Arc<Api>, address: SocketAddr, tasks: seams::Tasks) {
+    let kept = async {
+        let mut seen = Seen::new();
+        loop {
+            if let Err(status) = turn(&api, address, &mut seen).await {
+                tracing::debug!(%status, "cannot reconcile the API server endpoints");
+            }
+            sleep(api.seams.clock.until_tick(INTERVAL)).await;
+        }
+    };
+    tasks.token().run_until_cancelled(kept).await;
+    // Should the store be gone already, others notice soon enough.
+    let _ = timeout(FAREWELL, leave(&api)).await;
 }
 
 async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {

@@ -1,0 +1,101 @@
+//! Health checks of a whole server under faults.
+
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use http::Request;
+use http_body_util::BodyExt;
+use raft_store::pb::etcdserverpb::PutRequest;
+use tower::Service;
+
+use crate::controllers::bootstrap::myself;
+use crate::testing::{Server, eventually};
+
+async fn get(server: &Server, path: &str) -> (u16, String) {
+    let request = Request::get(path).body(String::new()).unwrap();
+    let Ok(answer) = server.service(myself()).call(request).await;
+    let code = answer.status().as_u16();
+    let text = answer.into_body().collect().await.unwrap().to_bytes();
+    (code, String::from_utf8_lossy(&text).into_owned())
+}
+
+/// The response of `/readyz?verbose` once it has a text.
+async fn readiness_with(server: &Server, text: &str) -> (u16, String) {
+    eventually(text, || async {
+        Some(get(server, "/readyz?verbose").await).filter(|(_, page)| page.contains(text))
+    })
+    .await
+}
+
+async fn put(server: &Server, key: &'static str, value: &'static str) {
+    let put = PutRequest {
+        key: key.into(),
+        value: value.into(),
+        ..PutRequest::default()
+    };
+    server.store().put(put, Bytes::new()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn upstreams_checks_report_states_and_liveness_needs_no_quorum() {
+    let first = Server::start().await;
+    let (server, store) = first.another_with_losses("two").await;
+    for path in ["/healthz?verbose", "/livez?verbose", "/readyz?verbose"] {
+        let (code, page) = get(&server, path).await;
+        assert_eq!(code, 200, "{page}");
+        for name in [
+            "etcd",
+            "poststarthook/crd-informer-synced",
+            "autoregister-completion",
+        ] {
+            assert!(page.contains(&format!("[+]{name} ok\n")), "{page}");
+        }
+    }
+    store.cut_off(true);
+    store.quarantine(true);
+    let (code, page) = readiness_with(&server, "[-]informer-sync failed").await;
+    assert_eq!(code, 500);
+    for name in ["etcd-readiness", "poststarthook/crd-informer-synced"] {
+        assert!(
+            page.contains(&format!("[-]{name} failed: reason withheld\n")),
+            "{page}"
+        );
+    }
+    server.api.is_bootstrapped.store(false, Ordering::Relaxed);
+    assert_eq!(
+        get(&server, "/healthz/autoregister-completion").await.0,
+        500
+    );
+    assert_eq!(get(&server, "/livez").await, (200, "ok".to_string()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_missing_key_fails_readiness_and_a_damaged_object_only_warns() {
+    let server = Server::start().await;
+    put(&server, "/registry/configmaps/default/bad", "garbage").await;
+    let warning = "warn: objects below /registry/configmaps/ that cannot be decoded: 1;";
+    assert_eq!(readiness_with(&server, warning).await.0, 200);
+    put(
+        &server,
+        "/registry/secrets/default/hidden",
+        "k8s:enc:aesgcm:v1:old:xyz",
+    )
+    .await;
+    let failure = r#"[-]encryption-keys failed: aesgcm key "old" is missing"#;
+    let (code, page) = readiness_with(&server, failure).await;
+    assert!(code == 500 && !page.contains("hidden"), "{page}");
+    assert_eq!(get(&server, "/livez").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_task_that_panics_is_restarted_counted_and_fails_readiness() {
+    let server = Server::start().await;
+    server.api.keep("faulty", |_| async { panic!("planted") });
+    let failure = "[-]tasks failed: tasks in a crash loop: faulty\n";
+    let (code, page) = readiness_with(&server, failure).await;
+    assert_eq!(code, 500);
+    assert!(page.contains("warn: panics in the task faulty: "), "{page}");
+    let (_, metrics) = get(&server, "/metrics").await;
+    assert!(metrics.contains("trireme_task_failing{task=\"faulty\"} 1"));
+    assert_eq!(get(&server, "/livez").await.0, 200);
+}
