@@ -27,8 +27,8 @@ pub mod quorum;
 #[cfg(test)]
 mod suite;
 pub mod transact;
-mod verify;
 pub mod unreadable;
+mod verify;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -44,8 +44,8 @@ pub use lookup::{CatchUp, Lookup};
 pub use object::Object;
 pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
-pub use verify::ReadSet;
 pub use unreadable::Unreadable;
+pub use verify::ReadSet;
 
 /// What authorization, admission and strategies read of the built-in kinds: the watch cache, as
 /// fresh as it is. Whoever needs more asks the storage.

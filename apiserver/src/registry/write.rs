@@ -402,7 +402,7 @@ impl Call<'_> {
     pub(super) async fn written(&self, revision: u64, value: Bytes) -> Outcome<Object> {
         let object = match revision {
             0 => Object::new(0, value),
-            _ => Object::from_stored(revision, &value, self.stored_schema())
+            _ => Object::from_written(revision, &value, self.stored_schema())
                 .map_err(Status::internal)?,
         };
         if self.row.converter.is_none() {
