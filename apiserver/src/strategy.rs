@@ -17,6 +17,14 @@ pub struct Cx<'a> {
     pub now: &'a str,
     /// The objects that are stored, as fresh as the watch cache.
     pub objects: &'a dyn Objects,
+    /// For warnings that only validation finds.
+    pub warnings: &'a dyn Warnings,
+}
+
+/// The warnings of a response.
+pub trait Warnings: Sync {
+    /// Adds one.
+    fn add(&self, text: String);
 }
 
 /// What a deletion that does not say means for what the object owns.

@@ -5,6 +5,7 @@ mod defaults;
 mod formats;
 mod paths;
 mod previous;
+mod rules;
 mod schema;
 mod structural;
 #[cfg(test)]

@@ -1,24 +1,29 @@
 //! The strategy of custom resources: one version of one generation of a definition, compiled.
 
 pub(super) mod embedded;
+mod evaluate;
 pub(super) mod field_path;
+pub(super) mod rules;
 mod scale;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use api::doc::{Doc, Node};
 use api::edit::{keep, remove_path};
-use api::field::FieldError;
+use api::field::{FieldError, FieldErrorKind};
 use api::schema::Type;
 use api::structural::Schema;
 use api::values::go;
 use futures::{FutureExt as _, future};
 use seams::Tasks;
 
+use self::rules::Rules;
 use self::scale::ScalePaths;
 use crate::strategy::{Cx, Strategy};
-use crate::validation::At;
+use crate::validation::{At, Raw};
 
 /// The work of validation is bounded by the product of the sizes of definition and object. Above
 /// this product, it leaves the runtime's threads.
@@ -31,6 +36,7 @@ pub struct CustomKind {
     /// The type of its objects.
     pub schema: Arc<Type>,
     structural: Arc<Schema>,
+    rules: Rules,
     api_version: String,
     has_status: bool,
     scale: Option<ScalePaths>,
@@ -62,6 +68,7 @@ impl CustomKind {
         };
         Ok(Self {
             schema: Arc::new(Type::custom(kind, structural.clone())),
+            rules: Rules::new(structural.clone()),
             structural,
             api_version: format!("{}/{version}", spec.get("group").str()),
             has_status: found.path(&["subresources", "status"]).is_set(),
@@ -85,6 +92,20 @@ impl CustomKind {
         if errors.is_empty() {
             errors = self.schema_errors(cx, new, old);
         }
+        if !self.structural.has_rules {
+            return errors;
+        }
+        if errors.iter().any(blocks_rules) {
+            let detail = "some validation rules were not checked because the object was \
+                              invalid; correct the existing errors to complete validation";
+            errors.push(FieldError::invalid("<nil>", Raw("null".into()), detail));
+            return errors;
+        }
+        let outcome = self.rules.validate(new, old);
+        for error in outcome.ratcheted.iter() {
+            cx.warnings.add(error.to_string());
+        }
+        errors.extend(outcome.errors.into_vec());
         errors
     }
 
@@ -206,4 +227,13 @@ impl Strategy for CustomKind {
 fn finalizers(doc: &Doc) -> BTreeSet<&str> {
     let list = At::root(doc).path(&["metadata", "finalizers"]);
     list.items().map(At::str).collect()
+}
+
+/// Rules rely on the types and sizes that the schema declares, also for their estimated cost.
+fn blocks_rules(error: &FieldError) -> bool {
+    use FieldErrorKind::{NotSupported, Required, TooLong, TooMany, TypeInvalid};
+    matches!(
+        error.kind,
+        NotSupported | Required | TooLong | TooMany | TypeInvalid
+    )
 }

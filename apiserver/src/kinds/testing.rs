@@ -1,14 +1,13 @@
 //! Tests of kinds: a good object, and one wrong field at a time.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use api::conform::{Unknown, conform};
 use api::doc::{Doc, Id};
 use api::{codec::json, schema};
 
 use crate::storage::{Object, Objects};
-use crate::strategy::Cx;
-use crate::strategy::Strategy;
+use crate::strategy::{Cx, Strategy, Warnings};
 use crate::user::User;
 
 /// A server that stores nothing.
@@ -30,12 +29,34 @@ impl Objects for Nothing {
 
 /// Runs something with a request's context.
 pub(crate) fn with_cx<T>(subresource: &str, run: impl FnOnce(&Cx<'_>) -> T) -> T {
+    with_context(subresource, &Mutex::default(), run)
+}
+
+/// The warnings that something adds to a request's context.
+pub(crate) fn with_warnings(run: impl FnOnce(&Cx<'_>)) -> Vec<String> {
+    let warnings = Mutex::default();
+    with_context("", &warnings, run);
+    warnings.into_inner().unwrap()
+}
+
+impl Warnings for Mutex<Vec<String>> {
+    fn add(&self, text: String) {
+        self.lock().unwrap().push(text);
+    }
+}
+
+fn with_context<T>(
+    subresource: &str,
+    warnings: &Mutex<Vec<String>>,
+    run: impl FnOnce(&Cx<'_>) -> T,
+) -> T {
     let user = User::new("alice", &["devs"]);
     run(&Cx {
         user: &user,
         subresource,
         now: "2024-01-02T03:04:05Z",
         objects: &Nothing,
+        warnings,
     })
 }
 

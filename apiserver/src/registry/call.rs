@@ -17,7 +17,7 @@ use crate::authorization::Attributes;
 use crate::error::Outcome;
 use crate::request::{Query, RequestInfo};
 use crate::storage::ReadSet;
-use crate::strategy::Cx;
+use crate::strategy::{Cx, Warnings};
 use crate::user::User;
 use crate::validation::meta;
 
@@ -77,6 +77,12 @@ pub struct Call<'a> {
 
 /// The longest part of a user agent that names a manager.
 const MANAGER_BYTES_MAX: usize = 128;
+
+impl Warnings for Call<'_> {
+    fn add(&self, text: String) {
+        self.warn(text);
+    }
+}
 
 impl<'a> Call<'a> {
     /// A call, its options checked.
@@ -182,6 +188,7 @@ impl<'a> Call<'a> {
             subresource: &self.info.subresource,
             now: &self.now,
             objects: &*self.api.storage,
+            warnings: self,
         }
     }
 

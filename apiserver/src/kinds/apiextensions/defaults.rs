@@ -3,12 +3,18 @@
 use api::doc::{Doc, Id, New};
 use api::field::{FieldError, aggregate};
 use api::structural::{FieldPath, Schema, Source, is_resource_field, shown};
+use expression::OBJECT_BUDGET;
 
 use crate::kinds::custom::embedded;
+use crate::kinds::custom::rules::Rules;
 use crate::validation::{At, Errors, Raw};
 
-pub(super) fn validate(errors: &mut Errors, at: At<'_>, schema: &Schema) {
-    let mut pass = Pass { errors };
+pub(super) fn validate(errors: &mut Errors, at: At<'_>, schema: &Schema, rules: &Rules) {
+    let mut pass = Pass {
+        errors,
+        rules,
+        budget: OBJECT_BUDGET,
+    };
     pass.schema(at, schema, &[]);
 }
 
@@ -17,12 +23,15 @@ type Step<'s> = Option<&'s str>;
 
 struct Pass<'p> {
     errors: &'p mut Errors,
+    rules: &'p Rules,
+    /// One budget pays for the rules of all defaults.
+    budget: u64,
 }
 
 impl Pass<'_> {
     /// `in_meta` is the path from the resource, within its `kind`, `apiVersion` or `metadata`.
     fn schema(&mut self, at: At<'_>, schema: &Schema, in_meta: &[Step<'_>]) {
-        if self.errors.is_full() {
+        if self.budget == 0 || self.errors.is_full() {
             return;
         }
         if let Some(default) = &schema.default {
@@ -39,7 +48,7 @@ impl Pass<'_> {
         }
         for property in at.get("properties").items() {
             let key = property.key();
-            let starts = schema.embedded && is_resource_field(key);
+            let starts = self.rules.is_resource(schema) && is_resource_field(key);
             if let Some(schema) = schema.property(key) {
                 self.schema(property, schema, &below(Some(key), starts));
             }
@@ -73,6 +82,11 @@ impl Pass<'_> {
         }
         if errors.is_empty() {
             errors = schema.validate(PLACE, default.root(), None);
+        }
+        if errors.is_empty() {
+            errors = self
+                .rules
+                .validate_default((schema, default.root()), PLACE, &mut self.budget);
         }
         if !is_pruned {
             errors.insert(0, invalid("must not have unknown fields"));

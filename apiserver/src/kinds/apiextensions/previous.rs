@@ -1,7 +1,7 @@
 //! Ratcheting of definitions: checks that the stored definition already fails are not applied to
 //! its update. Otherwise a definition from an older release could be neither changed nor deleted.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use super::{schema, structural};
 use crate::validation::{At, Errors};
@@ -18,6 +18,8 @@ pub(super) struct Previous<'d> {
     pub(super) is_unstructured: bool,
     /// The items of a list of type `set` or `map` are invalid.
     pub(super) has_invalid_items: bool,
+    /// The texts of its rules and message expressions.
+    pub(super) expressions: HashSet<&'d str>,
 }
 
 impl<'d> Previous<'d> {
@@ -30,6 +32,9 @@ impl<'d> Previous<'d> {
             check(&mut errors, at);
             !errors.is_empty()
         };
+        let rules = all
+            .iter()
+            .flat_map(|at| at.get("x-kubernetes-validations").items());
         let mut present = roots.clone().filter(|root| root.is_set());
         Self {
             versions: versions.map(|one| (one.get("name").str(), one)).collect(),
@@ -39,6 +44,9 @@ impl<'d> Previous<'d> {
                 && !schema::any(new.get("spec"), needs_structure)
                 && present.any(|root| fails(root, structural::validate)),
             has_invalid_items: all.iter().any(|at| fails(*at, schema::list_items)),
+            expressions: rules
+                .flat_map(|rule| ["rule", "messageExpression"].map(|key| rule.get(key).str()))
+                .collect(),
         }
     }
 

@@ -8,6 +8,7 @@ use api::structural::Schema;
 
 use super::previous::Previous;
 use super::{defaults, structural};
+use crate::kinds::custom::rules::Rules;
 use crate::validation::{At, Errors, Raw};
 
 const TYPES: [&str; 6] = ["array", "boolean", "integer", "number", "object", "string"];
@@ -95,7 +96,7 @@ pub(super) fn validate(
     }
     pattern_weight(errors, at, &all);
     if is_structured && errors.len() == before {
-        defaults::validate(errors, at, &compiled);
+        defaults::validate(errors, at, &compiled, &Rules::new(compiled.clone()));
     }
     let inside = Inside {
         is_root: true,
@@ -104,6 +105,9 @@ pub(super) fn validate(
         checks_items: !previous.has_invalid_items,
     };
     walk(errors, at, inside);
+    if is_structured && errors.len() == before {
+        super::rules::validate(errors, at, &compiled, &previous.expressions);
+    }
 }
 
 /// The status subresource validates `status` alone, so the root may not constrain it otherwise.

@@ -1,5 +1,7 @@
 //! Paths into a schema, as in a rule's `fieldPath` and in selectable fields: `.a.b` or `.a['b.c']`.
 
+use api::structural::{FieldPath, Schema};
+
 const DELIMITERS: [char; 3] = ['.', '[', ']'];
 
 /// The keys of a path. Without `brackets`, only dots are allowed.
@@ -15,6 +17,19 @@ pub(in crate::kinds) fn keys(mut path: &str, brackets: bool) -> Result<Vec<Strin
         });
     }
     Ok(keys)
+}
+
+/// A path as field errors write it; none if the schema has no such field.
+pub(super) fn resolve(mut schema: &Schema, path: &str) -> Option<FieldPath> {
+    let mut resolved = FieldPath::default();
+    for key in keys(path, true).ok()? {
+        match schema.property(&key) {
+            Some(_) => resolved.push_field(&key),
+            None => resolved.push_key(&key),
+        }
+        schema = schema.field(&key)?;
+    }
+    Some(resolved)
 }
 
 /// Takes a delimiter, or the text before the next one.
