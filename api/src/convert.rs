@@ -8,7 +8,7 @@ mod autoscaler;
 mod scale;
 mod stored;
 
-pub use scale::{from_scale, to_scale};
+pub use scale::{from_scale, scale_at, to_scale};
 pub use stored::{from_upstream, is_version_of};
 
 use crate::conform::{Unknown, conform};

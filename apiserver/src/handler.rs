@@ -307,7 +307,7 @@ impl Asked<'_> {
             event.sends(&parts.headers, &body);
         }
         if !info.is_resource {
-            return Ok(Box::pin(paths::answer(api, self.peer, parts, query, info)).await);
+            return Ok(Box::pin(paths::answer(api, self.peer, parts, query, info, deadline)).await);
         }
         let incoming = resource::Incoming {
             info,

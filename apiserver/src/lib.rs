@@ -5,7 +5,7 @@
 //! which a request passes through:
 //!
 //! - [`start`]: builds a server and starts its [`controllers`]; [`instance`]: what requests share, with
-//!   [`leases`] of the store
+//!   [`leases`] of the store; `definitions`: the life cycle of CustomResourceDefinitions
 //! - [`server`] and [`tls`]: connections, with [`stall`], which cuts off those who do not take what
 //!   they asked for; [`handler`]: one request from its head to its response, with [`metrics`], [`audit`],
 //!   [`trace`] and [`flow`], which says when it is its turn; [`tracking`] counts it and `estimate` gives its cost
@@ -37,6 +37,7 @@ pub mod catalog;
 pub mod controllers;
 #[cfg(test)]
 mod cost;
+mod definitions;
 pub mod discovery;
 pub mod document;
 pub mod encryption;

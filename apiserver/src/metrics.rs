@@ -78,6 +78,11 @@ macro_rules! metrics {
         }
 
         impl Metrics {
+            /// Forgets the series of resources that are not to be kept, by group and name.
+            pub(crate) fn retain_resources(&self, is_kept: &dyn Fn(&str, &str) -> bool) {
+                $(self.$field.retain_resources(is_kept);)*
+            }
+
             pub(crate) fn write(&self, out: &mut String) {
                 $(self.$field.write(out);)*
             }

@@ -1,6 +1,6 @@
 //! The generic path of every kind: create, update, patch, delete; and what kinds add to it.
 //!
-//! - [`row`]: a resource, as it is served and stored; [`custom`]: one that is made at run time
+//! - [`row`]: a resource, as it is served and stored; [`custom`]: one that a CRD defines; `routes`: all of them
 //! - `context`: the state that calls share; [`long`]: which calls run off the runtime's threads
 //! - [`call`]: a request to it; [`own`]: one of the server's own
 //! - [`object`] and `metadata`: documents between request and store
@@ -24,6 +24,7 @@ pub mod object;
 pub mod own;
 mod policies;
 mod retry;
+mod routes;
 pub mod row;
 pub mod write;
 
@@ -34,4 +35,5 @@ pub use hooks::{Converter, WriteHook};
 pub use own::{Own, myself};
 pub(crate) use policies::PolicyEpoch;
 pub use retry::is_restart;
-pub use row::{Registry, Row};
+pub use routes::{BuiltIn, Registry};
+pub use row::{Resource, Row};

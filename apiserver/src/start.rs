@@ -16,6 +16,7 @@ use crate::authorization::node::NodeAuthorizer;
 use crate::authorization::rbac::Rbac;
 use crate::authorization::{Authorizer, Mode, Wanted};
 use crate::controllers;
+use crate::definitions::{self, AcceptNames};
 use crate::discovery::{Addresses, Build};
 use crate::encryption::{Encrypted, Encryption};
 use crate::flow::Flow;
@@ -26,7 +27,7 @@ use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
 use crate::outbound::service::Dialer;
 use crate::outbound::webhook::Webhooks;
-use crate::registry::{Context, EventTtl, PolicyEpoch, Registry, WriteHook};
+use crate::registry::{BuiltIn, Context, EventTtl, PolicyEpoch, Registry, WriteHook};
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Lookup, Storage};
 
@@ -88,12 +89,13 @@ fn write_hooks(resource: &Resource, allocator: &Arc<Allocator>) -> Vec<Arc<dyn W
         ("", "services") => vec![Arc::new(KubeDnsTakeover), allocator.clone()],
         ("" | "events.k8s.io", "events") => vec![Arc::new(EventTtl)],
         ("", "limitranges") | ("admissionregistration.k8s.io", _) => vec![Arc::new(PolicyEpoch)],
+        ("apiextensions.k8s.io", _) => vec![Arc::new(AcceptNames)],
         _ => Vec::new(),
     }
 }
 
 impl Api {
-    /// An API server over a store, serving the built-in resources. To end it in good order, shut down its
+    /// An API server over a store. To end it in good order, shut down its
     /// [`tasks`](Context::tasks) before those that it is given.
     pub fn start(store: Arc<dyn Store>, parts: Parts, seams: &Seams, tasks: &Tasks) -> Arc<Self> {
         let requests = tasks.child();
@@ -101,9 +103,9 @@ impl Api {
         let auditor = parts.audit;
         let auditor = auditor.map(|config| Auditor::start(config, &metrics, seams, tasks));
         let allocator = Arc::new(Allocator::new(parts.services));
-        let registry = Registry::built_in(|resource| write_hooks(resource, &allocator));
+        let built_in = BuiltIn::new(|resource| write_hooks(resource, &allocator));
         let encrypted = parts.encryption.map(|encryption| {
-            let sources = registry.sources().into_iter();
+            let sources = built_in.sources().into_iter();
             let prefixes = sources.map(|(resource, source)| (source.prefix, resource));
             Arc::new(Encrypted::new(store.clone(), encryption, prefixes))
         });
@@ -112,7 +114,7 @@ impl Api {
             .map_or(store, |store| store as Arc<dyn Store>);
         let storage = Storage::start(
             store.clone(),
-            registry.sources(),
+            built_in.sources(),
             parts.compaction_interval,
             seams,
             tasks,
@@ -139,7 +141,7 @@ impl Api {
             requests.clone(),
         );
         let context = Context {
-            registry,
+            registry: Registry::new(built_in, storage.cache.clone()),
             storage,
             admission: Admission::new(dependencies, rbac),
             leases: Leases::new(store),
@@ -171,6 +173,7 @@ impl Api {
             leaving: AtomicBool::new(false),
         });
         controllers::start(&api);
+        definitions::start(&api);
         api.backends.watch(seams.disk.clone(), tasks);
         api
     }

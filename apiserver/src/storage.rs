@@ -1,7 +1,7 @@
 //! Objects at rest: between the registry and the store.
 //!
 //! - [`keys`]: where objects stand in the store
-//! - [`object`]: one stored object, as bytes that are ready to be sent
+//! - [`object`]: one stored object, as bytes that are ready to be sent; `views`: other forms of a custom one
 //! - [`unreadable`]: stored values that cannot be decrypted or decoded
 //! - [`collection`]: the objects of one resource in memory, now and a while ago
 //! - [`bells`]: who is woken by which change
@@ -29,7 +29,9 @@ mod suite;
 pub mod transact;
 pub mod unreadable;
 mod verify;
+mod views;
 
+use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,7 +39,7 @@ use std::time::Duration;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-pub use cache::{Cache, Feed, Source};
+pub use cache::{Cache, Source};
 use collection::Pulled;
 pub use collection::{Change, Collection, Cursor};
 pub use lookup::{CatchUp, Lookup};
@@ -46,9 +48,10 @@ pub use quorum::Quorum;
 pub use transact::{Along, WriteError, Writer};
 pub use unreadable::Unreadable;
 pub use verify::ReadSet;
+pub use views::ViewKey;
 
-/// What authorization, admission and strategies read of the built-in kinds: the watch cache, as
-/// fresh as it is. Whoever needs more asks the storage.
+/// What authorization, admission and strategies read: the watch cache, as fresh as it is. Custom
+/// objects are as they are stored, in any version and without newer defaults.
 ///
 /// `get`, `list` and `since` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.
 pub trait Objects: Send + Sync + 'static {
@@ -156,8 +159,18 @@ impl Storage {
         })
     }
 
-    fn collection(&self, group: &str, resource: &str) -> Option<&Collection> {
-        Some(&**self.by_name.get(group)?.get(resource)?)
+    fn collection(&self, group: &str, resource: &str) -> Option<Cow<'_, Arc<Collection>>> {
+        match self
+            .by_name
+            .get(group)
+            .and_then(|group| group.get(resource))
+        {
+            Some(built_in) => Some(Cow::Borrowed(built_in)),
+            None => self
+                .cache
+                .find(&keys::prefix(group, resource, true))
+                .map(Cow::Owned),
+        }
     }
 }
 
@@ -211,15 +224,20 @@ impl Objects for Storage {
     }
 
     fn version(&self, group: &str, resource: &str) -> u64 {
-        self.collection(group, resource)
-            .map_or(0, Collection::version)
+        match self.collection(group, resource) {
+            Some(Cow::Borrowed(built_in)) => built_in.version(),
+            // An idle custom collection is dropped with its count, so the last revision is added.
+            Some(Cow::Owned(custom)) => custom.version() + custom.state().1,
+            None => 0,
+        }
     }
 
     fn since(&self, group: &str, resource: &str, place: &mut Option<Cursor>) -> Since {
         let Some(collection) = self.collection(group, resource) else {
             return Since::All(Vec::new());
         };
-        if let Some(place) = place
+        // For the same reason, a place in a custom collection means nothing later.
+        if let (Some(place), Cow::Borrowed(_)) = (&mut *place, &collection)
             && let Pulled::Changes(changes) = collection.pull(place, usize::MAX)
             && changes.iter().all(|change| change.is_readable())
         {

@@ -7,6 +7,7 @@ mod about;
 mod apps;
 mod autoscaling;
 mod cluster;
+mod custom;
 mod network;
 mod pod;
 mod storage;
@@ -19,6 +20,7 @@ use api::doc::Node;
 use api::resources::{self, Column};
 use api::values::time::Moment;
 
+pub use custom::Columns;
 pub use view::{Cell, human_duration};
 use view::{Col, View};
 
@@ -162,7 +164,13 @@ impl Table {
         with_columns: bool,
         out: &mut Vec<u8>,
     ) {
-        let described = |column: &Column| (*column, about::column(self.name, column.name));
+        let described = |column: &Column| Heading {
+            name: column.name,
+            kind: column.kind,
+            format: column.format,
+            description: about::column(self.name, column.name),
+            priority: column.priority.into(),
+        };
         let columns = with_columns.then(|| self.columns.iter().map(described));
         write_head(meta, meta_version, columns, out);
     }
@@ -223,11 +231,20 @@ fn columns(group: &str, version: &str, kind: &str) -> Option<&'static [Column]> 
         .or_else(|| resources::subresource_columns(&group_version, kind))
 }
 
+/// The definition of a column.
+struct Heading<'a> {
+    name: &'a str,
+    kind: &'a str,
+    format: &'a str,
+    description: &'a str,
+    priority: i64,
+}
+
 /// Appends a table up to its rows, with columns and their descriptions.
-pub fn write_head<'c>(
+fn write_head<'c>(
     meta: &ListMeta<'_>,
     meta_version: &str,
-    columns: Option<impl Iterator<Item = (Column, &'c str)>>,
+    columns: Option<impl Iterator<Item = Heading<'c>>>,
     out: &mut Vec<u8>,
 ) {
     write_type("Table", meta_version, out);
@@ -237,11 +254,11 @@ pub fn write_head<'c>(
         None => out.extend_from_slice(b"null"),
         Some(columns) => {
             out.push(b'[');
-            for (at, (column, description)) in columns.enumerate() {
+            for (at, column) in columns.enumerate() {
                 if at > 0 {
                     out.push(b',');
                 }
-                write_column(&column, description, out);
+                write_column(&column, out);
             }
             out.push(b']');
         }
@@ -249,12 +266,12 @@ pub fn write_head<'c>(
     out.extend_from_slice(b",\"rows\":[");
 }
 
-fn write_column(column: &Column, description: &str, out: &mut Vec<u8>) {
+fn write_column(column: &Heading<'_>, out: &mut Vec<u8>) {
     for (name, text) in [
         ("{\"name\":", column.name),
         (",\"type\":", column.kind),
         (",\"format\":", column.format),
-        (",\"description\":", description),
+        (",\"description\":", column.description),
     ] {
         out.extend_from_slice(name.as_bytes());
         json::write_string(text, out);
@@ -276,6 +293,7 @@ pub fn write_row(
         }
         match cell {
             Cell::Text(text) => json::write_string(text, out),
+            Cell::Json(json) => out.extend_from_slice(json.as_bytes()),
             Cell::Int(number) => out.extend_from_slice(number.to_string().as_bytes()),
             Cell::Bool(value) => out.extend_from_slice(value.to_string().as_bytes()),
         }

@@ -58,14 +58,18 @@ impl Labels {
 
     fn gvr(&self) -> [&str; 3] {
         match &self.row {
-            Some(row) => [row.resource.group, row.resource.version, row.resource.name],
+            Some(row) => [
+                row.resource().group,
+                row.resource().version,
+                row.resource().name,
+            ],
             None => [""; 3],
         }
     }
 
     fn is_deprecated(&self) -> bool {
         let row = self.row.as_ref();
-        row.is_some_and(|row| deprecated::warning(row.resource).is_some())
+        row.is_some_and(|row| deprecated::warning(row).is_some())
     }
 
     /// All of them, in the order of `REQUEST_AND_CODE`.

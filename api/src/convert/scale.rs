@@ -27,6 +27,13 @@ pub fn to_scale(doc: &Doc) -> Result<Doc, String> {
         Some(selector) if selector.is_null() => String::new(),
         Some(selector) => LabelSelector::from_node(selector)?.to_string(),
     };
+    let [spec, status] = ["spec", "status"].map(|part| [part, "replicas"]);
+    Ok(scale_at(doc, &spec, &status, &selector))
+}
+
+/// The scale of an object that has its desired and its actual replicas at these paths.
+pub fn scale_at(doc: &Doc, spec: &[&str], status: &[&str], selector: &str) -> Doc {
+    let object = doc.root();
     let mut scale = Doc::new();
     scale.set_path(&["kind"], "Scale");
     scale.set_path(&["apiVersion"], "autoscaling/v1");
@@ -35,15 +42,15 @@ pub fn to_scale(doc: &Doc) -> Result<Doc, String> {
             scale.set_path(&["metadata", field], value);
         }
     }
-    for part in ["spec", "status"] {
-        let replicas = object.path(&[part, "replicas"]).and_then(Node::as_i64);
+    for (part, path) in [("spec", spec), ("status", status)] {
+        let replicas = object.path(path).and_then(Node::as_i64);
         scale.set_path(&[part, "replicas"], replicas.unwrap_or_default());
     }
-    scale.set_path(&["status", "selector"], &selector);
+    scale.set_path(&["status", "selector"], selector);
     if let Some(schema) = schema::kind("autoscaling", "v1", "Scale") {
         settle(&mut scale, schema);
     }
-    Ok(scale)
+    scale
 }
 
 /// Gives an object, which conforms to its version, the replicas that a scale asks for. The scale's

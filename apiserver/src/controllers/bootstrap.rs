@@ -7,7 +7,7 @@
 //! - [`old_tokens`]: when tokens that never expire were last used
 //! - [`trust`]: whom the servers trust, for others to read
 
-mod api_services;
+pub(crate) mod api_services;
 mod endpoints;
 mod flow_control;
 mod old_tokens;

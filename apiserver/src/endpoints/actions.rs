@@ -22,7 +22,7 @@ use crate::validation::pod::validate_binding;
 ///
 /// Whatever stands against it.
 pub async fn answer(api: &Arc<Api>, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> {
-    match (call.row.resource.name, &*call.info.subresource) {
+    match (call.row.resource().name, &*call.info.subresource) {
         ("pods", "eviction") => eviction::evict(call, body, form).await,
         ("pods", "binding") => bind(call, body, form).await,
         ("serviceaccounts", "token") => token(api, call, body, form).await,
@@ -49,7 +49,7 @@ pub async fn bind(call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome<Reply> 
 
 fn check_binding(call: &Call<'_>, binding: &Doc) -> Outcome<()> {
     let named = binding.root().text(&["metadata", "name"]);
-    if call.row.resource.name == "pods" && named != call.info.name {
+    if call.row.resource().name == "pods" && named != call.info.name {
         let why = "name in URL does not match name in Binding object";
         return Err(Status::bad_request(why).into());
     }

@@ -47,7 +47,7 @@ pub async fn answer(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply>
     let found = found.ok_or_else(|| {
         let of = Qualified {
             group: "",
-            name: call.row.resource.singular,
+            name: call.row.resource().singular,
         };
         Status::not_found(of, &call.info.name)
     })?;
@@ -63,7 +63,7 @@ async fn look(call: &Call<'_>, (name, lease): (&str, &str)) -> Outcome<Object> {
     };
     let mut doc = Doc::new();
     let top = doc.top();
-    doc.set(top, "kind", call.row.resource.kind);
+    doc.set(top, "kind", call.row.resource().kind);
     doc.set(top, "apiVersion", &call.row.api_version);
     doc.set_path(&["metadata", "name"], name);
     let conditions = doc.list(top, "conditions");

@@ -1,6 +1,6 @@
 //! Resources that are served for old clients, who are told so.
 
-use api::resources::Resource;
+use crate::registry::Row;
 
 /// By their names in the core group, what clients are told. None has a release in which it goes.
 const DEPRECATED: [(&str, &str); 2] = [
@@ -15,7 +15,11 @@ const DEPRECATED: [(&str, &str); 2] = [
 ];
 
 /// What clients of a resource are told, if it is deprecated.
-pub fn warning(resource: &Resource) -> Option<&'static str> {
+pub fn warning(row: &Row) -> Option<&str> {
+    if let Some(custom) = row.custom() {
+        return custom.version().deprecation.as_deref();
+    }
+    let resource = row.resource();
     let is_it = |known: &&(&str, &str)| known.0 == resource.name && resource.group.is_empty();
     DEPRECATED.iter().find(is_it).map(|known| known.1)
 }

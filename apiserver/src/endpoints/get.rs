@@ -8,6 +8,7 @@ use api::status::Status;
 
 use super::shape::{self, Shape};
 use super::table;
+use super::views::Reader;
 use crate::error::Outcome;
 use crate::failure;
 use crate::registry::Call;
@@ -20,7 +21,8 @@ use crate::storage::{Object, keys};
 ///
 /// If there is none, or it cannot be read as fresh as is asked.
 pub async fn get(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply> {
-    Ok(answer(call, &*find(call).await?, shape, form))
+    let object = Reader::of(call, shape).object(find(call).await?).await?;
+    Ok(answer(call, &object, shape, form))
 }
 
 /// One object as a response.

@@ -17,6 +17,7 @@ use tokio::time::Instant;
 use super::selection::Selection;
 use super::shape::{self, Shape};
 use super::table;
+use super::views::Reader;
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::failure;
@@ -71,7 +72,7 @@ impl Page {
 ///
 /// If parameters make no sense or the wanted state cannot be had.
 pub async fn list(call: &Call<'_>, shape: Shape, form: Form) -> Outcome<Reply> {
-    answer(call, page(call).await?, shape, form)
+    answer(call, page(call, shape).await?, shape, form)
 }
 
 /// Answers with a page of objects.
@@ -91,10 +92,15 @@ pub fn answer(call: &Call<'_>, page: Page, shape: Shape, form: Form) -> Outcome<
 /// # Errors
 ///
 /// If parameters make no sense or the wanted state cannot be had.
-pub async fn page(call: &Call<'_>) -> Outcome<Page> {
+pub async fn page(call: &Call<'_>, shape: Shape) -> Outcome<Page> {
     let mut looked_at = 0;
-    let page = select(call, &mut looked_at).await?;
-    let of = [call.row.resource.group, call.row.resource.name];
+    let selection = Selection::read(call)?;
+    let reader = Reader::of(call, shape).selecting(&selection);
+    let mut page = select(call, &selection, reader, &mut looked_at).await?;
+    if !selection.needs_views() {
+        page.objects = reader.objects(page.objects).await?;
+    }
+    let of = [call.row.resource().group, call.row.resource().name];
     let metrics = &call.api.metrics;
     let by_index = [of[0], of[1], ""];
     metrics.lists.of(&by_index).inc();
@@ -104,10 +110,14 @@ pub async fn page(call: &Call<'_>) -> Outcome<Page> {
     Ok(page)
 }
 
-async fn select(call: &Call<'_>, looked_at: &mut u64) -> Outcome<Page> {
-    let selection = Selection::read(call)?;
+async fn select(
+    call: &Call<'_>,
+    selection: &Selection,
+    reader: Reader<'_>,
+    looked_at: &mut u64,
+) -> Outcome<Page> {
     let options = Options::read(call)?;
-    let (tree, revision) = options.state(call).await?;
+    let (stored, revision) = options.state(call).await?;
     let start = options.token.as_ref().map_or("", |token| &token.start);
     let namespace = &selection.namespace;
     let start = match (&**namespace, start) {
@@ -115,13 +125,17 @@ async fn select(call: &Call<'_>, looked_at: &mut u64) -> Outcome<Page> {
         (_, "") => String::new(),
         (namespace, start) => format!("{namespace}/{start}"),
     };
+    let tree = match selection.needs_views() {
+        true => reader.tree(&stored, selection, &start).await?,
+        false => stored.clone(),
+    };
     let mut page = Page {
         objects: Vec::new(),
         revision,
         token: String::new(),
         remaining: None,
     };
-    let one = selection.one(call.row.resource.namespaced);
+    let one = selection.one(call.row.resource().namespaced);
     if let (Some((namespace, name)), true) = (one, start.is_empty()) {
         let found = tree.get(&*crate::storage::keys::local(namespace, name));
         found.map_or(Ok(()), |object| object.readable())?;
@@ -152,7 +166,7 @@ async fn select(call: &Call<'_>, looked_at: &mut u64) -> Outcome<Page> {
                 let behind = rest.count() + 1;
                 page.remaining = i64::try_from(behind).ok();
             }
-            call.stored()?.collection.pin(revision, tree.clone());
+            call.stored()?.collection.pin(revision, stored);
             break;
         }
         last = Some(key);
@@ -303,6 +317,11 @@ fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
     head.set(top, "kind", &*schema.name);
     head.set(top, "apiVersion", api_version);
     list_metadata(&mut head, &page);
+    // Upstream's unstructured lists always have this key, and their items keep their type.
+    let is_unstructured = shape == Shape::Whole && row.custom().is_some();
+    if is_unstructured {
+        head.set_path(&["metadata", "continue"], &page.token);
+    }
     match form.encoding {
         Encoding::Json if !form.is_pretty => Ok(json(row, page, shape, &head, form)),
         Encoding::Protobuf => Ok(protobuf(row, &page, shape, &head, schema, form)),
@@ -312,7 +331,7 @@ fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
                 let bytes = shape::one(row, object, shape, Encoding::Json);
                 let item = api::codec::json::parse(bytes.to_vec()).unwrap_or_default();
                 let item = head.absorb(item);
-                if shape == Shape::Whole {
+                if shape == Shape::Whole && !is_unstructured {
                     head.remove(item, "kind");
                     head.remove(item, "apiVersion");
                 }
@@ -325,7 +344,7 @@ fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
 
 /// The pieces of an element in a JSON list.
 fn item(row: &Row, object: &Object, shape: Shape, out: &mut BytesMut) {
-    if shape == Shape::Whole {
+    if shape == Shape::Whole && row.custom().is_none() {
         out.put_u8(b'{');
         if row.is_stored_version() {
             out.put_slice(&object.as_item());
@@ -358,7 +377,7 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
     }
     let first = BytesMut::from(&*head);
     let todo: VecDeque<Arc<Object>> = page.objects.into();
-    let is_partial = shape == Shape::Metadata;
+    let (is_partial, is_custom) = (shape == Shape::Metadata, row.custom().is_some());
     let pieces = stream::unfold(Some((first, todo, true)), move |state| async move {
         let (mut out, mut todo, mut is_first) = state?;
         out.reserve(PIECE);
@@ -373,6 +392,8 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
             is_first = false;
             if is_partial {
                 out.put_slice(shape::partial(&object.doc()).to_string().as_bytes());
+            } else if is_custom {
+                out.put_slice(&object.json);
             } else {
                 out.put_u8(b'{');
                 out.put_slice(&object.as_item());

@@ -8,7 +8,7 @@ use raft_store::metrics::ProcessView;
 use crate::instance::Api;
 use crate::metrics::OBJECTS;
 use crate::metrics::family::{head, line, write_labels};
-use crate::storage::Collection;
+use crate::storage::{Collection, keys};
 
 /// The page, as Prometheus reads it.
 pub(super) async fn page(api: &Api) -> String {
@@ -59,10 +59,18 @@ fn built(api: &Api, out: &mut String) {
 /// What the watch cache holds and has taken in, a metric after the other, as the page wants them.
 fn objects(api: &Api, out: &mut String) {
     let mut resources = BTreeMap::new();
-    for row in api.registry.rows() {
+    let rows = api.registry.rows();
+    for row in &rows {
         if let Some(stored) = &row.stored {
-            let of = (row.resource.group, row.resource.name);
-            resources.insert(of, stored.collection.clone());
+            let of = row.resource();
+            resources.insert((of.group, of.name), stored.collection.clone());
+        }
+    }
+    let definitions = api.registry.definitions().all();
+    for definition in definitions.iter().filter(|one| one.is_served) {
+        let (group, plural) = (&*definition.group, &*definition.plural);
+        if let Some(collection) = api.storage.cache.find(&keys::prefix(group, plural, true)) {
+            resources.insert((group, plural), collection);
         }
     }
     let revision = api.storage.cache.applied();

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::status::Status;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
+use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
 use super::zpages;
@@ -14,6 +15,7 @@ use crate::discovery;
 use crate::document::{Ask, Document};
 use crate::health;
 use crate::instance::Api;
+use crate::registry::custom::may_be_custom;
 use crate::request::Peer;
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Reply, text_reply};
@@ -29,8 +31,9 @@ pub async fn answer(
     parts: &Parts,
     query: &Query,
     info: &RequestInfo,
+    deadline: Instant,
 ) -> Reply {
-    let reply = find(api, peer, parts, query, info).await;
+    let reply = find(api, peer, parts, query, info, deadline).await;
     match reply.status().is_success() && parts.method != Method::GET && is_for_get(&info.path) {
         true => refusal(&Status::method_not_allowed(), &parts.headers, query),
         false => reply,
@@ -52,6 +55,7 @@ async fn find(
     parts: &Parts,
     query: &Query,
     info: &RequestInfo,
+    deadline: Instant,
 ) -> Reply {
     let path = &*info.path;
     if let Some(reply) = health::answer(api, path, query).await {
@@ -67,6 +71,11 @@ async fn find(
             }
         }
         _ => {}
+    }
+    if depends_on_crds(path)
+        && let Err(status) = api.catch_up_with_definitions(deadline).await
+    {
+        return refusal(&status, &parts.headers, query);
     }
     let ask = Ask {
         path,
@@ -97,6 +106,18 @@ async fn find(
     match is_of_api(api, path) {
         true => refusal(&Status::no_such_resource(), &parts.headers, query),
         false => not_found(),
+    }
+}
+
+/// Whether a CRD can change the document at a path.
+fn depends_on_crds(path: &str) -> bool {
+    let path = path.strip_prefix("/openapi/v3").unwrap_or(path);
+    let parts: Vec<&str> = path.trim_matches('/').split('/').collect();
+    match parts[..] {
+        ["" | "apis"] | ["openapi", "v2"] => true,
+        ["apis", group] => group.contains('.'),
+        ["apis", group, version] => may_be_custom(group, version),
+        _ => false,
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use api::codec::Encoding;
 use api::status::Status;
+use api::values::time::Moment;
 use http::HeaderMap;
 use http::header::ACCEPT;
 use seams::lock;
@@ -12,12 +13,14 @@ use tokio::time::Instant;
 
 use super::shape::{Include, Shape};
 use super::{deprecated, get, list, options, paths, subresource, watch, write};
+use crate::admission::Memo;
 use crate::audit::event::Annotations;
 use crate::error::Outcome;
+use crate::failure;
 use crate::instance::Api;
 use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
 use crate::registry::long::{is_long_read, is_long_write};
-use crate::registry::{Call, Row};
+use crate::registry::{Call, Row, is_restart};
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Form, Reply, takes_gzip};
 use crate::user::User;
@@ -76,45 +79,93 @@ pub fn is_pretty(headers: &HeaderMap, query: &Query) -> bool {
         .any(|person| agent.starts_with(person))
 }
 
-async fn try_answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Outcome<Reply> {
-    let info = incoming.info;
-    let row = match api.registry.route(info) {
-        Ok(row) => row,
-        // Clients make their own error out of the answer to a group that nobody has heard of.
-        Err(_) if api.registry.catalog().group(&info.group).is_none() => {
-            return Ok(paths::not_found());
-        }
-        Err(status) => return Err(status),
-    };
-    let call = Call::new(
-        api,
-        &row,
+async fn try_answer(api: &Arc<Api>, mut incoming: Incoming<'_>) -> Outcome<Reply> {
+    let Incoming {
         info,
-        incoming.query,
-        incoming.headers,
-        incoming.user,
-        incoming.deadline,
-    )?;
-    options::check(&call)?;
-    if let Some(warning) = deprecated::warning(row.resource) {
-        call.warn(warning);
+        query,
+        headers,
+        user,
+        deadline,
+        ..
+    } = incoming;
+    let mut earlier: Option<(Arc<Memo>, Moment, String)> = None;
+    loop {
+        let row = match api.route(info, deadline).await {
+            Ok(row) => row,
+            // Clients make their own error out of the answer to a group that nobody has heard of.
+            Err(status)
+                if status.code == 404 && api.registry.catalog().group(&info.group).is_none() =>
+            {
+                return Ok(paths::not_found());
+            }
+            Err(status) => return Err(status),
+        };
+        let row = match &*info.verb {
+            "create" | "update" | "patch" if row.custom().is_some() => {
+                Box::pin(api.compiled(row)).await?
+            }
+            _ => row,
+        };
+        let mut call = Call::new(api, &row, info, query, headers, user, deadline)?;
+        if let Some(earlier) = earlier.take() {
+            (call.memo, call.moment, call.now) = earlier;
+        }
+        options::check(&call)?;
+        if let Some(warning) = deprecated::warning(&row) {
+            call.warn(warning);
+        }
+        let body = match row.custom() {
+            Some(_) => incoming.body.clone(),
+            None => std::mem::take(&mut incoming.body),
+        };
+        let is_long = is_long_write(body.len()) || is_long_read(&call);
+        let done = {
+            let done = pin!(dispatch(api, &row, &call, body));
+            api.tasks.computing(is_long, done).await
+        };
+        if !must_restart(&call, done.as_ref().err().map(Box::as_ref)).await? {
+            return Ok(reply(&call, done));
+        }
+        if Instant::now() >= deadline {
+            return Err(failure::of_deadline());
+        }
+        earlier = Some((call.memo, call.moment, call.now));
     }
-    let is_long = is_long_write(incoming.body.len()) || is_long_read(&call);
-    let done = pin!(dispatch(api, &row, &call, incoming.body));
-    let done = api.tasks.computing(is_long, done).await;
-    // What it read may be older than the revision that it waited for.
-    if row.is_removed() && matches!(&*info.verb, "get" | "list" | "watch" | "deletecollection") {
-        return Err(Status::no_such_resource().into());
+}
+
+/// Whether a request to a custom resource was handled under a CRD that has changed. It has then written nothing, or
+/// only what may be repeated.
+async fn must_restart(call: &Call<'_>, error: Option<&Status>) -> Outcome<bool> {
+    let Some(custom) = call.row.custom() else {
+        return Ok(false);
+    };
+    match error {
+        Some(status) if is_restart(status) => return Ok(true),
+        // Such rejections may come before the request has compared or waited for anything.
+        Some(status) if matches!(status.code, 400 | 422) => {
+            let caught_up = Box::pin(call.api.storage.cache.catch_up(call.deadline)).await;
+            caught_up.map_err(|error| failure::of_read(&error))?;
+        }
+        _ if matches!(&*call.info.verb, "get" | "list" | "watch") => {}
+        _ => return Ok(false),
     }
+    Ok(call
+        .api
+        .registry
+        .definitions()
+        .is_outdated(&custom.definition))
+}
+
+/// The response, with the call's warnings and audit annotations.
+fn reply(call: &Call<'_>, done: Outcome<Reply>) -> Reply {
     let warnings = std::mem::take(&mut *lock(&call.warnings));
-    let mut reply =
-        done.unwrap_or_else(|status| refusal(&status, incoming.headers, incoming.query));
+    let mut reply = done.unwrap_or_else(|status| refusal(&status, call.headers, call.query));
     respond::warn(&mut reply, &warnings);
     let annotations = std::mem::take(&mut *lock(&call.annotations));
     if !annotations.is_empty() {
         reply.extensions_mut().insert(Annotations(annotations));
     }
-    Ok(reply)
+    reply
 }
 
 /// All but a get goes on in a box: each request would else carry, and copy, the room that the largest needs.
@@ -129,7 +180,7 @@ async fn dispatch(
         return Box::pin(subresource::answer(api, call, body)).await;
     }
     let verb = &*info.verb;
-    if !row.resource.verbs.contains(&verb) {
+    if !row.resource().verbs.contains(&verb) {
         return Err(Status::method_not_supported(call.of(), verb).into());
     }
     // Reviews have one form.
@@ -159,7 +210,7 @@ async fn dispatch(
 pub fn settle(call: &Call<'_>, has_shapes: bool) -> Outcome<(Shape, Form)> {
     let accept = accept_of(call.headers);
     let is_watch = call.info.verb == "watch";
-    let has_protobuf = call.row.schema.has_protobuf();
+    let has_protobuf = call.row.schema.has_protobuf() || call.info.subresource == "scale";
     let allows = |target: Option<Target<'_>>, encoding| match target {
         None => has_protobuf || encoding != Encoding::Protobuf,
         Some(target) => has_shapes && is_known(target),
@@ -203,7 +254,7 @@ fn is_known(target: Target<'_>) -> bool {
 /// Metadata is asked for in one form for an object, in another for a list.
 fn check_count(call: &Call<'_>, target: Option<Target<'_>>) -> Outcome<()> {
     let is_list = call.info.verb == "list";
-    let kind = call.row.resource.kind;
+    let kind = call.row.resource().kind;
     let message = match target.map_or("", |target| target.kind) {
         "PartialObjectMetadata" if is_list => format!(
             "you requested PartialObjectMetadata, but the requested object is a list ({kind}List)"

@@ -1,19 +1,21 @@
 //! The scale of an object: how many there are, and how many there should be, with the owners of that.
 
 use api::apply::{FieldManager, ReplicasPaths, owners_from_scale, owners_to_scale};
-use api::convert::{self, from_scale};
 use api::doc::Doc;
 use api::schema::{self, Type};
 use api::status::{Qualified, Status};
+use api::{convert, metadata};
 
 use super::shape::{self, Shape};
+use super::views::Reader;
 use super::{get, table, write};
 use crate::error::Outcome;
 use crate::negotiate::body_encoding;
 use crate::registry::Call;
 use crate::registry::change::{Patch, PatchKind, read_config};
+use crate::registry::custom::ScalePaths;
 use crate::registry::object::Expected;
-use crate::registry::write::Change;
+use crate::registry::write::{Change, View};
 use crate::respond::{self, Form, Reply};
 use crate::validation::canonical;
 use crate::validation::{At, Errors};
@@ -23,6 +25,8 @@ const VERSION: &str = "autoscaling/v1";
 const KIND: &str = "Scale";
 /// Where all built-in kinds have their replicas.
 const REPLICAS: &[&str] = &["spec", "replicas"];
+/// The replicas that a patch sees where a custom object has none.
+const UNSET: i64 = i32::MIN as i64;
 
 /// Answers a request to a scale.
 ///
@@ -33,14 +37,22 @@ pub async fn answer(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     let schema = schema::kind("autoscaling", "v1", KIND);
     let schema = schema.ok_or_else(|| Status::internal("Scale has no schema"))?;
     let object = match &*call.info.verb {
-        "get" => get::find(call).await?.doc(),
+        "get" => {
+            let reader = Reader::of(call, Shape::Whole);
+            let object = reader.object(get::find(call).await?).await?.doc();
+            if let Some(path) = missing_replicas(call, &object) {
+                let why = format!("the spec replicas field {path:?} does not exist");
+                return Err(Status::internal(why).into());
+            }
+            object
+        }
         verb => {
             let step = Step::read(call, verb, body, schema)?;
             call.update(&Rescale { step, schema }).await?.object.doc()
         }
     };
     // Clients see no owners there, as upstream has it.
-    let scale = convert::to_scale(&object).map_err(Status::internal)?;
+    let scale = to_scale(call, &object)?;
     Ok(match (shape, shape::metadata_schema()) {
         (Shape::Table(include), _) => table::made(
             &scale,
@@ -70,15 +82,96 @@ fn judge(scale: &Doc, name: &str) -> Outcome<()> {
     Err(Status::invalid(of, name, &errors.into_vec()).into())
 }
 
-fn paths<'a>(call: &'a Call<'_>) -> [(&'a str, Option<&'a [&'a str]>); 1] {
-    [(&*call.row.api_version, Some(REPLICAS))]
+/// Those of a custom resource; none for built-in kinds.
+fn custom_paths<'a>(call: &Call<'a>) -> Option<&'a ScalePaths> {
+    call.row.custom()?.version().scale.as_ref()
+}
+
+/// The keys of a path such as `.spec.replicas`.
+fn keys(path: &str) -> Vec<&str> {
+    path.trim_start_matches('.').split('.').collect()
+}
+
+/// The path of a custom object's replicas, if it has none.
+fn missing_replicas<'a>(call: &Call<'a>, object: &Doc) -> Option<&'a str> {
+    let path = &*custom_paths(call)?.spec_replicas;
+    let found = object.root().path(&keys(path));
+    found.is_none().then_some(path)
+}
+
+fn to_scale(call: &Call<'_>, object: &Doc) -> Outcome<Doc> {
+    let scale = match custom_paths(call) {
+        None => convert::to_scale(object),
+        Some(paths) => {
+            let [spec, status, selector] = [
+                &paths.spec_replicas,
+                &paths.status_replicas,
+                &paths.selector,
+            ]
+            .map(|path| keys(path));
+            let root = object.root();
+            Ok(convert::scale_at(
+                object,
+                &spec,
+                &status,
+                root.text(&selector),
+            ))
+        }
+    };
+    Ok(scale.map_err(Status::internal)?)
+}
+
+/// Gives an object the replicas and the resourceVersion of a scale.
+fn from_scale(call: &Call<'_>, object: &mut Doc, scale: &Doc) -> Outcome<()> {
+    let replicas = At::root(scale).path(REPLICAS).int();
+    let paths = custom_paths(call);
+    if let Some(paths) = paths.filter(|_| replicas == UNSET) {
+        let why = format!(
+            "the spec replicas field {:?} cannot be empty",
+            paths.spec_replicas
+        );
+        return Err(Status::bad_request(why).into());
+    }
+    judge(scale, &call.info.name)?;
+    match paths {
+        None => convert::from_scale(object, scale),
+        Some(paths) => {
+            object.set_path(&keys(&paths.spec_replicas), replicas);
+            metadata::copy(object, scale, "resourceVersion");
+        }
+    }
+    Ok(())
+}
+
+/// Runs `act` with the path of the replicas in each version of the resource.
+fn with_paths<T>(call: &Call<'_>, act: impl FnOnce(ReplicasPaths<'_>) -> T) -> T {
+    let Some(custom) = call.row.custom() else {
+        return act(&[(&call.row.api_version, Some(REPLICAS))]);
+    };
+    let versions = custom.definition.versions.iter();
+    let owned: Vec<_> = versions
+        .map(|one| {
+            (
+                &*one.api_version,
+                one.scale.as_ref().map(|paths| keys(&paths.spec_replicas)),
+            )
+        })
+        .collect();
+    let paths: Vec<_> = owned
+        .iter()
+        .map(|(version, path)| (*version, path.as_deref()))
+        .collect();
+    act(&paths)
 }
 
 /// The scale of an object, with the owners of its replicas.
 fn shown(call: &Call<'_>, object: &Doc, schema: &Type) -> Outcome<Doc> {
-    let mut scale = convert::to_scale(object).map_err(Status::internal)?;
-    let paths: ReplicasPaths<'_> = &paths(call);
-    owners_to_scale(object, &mut scale, paths).map_err(Status::internal)?;
+    let mut scale = to_scale(call, object)?;
+    if missing_replicas(call, object).is_some() {
+        scale.set_path(REPLICAS, UNSET);
+    }
+    with_paths(call, |paths| owners_to_scale(object, &mut scale, paths))
+        .map_err(Status::internal)?;
     canonical(&mut scale, schema)?;
     Ok(scale)
 }
@@ -142,12 +235,13 @@ impl Change for Rescale {
         if !matches!(self.step, Step::Apply { .. }) {
             owners.update(&before, &mut scale, &call.manager);
         }
-        judge(&scale, &call.info.name)?;
         let mut doc = live.clone();
-        from_scale(&mut doc, &scale);
-        let paths: ReplicasPaths<'_> = &paths(call);
-        owners_from_scale(&mut doc, &scale, &call.row.api_version, paths)
-            .map_err(Status::internal)?;
+        from_scale(call, &mut doc, &scale)?;
+        let version = &call.row.api_version;
+        with_paths(call, |paths| {
+            owners_from_scale(&mut doc, &scale, version, paths)
+        })
+        .map_err(Status::internal)?;
         canonical(&mut doc, &call.row.schema)?;
         Ok(doc)
     }
@@ -162,5 +256,20 @@ impl Change for Rescale {
 
     fn expects_revision(&self) -> bool {
         false
+    }
+
+    fn view(&self) -> Option<&dyn View> {
+        Some(self)
+    }
+}
+
+impl View for Rescale {
+    fn show(&self, call: &Call<'_>, object: &Doc) -> Outcome<Doc> {
+        to_scale(call, object)
+    }
+
+    fn merge(&self, call: &Call<'_>, object: &mut Doc, shown: &Doc) -> Outcome<()> {
+        from_scale(call, object, shown)?;
+        canonical(object, &call.row.schema)
     }
 }

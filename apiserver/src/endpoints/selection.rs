@@ -2,12 +2,16 @@
 
 use std::sync::Arc;
 
+use api::doc::Doc;
+use api::jsonpath::JsonPath;
 use api::resources::Label;
 use api::selector::{FieldSelector, FieldTerm, LabelSelector};
 use api::status::Status;
+use api::values::go;
 
 use crate::error::Outcome;
 use crate::registry::Call;
+use crate::registry::custom::Custom;
 use crate::storage::bells::{Interest, indexed};
 use crate::storage::{Object, Unreadable, keys};
 
@@ -20,6 +24,10 @@ pub struct Selection {
     fields: FieldSelector,
     /// What is stored may name fields otherwise than the request's version: by the same keys.
     known: &'static [Label],
+    /// The terms on selectable fields of a custom resource.
+    custom: Vec<(Arc<JsonPath>, FieldTerm)>,
+    /// A conversion webhook may change labels.
+    has_webhook: bool,
 }
 
 impl Selection {
@@ -50,9 +58,44 @@ impl Selection {
             labels,
             fields,
             known: call.row.stored.as_ref().map_or(&[], |stored| stored.labels),
+            custom: Vec::new(),
+            has_webhook: false,
         };
-        selection.resolve(call.row.resource.labels)?;
+        if let Some(custom) = call.row.custom() {
+            selection.resolve_custom(custom)?;
+        }
+        selection.resolve(call.row.resource().labels)?;
         Ok(selection)
+    }
+
+    /// Moves the terms on selectable fields out of `fields`.
+    fn resolve_custom(&mut self, custom: &Custom) -> Outcome<()> {
+        self.has_webhook = custom.definition.has_webhook;
+        for term in std::mem::take(&mut self.fields.terms) {
+            let is_namespace = term.field == "metadata.namespace" && custom.definition.namespaced;
+            if is_namespace || term.field == "metadata.name" {
+                self.fields.terms.push(term);
+                continue;
+            }
+            let mut selectable = custom.version().selectable.iter();
+            let path = selectable.find(|path| path.strip_prefix('.').unwrap_or(path) == term.field);
+            let path = path.ok_or_else(|| {
+                Status::bad_request(format!("field label not supported: {}", term.field))
+            })?;
+            let path = JsonPath::parse(path).map_err(Status::internal)?;
+            self.custom.push((Arc::new(path), term));
+        }
+        Ok(())
+    }
+
+    /// Whether it looks beyond `metadata` of custom objects.
+    pub fn has_custom_fields(&self) -> bool {
+        !self.custom.is_empty()
+    }
+
+    /// Whether it must be given the views of custom objects rather than the stored ones.
+    pub fn needs_views(&self) -> bool {
+        self.has_custom_fields() || (self.has_webhook && !self.labels.is_empty())
     }
 
     /// Fields by their canonical keys.
@@ -81,7 +124,7 @@ impl Selection {
 
     /// Everything of the namespace.
     pub fn is_everything(&self) -> bool {
-        self.labels.is_empty() && self.fields.is_empty()
+        self.labels.is_empty() && self.fields.is_empty() && self.custom.is_empty()
     }
 
     /// The one object that it can be, if it says so: its namespace and name.
@@ -149,5 +192,13 @@ impl Selection {
         let found = object.selectable(self.known);
         self.labels.matches_by(|key| found.label(key))
             && self.fields.matches(|key| found.field(key))
+            && (self.custom.is_empty() || self.matches_custom(&object.doc()))
+    }
+
+    fn matches_custom(&self, object: &Doc) -> bool {
+        self.custom.iter().all(|(path, term)| {
+            let found = path.first(object.root()).filter(|node| !node.is_null());
+            (found.map(go::plain).unwrap_or_default() == term.value) != term.is_negated
+        })
     }
 }

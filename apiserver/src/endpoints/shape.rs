@@ -44,7 +44,7 @@ pub fn versioned(row: &Row, object: &Object) -> Doc {
     if let (false, Some(stored)) = (row.is_stored_version(), &row.stored) {
         // What was stored was valid when it was converted to be stored.
         let (from, to) = (&stored.api_version, &row.api_version);
-        let _ = convert(&mut doc, row.resource.kind, from, to);
+        let _ = convert(&mut doc, row.resource().kind, from, to);
     }
     doc
 }

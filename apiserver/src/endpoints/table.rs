@@ -80,8 +80,6 @@ pub fn write(
     with_columns: bool,
     now: Moment,
 ) -> Vec<u8> {
-    let resource = row.resource;
-    let table = Table::of(resource.group, resource.version, resource.kind);
     let whole = |object: &Object| match include {
         Include::Object => {
             let encoding = api::codec::Encoding::Json;
@@ -96,5 +94,10 @@ pub fn write(
     let rows = docs
         .iter()
         .map(|(doc, whole)| (doc.root(), included(include, whole)));
+    if let Some(custom) = row.custom() {
+        return custom.columns().write(meta, META, with_columns, rows, now);
+    }
+    let resource = row.resource();
+    let table = Table::of(resource.group, resource.version, resource.kind);
     table.write(meta, META, with_columns, rows, now)
 }

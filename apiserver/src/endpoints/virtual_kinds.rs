@@ -24,7 +24,7 @@ pub async fn answer(
     shape: Shape,
     form: Form,
 ) -> Outcome<Reply> {
-    let resource = call.row.resource;
+    let resource = call.row.resource();
     if resource.name == "componentstatuses" {
         return component_statuses::answer(call, shape, form).await;
     }
@@ -44,7 +44,7 @@ pub async fn answer(
 
 async fn ask(api: &Api, call: &Call<'_>, review: Doc) -> Outcome<Doc> {
     let (user, namespace) = (call.user, &*call.info.namespace);
-    Ok(match call.row.resource.name {
+    Ok(match call.row.resource().name {
         "tokenreviews" => reviews::token(&api.authenticator, review).await?,
         "selfsubjectreviews" => reviews::self_subject(user, &call.now),
         "selfsubjectrulesreviews" => reviews::self_subject_rules(&api.authorizer, user, &review)?,

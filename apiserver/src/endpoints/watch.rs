@@ -21,6 +21,7 @@ use super::list::{wait_filled, wait_for};
 use super::selection::Selection;
 use super::shape::{self, Include, Shape};
 use super::table;
+use super::views::{self, Reader};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::failure;
@@ -70,6 +71,8 @@ struct Watcher {
     is_bookmark_due: bool,
     end: Instant,
     bell: watch::Receiver<u64>,
+    /// Rings when the CRD of a custom resource changes.
+    definition_bell: Option<watch::Receiver<u64>>,
     /// Goes off when a bookmark is due or the watch ends. Set anew only then, and not for every event.
     alarm: Pin<Box<Sleep>>,
     /// The server ends, or is cut off from the store.
@@ -101,14 +104,18 @@ pub async fn watch(
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
     let start = start(call).await?;
     let collection = call.stored()?.collection.clone();
-    let bell = collection.bell(selection.interest(row.resource.namespaced));
+    let bell = collection.bell(selection.interest(row.resource().namespaced));
     let now = Instant::now();
     // Whoever resumes wants to know at once that nothing is missing any more.
     let first_bookmark = match start.is_resumed {
         true => now,
         false => now + BOOKMARK_INTERVAL,
     };
-    let gvr = [row.resource.group, row.resource.version, row.resource.name];
+    let gvr = [
+        row.resource().group,
+        row.resource().version,
+        row.resource().name,
+    ];
     let mut watcher = Watcher {
         api: api.clone(),
         row: row.clone(),
@@ -127,6 +134,7 @@ pub async fn watch(
         is_bookmark_due: false,
         end: now + lifetime(call)?,
         bell,
+        definition_bell: views::definition_bell(api, row),
         alarm: Box::pin(sleep_until(now)),
         stopped: Box::pin(scope.cancelled_owned()),
         is_over: false,
@@ -136,7 +144,14 @@ pub async fn watch(
     };
     watcher.set_alarm();
     if let Some(tree) = start.initial {
-        watcher.take_initial(&tree)?;
+        let reader = Reader::of(call, shape).selecting(&watcher.selection);
+        if watcher.selection.needs_views() {
+            watcher.take_initial(&reader.tree(&tree, &watcher.selection, "").await?)?;
+        } else {
+            watcher.take_initial(&tree)?;
+            let initial = std::mem::take(&mut watcher.initial);
+            watcher.initial = reader.objects(initial.into()).await?.into();
+        }
     }
     let media_type = match form.encoding {
         Encoding::Protobuf => "application/vnd.kubernetes.protobuf;stream=watch",
@@ -208,7 +223,8 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
             refusal: None,
         });
     }
-    let (cursor, refusal) = match collection.cursor_after(wanted) {
+    let cursor = collection.cursor_after(wanted);
+    let (cursor, refusal) = match cursor.filter(|_| views::can_resume(call.api, call.row, wanted)) {
         Some(cursor) => (cursor, None),
         None => {
             let message = format!("too old resource version: {wanted} ({applied})");
@@ -228,7 +244,7 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
 
 impl Watcher {
     fn take_initial(&mut self, tree: &Tree) -> Outcome<()> {
-        let one = self.selection.one(self.row.resource.namespaced);
+        let one = self.selection.one(self.row.resource().namespaced);
         if let Some((namespace, name)) = one {
             let found = tree.get(&*crate::storage::keys::local(namespace, name));
             found.map_or(Ok(()), |object| object.readable())?;
@@ -282,7 +298,7 @@ impl Watcher {
         {
             let bookmark = self.bookmark(revision, true);
             out.put_slice(&bookmark);
-            let ((began, scope), of) = (self.asked, self.row.resource);
+            let ((began, scope), of) = (self.asked, self.row.resource());
             let labels = [of.group, of.version, of.name, scope];
             let took = began.elapsed().as_secs_f64();
             self.api.metrics.watch_lists.of(&labels).observe(took);
@@ -334,23 +350,30 @@ impl Watcher {
         loop {
             self.bell.borrow_and_update();
             let before = self.api.storage.cache.applied();
-            // In this order: while it is open, it has all that was applied.
-            let is_closed = self.collection.is_closed();
             match self.collection.pull(&mut self.cursor, PULL) {
                 Pulled::Behind => {
                     self.is_over = true;
                     let message = format!("too old resource version: {} ({before})", self.after);
                     return Some(self.error(&Status::expired(message)));
                 }
-                Pulled::Changes(changes) if is_closed && changes.is_empty() => return None,
-                Pulled::Changes(changes) => {
+                Pulled::Changes(mut changes) => {
+                    let is_drained = changes.is_empty();
+                    if self.row.custom().is_some() {
+                        changes = match Box::pin(self.viewed(changes)).await {
+                            Ok(changes) => changes?,
+                            Err(status) => {
+                                self.is_over = true;
+                                return Some(self.error(&status));
+                            }
+                        };
+                    }
                     if let Some(piece) = self.end_at_unreadable(&changes) {
                         return Some(piece);
                     }
                     if let Some(piece) = self.gather(&changes) {
                         return Some(piece);
                     }
-                    if !changes.is_empty() {
+                    if !is_drained {
                         continue;
                     }
                     self.after = self.after.max(before);
@@ -361,6 +384,7 @@ impl Watcher {
             }
             tokio::select! {
                 rung = self.bell.changed() => rung.ok()?,
+                () = views::rung(&mut self.definition_bell) => {}
                 () = self.alarm.as_mut() => {
                     let now = Instant::now();
                     if now >= self.end {
@@ -380,6 +404,25 @@ impl Watcher {
                 }
             }
         }
+    }
+
+    /// Changes of custom objects as this watcher is to see them; none once all have been sent that came before its
+    /// CRD changed how objects read.
+    async fn viewed(&mut self, mut changes: Vec<Arc<Change>>) -> Outcome<Option<Vec<Arc<Change>>>> {
+        // After the pull: the cache applies a CRD before any object that is newer.
+        if let Some(end) = views::follow_definition(&self.api, &mut self.row) {
+            changes.retain(|change| change.revision < end);
+            if changes.is_empty() {
+                return Ok(None);
+            }
+        }
+        let selection = &self.selection;
+        changes.retain(|change| change.revision > self.since && selection.covers(&change.key));
+        let reader = Reader::of_watch(&self.api, &self.row, self.shape).selecting(selection);
+        reader
+            .changes(changes, selection.needs_views())
+            .await
+            .map(Some)
     }
 
     /// What a change is to this watcher.
@@ -467,7 +510,7 @@ impl Watcher {
                 shape::metadata_schema(),
             ),
             _ => (
-                self.row.resource.kind,
+                self.row.resource().kind,
                 &*self.row.api_version,
                 Some(&*self.row.schema),
             ),

@@ -99,8 +99,11 @@ pub fn read_patch_kind(call: &Call<'_>) -> Outcome<PatchKind> {
     let text = value
         .and_then(|value| value.to_str().ok())
         .unwrap_or_default();
-    patch_kind(text).ok_or_else(|| {
-        let known = PATCH_TYPES.map(|known| known.0);
+    // Custom resources have no patch strategies.
+    let is_served = |kind: &PatchKind| *kind != PatchKind::Strategic || call.row.custom().is_none();
+    patch_kind(text).filter(is_served).ok_or_else(|| {
+        let served = PATCH_TYPES.iter().filter(|known| is_served(&known.1));
+        let known: Vec<&str> = served.map(|known| known.0).collect();
         Status::unsupported_media_type(&known).into()
     })
 }
@@ -156,7 +159,7 @@ pub async fn delete(call: &Call<'_>, body: Vec<u8>, shape: Shape, form: Form) ->
     let deleted = call.delete(&options).await?;
     let is_pending = !deleted.is_gone && options.orphan_dependents == Some(false);
     let code = if is_pending { 202 } else { 200 };
-    let resource = call.row.resource;
+    let resource = call.row.resource();
     if !deleted.is_gone || returns_deleted(resource.group, resource.name) {
         return send(call, code, &deleted.doc, &call.row.schema, shape, form);
     }
@@ -197,7 +200,7 @@ pub async fn delete_collection(
     form: Form,
 ) -> Outcome<Reply> {
     let options = &delete_options(call, body)?;
-    let page = list::page(call).await?;
+    let page = list::page(call, shape).await?;
     let mut deletions: Vec<BoxFuture<'_, Outcome<()>>> = Vec::with_capacity(page.objects.len());
     for object in &page.objects {
         deletions.push(delete_one(call, object, options).boxed());
@@ -214,7 +217,7 @@ pub async fn delete_collection(
 async fn delete_one(call: &Call<'_>, object: &Object, options: &DeleteOptions) -> Outcome<()> {
     let doc = object.doc();
     let metadata = |key| doc.root().text(&["metadata", key]);
-    let namespace = match call.row.resource.namespaced {
+    let namespace = match call.row.resource().namespaced {
         true => metadata("namespace"),
         false => "",
     };

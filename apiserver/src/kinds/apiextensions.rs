@@ -7,6 +7,7 @@ mod paths;
 mod previous;
 mod rules;
 mod schema;
+pub mod status;
 mod structural;
 #[cfg(test)]
 mod tests;
@@ -57,6 +58,8 @@ pub const DEFINITION: Facts = Facts {
             formats::warn(new, old, told);
         }
     },
+    holds: status::is_held,
+    mark_deleted: status::mark_deleted,
     ..Facts::PLAIN
 };
 
@@ -444,19 +447,20 @@ fn conversion(errors: &mut Errors, spec: At<'_>, old: Option<At<'_>>) {
 /// Installers create a definition with a placeholder and inject the bundle later, so a malformed
 /// one is rejected only once the definition is established without one.
 fn ca_bundle(errors: &mut Errors, at: At<'_>, old: Option<At<'_>>) {
-    let is_malformed = |at: At<'_>| {
-        let blocks = pem::blocks(&base64::decode(at.str()).unwrap_or_default());
-        !at.is_empty() && !blocks.iter().any(|block| block.kind == "CERTIFICATE")
-    };
     let path = ["spec", "conversion", "webhook", "clientConfig", "caBundle"];
-    if is_malformed(at)
-        && old.is_some_and(|old| is_established(old) && !is_malformed(old.path(&path)))
+    if is_malformed_bundle(at)
+        && old.is_some_and(|old| is_established(old) && !is_malformed_bundle(old.path(&path)))
     {
         errors.invalid(
             at,
             "unable to load root certificates: unable to parse bytes as PEM block",
         );
     }
+}
+
+fn is_malformed_bundle(at: At<'_>) -> bool {
+    let blocks = pem::blocks(&base64::decode(at.str()).unwrap_or_default());
+    !at.is_empty() && !blocks.iter().any(|block| block.kind == "CERTIFICATE")
 }
 
 fn stored_versions(errors: &mut Errors, new: At<'_>) {
@@ -493,9 +497,6 @@ fn stored_versions(errors: &mut Errors, new: At<'_>) {
 /// Groups of the community need a sign that somebody looked at the API.
 fn approval(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let group = new.path(&["spec", "group"]).str();
-    let is_protected = ["k8s.io", "kubernetes.io"]
-        .iter()
-        .any(|domain| group == *domain || group.ends_with(&format!(".{domain}")));
     let sign = |at: At<'_>| {
         let annotations = at.path(&["metadata", "annotations"]);
         annotations.entry(APPROVED).map_or("", At::str).to_string()
@@ -507,7 +508,7 @@ fn approval(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
         _ => "invalid",
     };
     let text = sign(new);
-    if !is_protected || old.is_some_and(|old| state(&sign(old)) == state(&text)) {
+    if !is_protected(group) || old.is_some_and(|old| state(&sign(old)) == state(&text)) {
         return;
     }
     let path = format!("metadata.annotations[{APPROVED}]");
@@ -529,6 +530,11 @@ fn approval(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
         }
         _ => {}
     }
+}
+
+fn is_protected(group: &str) -> bool {
+    let is_in = |domain: &&str| group == *domain || group.ends_with(&format!(".{domain}"));
+    ["k8s.io", "kubernetes.io"].iter().any(is_in)
 }
 
 fn is_url(text: &str) -> bool {

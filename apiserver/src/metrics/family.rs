@@ -215,6 +215,20 @@ impl<M: Metric> Family<M> {
         series.clear();
     }
 
+    /// Forgets the series whose labels `group` and `resource` name a resource that is not to be kept.
+    pub fn retain_resources(&self, is_kept: &dyn Fn(&str, &str) -> bool) {
+        let position = |name| self.labels.iter().position(|label| *label == name);
+        let (Some(group), Some(resource)) = (position("group"), position("resource")) else {
+            return;
+        };
+        let mut series = self.series.write().unwrap_or_else(PoisonError::into_inner);
+        series.retain(|labels, _| {
+            // The values of these families never have quotes in them.
+            let value = |at: usize| labels.split('"').nth(2 * at + 1).unwrap_or_default();
+            is_kept(value(group), value(resource))
+        });
+    }
+
     /// Writes all series.
     pub fn write(&self, out: &mut String) {
         let series = self.series.read().unwrap_or_else(PoisonError::into_inner);

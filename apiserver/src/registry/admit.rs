@@ -22,7 +22,7 @@ impl Call<'_> {
             user: self.user,
             info: self.info,
             of: self.of(),
-            is_namespaced: self.row.resource.namespaced,
+            is_namespaced: self.row.resource().namespaced,
             dry_run: self.dry_run,
             skips_extensions: self.skips_extensions || carries_out_action,
             deadline: self.deadline,

@@ -11,6 +11,7 @@ use seams::lock;
 use tokio::time::Instant;
 
 use super::Context;
+use super::custom::Conversions;
 use super::row::Row;
 use crate::admission::Memo;
 use crate::authorization::Attributes;
@@ -73,6 +74,7 @@ pub struct Call<'a> {
     pub admitted: ReadSet,
     /// Admission webhooks and policies are skipped.
     pub skips_extensions: bool,
+    pub(super) conversions: Conversions,
 }
 
 /// The longest part of a user agent that names a manager.
@@ -118,6 +120,7 @@ impl<'a> Call<'a> {
             memo: Arc::default(),
             admitted: ReadSet::default(),
             skips_extensions: false,
+            conversions: Conversions::default(),
         };
         if !matches!(&*info.verb, "get" | "list" | "watch") && !info.is_handed_on() {
             call.read_options()?;
@@ -155,14 +158,14 @@ impl<'a> Call<'a> {
     }
 
     /// The resource as errors name it.
-    pub fn of(&self) -> Qualified<'static> {
+    pub fn of(&self) -> Qualified<'a> {
         self.row.qualified()
     }
 
     /// The namespace that the object stands in, empty for those of the cluster. Requests to a namespace
     /// itself name it as theirs, as authorization wants it.
     pub fn namespace(&self) -> &str {
-        match self.row.resource.namespaced {
+        match self.row.resource().namespaced {
             true => &self.info.namespace,
             false => "",
         }
@@ -217,7 +220,7 @@ impl<'a> Call<'a> {
 
     /// The scope of the resource's metadata.
     pub fn scope(&self) -> meta::Scope {
-        meta::Scope::of(self.row.resource)
+        self.row.scope()
     }
 }
 

@@ -1,203 +1,159 @@
-//! Rows that are built at run time: how a running server is given one, and relieved of it.
+//! Custom resources on the generic path. The CRDs in the watch cache are the configuration: no task stands between
+//! the cache and what is served, so a server that has caught up serves every acknowledged CRD.
 //!
-//! Type, strategy and objects go with the last request that holds the row. Its [`Names`] stay as long as the process,
-//! like the series of its metrics: once for each different value, however often that comes and goes.
+//! - `definition`: one revision of a CRD; `index`: definitions and their rows, memoised
+//! - `convert`: stored objects as a version serves them; `webhook`: conversion webhooks
+//! - `owners`: conversions for field managers that wrote through other versions
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex};
+mod convert;
+mod definition;
+mod index;
+mod owners;
+mod webhook;
 
-use api::name::{dns_1035_label, dns_1123_subdomain};
-use api::resources::{Resource, Subresource, resources};
-use api::schema::{Link, Type};
-use api::status::{Qualified, Status};
-use seams::lock;
-use tokio::time::Instant;
+use std::sync::Arc;
 
-use super::Context;
-use super::Row;
-use super::row::{Stored, api_version};
+use api::doc::Doc;
+use api::metadata;
+use api::resources::Subresource;
+use api::status::Status;
+use async_trait::async_trait;
+
+pub use self::definition::{Definition, ScalePaths, Version};
+pub use self::index::Definitions;
+pub(super) use self::owners::Conversions;
+use super::row::Resource;
+use super::{Call, Context, Row, WriteHook};
 use crate::error::Outcome;
-use crate::storage::{Feed, keys};
-use crate::strategy::Strategy;
-use crate::{failure, openapi};
+use crate::storage::Along;
+use crate::table::Columns;
 
+/// The group of CustomResourceDefinitions.
+pub const GROUP: &str = "apiextensions.k8s.io";
+/// Their resource.
+pub const RESOURCE: &str = "customresourcedefinitions";
+
+/// In the order of upstream's discovery.
 const VERBS: &[&str] = &[
-    "create",
     "delete",
     "deletecollection",
     "get",
     "list",
     "patch",
+    "create",
     "update",
     "watch",
 ];
 
-/// What a row is built of. It is stored in the version that it is served in.
-pub struct Definition {
-    /// Where it is served.
-    pub names: Names,
-    /// The type of its objects.
-    pub schema: Arc<Type>,
-    /// What its kind adds.
-    pub strategy: Arc<dyn Strategy>,
-    /// What OpenAPI says of the kind and of its list.
-    pub openapi: Vec<openapi::Custom>,
+/// Empty names stand for the resource's own.
+const STATUS: Subresource = Subresource {
+    name: "status",
+    group: "",
+    version: "",
+    kind: "",
+    verbs: &["get", "patch", "update"],
+    connect: false,
+    takes_path: false,
+};
+const SCALE: Subresource = Subresource {
+    name: "scale",
+    group: "autoscaling",
+    version: "v1",
+    kind: "Scale",
+    ..STATUS
+};
+
+/// A custom resource in one version.
+#[derive(Clone)]
+pub struct Custom {
+    /// Its CRD.
+    pub definition: Arc<Definition>,
+    /// An index into the definition's versions.
+    version: usize,
 }
 
-/// What discovery tells of a custom resource.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Names {
-    /// API group; it has a dot.
-    pub group: String,
-    /// Version.
-    pub version: String,
-    /// Its name in paths.
-    pub plural: String,
-    /// That of one object.
-    pub singular: String,
-    /// Kind of its objects.
-    pub kind: String,
-    /// Kind of their lists.
-    pub list_kind: String,
-    /// Short names.
-    pub short_names: Vec<String>,
-    /// Categories, such as `all`.
-    pub categories: Vec<String>,
-    /// Lives in a namespace.
-    pub namespaced: bool,
-    /// Has the subresource `status`.
-    pub has_status: bool,
+impl Custom {
+    fn new(definition: Arc<Definition>, version: usize) -> Self {
+        Self {
+            definition,
+            version,
+        }
+    }
+
+    /// Its version.
+    pub fn version(&self) -> &Version {
+        &self.definition.versions[self.version]
+    }
+
+    /// Its printer columns.
+    pub fn columns(&self) -> &Columns {
+        &self.definition.columns()[self.version]
+    }
+
+    pub(super) fn resource(&self) -> Resource<'_> {
+        let definition = &*self.definition;
+        Resource {
+            name: &definition.plural,
+            group: &definition.group,
+            version: &self.version().name,
+            kind: &definition.names.kind,
+            singular: &definition.names.singular,
+            namespaced: definition.namespaced,
+            verbs: VERBS,
+            labels: &[],
+            subresources: subresources(self.version()),
+        }
+    }
 }
 
-/// A row as long as it is served.
-pub(super) struct Added {
-    pub(super) row: Arc<Row>,
-    pub(super) openapi: Vec<openapi::Custom>,
-    _feed: Feed,
+#[async_trait]
+impl WriteHook for Custom {
+    fn depends_on(&self) -> Option<(&str, u64)> {
+        Some((&self.definition.key, self.definition.object.revision))
+    }
+
+    async fn prepare(
+        &self,
+        call: &Call<'_>,
+        new: &mut Doc,
+        old: Option<&Doc>,
+        _along: &mut Along,
+    ) -> Outcome<()> {
+        if old.is_none() && self.definition.is_terminating {
+            let why = "create not allowed while custom resource definition is terminating";
+            return Err(Status::forbidden(call.of(), metadata::text(new, "name"), why).into());
+        }
+        Ok(())
+    }
 }
 
 impl Context {
-    /// Serves one more resource, once the cache has what the store has of it. A call that fails or is given up
-    /// serves nothing.
+    /// The same row with its schema and strategy, which creates and updates need. The rows of custom resources
+    /// that the registry returns have neither, so that reading and deleting compile nothing.
     ///
     /// # Errors
     ///
-    /// If its names are unfit or taken, in whatever version, or the store does not answer until the deadline.
-    pub async fn add_resource(&self, definition: Definition, deadline: Instant) -> Outcome<()> {
-        let names = &definition.names;
-        names.check()?;
-        let schema = Link::Shared(definition.schema);
-        let stored = Stored {
-            api_version: api_version(&names.group, &names.version),
-            schema: schema.clone(),
-            labels: &[],
-            prefix: keys::prefix(&names.group, &names.plural, true),
-            collection: Arc::default(),
+    /// If the stored schema does not compile.
+    pub async fn compiled(&self, row: Arc<Row>) -> Outcome<Arc<Row>> {
+        let Some(custom) = row.custom() else {
+            return Ok(row);
         };
-        let feed = self.storage.cache.feed(stored.source());
-        let feed = feed.ok_or_else(|| names.taken())?;
-        let filled = feed.fill(deadline).await;
-        filled.map_err(|error| failure::of_read(&error))?;
-        let list = Type::list(&names.list_kind, schema.clone());
-        let row = Row {
-            resource: definition.names.interned(),
-            schema,
-            list: list.map(Arc::new).map(Link::Shared),
-            api_version: stored.api_version.clone(),
-            stored: Some(stored),
-            strategy: Link::Shared(definition.strategy),
-            hooks: Vec::new(),
-            converter: None,
-        };
-        let added = Added {
-            row: Arc::new(row),
-            openapi: definition.openapi,
-            _feed: feed,
-        };
-        self.registry.change(|all| all.push(added));
-        Ok(())
-    }
-
-    /// Stops serving a resource that was added, and says whether there was one. Its watches end after what the
-    /// cache has; its objects stay in the store.
-    pub fn remove_resource(&self, group: &str, plural: &str) -> bool {
-        let is_meant = |of: &Resource| (of.group, of.name) == (group, plural);
-        let removed = self.registry.change(|all| {
-            let at = all.iter().position(|one| is_meant(one.row.resource))?;
-            Some(all.remove(at))
-        });
-        removed.is_some()
+        custom.definition.compile(&self.tasks).await;
+        self.registry.definitions().compiled_row(custom)
     }
 }
 
-impl Names {
-    /// Keys are made of them. The dot keeps those apart from built-in ones, and by it encryption knows whose they are.
-    fn check(&self) -> Outcome<()> {
-        let mut wrong = dns_1123_subdomain(&self.group);
-        wrong.extend(dns_1035_label(&self.version));
-        wrong.extend(dns_1035_label(&self.plural));
-        if !self.group.contains('.') {
-            wrong.push("a group should be a domain with at least one dot".to_string());
-        }
-        if !wrong.is_empty() {
-            return Err(Status::bad_request(wrong.join(", ")).into());
-        }
-        let is_same = |known: &Resource| known.group == self.group && known.name == self.plural;
-        match resources().iter().any(is_same) {
-            true => Err(self.taken().into()),
-            false => Ok(()),
-        }
-    }
-
-    fn taken(&self) -> Status {
-        let of = Qualified {
-            group: "",
-            name: "resource",
-        };
-        Status::already_exists(of, &format!("{}.{}", self.plural, self.group))
-    }
-
-    /// The facts as static as those of built-in resources.
-    fn interned(self) -> &'static Resource {
-        static KNOWN: Mutex<BTreeMap<&Names, &Resource>> = Mutex::new(BTreeMap::new());
-        let mut known = lock(&KNOWN);
-        if let Some(resource) = known.get(&self) {
-            return resource;
-        }
-        let names: &Self = Box::leak(Box::new(self));
-        let resource = Box::leak(Box::new(names.resource()));
-        known.insert(names, resource);
-        resource
-    }
-
-    fn resource(&'static self) -> Resource {
-        let words = |all: &'static [String]| Vec::from_iter(all.iter().map(String::as_str)).leak();
-        let status = self.has_status.then_some(Subresource {
-            name: "status",
-            group: &self.group,
-            version: &self.version,
-            kind: &self.kind,
-            verbs: &["get", "patch", "update"],
-            connect: false,
-            takes_path: false,
-        });
-        Resource {
-            name: &self.plural,
-            group: &self.group,
-            version: &self.version,
-            kind: &self.kind,
-            namespaced: self.namespaced,
-            verbs: VERBS,
-            singular: &self.singular,
-            short_names: words(&self.short_names),
-            categories: words(&self.categories),
-            storage_version: api_version(&self.group, &self.version).leak(),
-            columns: &[],
-            labels: &[],
-            subresources: Vec::from_iter(status).leak(),
-        }
-    }
+/// Whether a CRD can serve this group version: built-in ones take precedence.
+pub fn may_be_custom(group: &str, version: &str) -> bool {
+    let mut built_in = api::resources::resources().iter();
+    group.contains('.') && !built_in.any(|known| known.group == group && known.version == version)
 }
 
-#[cfg(test)]
-mod tests;
+fn subresources(version: &Version) -> &'static [Subresource] {
+    match (version.has_status, version.scale.is_some()) {
+        (true, true) => &[STATUS, SCALE],
+        (true, false) => &[STATUS],
+        (false, true) => &[SCALE],
+        (false, false) => &[],
+    }
+}

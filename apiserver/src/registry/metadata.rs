@@ -17,7 +17,7 @@ impl Call<'_> {
     /// If they differ.
     pub fn check_namespace(&self, doc: &mut Doc) -> Outcome<()> {
         let (wanted, found) = (&self.info.namespace, text(doc, "namespace"));
-        if self.row.resource.namespaced {
+        if self.row.resource().namespaced {
             if found.is_empty() {
                 doc.set_path(&["metadata", "namespace"], wanted);
             } else if found != wanted {

@@ -6,6 +6,7 @@ use api::conform::{Strict, Unknown, conform, conform_stored};
 use api::convert::convert;
 use api::defaults;
 use api::doc::Doc;
+use api::field::FieldError;
 use api::schema::Type;
 use api::status::Status;
 
@@ -35,7 +36,7 @@ impl Call<'_> {
     pub fn expected(&self) -> Expected<'_> {
         Expected {
             api_version: &self.row.api_version,
-            kind: self.row.resource.kind,
+            kind: self.row.resource().kind,
             schema: &self.row.schema,
         }
     }
@@ -62,6 +63,9 @@ impl Call<'_> {
             ))
         })?;
         let (mut version, mut kind) = (incoming.api_version(), incoming.kind());
+        if expected.schema.structural.is_some() {
+            self.check_custom_type(version, kind, &head)?;
+        }
         if kind.is_empty() {
             kind = expected.kind;
         }
@@ -99,13 +103,30 @@ impl Call<'_> {
         Ok(doc)
     }
 
+    /// Custom objects must name their kind and version: upstream has no Go type to take them from.
+    fn check_custom_type(&self, version: &str, kind: &str, head: &[u8]) -> Outcome<()> {
+        let wanted = self.row.resource().kind;
+        let status = if kind.is_empty() {
+            let head = summary(head);
+            Status::bad_request(format!(
+                "the object provided is unrecognized (must be of type {wanted}): Object 'Kind' is \
+                 missing in '{head}' ({head})"
+            ))
+        } else if version != self.row.api_version {
+            Status::bad_request(other_version(version, &self.row.api_version))
+        } else if kind != wanted {
+            let error = FieldError::invalid("kind", kind, format!("must be {wanted}"));
+            Status::invalid(self.row.qualified_kind(), &self.info.name, &[error])
+        } else {
+            return Ok(());
+        };
+        Err(status.into())
+    }
+
     fn wrong_type(&self, version: &str, kind: &str, expected: &Expected<'_>) -> String {
         let (short, wanted) = (short_version(version), expected.kind);
         match self.type_of(version, kind, wanted) {
-            Ok(_) => format!(
-                "the API version in the data ({version}) does not match the expected API version ({})",
-                expected.api_version
-            ),
+            Ok(_) => other_version(version, expected.api_version),
             Err(why) => {
                 format!("{kind} in version {short:?} cannot be handled as a {wanted}: {why}")
             }
@@ -115,13 +136,13 @@ impl Call<'_> {
     /// The type that a document names, or why that is no version of the wanted kind.
     pub(super) fn type_of(&self, version: &str, kind: &str, wanted: &str) -> Result<&Type, String> {
         let (group, short) = version.split_once('/').unwrap_or(("", version));
-        let found = match (version, kind) == (&self.row.api_version, self.row.resource.kind) {
+        let found = match (version, kind) == (&self.row.api_version, self.row.resource().kind) {
             true => Some(&*self.row.schema),
             false => api::schema::kind(group, short, kind),
         };
         let found = found.ok_or_else(|| not_registered(kind, version))?;
         if kind != wanted {
-            let package = internal_package(self.row.resource.group);
+            let package = internal_package(self.row.resource().group);
             return Err(format!(
                 "converting ({short}.{kind}) to ({package}.{wanted}): unknown conversion"
             ));
@@ -176,7 +197,7 @@ impl Call<'_> {
     pub fn to_request(&self, mut doc: Doc) -> Outcome<Doc> {
         if let (false, Some(stored)) = (self.row.is_stored_version(), &self.row.stored) {
             let (from, to) = (&stored.api_version, &self.row.api_version);
-            convert(&mut doc, self.row.resource.kind, from, to).map_err(Status::internal)?;
+            convert(&mut doc, self.row.resource().kind, from, to).map_err(Status::internal)?;
         }
         Ok(doc)
     }
@@ -189,7 +210,7 @@ impl Call<'_> {
     pub fn to_stored(&self, mut doc: Doc) -> Outcome<Doc> {
         if let (false, Some(stored)) = (self.row.is_stored_version(), &self.row.stored) {
             let (from, to) = (&self.row.api_version, &stored.api_version);
-            convert(&mut doc, self.row.resource.kind, from, to).map_err(Status::internal)?;
+            convert(&mut doc, self.row.resource().kind, from, to).map_err(Status::internal)?;
         }
         Ok(doc)
     }
@@ -204,14 +225,15 @@ impl Call<'_> {
     pub fn with_field_manager<T>(&self, act: impl FnOnce(&FieldManager<'_>) -> T) -> T {
         let subresource = &self.info.subresource;
         let reset = Set::of_fields(self.row.strategy.reset_fields(subresource));
+        let versions = self.other_versions();
         act(&FieldManager {
             schema: &self.row.schema,
             api_version: &self.row.api_version,
-            kind: self.row.resource.kind,
+            kind: self.row.resource().kind,
             subresource,
             reset: (!reset.is_empty()).then_some(&reset),
             now: &self.now,
-            versions: None,
+            versions: versions.as_ref().map(|versions| versions as _),
         })
     }
 
@@ -226,12 +248,18 @@ impl Call<'_> {
     pub fn nothing(&self) -> Doc {
         let mut doc = Doc::new();
         let top = doc.top();
-        doc.set(top, "kind", self.row.resource.kind);
+        doc.set(top, "kind", self.row.resource().kind);
         doc.set(top, "apiVersion", &self.row.api_version);
         // An empty object has nothing of a wrong type.
         let _ = conform(&mut doc, &self.row.schema, Unknown::Keep);
         doc
     }
+}
+
+fn other_version(found: &str, expected: &str) -> String {
+    format!(
+        "the API version in the data ({found}) does not match the expected API version ({expected})"
+    )
 }
 
 /// Why something is of no kind that there is.

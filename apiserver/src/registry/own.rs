@@ -50,24 +50,30 @@ impl Own {
     ) -> Outcome<Self> {
         let row = api.registry.get(group, version, resource);
         let row = row.ok_or_else(Status::no_such_resource)?;
+        Ok(Self::of(row, verb, (namespace, name)))
+    }
+
+    /// The same, of a given row.
+    pub fn of(row: Arc<Row>, verb: &str, (namespace, name): (&str, &str)) -> Self {
+        let resource = row.resource();
         let info = RequestInfo {
             is_resource: true,
             verb: verb.to_string(),
-            group: group.to_string(),
-            version: version.to_string(),
+            group: resource.group.to_string(),
+            version: resource.version.to_string(),
             namespace: namespace.to_string(),
-            resource: resource.to_string(),
+            resource: resource.name.to_string(),
             name: name.to_string(),
             ..RequestInfo::default()
         };
-        Ok(Self {
+        Self {
             row,
             info,
             query: Query::default(),
             headers: HeaderMap::from_iter([(USER_AGENT, HeaderValue::from_static(MANAGER))]),
             user: myself(),
             skips_extensions: false,
-        })
+        }
     }
 
     /// The same about a part of the object.

@@ -1,28 +1,23 @@
 //! A resource as the generic path sees it: how it is served, how it is stored, what its kind adds.
 
 use std::collections::HashMap;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use api::resources::{self, Label, Resource, Subresource, resources};
+use api::resources::{self, Label, Subresource};
 use api::schema::{self, Link, Type};
-use api::status::{Qualified, Status};
-use arc_swap::ArcSwap;
-use seams::lock;
+use api::status::Qualified;
 
-use super::custom::Added;
+use super::custom::Custom;
 use super::{Converter, WriteHook};
-use crate::catalog::{self, Catalog};
-use crate::error::Outcome;
 use crate::kinds;
-use crate::openapi::OpenApi;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};
 use crate::strategy::Strategy;
+use crate::validation::meta;
 
 /// A resource in one version.
 pub struct Row {
-    /// Its facts.
-    pub resource: &'static Resource,
+    pub(super) origin: Origin,
     /// The type of its objects in this version.
     pub schema: Link<Type>,
     /// The type of their lists, if they have any.
@@ -37,6 +32,34 @@ pub struct Row {
     pub hooks: Vec<Arc<dyn WriteHook>>,
     /// Conversion, where the generic path cannot do it.
     pub converter: Option<Arc<dyn Converter>>,
+}
+
+pub(super) enum Origin {
+    BuiltIn(&'static resources::Resource),
+    Custom(Custom),
+}
+
+/// The names and verbs of a resource. Those of a custom resource live only as long as its row.
+#[derive(Debug, Clone, Copy)]
+pub struct Resource<'a> {
+    /// Plural name, such as `pods`.
+    pub name: &'a str,
+    /// API group, empty for the core group.
+    pub group: &'a str,
+    /// Version.
+    pub version: &'a str,
+    /// Kind of its objects.
+    pub kind: &'a str,
+    /// Singular name, such as `pod`.
+    pub singular: &'a str,
+    /// Its objects are in namespaces.
+    pub namespaced: bool,
+    /// What clients may do.
+    pub verbs: &'static [&'static str],
+    /// The selectable fields of a built-in resource.
+    pub labels: &'static [Label],
+    /// Subresources. The `status` of a custom resource has an empty group, version and kind.
+    pub subresources: &'static [Subresource],
 }
 
 /// How the objects of a resource are stored, whatever version they are served in.
@@ -65,153 +88,12 @@ impl Stored {
 }
 
 impl Row {
-    /// The group as errors name it: upstream keeps all events as those of the core group.
-    fn group(&self) -> &'static str {
-        match self.resource.group {
-            "events.k8s.io" => "",
-            group => group,
-        }
-    }
-
-    /// The resource as errors name it.
-    pub fn qualified(&self) -> Qualified<'static> {
-        Qualified {
-            group: self.group(),
-            name: self.resource.name,
-        }
-    }
-
-    /// The kind as errors name it.
-    pub fn qualified_kind(&self) -> Qualified<'static> {
-        Qualified {
-            group: self.group(),
-            name: self.resource.kind,
-        }
-    }
-
-    /// Whether objects are served in the version that is stored.
-    pub fn is_stored_version(&self) -> bool {
-        let stored = self.stored.as_ref();
-        stored.is_none_or(|stored| stored.api_version == self.api_version)
-    }
-
-    /// Whether it has left the registry since it was found there.
-    pub fn is_removed(&self) -> bool {
-        let stored = self.stored.as_ref();
-        stored.is_some_and(|stored| stored.collection.is_closed())
-    }
-
-    /// What discovery tells of it.
-    fn listed(&self) -> catalog::Row {
-        let mut listed = catalog::Row::from(self.resource);
-        if let Some(list) = &self.list {
-            listed.resource.list_kind = list.name.clone();
-        }
-        listed
-    }
-
-    /// One of its subresources.
-    pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
-        self.resource
-            .subresources
-            .iter()
-            .find(|sub| sub.name == name)
-    }
-
-    /// Whether upstream has such a path. Authorization judged what the path says; nothing may be served
-    /// from elsewhere, such as objects of the cluster from within a namespace.
-    fn is_at(&self, info: &RequestInfo) -> bool {
-        let is_named_watch = info.is_old_watch && !info.name.is_empty();
-        let is_of_many = match &*info.verb {
-            "list" | "watch" => !is_named_watch,
-            // It is the path of a list, which takes no other method.
-            _ => info.name.is_empty() && self.resource.verbs.contains(&"list"),
-        };
-        let is_whole = info.subresource.is_empty();
-        let is_placed = match self.resource.namespaced {
-            true => !info.namespace.is_empty() || (is_of_many && is_whole),
-            false => !info.is_in_namespace,
-        };
-        let is_known = match self.subresource(&info.subresource) {
-            None => is_whole && info.rest.is_empty(),
-            Some(part) => {
-                let is_named = !info.name.is_empty() && !info.is_old_watch;
-                is_named && (part.takes_path || info.rest.is_empty())
-            }
-        };
-        is_placed && is_known
-    }
-
-    /// Whether the path takes the verb: POST is for collections and parts of objects, the `/watch/` of
-    /// old and the objects of all namespaces are for GET alone.
-    fn takes(&self, info: &RequestInfo) -> bool {
-        let is_of_all = self.resource.namespaced && info.namespace.is_empty();
-        match &*info.verb {
-            _ if info.is_old_watch => info.verb == "watch",
-            verb if is_of_all => matches!(verb, "list" | "watch"),
-            "create" => info.name.is_empty() == info.subresource.is_empty(),
-            "update" | "patch" => !info.name.is_empty(),
-            _ => true,
-        }
-    }
-}
-
-/// All resources that are served.
-pub struct Registry {
-    built_in: Vec<Arc<Row>>,
-    added: Mutex<Vec<Added>>,
-    /// Made of both; requests take no lock.
-    served: ArcSwap<Served>,
-}
-
-/// What is served at one time, and what says so.
-struct Served {
-    /// By group, version and name.
-    rows: HashMap<[&'static str; 3], Arc<Row>>,
-    catalog: Arc<Catalog>,
-    openapi: Arc<OpenApi>,
-}
-
-impl Served {
-    fn of(built_in: &[Arc<Row>], added: &[Added]) -> Arc<Self> {
-        let rows = built_in.iter().chain(added.iter().map(|one| &one.row));
-        let catalog = Arc::new(Catalog::new(rows.clone().map(|row| row.listed())));
-        let custom = added.iter().flat_map(|one| one.openapi.clone());
-        let key = |of: &Resource| [of.group, of.version, of.name];
-        Arc::new(Self {
-            rows: rows.map(|row| (key(row.resource), row.clone())).collect(),
-            openapi: Arc::new(OpenApi::new(catalog.clone(), custom.collect())),
-            catalog,
-        })
-    }
-}
-
-impl Registry {
-    /// The built-in resources, each with its write hooks.
-    pub fn built_in(hooks: impl Fn(&Resource) -> Vec<Arc<dyn WriteHook>>) -> Self {
-        let mut collections = HashMap::new();
-        let row = |resource| Self::row(resource, hooks(resource), &mut collections).map(Arc::new);
-        let built_in: Vec<_> = resources().iter().filter_map(row).collect();
-        Self {
-            served: ArcSwap::new(Served::of(&built_in, &[])),
-            added: Mutex::default(),
-            built_in,
-        }
-    }
-
-    /// Changes what is served besides the built-in resources.
-    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Vec<Added>) -> T) -> T {
-        let mut added = lock(&self.added);
-        let outcome = change(&mut added);
-        self.served.store(Served::of(&self.built_in, &added));
-        outcome
-    }
-
-    fn row(
-        resource: &'static Resource,
+    /// The row of a built-in resource. Versions of one resource share a collection.
+    pub(super) fn built_in(
+        resource: &'static resources::Resource,
         hooks: Vec<Arc<dyn WriteHook>>,
         collections: &mut HashMap<String, Arc<Collection>>,
-    ) -> Option<Row> {
+    ) -> Option<Self> {
         let schema = schema::kind(resource.group, resource.version, resource.kind)?;
         let stored = match resource.storage_version {
             "" => None,
@@ -234,8 +116,8 @@ impl Registry {
             }
         };
         let list = format!("{}List", resource.kind);
-        Some(Row {
-            resource,
+        Some(Self {
+            origin: Origin::BuiltIn(resource),
             schema: Link::Static(schema),
             list: schema::kind(resource.group, resource.version, &list).map(Link::Static),
             api_version: api_version(resource.group, resource.version),
@@ -246,53 +128,116 @@ impl Registry {
         })
     }
 
-    /// A resource in a version.
-    pub fn get(&self, group: &str, version: &str, resource: &str) -> Option<Arc<Row>> {
-        let served = self.served.load();
-        served.rows.get(&[group, version, resource]).cloned()
-    }
-
-    /// The resource that a request reaches.
-    ///
-    /// # Errors
-    ///
-    /// If there is no such path, or it does not take the verb.
-    pub fn route(&self, info: &RequestInfo) -> Outcome<Arc<Row>> {
-        let row = self.get(&info.group, &info.version, &info.resource);
-        let row = row.filter(|row| row.is_at(info));
-        let row = row.ok_or_else(Status::no_such_resource)?;
-        match row.takes(info) {
-            true => Ok(row),
-            false => Err(Status::method_not_supported(row.qualified(), &info.verb).into()),
+    /// Its names and verbs.
+    pub fn resource(&self) -> Resource<'_> {
+        match &self.origin {
+            Origin::Custom(custom) => custom.resource(),
+            Origin::BuiltIn(of) => Resource {
+                name: of.name,
+                group: of.group,
+                version: of.version,
+                kind: of.kind,
+                singular: of.singular,
+                namespaced: of.namespaced,
+                verbs: of.verbs,
+                labels: of.labels,
+                subresources: of.subresources,
+            },
         }
     }
 
-    /// All rows.
-    pub fn rows(&self) -> Vec<Arc<Row>> {
-        self.served.load().rows.values().cloned().collect()
+    /// None for a built-in resource.
+    pub fn custom(&self) -> Option<&Custom> {
+        match &self.origin {
+            Origin::BuiltIn(_) => None,
+            Origin::Custom(custom) => Some(custom),
+        }
     }
 
-    /// What discovery tells.
-    pub fn catalog(&self) -> Arc<Catalog> {
-        self.served.load().catalog.clone()
+    /// The rules for its objects' metadata.
+    pub(super) fn scope(&self) -> meta::Scope {
+        match &self.origin {
+            Origin::BuiltIn(resource) => meta::Scope::of(resource),
+            Origin::Custom(custom) => meta::Scope {
+                namespaced: custom.definition.namespaced,
+                standard_finalizers: false,
+            },
+        }
     }
 
-    /// The documents of OpenAPI.
-    pub fn openapi(&self) -> Arc<OpenApi> {
-        self.served.load().openapi.clone()
+    /// The group as errors name it: upstream keeps all events as those of the core group.
+    fn group(&self) -> &str {
+        match self.resource().group {
+            "events.k8s.io" => "",
+            group => group,
+        }
     }
 
-    /// What storage has to keep from the start: each resource once, under the names of all its versions.
-    pub fn sources(&self) -> Vec<((String, String), Source)> {
-        let sources = self.built_in.iter().filter_map(|row| {
-            let stored = row.stored.as_ref()?;
-            let name = (
-                row.resource.group.to_string(),
-                row.resource.name.to_string(),
-            );
-            Some((name, stored.source()))
-        });
-        sources.collect()
+    /// The resource as errors name it.
+    pub fn qualified(&self) -> Qualified<'_> {
+        Qualified {
+            group: self.group(),
+            name: self.resource().name,
+        }
+    }
+
+    /// The kind as errors name it.
+    pub fn qualified_kind(&self) -> Qualified<'_> {
+        Qualified {
+            group: self.group(),
+            name: self.resource().kind,
+        }
+    }
+
+    /// Whether objects are served in the version that is stored.
+    pub fn is_stored_version(&self) -> bool {
+        let stored = self.stored.as_ref();
+        stored.is_none_or(|stored| stored.api_version == self.api_version)
+    }
+
+    /// One of its subresources.
+    pub fn subresource(&self, name: &str) -> Option<&'static Subresource> {
+        self.resource()
+            .subresources
+            .iter()
+            .find(|sub| sub.name == name)
+    }
+
+    /// Whether upstream has such a path. Authorization judged what the path says; nothing may be served
+    /// from elsewhere, such as objects of the cluster from within a namespace.
+    pub(super) fn is_at(&self, info: &RequestInfo) -> bool {
+        let is_named_watch = info.is_old_watch && !info.name.is_empty();
+        let is_of_many = match &*info.verb {
+            "list" | "watch" => !is_named_watch,
+            // It is the path of a list, which takes no other method.
+            _ => info.name.is_empty() && self.resource().verbs.contains(&"list"),
+        };
+        let is_whole = info.subresource.is_empty();
+        let is_placed = match self.resource().namespaced {
+            true => !info.namespace.is_empty() || (is_of_many && is_whole),
+            false => !info.is_in_namespace,
+        };
+        let is_known = match self.subresource(&info.subresource) {
+            None => is_whole && info.rest.is_empty(),
+            Some(part) => {
+                let is_named = !info.name.is_empty() && !info.is_old_watch;
+                is_named && (part.takes_path || info.rest.is_empty())
+            }
+        };
+        is_placed && is_known
+    }
+
+    /// Whether the path takes the verb: POST is for collections and parts of objects, the `/watch/` of
+    /// old and the objects of all namespaces are for GET alone.
+    pub(super) fn takes(&self, info: &RequestInfo) -> bool {
+        let is_of_all = self.resource().namespaced && info.namespace.is_empty();
+        match &*info.verb {
+            _ if info.is_old_watch => info.verb == "watch",
+            verb if is_of_all => matches!(verb, "list" | "watch"),
+            "create" => info.name.is_empty() == info.subresource.is_empty(),
+            "update" | "patch" => !info.name.is_empty(),
+            _ => true,
+        }
     }
 }
 
@@ -301,92 +246,5 @@ pub fn api_version(group: &str, version: &str) -> String {
     match group {
         "" => version.to_string(),
         group => format!("{group}/{version}"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::request::Query;
-
-    #[test]
-    fn versions_of_a_resource_share_their_objects() {
-        let registry = Registry::built_in(|_| Vec::new());
-        let stored = |group, version, name| {
-            let row = registry.get(group, version, name).unwrap();
-            let stored = row.stored.as_ref().unwrap();
-            (stored.prefix.clone(), stored.collection.clone())
-        };
-        let (one, two) = (
-            stored("autoscaling", "v1", "horizontalpodautoscalers"),
-            stored("autoscaling", "v2", "horizontalpodautoscalers"),
-        );
-        assert!(one.0 == two.0 && Arc::ptr_eq(&one.1, &two.1));
-        let (one, two) = (
-            stored("", "v1", "events"),
-            stored("events.k8s.io", "v1", "events"),
-        );
-        assert!(one.0 == two.0 && Arc::ptr_eq(&one.1, &two.1));
-        let review = registry.get("authentication.k8s.io", "v1", "tokenreviews");
-        assert!(review.unwrap().stored.is_none());
-    }
-
-    #[test]
-    fn only_upstreams_paths_lead_somewhere() {
-        let registry = Registry::built_in(|_| Vec::new());
-        let code = |request: &str| {
-            let (method, path) = request.split_once(' ').unwrap();
-            let info = RequestInfo::new(&method.parse().unwrap(), path, &Query::default());
-            registry
-                .route(&info)
-                .map_or_else(|status| status.code, |_| 200)
-        };
-        for request in [
-            "GET /api/v1/nodes/n",
-            "GET /api/v1/nodes/n/proxy/a/b",
-            "GET /api/v1/namespaces/a",
-            "PUT /api/v1/namespaces/a/finalize",
-            "GET /api/v1/pods/",
-            "GET /api/v1/watch/pods",
-            "GET /api/v1/watch/nodes/n",
-            "GET /api/v1/watch/namespaces/a",
-            "GET /api/v1/watch/namespaces/a/pods/p",
-            "POST /api/v1/namespaces/a/pods/p/eviction",
-        ] {
-            assert_eq!(code(request), 200, "{request}");
-        }
-        for request in [
-            "GET /api/v1/namespaces/a/nodes",
-            "GET /api/v1/namespaces/a/nodes/n/proxy",
-            "GET /api/v1/namespaces/a/namespaces/b",
-            "GET /api/v1/namespaces/a/namespaces/a",
-            "GET /api/v1/namespaces//nodes",
-            "GET /api/v1/watch/namespaces/a/nodes",
-            "POST /apis/rbac.authorization.k8s.io/v1/namespaces/a/clusterrolebindings",
-            "GET /api/v1/pods/p",
-            "POST /api/v1/bindings",
-            "GET /api/v1/namespaces//pods/p",
-            "GET /api/v1/watch/pods/p",
-            "GET /api/v1/watch/namespaces/a/pods/p/exec",
-            "OPTIONS /api/v1/watch/nodes/n/proxy",
-            "GET /api/v1/proxy/nodes/n",
-            "GET /api/v1/proxy/namespaces/a/pods/p",
-            "GET /api/v1/nodes//proxy",
-            "GET /api/v1/nodes/n//proxy",
-            "GET /api/v1/nodes/n/status/x",
-            "GET /api/v1/nodes/n/nothing",
-        ] {
-            assert_eq!(code(request), 404, "{request}");
-        }
-        for request in [
-            "POST /api/v1/nodes/n",
-            "PUT /api/v1/nodes",
-            "PATCH /api/v1/namespaces/a/pods",
-            "DELETE /api/v1/watch/nodes/n",
-            "POST /api/v1/pods",
-            "DELETE /apis/apps/v1/deployments",
-        ] {
-            assert_eq!(code(request), 405, "{request}");
-        }
     }
 }

@@ -7,7 +7,6 @@ use api::doc::Doc;
 use api::field::FieldError;
 use api::metadata::{clear, text};
 use api::status::Status;
-use async_trait::async_trait;
 use bytes::Bytes;
 use tokio::time::Instant;
 
@@ -31,7 +30,6 @@ pub struct Written {
 }
 
 /// How a request changes an object.
-#[async_trait]
 pub trait Change: Send + Sync {
     /// The object as it is to be, in the version of the request, from what it is. `live` is none if
     /// there is none yet.
@@ -54,11 +52,6 @@ pub trait Change: Send + Sync {
     /// The resourceVersion of the result is what the client expects the object to have.
     fn expects_revision(&self) -> bool {
         true
-    }
-
-    /// Fetches what [`Self::next`] cannot wait for. It runs before each call of that.
-    async fn prefetch(&self, _call: &Call<'_>, _live: Option<&Doc>) -> Outcome<()> {
-        Ok(())
     }
 
     /// How admission sees the object, if the subresource has a kind of its own.
@@ -150,7 +143,6 @@ impl Call<'_> {
         }
         // Whoever came to change what is there may not be allowed to make something new.
         self.api.authorizer.require(&self.as_create()).await?;
-        change.prefetch(self, None).await?;
         let mut doc = match change.next(self, None) {
             Ok(doc) => doc,
             Err(status) => return Err(self.confirm_refusal(status).await),
@@ -183,7 +175,7 @@ impl Call<'_> {
             true => Cow::Borrowed(old),
             false => Cow::Owned(self.to_request(old.clone())?),
         };
-        change.prefetch(self, Some(&old_in_request)).await?;
+        self.prefetch_conversions(change, &old_in_request).await?;
         let mut doc = change.next(self, Some(&old_in_request))?;
         self.row.strategy.decoded(&mut doc);
         self.check_identity(&mut doc)?;

@@ -4,20 +4,20 @@
 //! them. A reader that must not be behind asks the store which revision is the latest and waits until
 //! the stream has come that far: no read ever scans the store.
 
-mod feed;
+mod custom;
 mod reread;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use raft_store::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use raft_store::pb::mvccpb::{Event, KeyValue, event::EventType};
 use raft_store::{Error, Store, WatchItem};
-use seams::{Seams, Tasks};
+use seams::{Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -26,7 +26,6 @@ use super::compaction::Horizon;
 use super::keys::{self, ROOT};
 use super::{Collection, Object, object};
 use api::schema::{Link, Type};
-pub use feed::Feed;
 pub use reread::UnreadableObjects;
 
 /// Objects that are read at once while the cache fills.
@@ -40,6 +39,8 @@ const RETRY_MAX: Duration = Duration::from_secs(2);
 const RETRY_FIRST_MAX: Duration = Duration::from_millis(200);
 /// Bytes of former states that all rings together keep alive; whichever has most gives first.
 const RINGS_BYTES_MAX: usize = 32 << 20;
+/// They are trimmed to this, so that finding the longest is rare.
+const RINGS_BYTES_TRIMMED: usize = 31 << 20;
 /// What nobody has asked for during so long is made anew for who does.
 const UNUSED: Duration = Duration::from_secs(60);
 /// A stream that has not brought an awaited revision after this long is asked how far it is.
@@ -50,6 +51,8 @@ const UNKNOWN: u64 = u64::MAX;
 
 /// An object under its key.
 type Entry = (Arc<str>, Arc<Object>);
+/// The updates of one resource.
+type Batch<'k> = (Arc<Source>, Vec<Update<'k>>);
 /// Resources by the prefixes of their keys.
 type Sources = BTreeMap<String, Arc<Source>>;
 
@@ -66,6 +69,11 @@ pub struct Source {
 /// All objects, by the prefixes of their keys.
 pub struct Cache {
     sources: ArcSwap<Sources>,
+    custom: Mutex<custom::Custom>,
+    /// The collections whose watchers are yet to be woken.
+    unrung: Mutex<Vec<Arc<Collection>>>,
+    /// At least the bytes that all rings keep alive.
+    rings_bytes: AtomicUsize,
     store: Arc<dyn Store>,
     /// The revision up to which everything has been taken in; 0 until the cache is filled.
     applied: watch::Sender<u64>,
@@ -100,6 +108,9 @@ impl Cache {
             .map(|source| (source.prefix.clone(), Arc::new(source)));
         Arc::new(Self {
             sources: ArcSwap::from_pointee(sources.collect()),
+            custom: Mutex::default(),
+            unrung: Mutex::default(),
+            rings_bytes: AtomicUsize::new(0),
             store,
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
@@ -330,13 +341,16 @@ impl Cache {
     }
 
     async fn read_all(&self, revision: i64) -> Result<(), Error> {
-        // Those that come from now on read for themselves, at no earlier revision.
-        let sources = self.sources.load_full();
-        let mut found: BTreeMap<&str, Vec<Entry>> = BTreeMap::new();
+        let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
         let take = |pair: KeyValue| {
-            if let Some((source, local)) = source_of(&sources, &pair.key) {
-                let object = read(source, local, pair.mod_revision.unsigned_abs(), &pair.value);
-                let objects = found.entry(&source.prefix).or_default();
+            if let Some((source, local)) = self.source_for(&pair.key) {
+                let object = read(
+                    &source,
+                    local,
+                    pair.mod_revision.unsigned_abs(),
+                    &pair.value,
+                );
+                let objects = found.entry(source.prefix.clone()).or_default();
                 objects.push((local.into(), object));
             }
         };
@@ -350,7 +364,9 @@ impl Cache {
         let policies = self.store.range(request).await?;
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
         let revision = u64::try_from(revision).unwrap_or_default();
-        for source in sources.values() {
+        // A collection that a reader creates meanwhile is either reset here or starts at this revision.
+        lock(&self.custom).reset(revision);
+        for source in self.sources.load().values() {
             let objects = found.remove(&*source.prefix).unwrap_or_default();
             source.collection.reset(objects, revision);
         }
@@ -398,6 +414,7 @@ impl Cache {
                     if now >= unused {
                         unused = now + UNUSED;
                         collections(&self.sources.load()).for_each(Collection::forget_unused);
+                        self.sweep_custom();
                     }
                     continue;
                 }
@@ -416,32 +433,41 @@ impl Cache {
 
     /// Wakes watchers whose time has come; says when the next ones are to be woken.
     fn ring_due(&self, now: Instant) -> Option<Instant> {
-        collections(&self.sources.load())
-            .filter_map(|collection| collection.ring_if_due(now))
-            .min()
+        let mut next = None;
+        lock(&self.unrung).retain(|collection| {
+            let due = collection.ring_if_due(now);
+            next = next.into_iter().chain(due).min();
+            due.is_some()
+        });
+        next
     }
 
     /// Takes the oldest history from the longest rings until all fit together.
     fn trim(&self) {
         let sources = self.sources.load();
-        let sizes = || collections(&sources).map(|one| (one.ring_bytes(), one));
-        let total: usize = sizes().map(|(bytes, _)| bytes).sum();
-        let excess = total.saturating_sub(RINGS_BYTES_MAX);
-        if excess > 0
-            && let Some((most, longest)) = sizes().max_by_key(|(bytes, _)| *bytes)
+        let rings: Vec<&Collection> = collections(&sources).collect();
+        let sizes = rings.iter().map(|ring| ring.ring_bytes());
+        let mut total: usize = sizes.clone().sum();
+        let mut longest: BinaryHeap<(usize, usize)> = sizes.zip(0..).collect();
+        while total > RINGS_BYTES_TRIMMED
+            && let Some((bytes, at)) = longest.pop()
         {
-            longest.trim(most.saturating_sub(excess));
+            rings[at].trim(bytes - (total - RINGS_BYTES_TRIMMED).min(bytes.div_ceil(2)));
+            let left = rings[at].ring_bytes();
+            total = total - bytes + left;
+            longest.push((left, at));
         }
+        self.rings_bytes.store(total, Ordering::Relaxed);
     }
 
     /// Takes in whole revisions; says when the watchers are to be woken that were not yet.
     fn take_in(&self, events: &[Event]) -> Option<Instant> {
-        let sources = self.sources.load();
-        let mut updates: BTreeMap<&str, Vec<Update<'_>>> = BTreeMap::new();
+        // Built-in resources come first, so that no custom object is seen under a CRD that is older than itself.
+        let mut updates: BTreeMap<(bool, &[u8]), Batch<'_>> = BTreeMap::new();
         let mut policies = None;
         for event in events {
             let Some(pair) = &event.kv else { continue };
-            let Some((source, key)) = source_of(&sources, &pair.key) else {
+            let Some((source, key)) = self.source_for(&pair.key) else {
                 if pair.key == keys::POLICIES {
                     policies = Some(pair.mod_revision.unsigned_abs());
                 }
@@ -450,25 +476,40 @@ impl Cache {
             let revision = u64::try_from(pair.mod_revision).unwrap_or_default();
             let now = match event.r#type() {
                 EventType::Delete => None,
-                EventType::Put => Some(read(source, key, revision, &pair.value)),
+                EventType::Put => Some(read(&source, key, revision, &pair.value)),
             };
-            let update = Update { revision, key, now };
-            updates.entry(&source.prefix).or_default().push(update);
+            let place = (source.is_custom(), &pair.key[..source.prefix.len()]);
+            let (_, updates) = updates.entry(place).or_insert((source, Vec::new()));
+            updates.push(Update { revision, key, now });
         }
-        let updates = updates.into_iter();
+        let updates = updates.into_values();
         let due = updates
-            .filter_map(|(prefix, updates)| sources[prefix].collection.apply(updates))
+            .filter_map(|(source, updates)| self.apply(&source.collection, updates))
             .min();
         if let Some(policies) = policies {
             self.policies.store(policies, Ordering::Release);
         }
-        self.trim();
+        if self.rings_bytes.load(Ordering::Relaxed) > RINGS_BYTES_MAX {
+            self.trim();
+        }
+        due
+    }
+
+    fn apply(&self, collection: &Arc<Collection>, updates: Vec<Update<'_>>) -> Option<Instant> {
+        let before = collection.ring_bytes();
+        let due = collection.apply(updates);
+        let growth = collection.ring_bytes().saturating_sub(before);
+        self.rings_bytes.fetch_add(growth, Ordering::Relaxed);
+        let mut unrung = lock(&self.unrung);
+        if due.is_some() && !unrung.iter().any(|other| Arc::ptr_eq(other, collection)) {
+            unrung.push(collection.clone());
+        }
         due
     }
 
     /// Whether a key is that of an object which the cache holds, if it is there.
     pub(super) fn holds(&self, key: &str) -> bool {
-        source_of(&self.sources.load(), key.as_bytes()).is_some()
+        self.source_for(key.as_bytes()).is_some()
     }
 
     /// The value for a key as protobuf, if its resource has that encoding.
@@ -479,9 +520,8 @@ impl Cache {
     }
 
     /// What happened to a key after a revision; none if that is forgotten.
-    pub(super) fn past(&self, key: &str, after: u64) -> Option<Vec<Arc<Change>>> {
-        let sources = self.sources.load();
-        let (source, local) = source_of(&sources, key.as_bytes())?;
+    pub fn past(&self, key: &str, after: u64) -> Option<Vec<Arc<Change>>> {
+        let (source, local) = self.source_for(key.as_bytes())?;
         let mut place = source.collection.cursor_after(after)?;
         let Pulled::Changes(mut changes) = source.collection.pull(&mut place, usize::MAX) else {
             return None;
@@ -496,7 +536,7 @@ fn collections(sources: &Sources) -> impl Iterator<Item = &Collection> {
 }
 
 /// The resource that a key belongs to, and the key below its prefix.
-fn source_of<'s, 'k>(sources: &'s Sources, key: &'k [u8]) -> Option<(&'s Source, &'k str)> {
+fn source_of<'s, 'k>(sources: &'s Sources, key: &'k [u8]) -> Option<(&'s Arc<Source>, &'k str)> {
     let key = std::str::from_utf8(key).ok()?;
     // The longest prefix that is not above the key in order is the only candidate.
     let (prefix, source) = sources

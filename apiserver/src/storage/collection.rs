@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Bound;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -99,6 +99,23 @@ impl Change {
         states.all(|object| object.is_readable())
     }
 
+    /// The same change between other forms of its object.
+    pub fn with_states(
+        &self,
+        before: Option<Arc<Object>>,
+        now: Option<Arc<Object>>,
+        last: Option<Arc<Object>>,
+    ) -> Self {
+        Self {
+            revision: self.revision,
+            key: self.key.clone(),
+            before,
+            now,
+            last,
+            frames: Mutex::default(),
+        }
+    }
+
     fn forget_frames(&self) {
         *lock(&self.frames) = Default::default();
     }
@@ -132,7 +149,6 @@ pub struct Collection {
     ring_bytes: AtomicUsize,
     received: AtomicU64,
     fillings: AtomicU64,
-    is_closed: AtomicBool,
 }
 
 #[derive(Default)]
@@ -150,14 +166,7 @@ struct Inner {
     /// The revision of the last change.
     latest: u64,
     pins: VecDeque<Pin>,
-    /// What is held back until [`Collection::fill`].
-    early: Option<Vec<Early>>,
-    /// That brought everything up to this revision.
-    filled_at: u64,
 }
-
-/// An [`Update`] that waits.
-type Early = (u64, String, Option<Arc<Object>>);
 
 struct Pin {
     revision: u64,
@@ -188,7 +197,6 @@ impl Default for Collection {
             ring_bytes: AtomicUsize::new(0),
             received: AtomicU64::new(0),
             fillings: AtomicU64::new(0),
-            is_closed: AtomicBool::new(false),
         }
     }
 }
@@ -243,45 +251,6 @@ impl Collection {
         self.ring_bytes.store(0, Ordering::Relaxed);
         drop(inner);
         self.wake_all();
-    }
-
-    /// Makes a new collection hold back what happens, until it is filled or reset.
-    pub(super) fn hold_back(&self) {
-        self.write().early = Some(Vec::new());
-    }
-
-    /// Takes in all objects at a revision, then what was held back of later ones. Nothing, if it was reset meanwhile.
-    pub(super) fn fill(&self, tree: Tree, revision: u64) {
-        let bytes = tree.values().map(|object| object.size()).sum();
-        let mut inner = self.write();
-        let Some(early) = inner.early.take() else {
-            return;
-        };
-        *inner = Inner {
-            unreadable: unreadable_keys(&tree),
-            tree,
-            bytes,
-            complete_above: revision,
-            latest: revision,
-            filled_at: revision,
-            ..Inner::default()
-        };
-        for (revision, ref key, now) in early {
-            inner.take_in(Update { revision, key, now });
-        }
-        self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
-        self.fillings.fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Tells its readers that it will not hear of changes any more.
-    pub(super) fn close(&self) {
-        self.is_closed.store(true, Ordering::SeqCst);
-        self.wake_all();
-    }
-
-    /// Whether it may lack what the cache has applied.
-    pub fn is_closed(&self) -> bool {
-        self.is_closed.load(Ordering::SeqCst)
     }
 
     fn wake_all(&self) {
@@ -520,12 +489,6 @@ impl Inner {
 
     fn take_in(&mut self, update: Update<'_>) {
         let Update { revision, key, now } = update;
-        if let Some(early) = &mut self.early {
-            return early.push((revision, key.to_string(), now));
-        }
-        if revision <= self.filled_at {
-            return;
-        }
         let known = self.tree.get_key_value(key).map(|(key, _)| key.clone());
         let key = known.unwrap_or_else(|| key.into());
         let before = self.put(&key, now.as_ref());

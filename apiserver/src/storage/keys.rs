@@ -7,6 +7,9 @@ pub const ROOT: &str = "/registry/";
 /// The key that moves with every change of a policy by which new objects are judged.
 pub const POLICIES: &str = "/trireme/policies";
 
+/// Followed by an API group: the key that moves whenever a CRD of that group gets a name.
+pub const CRD_GROUPS: &str = "/trireme/crd-groups/";
+
 /// Resources whose keys do not follow from their names.
 const SPECIAL: [(&str, &str, &str); 5] = [
     ("", "replicationcontrollers", "controllers"),
@@ -29,6 +32,14 @@ pub fn prefix(group: &str, resource: &str, is_custom: bool) -> String {
         None if is_custom || NAMED_GROUPS.contains(&group) => format!("{ROOT}{group}/{resource}/"),
         None => format!("{ROOT}{resource}/"),
     }
+}
+
+/// The prefix of a key of the form `/registry/GROUP.WITH.DOT/PLURAL/…`.
+pub fn custom_prefix(key: &str) -> Option<&str> {
+    let (group, rest) = key.strip_prefix(ROOT)?.split_once('/')?;
+    let (plural, local) = rest.split_once('/')?;
+    let is_custom = group.contains('.') && !plural.is_empty() && !local.is_empty();
+    is_custom.then(|| &key[..key.len() - local.len()])
 }
 
 /// The part of a key below its prefix: `namespace/name`, or `name` for objects of the cluster.

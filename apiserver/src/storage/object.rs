@@ -13,6 +13,7 @@ use bytes::Bytes;
 use seams::lock;
 
 use super::unreadable::{ENCRYPTED, Placeholder, Unreadable, undecryptable};
+use super::views::{ViewKey, Views};
 
 /// One object at one revision. Its namespace and name are the key that it is held under.
 #[derive(Debug)]
@@ -27,6 +28,7 @@ pub struct Object {
     is_asked: AtomicBool,
     selectable: OnceLock<Box<Selectable>>,
     kept: OnceLock<Box<Doc>>,
+    views: OnceLock<Box<Mutex<Views>>>,
     /// Set if the stored value cannot be read; `json` is then `{}`.
     placeholder: Option<Box<Placeholder>>,
 }
@@ -54,6 +56,7 @@ impl Object {
             is_asked: AtomicBool::new(false),
             selectable: OnceLock::new(),
             kept: OnceLock::new(),
+            views: OnceLock::new(),
             placeholder: None,
         }
     }
@@ -170,10 +173,29 @@ impl Object {
         lock(&self.protobuf)
     }
 
-    /// Drops the message if nobody has asked for it since the last call.
+    /// Whether it is stored in this `group/version`.
+    pub fn is_of(&self, api_version: &str) -> bool {
+        after_api_version(&self.json).is_some_and(|found| found.0 == api_version.as_bytes())
+    }
+
+    /// A view of a custom object, if it is known.
+    pub fn view(self: &Arc<Self>, key: ViewKey) -> Option<Arc<Self>> {
+        self.is_asked.store(true, Ordering::Relaxed);
+        lock(self.views.get()?).get(key, self)
+    }
+
+    /// Keeps a view; `None` if it equals the object.
+    pub fn keep_view(&self, key: ViewKey, view: Option<Arc<Self>>) {
+        lock(self.views.get_or_init(Box::default)).insert(key, view);
+    }
+
+    /// Drops the message and the views if nobody has asked for them since the last call.
     pub fn forget_unused(&self) {
         if !self.is_asked.swap(false, Ordering::Relaxed) {
             *self.encoded() = None;
+            if let Some(views) = self.views.get() {
+                lock(views).forget_copies();
+            }
         }
     }
 
@@ -366,10 +388,11 @@ fn after_api_version(json: &[u8]) -> Option<(&[u8], &[u8])> {
     Some((&rest[..end], &rest[end + 1..]))
 }
 
-/// Whether stored JSON is of the version that it is stored in here. Upstream has older ones.
+/// Whether stored JSON is of the version that it is stored in here. Upstream has older ones. Custom
+/// objects stay in the version that they have.
 fn is_current(json: &[u8], schema: &Type) -> bool {
     let api_version = after_api_version(json).and_then(|(version, _)| str::from_utf8(version).ok());
-    api_version.is_some_and(|version| is_version_of(version, schema))
+    api_version.is_some_and(|version| schema.structural.is_some() || is_version_of(version, schema))
 }
 
 /// Where `metadata` starts in canonical JSON, behind kind and apiVersion.

@@ -49,7 +49,7 @@ const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 ///
 /// Whatever stands against it.
 pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Outcome<Reply> {
-    let mut options = options::of_kind(match call.row.resource.name {
+    let mut options = options::of_kind(match call.row.resource().name {
         "nodes" => "NodeProxyOptions",
         "pods" => "PodProxyOptions",
         _ => "ServiceProxyOptions",

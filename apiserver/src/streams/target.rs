@@ -56,7 +56,7 @@ impl<'a> Id<'a> {
 ///
 /// If there is no such place.
 pub async fn find(call: &Call<'_>) -> Outcome<Location> {
-    let (resource, id) = (call.row.resource.name, &*call.info.name);
+    let (resource, id) = (call.row.resource().name, &*call.info.name);
     let Some(id) = Id::parse(id) else {
         let what = resource.trim_end_matches('s');
         let message = format!("invalid {what} request {id:?}");

@@ -13,6 +13,8 @@ pub enum Cell {
     Int(i64),
     /// `true` or `false`.
     Bool(bool),
+    /// Any other value, as JSON.
+    Json(String),
 }
 
 impl From<String> for Cell {

@@ -1,32 +1,52 @@
-//! An APIService for each built-in version of a group.
+//! An APIService for each version of a group that this server serves itself.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use api::doc::{Doc, New};
 use api::metadata;
+use api::resources::resources;
 
-use crate::catalog::{Catalog, priority};
+use crate::catalog::priority;
 use crate::controllers::bootstrap::{object, remove, write};
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::validation::At;
 
-const GROUP: &str = "apiregistration.k8s.io";
-const RESOURCE: &str = "apiservices";
-/// The label of those that servers keep, and what it says.
-const MANAGED: (&str, &str) = ("kube-aggregator.kubernetes.io/automanaged", "onstart");
+pub(crate) const GROUP: &str = "apiregistration.k8s.io";
+pub(crate) const RESOURCE: &str = "apiservices";
+/// The label of those that servers keep: `onstart` for built-in versions, `true` for those of CRDs.
+const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 
 /// Makes what is missing or different. Those of versions that are served no more go when a server starts, and
 /// only then: while masters are upgraded, some serve what others do not know.
 pub(super) async fn keep(api: &Arc<Api>, is_start: bool) -> Outcome<()> {
-    let wanted = wanted(&Catalog::builtin());
+    // Upstream has none of the group of APIServices themselves.
+    let built_in = resources().iter().filter(|one| one.group != GROUP);
+    let versions = built_in.map(|one| (one.group, one.version));
+    sync(api, versions.collect(), "onstart", is_start).await
+}
+
+/// The same for the groups and versions of CRDs; others go at once.
+pub(crate) async fn keep_custom(api: &Arc<Api>, versions: BTreeSet<(&str, &str)>) -> Outcome<()> {
+    sync(api, versions, "true", true).await
+}
+
+async fn sync(
+    api: &Arc<Api>,
+    versions: BTreeSet<(&str, &str)>,
+    mode: &str,
+    prunes: bool,
+) -> Outcome<()> {
+    let is_managed = |doc: &Doc| doc.root().text(&["metadata", "labels", MANAGED]) == mode;
     let live = api.objects().list(GROUP, RESOURCE, "");
     let live = live.iter().map(|object| object.doc());
     let mut live: BTreeMap<String, Doc> = live
         .map(|doc| (metadata::text(&doc, "name").to_string(), doc))
         .collect();
-    for (name, doc) in wanted {
+    for (group, version) in versions {
+        let name = format!("{version}.{group}");
+        let doc = local(&name, (group, version), mode);
         match live.remove(&name) {
             None => write(api, GROUP, "v1", RESOURCE, doc, true).await?,
             Some(mut found) if is_managed(&found) && spec(&found) != spec(&doc) => {
@@ -36,16 +56,10 @@ pub(super) async fn keep(api: &Arc<Api>, is_start: bool) -> Outcome<()> {
             Some(_) => {}
         }
     }
-    for (name, _) in live.iter().filter(|(_, doc)| is_start && is_managed(doc)) {
+    for (name, _) in live.iter().filter(|(_, doc)| prunes && is_managed(doc)) {
         remove(api, GROUP, "v1", RESOURCE, "", name).await?;
     }
     Ok(())
-}
-
-fn is_managed(doc: &Doc) -> bool {
-    let labels = At::root(doc).path(&["metadata", "labels"]);
-    let said = labels.entry(MANAGED.0);
-    said.is_some_and(|said| said.str() == MANAGED.1)
 }
 
 /// What matters of a specification, whatever order its fields have.
@@ -61,23 +75,16 @@ fn spec(doc: &Doc) -> [Option<String>; 5] {
     .map(|key| spec.get(key).node().map(|node| node.to_string()))
 }
 
-/// One per version, by name; upstream has none of the group of APIServices themselves.
-fn wanted(catalog: &Catalog) -> Vec<(String, Doc)> {
-    let groups = catalog.groups().iter().filter(|group| group.name != GROUP);
-    let versions = groups.flat_map(|group| group.versions.iter().map(move |of| (group, of)));
-    let made = versions.map(|(group, version)| {
-        let name = format!("{}.{}", version.name, group.name);
-        let priority = priority(&group.name, &version.name);
-        let mut doc = object(&format!("{GROUP}/v1"), "APIService", "", &name);
-        doc.set_path(&["metadata", "labels", MANAGED.0], MANAGED.1);
-        let spec = doc.set_path(&["spec"], New::Object);
-        if !group.name.is_empty() {
-            doc.set(spec, "group", &*group.name);
-        }
-        doc.set(spec, "version", &*version.name);
-        doc.set(spec, "groupPriorityMinimum", i64::from(priority.group));
-        doc.set(spec, "versionPriority", i64::from(priority.version));
-        (name, doc)
-    });
-    made.collect()
+fn local(name: &str, (group, version): (&str, &str), mode: &str) -> Doc {
+    let priority = priority(group, version);
+    let mut doc = object(&format!("{GROUP}/v1"), "APIService", "", name);
+    doc.set_path(&["metadata", "labels", MANAGED], mode);
+    let spec = doc.set_path(&["spec"], New::Object);
+    if !group.is_empty() {
+        doc.set(spec, "group", group);
+    }
+    doc.set(spec, "version", version);
+    doc.set(spec, "groupPriorityMinimum", i64::from(priority.group));
+    doc.set(spec, "versionPriority", i64::from(priority.version));
+    doc
 }

@@ -9,7 +9,7 @@ use serde_json::Value;
 use super::maximal::{NAMESPACE, Object, PARTS, objects, remove, write_part};
 use crate::controllers::bootstrap::myself;
 use crate::registry::row::api_version;
-use crate::testing::Server;
+use crate::testing::{Server, eventually};
 
 /// All that was sent is in what was kept.
 fn assert_kept(sent: &Value, kept: &Value, place: &str) {
@@ -118,6 +118,10 @@ impl Life<'_> {
         text.lines().map(kind).collect()
     }
 
+    fn is_definition(&self) -> bool {
+        self.resource.name == "customresourcedefinitions"
+    }
+
     /// Creates it, and writes what only subresources write.
     async fn create(&self) -> Doc {
         let Object { title, value, .. } = self.object;
@@ -136,6 +140,14 @@ impl Life<'_> {
             &serde_json::from_str(&made.to_string()).unwrap(),
             title,
         );
+        if self.is_definition() {
+            // Servers complete the conditions that were written.
+            return eventually("the status is complete", || async {
+                let read = self.ask("GET", &self.one, "").await;
+                read.to_string().contains("NamesAccepted").then_some(read)
+            })
+            .await;
+        }
         made
     }
 
@@ -159,6 +171,10 @@ impl Life<'_> {
             remove(&mut sent, "/spec/finalizers");
             self.ask("PUT", &format!("{}/finalize", self.one), &sent.to_string())
                 .await;
+        } else if self.is_definition() {
+            // Servers remove their own finalizer, which may have been the last.
+            let patch = r#"{"metadata":{"finalizers":null}}"#;
+            self.server.ask("PATCH", &self.one, patch).await;
         } else if self.server.ask("GET", &self.one, "").await.code == 200 {
             self.ask("PATCH", &self.one, r#"{"metadata":{"finalizers":null}}"#)
                 .await;

@@ -1,0 +1,89 @@
+//! Accepts the names of a CRD in the transaction that writes it.
+//!
+//! A transaction that gives out a name compares and moves one key of the CRD's group, so two servers cannot give the
+//! same name to two CRDs.
+
+use api::doc::Doc;
+use api::metadata;
+use async_trait::async_trait;
+use tokio::time::Instant;
+
+use crate::error::Outcome;
+use crate::failure;
+use crate::kinds::apiextensions::status::{self, Names};
+use crate::registry::{Call, Context, WriteHook};
+use crate::storage::{Along, keys};
+
+/// The write hook of CustomResourceDefinitions.
+pub(crate) struct AcceptNames;
+
+#[async_trait]
+impl WriteHook for AcceptNames {
+    /// Validating a CRD compiles its patterns and rules.
+    fn is_expensive(&self) -> bool {
+        true
+    }
+
+    async fn prepare(
+        &self,
+        call: &Call<'_>,
+        new: &mut Doc,
+        old: Option<&Doc>,
+        along: &mut Along,
+    ) -> Outcome<()> {
+        if call.info.subresource.is_empty() {
+            return accept(call.api, new, &call.now, along, call.deadline).await;
+        }
+        // The status is written as it was sent, and the loop corrects it afterwards.
+        let accepted = |crd: &Doc| Names::requested_and_accepted(crd).1;
+        if old.map(accepted) != Some(accepted(new)) {
+            along.puts(group_key(new), "");
+        }
+        Ok(())
+    }
+}
+
+/// Sets the accepted names and the conditions of a CRD, and adds to its transaction what makes them safe.
+pub(super) async fn accept(
+    context: &Context,
+    crd: &mut Doc,
+    now: &str,
+    along: &mut Along,
+    deadline: Instant,
+) -> Outcome<()> {
+    // Validation would report invalid names twice.
+    if !status::has_valid_names(crd) {
+        return Ok(());
+    }
+    let (requested, accepted) = Names::requested_and_accepted(crd);
+    if requested == accepted {
+        status::reconcile(crd, &[], now);
+        return Ok(());
+    }
+    // In this order: the names that were given out up to the key's revision are in the cache.
+    let key = group_key(crd);
+    let found = context.storage.writer.read(&key, deadline).await;
+    let found = found.map_err(|error| failure::of_store(&error))?;
+    let definitions = context.catch_up_with_definitions(deadline).await?;
+    let (group, name) = (
+        crd.root().text(&["spec", "group"]),
+        metadata::text(crd, "name"),
+    );
+    let others = definitions.iter();
+    let others = others.filter(|other| other.group == group && other.name() != name);
+    let others: Vec<Names> = others.map(|other| other.names.clone()).collect();
+    status::reconcile(crd, &others, now);
+    if Names::requested_and_accepted(crd).1 != accepted {
+        along.needs(key.clone(), found.map_or(0, |pair| pair.mod_revision));
+        along.puts(key, "");
+    }
+    Ok(())
+}
+
+fn group_key(crd: &Doc) -> String {
+    format!(
+        "{}{}",
+        keys::CRD_GROUPS,
+        crd.root().text(&["spec", "group"])
+    )
+}
