@@ -5,6 +5,7 @@ mod access;
 mod certificates;
 mod changing;
 mod creating;
+mod custom_resources;
 mod editing;
 mod kinds;
 mod objects;
@@ -33,6 +34,10 @@ fn commands_do_as_everywhere() {
             ("access", access::is_what_roles_give),
             ("approved", certificates::let_in_who_is_approved),
             ("denied", certificates::keep_out_who_is_denied),
+            (
+                "widgets",
+                custom_resources::are_served_until_their_crd_is_deleted,
+            ),
             ("programs", programs::use_typed_objects),
         ],
     );
