@@ -10,6 +10,7 @@
 )]
 
 mod dependencies;
+mod layers;
 mod lints;
 mod map;
 mod protos;
@@ -28,6 +29,11 @@ fn holds(check: impl Fn(&Tree) -> Vec<String>) {
 #[test]
 fn crates_depend_only_on_what_the_table_allows() {
     holds(dependencies::check);
+}
+
+#[test]
+fn the_api_server_imports_down_its_layers() {
+    holds(|tree| layers::check(tree, layers::LAYERS));
 }
 
 #[test]

@@ -1,0 +1,121 @@
+//! The layers of the API server: a top-level module imports only from its own layer and lower ones, without cycles.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use regex::Regex;
+
+use crate::tree::Tree;
+
+const SOURCES: &str = "apiserver/src/";
+
+/// The modules of each layer, lowest first. ARCHITECTURE.md describes them.
+pub(crate) const LAYERS: &[&str] = &[
+    "body catalog discovery document error metrics negotiate openapi outbound request resource_metrics respond stall \
+     table text trace user validation",
+    "encryption failure flow leases storage",
+    "aggregation audit authentication authorization kinds service_account_tokens strategy",
+    "admission",
+    "registry",
+    "allocation instance reviews",
+    "endpoints estimate handler health in_process server streams tls tracking",
+    "controllers start",
+    "cost testing",
+];
+
+/// The top-level modules that each one imports from, tests aside.
+fn imports(tree: &Tree) -> BTreeMap<&str, BTreeSet<&str>> {
+    let path = Regex::new(r"\bcrate::(?:(\w+)|\{([^;]*)\};)").unwrap();
+    let nested = Regex::new(r"::\{[^}]*\}|::\w+").unwrap();
+    let mut imports: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
+    for (file, text) in tree.rust_files() {
+        let Some(file) = file.strip_prefix(SOURCES).filter(|file| *file != "lib.rs") else {
+            continue;
+        };
+        let mut parts = file.split(['/', '.']);
+        let module = parts.next().unwrap();
+        let used = imports.entry(module).or_default();
+        if parts.any(|part| matches!(part, "tests" | "testing" | "suite" | "fake")) {
+            continue;
+        }
+        let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        for found in path.captures_iter(code) {
+            let start = found.get(0).unwrap().start();
+            if code[..start].rsplit('\n').next().unwrap().contains("//") {
+                continue;
+            }
+            let names = found.get(1).or(found.get(2)).unwrap().as_str();
+            let names = nested.split(names).flat_map(|names| names.split(','));
+            used.extend(
+                names
+                    .map(str::trim)
+                    .filter(|name| !name.is_empty() && *name != module),
+            );
+        }
+    }
+    imports
+}
+
+/// Complains about modules without a layer, upward imports, and cycles.
+pub(crate) fn check(tree: &Tree, layers: &[&str]) -> Vec<String> {
+    let layer = |module: &str| {
+        layers
+            .iter()
+            .position(|layer| layer.split_whitespace().any(|name| name == module))
+    };
+    let mut imports = imports(tree);
+    let mut complaints = Vec::new();
+    for (module, used) in &imports {
+        if layer(module).is_none() {
+            complaints.push(format!("apiserver::{module} has no layer"));
+            continue;
+        }
+        let above = used.iter().filter(|used| layer(used) > layer(module));
+        complaints.extend(
+            above.map(|used| {
+                format!("apiserver::{module} imports {used}, which is in a higher layer")
+            }),
+        );
+    }
+    // Peel off the modules that import nothing, or that nothing imports. Cycles remain.
+    while let Some(free) = imports.keys().copied().find(|module| {
+        !imports[module]
+            .iter()
+            .any(|used| imports.contains_key(used))
+            || !imports.values().any(|used| used.contains(module))
+    }) {
+        imports.remove(free);
+    }
+    if !imports.is_empty() {
+        let cycle = Vec::from_iter(imports.into_keys());
+        complaints.push(format!("an import cycle joins {}", cycle.join(", ")));
+    }
+    complaints
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn upward_imports_and_cycles_are_found() {
+        let tree = Tree::of(&[
+            (
+                "apiserver/src/a.rs",
+                "/// [`crate::d`]\nuse crate::{b::{X, Y}, c::Z};",
+            ),
+            ("apiserver/src/a/tests.rs", "use crate::d;"),
+            ("apiserver/src/b/x.rs", "fn f() { crate::a::g() }"),
+            ("apiserver/src/c.rs", ""),
+            ("apiserver/src/d.rs", "use crate::a;"),
+            ("apiserver/src/e.rs", ""),
+        ]);
+        assert_eq!(
+            check(&tree, &["a b", "c d"]),
+            [
+                "apiserver::a imports c, which is in a higher layer",
+                "apiserver::e has no layer",
+                "an import cycle joins a, b",
+            ]
+        );
+    }
+}
