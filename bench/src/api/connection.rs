@@ -42,6 +42,13 @@ impl Request {
         }
     }
 
+    pub(crate) fn post_yaml(path: &str, body: String) -> Self {
+        Self {
+            content_type: "application/yaml",
+            ..Self::post(path, body)
+        }
+    }
+
     pub(crate) fn patch(path: &str, body: String) -> Self {
         Self {
             method: "PATCH",

@@ -6,6 +6,7 @@
 //!
 //! - [`subject`]: masters of Trireme, or [`upstream`]'s server beside them
 //! - [`connection`]: HTTP over TLS; [`load`]: closed loops; [`objects`]: what is written
+//! - [`extensions`]: custom resources, policies and a [`webhook`]
 //! - [`report`]: figures and ratios
 #![allow(
     clippy::disallowed_methods,
@@ -13,11 +14,13 @@
 )]
 
 mod connection;
+mod extensions;
 mod load;
 mod objects;
 mod report;
 mod subject;
 mod upstream;
+mod webhook;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -56,7 +59,8 @@ struct Options {
     /// As a user whom RBAC has to allow and who waits for seats, not as one of system:masters.
     #[arg(long)]
     as_user: bool,
-    /// Only these: memory, start, create-configmaps, create-pods, get, patch, list, pages, watch.
+    /// Only these: memory, start, create-configmaps, create-pods, get, patch, list, pages, watch, custom-resources,
+    /// policies, webhook, crds.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// Seconds of each closed loop, after a fifth of it for warming up.
@@ -71,6 +75,18 @@ struct Options {
     /// Watchers of the fan-out.
     #[arg(long, default_value_t = 500)]
     watchers: usize,
+    /// Gateway API's CRD of HTTPRoutes, for `custom-resources`. As many are listed as pods.
+    #[arg(long, value_name = "FILE")]
+    httproute_crd: Option<PathBuf>,
+    /// A checkout of kubescape/cel-admission-library, for `policies`.
+    #[arg(long, value_name = "DIR")]
+    policies: Option<PathBuf>,
+    /// A directory of CRDs in JSON, for `crds`.
+    #[arg(long, value_name = "DIR")]
+    crds: Option<PathBuf>,
+    /// How many of those CRDs are installed at most.
+    #[arg(long, default_value_t = 1000)]
+    crds_max: usize,
 }
 
 impl Options {
@@ -129,6 +145,7 @@ async fn measure(options: &Options, mut subject: Subject) -> Result<Report> {
     if options.wants("watch") {
         run.watch().await?;
     }
+    run.extensions().await?;
     Ok(report)
 }
 

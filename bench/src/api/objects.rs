@@ -31,3 +31,10 @@ pub(crate) fn pod(name: &str) -> String {
         container("app"),
     )
 }
+
+/// An HTTPRoute with two rules, matches, a filter and weighted backends.
+pub(crate) fn http_route(name: &str) -> String {
+    format!(
+        r#"{{"apiVersion":"gateway.networking.k8s.io/v1","kind":"HTTPRoute","metadata":{{"name":"{name}"}},"spec":{{"parentRefs":[{{"name":"gateway"}}],"hostnames":["shop.example.com"],"rules":[{{"matches":[{{"path":{{"value":"/cart"}},"headers":[{{"name":"version","value":"2"}}]}}],"filters":[{{"type":"RequestHeaderModifier","requestHeaderModifier":{{"add":[{{"name":"tier","value":"front"}}]}}}}],"backendRefs":[{{"name":"cart","port":8080,"weight":90}},{{"name":"cart-canary","port":8080,"weight":10}}]}},{{"backendRefs":[{{"name":"web","port":80}}]}}]}}}}"#
+    )
+}

@@ -120,7 +120,7 @@ impl Subject {
 }
 
 /// Waits until a server answers at a path with success.
-async fn answers(target: &Target, path: &str) -> Result<()> {
+pub(crate) async fn answers(target: &Target, path: &str) -> Result<()> {
     let (began, question) = (Instant::now(), Request::get(path, "*/*"));
     loop {
         if let Ok(mut connection) = Connection::open(target).await
