@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use apiserver::aggregation::ProxyCertificate;
 use apiserver::allocation;
 use apiserver::audit;
 use apiserver::authentication::jwt::PublicKey;
@@ -176,6 +177,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
             rules: Vec::new(),
         },
         backends: backends(config, seams)?,
+        proxy_certificate: proxy_certificate(config, seams)?,
         services: allocation::Settings::of_blocks(&config.service_cluster_ip_range)
             .map_err(|why| anyhow!("service-cluster-ip-range: {why}"))?,
         build: build(),
@@ -248,6 +250,16 @@ fn audit(config: &ApiConfig, seams: &Seams) -> Result<Option<audit::Config>> {
         log,
         webhook,
     }))
+}
+
+/// The client certificate for aggregated API servers.
+fn proxy_certificate(config: &ApiConfig, seams: &Seams) -> Result<ProxyCertificate> {
+    let certificate = config.proxy_client_cert_file.clone();
+    let Some((certificate, key)) = certificate.zip(config.proxy_client_key_file.clone()) else {
+        return Ok(ProxyCertificate::default());
+    };
+    ProxyCertificate::load(certificate, key, &*seams.disk)
+        .map_err(|why| anyhow!("proxy-client-cert-file: {why}"))
 }
 
 /// How kubelets are reached.

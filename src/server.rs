@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use deploy::config::{self, ServerConfig, Sources};
+use deploy::pki::front_proxy;
 use raft_store::member::config as member;
 use seams::Seams;
 
@@ -18,13 +19,23 @@ use crate::telemetry;
 
 /// Runs a master until it is told to stop.
 pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
-    let config: ServerConfig = config::load(&Sources {
+    let mut config: ServerConfig = config::load(&Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
     })?;
     let settings = telemetry::Settings::for_store(&config.store);
-    run::serving(run::serving_runtime()?, &settings, serve(&config))
+    run::serving(run::serving_runtime()?, &settings, async {
+        // A master serves everything else without it.
+        if let Err(error) = front_proxy::complete(&mut config.api) {
+            let error = format!("{:#}", anyhow::Error::from(error));
+            tracing::warn!(
+                error,
+                "cannot create the front proxy's certificate; aggregated APIs will reject requests"
+            );
+        }
+        serve(&config).await
+    })
 }
 
 /// The API server keeps the history that clients ask for, and reads that of the store as it is made: half as much

@@ -16,7 +16,7 @@ pub use priority::{CUSTOM, Priority, compare_versions, priority};
 pub type Text = Cow<'static, str>;
 
 /// A resource in one version.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Served {
     /// Plural name, such as `pods`.
     pub name: Text,

@@ -6,6 +6,7 @@
 //! - [`write`](mod@write): the verbs that write, in front of the registry
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
+//! - `resource_metrics`: the Metrics API
 //! - [`paths`]: everything that is no resource, with `metrics` and [`zpages`] about the process
 
 pub mod actions;
@@ -18,6 +19,7 @@ mod metrics;
 pub mod options;
 pub mod paths;
 pub mod resource;
+mod resource_metrics;
 pub mod scale;
 pub mod selection;
 pub mod shape;

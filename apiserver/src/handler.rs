@@ -33,7 +33,7 @@ use crate::request::Peer;
 use crate::request::is_mutating;
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Reply};
-use crate::streams::{self, Arrival};
+use crate::streams::{self, Arrival, aggregated};
 use crate::trace;
 use crate::tracking::{Running, Tracked};
 use crate::user::User;
@@ -293,6 +293,12 @@ impl Asked<'_> {
         }
         require(api, &wanted, trail).await?;
         let user = wanted.user;
+        if let Some(backend) = aggregated::route(api, info, deadline).await? {
+            return Box::pin(aggregated::answer(
+                api, &backend, arrival, info, user, deadline,
+            ))
+            .await;
+        }
         if info.is_handed_on() {
             return Box::pin(streams::answer(api, arrival, query, info, user, deadline)).await;
         }

@@ -4,6 +4,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
 use crate::audit::Auditor;
 use crate::authentication::Authenticator;
@@ -11,6 +12,7 @@ use crate::discovery::{Addresses, Build};
 use crate::flow::Flow;
 use crate::flow::memory::Memory;
 use crate::registry::Context;
+use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
 use crate::storage::Lookup;
 
@@ -28,6 +30,10 @@ pub struct Api {
     pub issuer: Option<Arc<Issuer>>,
     /// Finds objects that another server may have written a moment ago.
     pub lookup: Lookup,
+    /// The servers behind APIServices.
+    pub(crate) aggregator: Aggregator,
+    /// Recent resource usage of nodes and pods.
+    pub(crate) usage: UsageCache,
     /// Where clients reach the server.
     pub addresses: Addresses,
     /// What was built.

@@ -23,11 +23,13 @@
 //!   [`admission`]; [`allocation`]: what services get
 //! - [`streams`]: requests that are handed on to nodes, pods and services; [`outbound`]: requests to
 //!   others
+//! - [`aggregation`]: group versions that other servers serve; `resource_metrics`: the data of the Metrics API
 //! - [`validation`]: what kinds judge documents with
 //! - [`storage`]: objects at rest, with the watch cache; [`encryption`]: of what is at rest
 //! - `testing`: a whole server in a test's process; `cost`: what requests cost there
 
 pub mod admission;
+pub mod aggregation;
 pub mod allocation;
 pub mod audit;
 pub mod authentication;
@@ -58,6 +60,7 @@ pub mod openapi;
 pub mod outbound;
 pub mod registry;
 pub mod request;
+mod resource_metrics;
 pub mod respond;
 pub mod reviews;
 pub mod server;

@@ -9,6 +9,7 @@ use raft_store::Store;
 use seams::{Seams, Tasks};
 
 use crate::admission::{Admission, Dependencies};
+use crate::aggregation::{Aggregator, ProxyCertificate};
 use crate::allocation::{self, Allocator, KubeDnsTakeover};
 use crate::audit::{self, Auditor};
 use crate::authentication::{self, Authenticator};
@@ -28,6 +29,7 @@ use crate::outbound::backend::Backends;
 use crate::outbound::service::Dialer;
 use crate::outbound::webhook::Webhooks;
 use crate::registry::{BuiltIn, Context, EventTtl, PolicyEpoch, Registry, WriteHook};
+use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Lookup, Storage};
 
@@ -45,6 +47,8 @@ pub struct Parts {
     pub addresses: Addresses,
     /// Whom requests are handed on to.
     pub backends: Arc<Backends>,
+    /// The client certificate for aggregated API servers.
+    pub proxy_certificate: ProxyCertificate,
     /// What services may get.
     pub services: allocation::Settings,
     /// What was built.
@@ -154,7 +158,10 @@ impl Api {
             metrics,
             encrypted,
         };
+        let dialer = context.webhooks.dialer().clone();
         let api = Arc::new(Self {
+            aggregator: Aggregator::new(context.storage.clone(), dialer, parts.proxy_certificate),
+            usage: UsageCache::default(),
             context,
             allocator,
             is_bootstrapped: AtomicBool::new(false),

@@ -4,12 +4,14 @@
 //! - [`log`]: output of containers; [`mod@watch`]: watches over a WebSocket, with [`messages`] as logs
 //! - [`remote`]: exec, attach and port-forward, passed on or translated
 //! - [`proxy`]: the HTTP of nodes, pods and services, with [`target`], which finds them, and [`html`]
+//! - `aggregated`: requests to aggregated API servers
 //! - [`upgrade`]: connections that become something else; [`pipe`]: bytes in both directions
 //! - [`websocket`] and [`spdy`]: what connections become, with [`outbox`], where frames wait;
 //!   [`translate`] and [`tunnel`]: the one for clients, the other for kubelets
 //!
 //! Nothing is read whole: bodies stream, and whoever reads slowly slows the sender down.
 
+pub(crate) mod aggregated;
 pub mod html;
 pub mod log;
 pub mod messages;

@@ -31,6 +31,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 pub use lossy::{Lie, Lossy};
 
+use crate::aggregation::ProxyCertificate;
 use crate::authentication;
 use crate::authentication::static_tokens::StaticTokens;
 use crate::authorization::Wanted;
@@ -395,6 +396,7 @@ fn parts(name: &str, address: &str, key: &str) -> Parts {
             rules: Vec::new(),
         },
         backends: Backends::load(KubeletFiles::default(), Vec::new(), &Seams::real()).unwrap(),
+        proxy_certificate: ProxyCertificate::default(),
         services: crate::allocation::Settings::default(),
         build: Build::default(),
         settings: Vec::new(),

@@ -6,6 +6,7 @@
 //! key, so that one atomic rename is the whole change and a server that reloads meanwhile sees
 //! either the old certificate or the new one.
 
+pub mod front_proxy;
 pub mod ledger;
 
 use std::fs;

@@ -234,6 +234,12 @@ struct ApiFlags {
     /// Kubeconfig of the audit webhook [default: none]
     #[arg(long, value_name = "FILE", help_heading = "Audit")]
     audit_webhook_config_file: Option<String>,
+    /// Client certificate for aggregated API servers [default: one that the master creates]
+    #[arg(long, value_name = "FILE", help_heading = "API")]
+    proxy_client_cert_file: Option<String>,
+    /// Private key of that certificate
+    #[arg(long, value_name = "FILE", help_heading = "API")]
+    proxy_client_key_file: Option<String>,
     /// Client certificate for kubelets
     #[arg(long, value_name = "FILE", help_heading = "API")]
     kubelet_client_certificate: Option<String>,

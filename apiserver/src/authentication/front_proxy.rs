@@ -43,7 +43,9 @@ impl FrontProxy {
     }
 
     pub(super) fn authenticate(&self, credentials: &Credentials<'_>, now: SystemTime) -> Found {
-        let Some(leaf) = credentials.peer.first() else {
+        // Most clients have a certificate of another authority: theirs is not verified in vain.
+        let (Some(leaf), Some(user)) = (credentials.peer.first(), self.user(credentials.headers))
+        else {
             return Ok(None);
         };
         self.trust.verify(credentials.peer, now)?;
@@ -55,7 +57,7 @@ impl FrontProxy {
                 "x509: subject with cn={proxy} is not in the allowed list"
             ));
         }
-        Ok(self.user(credentials.headers).map(Identity::of))
+        Ok(Some(Identity::of(user)))
     }
 
     fn user(&self, headers: &HeaderMap) -> Option<User> {

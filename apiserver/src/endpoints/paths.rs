@@ -11,6 +11,7 @@ use tokio::time::Instant;
 use super::resource::{accept_of, is_pretty, refusal};
 use super::zpages;
 use crate::body::Body;
+use crate::catalog::{Catalog, External};
 use crate::discovery;
 use crate::document::{Ask, Document};
 use crate::health;
@@ -18,6 +19,7 @@ use crate::instance::Api;
 use crate::registry::custom::may_be_custom;
 use crate::request::Peer;
 use crate::request::{Query, RequestInfo};
+use crate::resource_metrics;
 use crate::respond::{self, Reply, text_reply};
 use crate::service_account_tokens::{JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH};
 
@@ -85,7 +87,7 @@ async fn find(
         pretty: is_pretty(&parts.headers, query),
         client: Some(peer.address.ip()),
     };
-    if let Some(document) = discovery::respond(&api.registry.catalog(), &api.addresses, &ask) {
+    if let Some(document) = discovery::respond(&catalog(api, path), &api.addresses, &ask) {
         return send(api, document);
     }
     if path.starts_with("/openapi/")
@@ -121,12 +123,36 @@ fn depends_on_crds(path: &str) -> bool {
     }
 }
 
+/// The catalog that discovery at `path` needs. Only the root and the groups that they add to get the Metrics API and
+/// the aggregated APIs, since adding them copies the catalog.
+fn catalog(api: &Api, path: &str) -> Arc<Catalog> {
+    let local = api.registry.catalog();
+    let mut parts = path.trim_matches('/').split('/');
+    if parts.next() != Some("apis") {
+        return local;
+    }
+    let mut external = api.aggregator.discovery();
+    let metrics = resource_metrics::discovery();
+    let is_metrics = |one: &External| one.group == metrics.group && one.version == metrics.version;
+    if !external.iter().any(is_metrics) && local.version(&metrics.group, &metrics.version).is_none()
+    {
+        external.push(metrics);
+    }
+    if let Some(group) = parts.next() {
+        external.retain(|one| one.group == group);
+    }
+    match external.is_empty() {
+        true => local,
+        false => Arc::new(local.with(external)),
+    }
+}
+
 /// Whether a path would be a part of the API, for which upstream has a Status where there is none.
 fn is_of_api(api: &Api, path: &str) -> bool {
     let parts: Vec<&str> = path.trim_start_matches('/').split('/').collect();
     match parts[..] {
         ["api" | "version", ..] => true,
-        ["apis", group, ..] => !group.is_empty() && api.registry.catalog().group(group).is_some(),
+        ["apis", group, ..] => !group.is_empty() && catalog(api, path).group(group).is_some(),
         _ => false,
     }
 }
@@ -138,20 +164,21 @@ pub fn not_found() -> Reply {
 
 /// A document of OpenAPI: built by whoever asks first, which takes a while.
 async fn openapi(api: &Arc<Api>, parts: &Parts, ask: &Ask<'_>) -> Option<Reply> {
-    let openapi = api.registry.openapi();
+    let (openapi, aggregated) = (api.registry.openapi(), api.aggregator.openapi());
     let (uri, headers) = (parts.uri.clone(), parts.headers.clone());
     let (pretty, client) = (ask.pretty, ask.client);
     let built = api.tasks.blocking(move || {
         let if_none_match = headers.get(http::header::IF_NONE_MATCH);
         let if_none_match = if_none_match.and_then(|value| value.to_str().ok());
-        openapi.respond(&Ask {
+        let ask = Ask {
             path: uri.path(),
             query: uri.query().unwrap_or_default(),
             accept: accept_of(&headers),
             if_none_match: if_none_match.unwrap_or_default(),
             pretty,
             client,
-        })
+        };
+        openapi.respond_with(&ask, &aggregated)
     });
     let document = built.await?;
     let is_gzip = respond::takes_gzip(&parts.headers);
@@ -184,7 +211,7 @@ pub(super) fn all(api: &Api) -> BTreeSet<String> {
         "/version",
     ];
     let mut paths = BTreeSet::from(FIXED.map(str::to_string));
-    for group in api.registry.catalog().groups() {
+    for group in catalog(api, "/apis").groups() {
         let versions = group.versions.iter().filter(|_| !group.name.is_empty());
         for version in versions {
             paths.insert(format!("/apis/{}", group.name));

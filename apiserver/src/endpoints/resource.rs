@@ -12,7 +12,7 @@ use seams::lock;
 use tokio::time::Instant;
 
 use super::shape::{Include, Shape};
-use super::{deprecated, get, list, options, paths, subresource, watch, write};
+use super::{deprecated, get, list, options, paths, resource_metrics, subresource, watch, write};
 use crate::admission::Memo;
 use crate::audit::event::Annotations;
 use crate::error::Outcome;
@@ -44,7 +44,10 @@ pub struct Incoming<'a> {
 /// Answers a request to a resource; errors are answers too.
 pub async fn answer(api: &Arc<Api>, incoming: Incoming<'_>) -> Reply {
     let (headers, query) = (incoming.headers, incoming.query);
-    let answered = try_answer(api, incoming).await;
+    let answered = match resource_metrics::serves(api, incoming.info) {
+        true => Box::pin(resource_metrics::answer(api, &incoming)).await,
+        false => try_answer(api, incoming).await,
+    };
     answered.unwrap_or_else(|status| refusal(&status, headers, query))
 }
 

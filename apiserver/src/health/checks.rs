@@ -78,13 +78,13 @@ const COMMON: &[(&str, State)] = &[
     ("poststarthook/start-kubernetes-service-cidr-controller", State::Bootstrapped),
     ("poststarthook/start-kube-aggregator-informers", State::CacheFilled),
     ("poststarthook/apiservice-status-local-available-controller", State::Bootstrapped),
-    ("poststarthook/apiservice-status-remote-available-controller", State::CacheFilled),
+    ("poststarthook/apiservice-status-remote-available-controller", State::Task("api-services")),
     ("poststarthook/apiservice-registration-controller", State::CacheFilled),
-    ("poststarthook/apiservice-discovery-controller", State::CacheFilled),
+    ("poststarthook/apiservice-discovery-controller", State::Task("api-services")),
     ("poststarthook/kube-apiserver-autoregistration", State::Bootstrapped),
     ("autoregister-completion", State::Bootstrapped),
-    ("poststarthook/apiservice-openapi-controller", State::CacheFilled),
-    ("poststarthook/apiservice-openapiv3-controller", State::CacheFilled),
+    ("poststarthook/apiservice-openapi-controller", State::Task("api-services")),
+    ("poststarthook/apiservice-openapiv3-controller", State::Task("api-services")),
 ];
 
 /// Further checks of `/readyz`.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use futures::stream::{Stream, unfold};
 use http::{HeaderValue, Request, Response, Uri};
 use http_body::Body as HttpBody;
-use http_body_util::BodyExt;
+use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
@@ -25,7 +25,7 @@ use seams::{Clock, Disk, Net, Seams, Tasks};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 
-use crate::body::StreamError;
+use crate::body::{Body, StreamError};
 use crate::outbound::node_identity::NodeIdentity;
 use crate::outbound::{self, Identity, Servers};
 
@@ -324,6 +324,20 @@ pub struct Exchange {
     pub response: Response<Incoming>,
     /// What brings the body.
     pub driver: Driver,
+}
+
+impl Exchange {
+    /// Reads the whole body. The caller sets the deadline.
+    ///
+    /// # Errors
+    ///
+    /// If the connection breaks, or the body has more than `bytes_max` bytes.
+    pub async fn collect(self, bytes_max: usize) -> Result<Response<Bytes>, String> {
+        let (head, body) = self.response.into_parts();
+        let body = Limited::new(Body::pieces(pieces(body, self.driver)), bytes_max);
+        let body = body.collect().await.map_err(|error| error.to_string())?;
+        Ok(Response::from_parts(head, body.to_bytes()))
+    }
 }
 
 /// Sends a request to a location and waits for the head of the response.

@@ -6,7 +6,7 @@ use super::{object, unknown};
 use crate::error::Outcome;
 use crate::outbound::backend::{Location, Peer};
 use crate::outbound::node_identity::{AUTHORITIES, NodeIdentity};
-use crate::registry::Call;
+use crate::registry::{Call, Context};
 
 /// Where kubelets listen that do not say.
 const PORT: i64 = 10250;
@@ -34,13 +34,22 @@ impl Kubelet {
     /// If there is no such node, or it has no address that may be used.
     pub async fn find(call: &Call<'_>, node: &str) -> Outcome<Self> {
         let node = object(call, "nodes", "", node).await?;
-        let mut kubelet = Self::of(&node, call.api.backends.address_types()).map_err(unknown)?;
+        Self::of_node(call.api, &node).map_err(unknown)
+    }
+
+    /// The kubelet of a Node object.
+    ///
+    /// # Errors
+    ///
+    /// If the node has no address that may be used.
+    pub(crate) fn of_node(context: &Context, node: &Doc) -> Result<Self, String> {
+        let mut kubelet = Self::of(node, context.backends.address_types())?;
         let published = || {
-            let objects = call.api.objects();
+            let objects = context.objects();
             let map = objects.get("", "configmaps", "kube-system", AUTHORITIES);
             map.map(|map| map.doc())
         };
-        if let Some(identity) = NodeIdentity::announced(&node, published) {
+        if let Some(identity) = NodeIdentity::announced(node, published) {
             kubelet.peer = Peer::Node(identity);
         }
         Ok(kubelet)

@@ -173,7 +173,7 @@ async fn forward(
 }
 
 /// Removes what concerns the connection alone, and what it names.
-fn remove_hop_by_hop(headers: &mut HeaderMap) {
+pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
     let named: Vec<String> = headers
         .get_all(CONNECTION)
         .iter()

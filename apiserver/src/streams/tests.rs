@@ -19,6 +19,7 @@ use seams::{Seams, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, timeout};
 
+use crate::aggregation::ProxyCertificate;
 use crate::authentication;
 use crate::discovery::{Addresses, Build};
 use crate::handler;
@@ -119,6 +120,7 @@ impl World {
                 rules: Vec::new(),
             },
             backends: Backends::load(files, types, &seams).unwrap(),
+            proxy_certificate: ProxyCertificate::default(),
             services: crate::allocation::Settings::default(),
             build: Build::default(),
             settings: Vec::new(),

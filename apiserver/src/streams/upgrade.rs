@@ -66,6 +66,15 @@ pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) 
     *request.method_mut() = inbound.parts.method.clone();
     *request.headers_mut() = headers;
     let exchange = send(stream, location, request).await.map_err(unknown)?;
+    splice(api, inbound.upgrade, exchange)
+}
+
+/// Relays the backend's response to an upgrade request, and joins the two connections if it accepted.
+///
+/// # Errors
+///
+/// If the response is neither an upgrade nor an error.
+pub(super) fn splice(api: &Api, ours: OnUpgrade, exchange: Exchange) -> Outcome<Reply> {
     if exchange.response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return refused(exchange);
     }
@@ -74,7 +83,7 @@ pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) 
     *reply.status_mut() = response.status();
     *reply.headers_mut() = response.headers().clone();
     let theirs = hyper::upgrade::on(response);
-    let (ours, owner) = (inbound.upgrade, api.tasks.clone());
+    let owner = api.tasks.clone();
     api.tasks.spawn("upgraded", async move {
         let passing = async {
             if let Some((ours, theirs)) = both(ours, theirs, driver).await {

@@ -155,6 +155,10 @@ pub struct ApiConfig {
     pub audit_log_maxage: u64,
     /// The server that audit events are sent to, as a kubeconfig. Default: none.
     pub audit_webhook_config_file: Option<PathBuf>,
+    /// The client certificate for aggregated API servers. Default: one that the master creates.
+    pub proxy_client_cert_file: Option<PathBuf>,
+    /// Its key.
+    pub proxy_client_key_file: Option<PathBuf>,
     /// The certificate that the server shows to kubelets.
     pub kubelet_client_certificate: Option<PathBuf>,
     /// Its key.
@@ -221,6 +225,8 @@ impl Default for ApiConfig {
             audit_log_maxbackup: 0,
             audit_log_maxage: 0,
             audit_webhook_config_file: None,
+            proxy_client_cert_file: None,
+            proxy_client_key_file: None,
             kubelet_client_certificate: None,
             kubelet_client_key: None,
             kubelet_certificate_authority: None,
@@ -254,6 +260,12 @@ impl ApiConfig {
             problems.push(Problem {
                 key: "goaway-chance",
                 message: "use a fraction from 0 to 0.02".into(),
+            });
+        }
+        if self.proxy_client_cert_file.is_some() != self.proxy_client_key_file.is_some() {
+            problems.push(Problem {
+                key: "proxy-client-cert-file",
+                message: "set both this and proxy-client-key-file, or neither".into(),
             });
         }
         if self.kubelet_client_certificate.is_some() != self.kubelet_client_key.is_some() {

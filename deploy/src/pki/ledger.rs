@@ -58,6 +58,11 @@ impl Ledger {
         })
     }
 
+    /// Whether the directory has no certificate that this machine made.
+    pub fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Makes a certificate unless it is there, and remembers how.
     ///
     /// # Errors

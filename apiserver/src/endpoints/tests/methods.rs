@@ -71,7 +71,7 @@ async fn every_path_that_the_index_names_answers() {
     assert!(page.contains("kubernetes_build_info{build_date="), "{page}");
     let size = "apiserver_storage_size_bytes{storage_cluster_id=\"etcd-0\"}";
     assert!(page.contains(size), "{page}");
-    let (code, text) = get("/apis/metrics.k8s.io/v1beta1/namespaces/n/pods").await;
+    let (code, text) = get("/apis/example.com/v1/namespaces/n/pods").await;
     assert_eq!(code, 404);
     assert_eq!(text, "404 page not found\n");
     // A version that a known group does not have is a mistake about the API.

@@ -12,6 +12,7 @@ use crate::config::{
 use crate::files;
 use crate::local::nodes::RUNTIME_SOCKET;
 use crate::local::{LocalError, kubeconfig};
+use crate::pki::front_proxy;
 use crate::pki::{API_NAMES, Authority, LEAF_LIFE, Pair, PkiError, Request, Usage};
 
 /// Upstream's 10 % and 15 % of the disk would evict everything on a nearly full laptop.
@@ -86,6 +87,9 @@ impl Layout {
             let request = Request::client(&format!("system:node:{node}"), "system:nodes");
             maintain(&authority, &pki, &node.to_string(), &request)?;
         }
+        let proxies =
+            Authority::open_or_create(&pki, front_proxy::AUTHORITY, front_proxy::AUTHORITY)?;
+        maintain(&proxies, &pki, front_proxy::CLIENT, &front_proxy::request())?;
         crate::pki::ensure_key(&pki.join("service-accounts.key"))?;
         Ok(())
     }
@@ -240,7 +244,7 @@ impl Layout {
             kubelet_client_certificate: Some(pki.join("kubelet-client.crt")),
             kubelet_client_key: Some(pki.join("kubelet-client.key")),
             advertise_api_urls: self.advertised().into_iter().collect(),
-            ..ApiConfig::default()
+            ..front_proxy::settings(ApiConfig::default(), &pki)
         })
     }
 

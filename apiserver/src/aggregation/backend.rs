@@ -1,0 +1,171 @@
+//! One APIService that names a Service: its spec, what this server has observed, and connections to it.
+
+use std::sync::{Arc, Mutex, MutexGuard};
+
+use api::at::At;
+use api::doc::Doc;
+use api::metadata;
+use api::values::base64;
+use bytes::Bytes;
+use seams::{BoxedStream, lock};
+use tokio_rustls::TlsConnector;
+
+use super::Aggregator;
+use super::identity::KeyPair;
+use crate::catalog::{External, Priority, Served};
+use crate::openapi::Aggregated;
+use crate::outbound::backend::{Location, Peer};
+use crate::outbound::service::ServicePort;
+use crate::outbound::{self, Identity, Servers};
+
+/// The part of an APIService that routing and discovery depend on.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Spec {
+    pub(crate) uid: String,
+    pub(crate) group: String,
+    pub(crate) version: String,
+    pub(crate) service: ServicePort,
+    priority: Priority,
+    ca_bundle: Vec<u8>,
+    skips_verification: bool,
+}
+
+/// The results of this server's probes.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Observed {
+    /// The last probe passed.
+    pub(crate) is_available: bool,
+    /// The resources of the last probe that passed, on any server.
+    pub(crate) resources: Option<Vec<Served>>,
+    pub(crate) openapi: OpenApiDocuments,
+}
+
+/// What a backend publishes under `/openapi`.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct OpenApiDocuments {
+    /// The hash of the group version's v3 document; empty if there is none.
+    pub(crate) v3_hash: String,
+    /// The v2 document and its ETag.
+    pub(crate) v2: Option<(Bytes, String)>,
+}
+
+/// The server behind an APIService.
+pub(crate) struct Backend {
+    pub(crate) spec: Spec,
+    observed: Mutex<Observed>,
+    /// The TLS configuration, and the client certificate that it was built with.
+    tls: Mutex<Option<(Option<Arc<KeyPair>>, TlsConnector)>>,
+}
+
+impl Backend {
+    /// The backend of an APIService; none if the APIService is local.
+    pub(super) fn read(api_service: &Doc) -> Option<Self> {
+        let spec = At::root(api_service).get("spec");
+        let service = spec.get("service");
+        let priority = |field| spec.get(field).int().try_into().unwrap_or_default();
+        service.is_set().then(|| Self {
+            spec: Spec {
+                uid: metadata::text(api_service, "uid").to_string(),
+                group: spec.get("group").str().to_string(),
+                version: spec.get("version").str().to_string(),
+                service: ServicePort {
+                    namespace: service.get("namespace").str().to_string(),
+                    name: service.get("name").str().to_string(),
+                    port: service.get("port").int().try_into().unwrap_or_default(),
+                },
+                priority: Priority {
+                    group: priority("groupPriorityMinimum"),
+                    version: priority("versionPriority"),
+                },
+                ca_bundle: base64::decode(spec.get("caBundle").str()).unwrap_or_default(),
+                skips_verification: spec.get("insecureSkipTLSVerify").flag(),
+            },
+            observed: Mutex::default(),
+            tls: Mutex::default(),
+        })
+    }
+
+    /// Takes over the observations of an earlier spec of the same APIService, so that an edit causes no outage.
+    pub(super) fn succeeding(self, previous: &Self) -> Self {
+        if self.spec.uid == previous.spec.uid {
+            *self.observed() = previous.observed().clone();
+        }
+        self
+    }
+
+    /// The APIService's name.
+    pub(crate) fn name(&self) -> String {
+        format!("{}.{}", self.spec.version, self.spec.group)
+    }
+
+    /// `apis/GROUP/VERSION`.
+    pub(crate) fn root(&self) -> String {
+        format!("apis/{}/{}", self.spec.group, self.spec.version)
+    }
+
+    pub(crate) fn observed(&self) -> MutexGuard<'_, Observed> {
+        lock(&self.observed)
+    }
+
+    pub(super) fn discovery(&self) -> External {
+        let observed = self.observed();
+        External {
+            group: self.spec.group.clone().into(),
+            version: self.spec.version.clone().into(),
+            priority: self.spec.priority,
+            is_stale: !observed.is_available,
+            resources: observed.resources.clone().unwrap_or_default(),
+        }
+    }
+
+    pub(super) fn openapi(&self) -> Aggregated {
+        let OpenApiDocuments { v3_hash, v2 } = self.observed().openapi.clone();
+        Aggregated {
+            key: self.root(),
+            hash: v3_hash,
+            v2: v2.map(|(document, _)| document),
+        }
+    }
+
+    /// A path of the backend; `path` is not escaped, `query` is.
+    pub(crate) fn location(&self, path: &str, query: &str) -> Location {
+        Location {
+            tls: Some(Peer::Anybody),
+            host: self.spec.service.server_name(),
+            port: self.spec.service.port.to_string(),
+            path: path.to_string(),
+            query: query.to_string(),
+        }
+    }
+
+    /// Connects to a ready endpoint. The caller sets the deadline.
+    ///
+    /// # Errors
+    ///
+    /// If no endpoint can be reached or verified.
+    pub(crate) async fn connect(&self, aggregator: &Aggregator) -> Result<BoxedStream, String> {
+        let tls = self.connector(aggregator.certificate.current())?;
+        aggregator.dialer.connect(&self.spec.service, &tls).await
+    }
+
+    fn connector(&self, client: Option<Arc<KeyPair>>) -> Result<TlsConnector, String> {
+        let mut cached = lock(&self.tls);
+        if let Some((built_with, connector)) = &*cached
+            && *built_with == client
+        {
+            return Ok(connector.clone());
+        }
+        let identity = Identity {
+            ca: &self.spec.ca_bundle,
+            certificate: client.as_deref().map(|pair| (&*pair.chain, &*pair.key)),
+            ..Identity::default()
+        };
+        let servers = match self.spec.skips_verification {
+            true => Servers::Any,
+            false => Servers::Verified,
+        };
+        let connector = outbound::connector(&identity, servers)?;
+        *cached = Some((client, connector.clone()));
+        Ok(connector)
+    }
+}

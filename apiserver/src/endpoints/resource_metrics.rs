@@ -1,0 +1,175 @@
+//! The Metrics API, `metrics.k8s.io/v1beta1`, unless an APIService or a CRD claims it.
+//!
+//! - `render`: its objects and Tables
+
+mod render;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeSet, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+
+use api::at::At;
+use api::doc::Doc;
+use api::metadata;
+use api::status::{Qualified, Status};
+use bytes::Bytes;
+use futures::future::join_all;
+use http::Request;
+use http_body_util::Empty;
+use tokio::time::{Instant, timeout};
+
+use super::resource::Incoming;
+use super::selection::Selection;
+use crate::error::Outcome;
+use crate::failure;
+use crate::instance::Api;
+use crate::outbound::backend::send;
+use crate::registry::Call;
+use crate::request::RequestInfo;
+use crate::resource_metrics::{GROUP, NodeUsage, VERSION};
+use crate::respond::Reply;
+use crate::streams::node::Kubelet;
+
+/// For one node to answer.
+const SCRAPE_TIMEOUT: Duration = Duration::from_secs(5);
+/// For all nodes of a request. Those that have not answered by then are left out.
+const SCRAPES_TIMEOUT: Duration = Duration::from_secs(15);
+/// Far above the summary of a full node.
+const SUMMARY_BYTES_MAX: usize = 8 << 20;
+/// How hollow nodes name their runtime. Their addresses are made up, so they are never dialled.
+const HOLLOW_RUNTIME: &str = "hollow://";
+
+/// Whether a request is for the built-in Metrics API. APIServices have been routed before.
+pub(super) fn serves(api: &Api, info: &RequestInfo) -> bool {
+    (&*info.group, &*info.version) == (GROUP, VERSION)
+        && api.registry.catalog().version(GROUP, VERSION).is_none()
+}
+
+/// Gets or lists the metrics of nodes or pods.
+///
+/// # Errors
+///
+/// If the request is invalid, or the named object has no metrics.
+pub(super) async fn answer(api: &Api, incoming: &Incoming<'_>) -> Outcome<Reply> {
+    let info = incoming.info;
+    let is_pods = info.resource == "pods";
+    let is_route = match &*info.resource {
+        "pods" => true,
+        "nodes" => info.namespace.is_empty(),
+        _ => false,
+    };
+    let row = api.registry.get("", "v1", &info.resource);
+    let row = row.filter(|_| is_route && info.subresource.is_empty());
+    let row = row.ok_or_else(Status::no_such_resource)?;
+    let of = Qualified {
+        group: GROUP,
+        name: &info.resource,
+    };
+    if !matches!(&*info.verb, "get" | "list") {
+        return Err(Status::method_not_supported(of, &info.verb).into());
+    }
+    // Selectors apply to the pods and nodes themselves.
+    let call = Call::new(
+        api,
+        &row,
+        info,
+        incoming.query,
+        incoming.headers,
+        incoming.user,
+        incoming.deadline,
+    )?;
+    let objects = select(&call).await?;
+    let now = &call.now;
+    let items: Vec<_> = if is_pods {
+        let node_of = |pod: &Doc| pod.root().text(&["spec", "nodeName"]).to_string();
+        let pods = objects
+            .iter()
+            .filter(|pod| pod.root().text(&["status", "phase"]) == "Running");
+        let usage = scrape_all(api, pods.clone().map(node_of).collect(), call.deadline).await;
+        pods.filter_map(|pod| {
+            let containers = usage
+                .get(&node_of(pod))?
+                .pods
+                .get(metadata::text(pod, "uid"))?;
+            render::pod(pod, containers, now)
+        })
+        .collect()
+    } else {
+        let name_of = |node: &Doc| metadata::text(node, "name").to_string();
+        let usage = scrape_all(api, objects.iter().map(name_of).collect(), call.deadline).await;
+        let nodes = objects.iter();
+        nodes
+            .filter_map(|node| Some(render::node(node, &usage.get(&name_of(node))?.node?, now)))
+            .collect()
+    };
+    if info.verb == "get" && items.is_empty() {
+        return Err(Status::not_found(of, &info.name).into());
+    }
+    render::reply(
+        incoming,
+        if is_pods { "PodMetrics" } else { "NodeMetrics" },
+        items,
+    )
+}
+
+/// The pods or nodes that a request selects.
+async fn select(call: &Call<'_>) -> Outcome<Vec<Doc>> {
+    let selection = Selection::read(call)?;
+    let filled = call.api.storage.cache.wait_for(1, call.deadline).await;
+    filled.map_err(|error| failure::of_read(&error))?;
+    let objects = call
+        .api
+        .objects()
+        .try_list("", &call.info.resource, call.namespace())?;
+    let selected = objects.iter().filter(|object| selection.matches(object));
+    Ok(selected.map(|object| object.doc()).collect())
+}
+
+/// The usage of those nodes that answer, by name.
+async fn scrape_all(
+    api: &Api,
+    nodes: BTreeSet<String>,
+    deadline: Instant,
+) -> HashMap<String, Arc<NodeUsage>> {
+    api.usage.expire();
+    let deadline = deadline.min(Instant::now() + SCRAPES_TIMEOUT);
+    let scrapes = nodes.into_iter().map(|name| async move {
+        let node = api.objects().get("", "nodes", "", &name)?.doc();
+        let status = At::root(&node).get("status");
+        let runtime = status.path(&["nodeInfo", "containerRuntimeVersion"]).str();
+        // A node that has stopped reporting would only cost every request a timeout.
+        let ready = status.get("conditions").find("type", "Ready")?;
+        if runtime.starts_with(HOLLOW_RUNTIME) || ready.get("status").str() == "Unknown" {
+            return None;
+        }
+        let summary = async {
+            let summary = timeout(SCRAPE_TIMEOUT, fetch_summary(api, &node)).await;
+            let summary = summary.unwrap_or_else(|_| Err("timed out".to_string()));
+            summary
+                .inspect_err(|error| {
+                    tracing::warn!(node = name, error, "cannot scrape the node's metrics")
+                })
+                .ok()
+        };
+        let usage = api
+            .usage
+            .get(metadata::text(&node, "uid"), summary, deadline)
+            .await?;
+        Some((name, usage))
+    });
+    join_all(scrapes).await.into_iter().flatten().collect()
+}
+
+async fn fetch_summary(api: &Api, node: &Doc) -> Result<Doc, String> {
+    let kubelet = Kubelet::of_node(api, node)?;
+    let location = kubelet.location("/stats/summary".into(), "only_cpu_and_memory=true".into());
+    let stream = api.backends.dial(&location).await?;
+    let exchange = send(stream, &location, Request::new(Empty::<Bytes>::new())).await?;
+    let response = exchange.collect(SUMMARY_BYTES_MAX).await?;
+    if !response.status().is_success() {
+        return Err(format!("the kubelet answered {}", response.status()));
+    }
+    api::codec::json::parse(response.into_body().into()).map_err(|error| error.to_string())
+}

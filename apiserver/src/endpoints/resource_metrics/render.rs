@@ -1,0 +1,134 @@
+//! NodeMetrics and PodMetrics as objects, lists and Tables, in JSON or YAML.
+
+use std::collections::BTreeMap;
+
+use api::codec::{Encoding, json, yaml};
+use api::doc::Doc;
+use api::metadata;
+use api::status::Status;
+use api::values::quantity::{Format, Quantity};
+use api::values::time::Precision;
+use serde_json::{Value, json};
+
+use crate::endpoints::resource::{Incoming, accept_of, is_pretty};
+use crate::error::Outcome;
+use crate::negotiate::{TEXT_TYPE_NAMES, Target, negotiate_encoded};
+use crate::resource_metrics::{GROUP, Usage, VERSION};
+use crate::respond::{self, Form, Reply};
+
+/// An object, and its total usage for Tables.
+pub(super) struct Item {
+    object: Value,
+    total: Usage,
+}
+
+pub(super) fn node(node: &Doc, usage: &Usage, now: &str) -> Item {
+    let mut item = item(node, *usage, now);
+    item.object["usage"] = amounts(usage);
+    item
+}
+
+/// None without containers. The time and window are those of the oldest measurement.
+pub(super) fn pod(pod: &Doc, containers: &BTreeMap<String, Usage>, now: &str) -> Option<Item> {
+    let mut total = *containers.values().min_by_key(|usage| usage.time)?;
+    let sum =
+        |amount: fn(&Usage) -> i64| containers.values().map(amount).fold(0, i64::saturating_add);
+    total.nano_cores = sum(|usage| usage.nano_cores);
+    total.working_set_bytes = sum(|usage| usage.working_set_bytes);
+    let mut item = item(pod, total, now);
+    item.object["metadata"]["namespace"] = metadata::text(pod, "namespace").into();
+    let containers = containers.iter();
+    item.object["containers"] = containers
+        .map(|(name, usage)| json!({"name": name, "usage": amounts(usage)}))
+        .collect();
+    Some(item)
+}
+
+fn item(of: &Doc, total: Usage, now: &str) -> Item {
+    let mut object = json!({
+        "metadata": {"name": metadata::text(of, "name"), "creationTimestamp": now},
+        "timestamp": total.time.text(Precision::Seconds),
+        "window": total.window(),
+    });
+    if let Some(labels) = of.root().path(&["metadata", "labels"]) {
+        let labels = labels.children().map(|label| (label.key(), label.as_str()));
+        object["metadata"]["labels"] = labels.collect();
+    }
+    Item { object, total }
+}
+
+fn amounts(usage: &Usage) -> Value {
+    let cpu = Quantity::parse(&format!("{}n", usage.nano_cores)).ok();
+    let memory = Quantity::from_units(usage.working_set_bytes).in_format(Format::BinarySi);
+    json!({"cpu": cpu.map(|cpu| cpu.to_string()), "memory": memory.to_string()})
+}
+
+/// The response to a get, which has one item, or to a list.
+///
+/// # Errors
+///
+/// If the client accepts no form that the API has.
+pub(super) fn reply(incoming: &Incoming<'_>, kind: &str, mut items: Vec<Item>) -> Outcome<Reply> {
+    let allows = |target: Option<Target<'_>>, encoding| {
+        let is_table = |target: Target<'_>| {
+            (target.group, target.version, target.kind) == ("meta.k8s.io", "v1", "Table")
+        };
+        encoding != Encoding::Protobuf && target.is_none_or(is_table)
+    };
+    let accepted = negotiate_encoded(accept_of(incoming.headers), allows);
+    let accepted = accepted.ok_or_else(|| Status::not_acceptable(&TEXT_TYPE_NAMES))?;
+    let typed = |mut object: Value, kind: &str| {
+        object["kind"] = kind.into();
+        object["apiVersion"] = format!("{GROUP}/{VERSION}").into();
+        object
+    };
+    let body = if accepted.target.is_some() {
+        table(&items)
+    } else if let Some(item) = items.pop_if(|_| incoming.info.verb == "get") {
+        typed(item.object, kind)
+    } else {
+        let items: Value = items.into_iter().map(|item| item.object).collect();
+        typed(
+            json!({"metadata": {}, "items": items}),
+            &format!("{kind}List"),
+        )
+    };
+    let form = Form {
+        encoding: accepted.encoding,
+        is_pretty: is_pretty(incoming.headers, incoming.query),
+        is_gzip: respond::takes_gzip(incoming.headers),
+    };
+    let mut body = body.to_string().into_bytes();
+    if form.encoding == Encoding::Yaml {
+        let doc = json::parse(body).map_err(Status::internal)?;
+        body = yaml::write(doc.root()).into_bytes();
+    } else {
+        respond::finish_json(&mut body, form.is_pretty);
+    }
+    Ok(respond::bytes(200, body, form))
+}
+
+fn table(items: &[Item]) -> Value {
+    let columns = [
+        ("Name", "name"),
+        ("cpu", "quantity"),
+        ("memory", "quantity"),
+        ("Window", "duration"),
+    ];
+    let columns = columns
+        .map(|(name, format)| json!({"name": name, "type": "string", "format": format, "description": "", "priority": 0}));
+    let rows = items.iter().map(|Item { object, total }| {
+        let (metadata, amounts) = (&object["metadata"], amounts(total));
+        json!({
+            "cells": [metadata["name"], amounts["cpu"], amounts["memory"], object["window"]],
+            "object": {"kind": "PartialObjectMetadata", "apiVersion": "meta.k8s.io/v1", "metadata": metadata},
+        })
+    });
+    json!({
+        "kind": "Table",
+        "apiVersion": "meta.k8s.io/v1",
+        "metadata": {},
+        "columnDefinitions": columns,
+        "rows": rows.collect::<Value>(),
+    })
+}

@@ -1,0 +1,116 @@
+//! The data of the Metrics API: CPU and memory usage, from the nodes' `/stats/summary`.
+//!
+//! A node is scraped when a request needs it, and the result is cached, so a cluster that nobody asks about
+//! costs nothing. `endpoints::resource_metrics` serves the API.
+//!
+//! - `summary`: reads a node's summary
+
+mod summary;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use seams::lock;
+use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout_at};
+
+pub(crate) use summary::{NodeUsage, Usage};
+
+use crate::catalog::{External, Priority, Served};
+
+pub(crate) const GROUP: &str = "metrics.k8s.io";
+pub(crate) const VERSION: &str = "v1beta1";
+
+/// How long a scrape, or its failure, is reused: metrics-server's usual resolution.
+const MAX_AGE: Duration = Duration::from_secs(15);
+/// An older scrape is dropped rather than used as the start of a CPU rate.
+const BASELINE_MAX_AGE: Duration = Duration::from_secs(90);
+/// Scrapes that run at once, over all requests.
+const SCRAPES_MAX: usize = 64;
+
+/// The last scrape of a node; it holds no usage if it failed.
+type Scrape = Option<(Instant, Option<Arc<NodeUsage>>)>;
+
+/// The recent scrapes of nodes.
+pub(crate) struct UsageCache {
+    /// By the node's UID. The inner lock makes concurrent requests share one scrape.
+    nodes: Mutex<HashMap<String, Arc<tokio::sync::Mutex<Scrape>>>>,
+    scrapes: Semaphore,
+}
+
+impl Default for UsageCache {
+    fn default() -> Self {
+        Self {
+            nodes: Mutex::default(),
+            scrapes: Semaphore::new(SCRAPES_MAX),
+        }
+    }
+}
+
+impl UsageCache {
+    /// The usage of a node and its pods. `scrape` fetches the summary, and is awaited only if needed.
+    pub(crate) async fn get(
+        &self,
+        node_uid: &str,
+        scrape: impl Future<Output = Option<api::doc::Doc>>,
+        deadline: Instant,
+    ) -> Option<Arc<NodeUsage>> {
+        let slot = lock(&self.nodes)
+            .entry(node_uid.to_string())
+            .or_default()
+            .clone();
+        let refreshed = async {
+            let mut last = slot.lock().await;
+            let baseline = match &*last {
+                Some((at, usage)) if at.elapsed() < MAX_AGE => return usage.clone(),
+                Some((at, usage)) if at.elapsed() < BASELINE_MAX_AGE => usage.clone(),
+                _ => None,
+            };
+            let _permit = self.scrapes.acquire().await.ok()?;
+            let summary = scrape.await;
+            let usage =
+                summary.map(|summary| Arc::new(NodeUsage::read(&summary, baseline.as_deref())));
+            *last = Some((Instant::now(), usage.clone()));
+            usage
+        };
+        timeout_at(deadline, refreshed).await.ok()?
+    }
+
+    /// Drops the scrapes that are too old to be of use.
+    pub(crate) fn expire(&self) {
+        lock(&self.nodes).retain(|_, slot| {
+            let is_recent = |scrape: &Scrape| {
+                scrape
+                    .as_ref()
+                    .is_some_and(|(at, _)| at.elapsed() < BASELINE_MAX_AGE)
+            };
+            Arc::strong_count(slot) > 1 || slot.try_lock().is_ok_and(|scrape| is_recent(&scrape))
+        });
+    }
+}
+
+/// The API's entry in discovery, with the priority that metrics-server registers.
+pub(crate) fn discovery() -> External {
+    let resource = |name: &'static str, kind: &'static str, namespaced| Served {
+        name: name.into(),
+        kind: kind.into(),
+        list_kind: format!("{kind}List").into(),
+        namespaced,
+        verbs: vec!["get".into(), "list".into()],
+        ..Served::default()
+    };
+    External {
+        group: GROUP.into(),
+        version: VERSION.into(),
+        priority: Priority {
+            group: 100,
+            version: 100,
+        },
+        is_stale: false,
+        resources: vec![
+            resource("nodes", "NodeMetrics", false),
+            resource("pods", "PodMetrics", true),
+        ],
+    }
+}
