@@ -9,6 +9,15 @@ use crate::support::machine::Machine;
 use crate::support::sandbox::sandboxed;
 use crate::support::{refused, text, trireme, until};
 
+const ENCRYPTION: &str = "
+apiVersion: apiserver.config.k8s.io/v1
+kind: EncryptionConfiguration
+resources:
+- resources: [secrets]
+  providers:
+  - aescbc: {keys: [{name: first, secret: MDEyMzQ1Njc4OWFiY2RlZg==}]}
+";
+
 /// The masters that a cluster names, or a node knows.
 fn names_all(text: &str, masters: &[&Machine]) -> bool {
     masters.iter().all(|master| text.contains(master.address))
@@ -30,14 +39,20 @@ fn machines_become_a_cluster() {
     ];
     let n = machine("n", "192.0.2.4");
 
-    let first = a.start_master(&a.must(&["init".to_string()]));
+    let told = a.must(&["init".to_string()]);
+    // By a flag, so that only the running server knows of it.
+    let encryption = a.file("keys.yaml");
+    fs::write(&encryption, ENCRYPTION).unwrap();
+    let flags = format!("--encryption-provider-config {encryption} --config");
+    let first = a.start_master(&told.replace("--config", &flags));
     let kubectl = a.is_served();
+    kubectl.must(&["create", "secret", "generic", "early"]);
     let again = refused(&[&["init".to_string()][..], &a.flags].concat());
     assert!(again.contains("already exists"), "{again}");
 
     let join = |machine: &Machine, all: &[&Machine]| {
         let process = machine.start_master(&machine.must(&a.invite_master()));
-        machine.is_served();
+        machine.is_served().must(&["get", "secret", "early"]);
         until("the cluster names the new master", || {
             let addresses = "{.subsets[*].addresses[*].ip}";
             names_all(&kubectl.path(&["endpoints", "kubernetes"], addresses), all)
