@@ -47,8 +47,10 @@ impl Tls {
 
     /// Reloads the files whenever they change, until the tasks end.
     pub fn watch(&self, disk: Arc<dyn Disk>, tasks: &Tasks) {
-        let (tls, owner) = (self.clone(), tasks.clone());
-        tasks.spawn("tls-reload", async move {
+        let tls = self.clone();
+        tasks.supervise("tls-reload", move |owner| {
+let (tls, disk) = (tls.clone(), disk.clone());
+async move {
             let mut loaded = tls.read(&*disk).ok();
             loop {
                 tokio::select! {
@@ -69,7 +71,8 @@ impl Tls {
                 }
                 loaded = found;
             }
-        });
+}
+});
     }
 
     fn read(&self, disk: &dyn Disk) -> io::Result<(Vec<u8>, Vec<u8>)> {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use seams::Tasks;
-use tokio::sync::mpsc;
+use tokio::sync::{Mutex, mpsc};
 
 use super::next_batch;
 use crate::metrics::Metrics;
@@ -25,26 +25,31 @@ pub struct Config {
 /// Sends events until the tasks end.
 pub(super) fn start(
     config: Config,
-    mut events: mpsc::Receiver<Arc<str>>,
+    events: mpsc::Receiver<Arc<str>>,
     metrics: &Arc<Metrics>,
     tasks: &Tasks,
 ) {
-    let (metrics, owner) = (metrics.clone(), tasks.clone());
-    tasks.spawn("audit-webhook", async move {
-        while let Some(batch) = next_batch(&mut events, BATCH, WAIT, &owner).await {
-            let list = list(&batch);
-            let Err(error) = config.client.deliver(&config.url, list).await else {
-                continue;
-            };
-            tracing::error!(
-                error,
-                lost = batch.len(),
-                "cannot send to the audit webhook; events are dropped"
-            );
-            metrics
-                .audit_errors
-                .of(&["webhook"])
-                .add(batch.len() as u64);
+    let shared = Arc::new((config, Mutex::new(events), metrics.clone()));
+    tasks.supervise("audit-webhook", move |owner| {
+        let shared = shared.clone();
+        async move {
+            let (config, events, metrics) = &*shared;
+            let mut events = events.lock().await;
+            while let Some(batch) = next_batch(&mut events, BATCH, WAIT, &owner).await {
+                let list = list(&batch);
+                let Err(error) = config.client.deliver(&config.url, list).await else {
+                    continue;
+                };
+                tracing::error!(
+                    error,
+                    lost = batch.len(),
+                    "cannot send to the audit webhook; events are dropped"
+                );
+                metrics
+                    .audit_errors
+                    .of(&["webhook"])
+                    .add(batch.len() as u64);
+            }
         }
     });
 }

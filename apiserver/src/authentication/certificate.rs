@@ -103,8 +103,10 @@ impl Trust {
 
     /// Reads the authorities again whenever their file changes, until the tasks end.
     pub fn watch(self: &Arc<Self>, path: PathBuf, disk: Arc<dyn Disk>, tasks: &Tasks) {
-        let (trust, owner) = (self.clone(), tasks.clone());
-        tasks.spawn("client-ca-reload", async move {
+        let trust = self.clone();
+        tasks.supervise("client-ca-reload", move |owner| {
+let (trust, path, disk) = (trust.clone(), path.clone(), disk.clone());
+async move {
             let mut loaded = disk.read(&path).ok();
             loop {
                 tokio::select! {
@@ -121,7 +123,8 @@ impl Trust {
                 }
                 loaded = found;
             }
-        });
+}
+});
     }
 
     fn believed(&self) -> MutexGuard<'_, HashMap<Digest, (SystemTime, Identity)>> {

@@ -55,20 +55,23 @@ impl Provider {
 
     /// Keeps the keys up to date until the tasks end.
     pub fn start(self: &Arc<Self>, tasks: &Tasks) {
-        let (provider, owner) = (self.clone(), tasks.clone());
-        tasks.spawn("oidc-keys", async move {
-            loop {
-                let pause = match provider.refresh().await {
-                    Ok(()) => REFRESH,
-                    Err(error) => {
-                        let issuer = &provider.config.issuer;
-                        tracing::warn!(issuer, error, "cannot reach the OIDC provider");
-                        RETRY
+        let provider = self.clone();
+        tasks.supervise("oidc-keys", move |owner| {
+            let provider = provider.clone();
+            async move {
+                loop {
+                    let pause = match provider.refresh().await {
+                        Ok(()) => REFRESH,
+                        Err(error) => {
+                            let issuer = &provider.config.issuer;
+                            tracing::warn!(issuer, error, "cannot reach the OIDC provider");
+                            RETRY
+                        }
+                    };
+                    tokio::select! {
+                        () = sleep(pause) => {}
+                        () = owner.cancelled() => return,
                     }
-                };
-                tokio::select! {
-                    () = sleep(pause) => {}
-                    () = owner.cancelled() => return,
                 }
             }
         });

@@ -230,26 +230,29 @@ impl Backends {
         if self.files == KubeletFiles::default() {
             return;
         }
-        let (backends, owner) = (self.clone(), tasks.clone());
-        tasks.spawn("kubelet-client-reload", async move {
-            let mut loaded = backends.files.read(&*disk).ok();
-            loop {
-                tokio::select! {
-                    () = sleep(RELOAD_INTERVAL) => {}
-                    () = owner.cancelled() => return,
-                }
-                let found = backends.files.read(&*disk).ok();
-                if found.is_none() || found == loaded {
-                    continue;
-                }
-                match found.as_ref().map(Connectors::new) {
-                    Some(Ok(connectors)) => backends.connectors.store(Arc::new(connectors)),
-                    Some(Err(error)) => {
-                        tracing::warn!(error, "cannot reload the kubelet client certificates");
+        let backends = self.clone();
+        tasks.supervise("kubelet-client-reload", move |owner| {
+            let (backends, disk) = (backends.clone(), disk.clone());
+            async move {
+                let mut loaded = backends.files.read(&*disk).ok();
+                loop {
+                    tokio::select! {
+                        () = sleep(RELOAD_INTERVAL) => {}
+                        () = owner.cancelled() => return,
                     }
-                    None => {}
+                    let found = backends.files.read(&*disk).ok();
+                    if found.is_none() || found == loaded {
+                        continue;
+                    }
+                    match found.as_ref().map(Connectors::new) {
+                        Some(Ok(connectors)) => backends.connectors.store(Arc::new(connectors)),
+                        Some(Err(error)) => {
+                            tracing::warn!(error, "cannot reload the kubelet client certificates");
+                        }
+                        None => {}
+                    }
+                    loaded = found;
                 }
-                loaded = found;
             }
         });
     }
