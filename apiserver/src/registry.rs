@@ -26,6 +26,7 @@ mod policies;
 mod retry;
 mod routes;
 pub mod row;
+mod size;
 pub mod write;
 
 pub use call::Call;

@@ -1,5 +1,6 @@
 //! LimitRanger: what containers need if they do not say, and how much it may be.
 
+use api::bounded::Bounded;
 use api::doc::{Doc, Id};
 use api::field::aggregate;
 use async_trait::async_trait;
@@ -10,12 +11,15 @@ use crate::error::Outcome;
 use crate::storage::Along;
 use crate::validation::At;
 use api::quota::amounts::{self, Amounts};
+use api::quota::walk::plain_containers;
 use api::values::quantity::Quantity;
 
 /// Where a pod says what was set for it.
 const ANNOTATION: &str = "kubernetes.io/limit-ranger";
 /// Above, thousandths may not fit into 64 bits.
 const MILLIS_MAX: i64 = i64::MAX / 1000;
+/// Defaults and bounds that apply to one pod: those of all LimitRanges, times its containers.
+const APPLIED_MAX: usize = 50_000;
 
 #[derive(Default)]
 pub(super) struct LimitRanger {
@@ -34,7 +38,7 @@ impl Plugin for LimitRanger {
             return Ok(());
         };
         if attempt.resource().1 == "pods" {
-            for range in self.ranges(attempt).await {
+            for range in self.ranges(attempt, new).await? {
                 set_defaults(At::root(&range), new);
             }
         }
@@ -51,19 +55,15 @@ impl Plugin for LimitRanger {
         let Some(new) = new.filter(|_| concerns(attempt, old)) else {
             return Ok(());
         };
-        for range in self.ranges(attempt).await {
-            let limits = At::root(&range).path(&["spec", "limits"]);
-            let mut complaints = Vec::new();
-            for limit in limits.items() {
-                judge(
-                    attempt.resource().1,
-                    limit,
-                    At::root(new).get("spec"),
-                    &mut complaints,
-                );
+        let (resource, mut usage) = (attempt.resource().1, None);
+        for range in self.ranges(attempt, new).await? {
+            let usage = usage.get_or_insert_with(|| Usage::of(resource, At::root(new).get("spec")));
+            let mut complaints = Bounded::default();
+            for limit in At::root(&range).path(&["spec", "limits"]).items() {
+                judge(resource, limit, usage, &mut complaints);
             }
             if !complaints.is_empty() {
-                return Err(attempt.forbidden(aggregate(&complaints)));
+                return Err(attempt.forbidden(aggregate(&complaints[..])));
             }
         }
         Ok(())
@@ -94,9 +94,54 @@ fn concerns(attempt: &Attempt<'_>, old: Option<&Doc>) -> bool {
 }
 
 impl LimitRanger {
-    async fn ranges(&self, attempt: &Attempt<'_>) -> Vec<Doc> {
-        let found = self.lookups.list(attempt, "limitranges").await;
-        found.iter().map(|object| object.doc()).collect()
+    /// The ranges of the object's namespace, unless they ask for too much work on it.
+    async fn ranges(&self, attempt: &Attempt<'_>, object: &Doc) -> Outcome<Vec<Doc>> {
+        let found = self.lookups.list(attempt, "limitranges").await?;
+        let ranges: Vec<Doc> = found.iter().map(|object| object.doc()).collect();
+        let limits = ranges
+            .iter()
+            .flat_map(|range| At::root(range).path(&["spec", "limits"]).items());
+        let limits = limits.filter(|limit| limit.get("type").str() == "Container");
+        let entries: usize = limits.flat_map(At::items).map(At::len).sum();
+        let containers = plain_containers(At::root(object).get("spec")).count();
+        if entries.saturating_mul(containers) > APPLIED_MAX {
+            return Err(attempt.forbidden(format!(
+                "{containers} containers times {entries} defaults and bounds in LimitRanges exceed the limit of {APPLIED_MAX}"
+            )));
+        }
+        Ok(ranges)
+    }
+}
+
+/// Requests and limits of the object that is validated, read once for all ranges.
+#[derive(Default)]
+struct Usage {
+    containers: Vec<(Amounts, Amounts)>,
+    /// Of the pod or claim as a whole.
+    total: (Amounts, Amounts),
+}
+
+impl Usage {
+    fn of(resource: &str, spec: At<'_>) -> Self {
+        let read = |owner: At<'_>, which| Amounts::read(owner.path(&["resources", which]));
+        if resource != "pods" {
+            let total = (read(spec, "requests"), Amounts::default());
+            return Self {
+                total,
+                ..Self::default()
+            };
+        }
+        let lists = ["containers", "initContainers"];
+        let containers = lists.into_iter().flat_map(|list| spec.get(list).items());
+        Self {
+            containers: containers
+                .map(|one| (read(one, "requests"), read(one, "limits")))
+                .collect(),
+            total: (
+                amounts::of_pod(spec, "requests"),
+                amounts::of_pod(spec, "limits"),
+            ),
+        }
     }
 }
 
@@ -110,6 +155,9 @@ fn set_defaults(range: At<'_>, pod: &mut Doc) {
                 .extend(Amounts::read(limit.get("defaultRequest")).0);
             limits.0.extend(Amounts::read(limit.get("default")).0);
         }
+    }
+    if requests.0.is_empty() && limits.0.is_empty() {
+        return;
     }
     let mut notes = Vec::new();
     for (list, kind) in [
@@ -153,29 +201,23 @@ fn merge(pod: &mut Doc, container: Id, which: &str, defaults: &Amounts) -> Vec<S
 }
 
 /// Holds an object against one limit.
-fn judge(resource: &str, limit: At<'_>, spec: At<'_>, complaints: &mut Vec<String>) {
+fn judge(resource: &str, limit: At<'_>, usage: &Usage, complaints: &mut Bounded<String>) {
     let kind = limit.get("type").str();
     let bound = |key| Amounts::read(limit.get(key));
+    let (requests, limits) = &usage.total;
     match (resource, kind) {
         ("pods", "Container") => {
-            let lists = ["containers", "initContainers"];
-            for container in lists.into_iter().flat_map(|list| spec.get(list).items()) {
-                let of = |which| Amounts::read(container.path(&["resources", which]));
-                all(limit, kind, &of("requests"), &of("limits"), complaints);
+            for (requests, limits) in &usage.containers {
+                all(limit, kind, requests, limits, complaints);
             }
         }
-        ("pods", "Pod") => {
-            let of = |which| amounts::of_pod(spec, which);
-            all(limit, kind, &of("requests"), &of("limits"), complaints);
-        }
+        ("pods", "Pod") => all(limit, kind, requests, limits, complaints),
         ("persistentvolumeclaims", "PersistentVolumeClaim") => {
-            let requests = Amounts::read(spec.path(&["resources", "requests"]));
-            let none = Amounts::default();
             for (name, least) in &bound("min").0 {
-                complaints.extend(at_least(kind, name, least, &requests, &none));
+                complaints.extend(at_least(kind, name, least, requests, limits));
             }
             for (name, most) in &bound("max").0 {
-                complaints.extend(requests_at_most(kind, name, most, &requests));
+                complaints.extend(requests_at_most(kind, name, most, requests));
             }
         }
         _ => {}
@@ -187,7 +229,7 @@ fn all(
     kind: &str,
     requests: &Amounts,
     limits: &Amounts,
-    complaints: &mut Vec<String>,
+    complaints: &mut Bounded<String>,
 ) {
     type Check = fn(&str, &str, &Quantity, &Amounts, &Amounts) -> Option<String>;
     let checks: [(&str, Check); 3] = [

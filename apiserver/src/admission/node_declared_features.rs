@@ -1,12 +1,13 @@
 //! NodeDeclaredFeatureValidator: a pod that runs changes only as its node has declared that it can.
 
 use api::doc::Doc;
+use api::quota::amounts::Amounts;
 use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
 use crate::storage::Along;
-use crate::validation::{At, same};
+use crate::validation::At;
 
 const INIT_CONTAINERS: &str = "InPlacePodVerticalScalingInitContainers";
 const WHOLE_PODS: &str = "InPlacePodLevelResourcesVerticalScaling";
@@ -38,7 +39,7 @@ impl Plugin for NodeDeclaredFeatureValidator {
         if name.is_empty() || needed.is_empty() {
             return Ok(());
         }
-        let node = attempt.get("", "nodes", "", name).await;
+        let node = attempt.get("", "nodes", "", name).await?;
         let node = node.ok_or_else(|| attempt.forbidden(format!("node {name:?} not found")))?;
         let node = node.doc();
         let declared = At::root(&node).path(&["status", "declaredFeatures"]);
@@ -56,7 +57,10 @@ impl Plugin for NodeDeclaredFeatureValidator {
 
 /// The features that a change takes, in order.
 fn needed(new: At<'_>, old: At<'_>) -> Vec<&'static str> {
-    let resized = |new: At<'_>, old: At<'_>| !same(new.get("resources"), old.get("resources"));
+    let amounts = |owner: At<'_>| {
+        ["requests", "limits"].map(|list| Amounts::read(owner.path(&["resources", list])))
+    };
+    let resized = |new: At<'_>, old: At<'_>| amounts(new) != amounts(old);
     let mut containers = new
         .get("initContainers")
         .items()

@@ -12,6 +12,7 @@ mod limits;
 mod maximal;
 mod methods;
 mod mistakes;
+mod quantities;
 mod reach;
 mod reads;
 mod scales;

@@ -43,6 +43,7 @@ impl Call<'_> {
                 ..Status::default()
             }));
         }
+        self.check_limits(&doc, None)?;
         self.row.strategy.decoded(&mut doc);
         self.drop_repeated_owners(&mut doc);
         self.clear_system_fields(&mut doc);
@@ -54,7 +55,7 @@ impl Call<'_> {
         loop {
             let reads = self.read_set();
             let created = {
-                let once = pin!(self.create_once(doc.clone(), &mut naming, &reads));
+                let once = pin!(self.create_once(doc.clone(), tracks_itself, &mut naming, &reads));
                 self.api.tasks.computing(self.is_long(&doc), once).await
             };
             match created {
@@ -90,6 +91,7 @@ impl Call<'_> {
     async fn create_once(
         &self,
         mut doc: Doc,
+        tracks_itself: bool,
         naming: &mut Naming,
         reads: &ReadSet,
     ) -> Result<Object, Refusal> {
@@ -117,14 +119,13 @@ impl Call<'_> {
             .await?;
         self.accompany(Some(&doc), None, reads, &mut along);
         let key = self.key(&naming.name)?;
-        let value = self.encode(doc).await?;
+        let mut value = self.encode(doc).await?;
         let writer = &self.api.storage.writer;
         let revision = if self.dry_run {
             let verified = writer.verify(&key, 0, reads, self.deadline);
             verified.await.map(|()| 0)
         } else {
-            let put = writer.put(&key, 0, value.clone(), &along, self.deadline);
-            put.await
+            self.put(&key, 0, &mut value, &along, tracks_itself).await
         };
         let revision = revision.map_err(|error| self.refusal(&naming.name, error))?;
         attempt.finish(revision);

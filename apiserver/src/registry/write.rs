@@ -6,6 +6,7 @@ use std::pin::pin;
 use api::doc::Doc;
 use api::field::FieldError;
 use api::metadata::{clear, text};
+use api::semantic;
 use api::status::Status;
 use bytes::Bytes;
 use tokio::time::Instant;
@@ -177,6 +178,7 @@ impl Call<'_> {
         };
         self.prefetch_conversions(change, &old_in_request).await?;
         let mut doc = change.next(self, Some(&old_in_request))?;
+        self.check_limits(&doc, Some(&old_in_request))?;
         self.row.strategy.decoded(&mut doc);
         self.check_identity(&mut doc)?;
         self.drop_repeated_owners(&mut doc);
@@ -232,22 +234,37 @@ impl Call<'_> {
         self.check_preconditions(change, &mut new, &old)?;
         let (strategy, cx) = (&self.row.strategy, self.cx());
         self.keep_system_fields(&mut new, &old);
-        strategy.prepare_update(&cx, &mut new, &old);
+        let respelled = self.respelled(&new, &old);
+        let compared = respelled.as_ref().unwrap_or(&old);
+        strategy.prepare_update(&cx, &mut new, compared);
         self.prepare(&mut new, Some(&old), &mut along).await?;
         self.keep_times(&mut new, &old);
-        let mut errors = meta::validate_update(&new, &old, self.scope());
-        errors.extend(strategy.validate_update(&cx, &new, &old));
+        let mut errors = meta::validate_update(&new, compared, self.scope());
+        errors.extend(strategy.validate_update(&cx, &new, compared));
         self.refuse(&new, &errors)?;
-        for warning in strategy.warnings(&cx, &new, Some(&old)) {
+        for warning in strategy.warnings(&cx, &new, Some(compared)) {
             self.warn(warning);
         }
         let shown = self.show(change, &new)?;
         admission
             .validate(&mut attempt, Some(&shown), Some(&old_shown), &mut along)
             .await?;
-        let object = self.commit(new, old, live, reads, along).await?;
+        let object = self.commit(change, new, old, live, reads, along).await?;
         attempt.finish(object.revision);
         Ok(object)
+    }
+
+    /// The old object as the strategy compares it: amounts that the update only writes in another notation have that
+    /// notation, so they are no change. `None` if there are none.
+    fn respelled(&self, new: &Doc, old: &Doc) -> Option<Doc> {
+        let schema = self.stored_schema();
+        semantic::respelled(old, new, schema)?;
+        // Parts that this endpoint cannot change, such as the spec in a status update, keep their notation.
+        let mut prepared = new.clone();
+        self.row
+            .strategy
+            .prepare_update(&self.cx(), &mut prepared, old);
+        semantic::respelled(old, &prepared, schema)
     }
 
     /// An object as admission sees it.
@@ -261,6 +278,7 @@ impl Call<'_> {
     /// Writes a changed object, unless nothing changed or it is to go.
     async fn commit(
         &self,
+        change: &dyn Change,
         new: Doc,
         old: Doc,
         live: &Live,
@@ -277,7 +295,7 @@ impl Call<'_> {
             false => self.accompany(Some(&new), Some(&old), reads, &mut along),
         }
         drop(old);
-        let value = self.encode(new).await?;
+        let mut value = self.encode(new).await?;
         let mut is_same = !is_ending && live.object.is_stored_as(&value);
         if is_same && let Some(encrypted) = &self.api.encrypted {
             // Whoever writes what is there already has it encrypted anew.
@@ -289,8 +307,8 @@ impl Call<'_> {
         } else if is_ending {
             writer.delete(&key, expected, &along, self.deadline).await
         } else {
-            let put = writer.put(&key, expected, value.clone(), &along, self.deadline);
-            put.await
+            self.put(&key, expected, &mut value, &along, change.tracks_itself())
+                .await
         };
         let revision = done.map_err(|error| self.refusal(name, error))?;
         self.written(revision, value).await.map_err(Refusal::Failed)

@@ -1,9 +1,9 @@
-//! Large objects that kube-apiserver accepts.
+//! Large objects that kube-apiserver accepts, and the limits above them.
 
-use std::collections::HashSet;
+use std::collections::{BTreeMap, HashSet};
 
 use api::doc::Doc;
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::testing::{PATIENCE, Server};
@@ -78,4 +78,57 @@ async fn json_escapes_do_not_count_against_the_size_limit() {
     let same = first.ask("PATCH", &one, "{}").await.ok();
     assert_eq!(version(&same), version(&created));
     first.ask("DELETE", &one, "").await.ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn managed_fields_give_way_to_an_object_that_fits_without_them() {
+    let server = Server::start().await;
+    let data: BTreeMap<_, _> = (0..4000).map(|at| (format!("{at:0250}"), "")).collect();
+    let body = json!({"metadata": {"name": "keys"}, "data": data}).to_string();
+    let created = server.create(MAPS, &body).await.ok();
+    assert!(!At::root(&created).get("metadata").has("managedFields"));
+    let read = server.ask("GET", &format!("{MAPS}/keys"), "").await.ok();
+    assert!(read == created && At::root(&read).get("data").len() == 4000);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn requests_beyond_the_limits_are_rejected_by_name() {
+    let server = Server::start().await;
+    server.namespace("n").await;
+    let pods = "/api/v1/namespaces/n/pods?dryRun=All";
+    let pod = |containers: Vec<Value>| {
+        json!({"metadata": {"name": "p"}, "spec": {"containers": containers}}).to_string()
+    };
+    let empty = pod(vec![json!({}); 300_000]);
+    let want = "Request entity too large: its lists hold 300000 objects, and the limit is 100000";
+    assert_eq!(server.create(pods, &empty).await.refusal(), (413, want));
+    let patched = server.ask("PATCH", "/api/v1/namespaces/n", &empty).await;
+    assert_eq!(patched.refusal(), (413, want));
+
+    let named = |count| {
+        let container = |at: usize| json!({"name": format!("c{at}"), "image": "i"});
+        pod((0..count).map(container).collect())
+    };
+    server.create(pods, &named(1000)).await.ok();
+    let want =
+        "Pod \"p\" is invalid: spec.containers: Too many: 1001: must have at most 1000 items";
+    assert_eq!(
+        server.create(pods, &named(1001)).await.refusal(),
+        (422, want)
+    );
+
+    let defaults: BTreeMap<_, _> = (0..100).map(|at| (format!("a.io/r{at}"), "1")).collect();
+    let limits = json!([{"type": "Container", "default": defaults}]);
+    let range = json!({"metadata": {"name": "r"}, "spec": {"limits": limits}}).to_string();
+    server
+        .create("/api/v1/namespaces/n/limitranges", &range)
+        .await
+        .ok();
+    server.create(pods, &named(10)).await.ok();
+    let want = "pods \"p\" is forbidden: 1000 containers times 200 defaults and bounds in LimitRanges exceed \
+                the limit of 50000";
+    assert_eq!(
+        server.create(pods, &named(1000)).await.refusal(),
+        (403, want)
+    );
 }
