@@ -14,7 +14,7 @@ use super::memo::Memo;
 use crate::authorization::Authorizer;
 use crate::metrics::Metrics;
 use crate::request::RequestInfo;
-use crate::storage::{Object, Objects, ReadSet, Storage};
+use crate::storage::{Object, Objects, ReadSet, Storage, Unreadable};
 use crate::user::User;
 
 /// What a request does to an object.
@@ -167,18 +167,22 @@ impl<'a> Attempt<'a> {
     }
 
     /// An object from the cache. A miss waits for the cache and looks again.
+    ///
+    /// # Errors
+    ///
+    /// If the object exists but cannot be read.
     pub async fn get(
         &self,
         group: &str,
         resource: &str,
         namespace: &str,
         name: &str,
-    ) -> Option<Arc<Object>> {
-        if let Some(found) = self.objects().get(group, resource, namespace, name) {
-            return Some(found);
+    ) -> Result<Option<Arc<Object>>, Unreadable> {
+        if let Ok(Some(found)) = self.objects().try_get(group, resource, namespace, name) {
+            return Ok(Some(found));
         }
         self.catch_up().await;
-        self.objects().get(group, resource, namespace, name)
+        self.objects().try_get(group, resource, namespace, name)
     }
 
     /// Waits until the cache has all earlier writes, or gives up.

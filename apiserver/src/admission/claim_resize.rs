@@ -51,7 +51,7 @@ impl Plugin for PersistentVolumeClaimResize {
         let allows = !class.is_empty() && class == class_of(old) && {
             let found = attempt
                 .objects()
-                .get("storage.k8s.io", "storageclasses", "", class);
+                .try_get("storage.k8s.io", "storageclasses", "", class)?;
             found.is_some_and(|class| At::root(&class.doc()).get("allowVolumeExpansion").flag())
         };
         match allows {

@@ -36,7 +36,7 @@ impl Plugin for DefaultIngressClass {
         if at.get("spec").has("ingressClassName") || annotations.entry(OLD_CLASS).is_some() {
             return Ok(());
         }
-        let classes = attempt.objects().list(GROUP, "ingressclasses", "");
+        let classes = attempt.objects().try_list(GROUP, "ingressclasses", "")?;
         if let Some(name) = newest_marked(&classes, &[MARK]) {
             ingress.set_path(&["spec", "ingressClassName"], &name);
         }

@@ -44,7 +44,7 @@ impl Plugin for DefaultStorageClass {
         }
         let classes = attempt
             .objects()
-            .list("storage.k8s.io", "storageclasses", "");
+            .try_list("storage.k8s.io", "storageclasses", "")?;
         if let Some(name) = newest_marked(&classes, &MARKS) {
             claim.set_path(&["spec", "storageClassName"], &name);
         }

@@ -9,7 +9,7 @@ use seams::lock;
 use tokio::time::Instant;
 
 use super::Attempt;
-use crate::storage::Object;
+use crate::storage::{Object, Unreadable};
 
 /// How long it is believed that there are none, unless the cache says otherwise.
 const TRUST: Duration = Duration::from_secs(30);
@@ -22,14 +22,21 @@ pub(super) struct Lookups(Mutex<HashMap<String, Instant>>);
 
 impl Lookups {
     /// The objects of a resource of the core group in the attempt's namespace.
-    pub(super) async fn list(&self, attempt: &Attempt<'_>, resource: &str) -> Vec<Arc<Object>> {
+    pub(super) async fn list(
+        &self,
+        attempt: &Attempt<'_>,
+        resource: &str,
+    ) -> Result<Vec<Arc<Object>>, Unreadable> {
         let namespace = attempt.namespace();
-        let found = attempt.objects().list("", resource, namespace);
-        if !found.is_empty() || self.was_asked(namespace) {
+        let found = attempt.objects().try_list("", resource, namespace);
+        if found
+            .as_ref()
+            .is_ok_and(|found| !found.is_empty() || self.was_asked(namespace))
+        {
             return found;
         }
         attempt.catch_up().await;
-        attempt.objects().list("", resource, namespace)
+        attempt.objects().try_list("", resource, namespace)
     }
 
     fn was_asked(&self, namespace: &str) -> bool {

@@ -63,7 +63,7 @@ impl Plugin for NamespaceLifecycle {
 /// The revision of the namespace, if the attempt may go on in it.
 async fn look(attempt: &Attempt<'_>) -> Outcome<u64> {
     let name = attempt.namespace();
-    let found = attempt.get("", "namespaces", "", name).await;
+    let found = attempt.get("", "namespaces", "", name).await?;
     let found = found.ok_or_else(|| Status::not_found(NAMESPACES, name))?;
     let is_creation = attempt.operation == Operation::Create;
     if is_creation && found.kept_doc().root().text(&["status", "phase"]) == "Terminating" {

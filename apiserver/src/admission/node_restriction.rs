@@ -102,7 +102,7 @@ impl Write<'_, '_> {
         let found = self
             .attempt
             .get("", "pods", self.attempt.namespace(), name)
-            .await;
+            .await?;
         let of = Qualified {
             group: "",
             name: "pods",
@@ -163,7 +163,7 @@ impl Write<'_, '_> {
             group: "",
             name: "nodes",
         };
-        let found = self.attempt.get("", "nodes", "", node).await;
+        let found = self.attempt.get("", "nodes", "", node).await?;
         let found = found.ok_or_else(|| Status::not_found(of, node))?.doc();
         let (wanted, uid) = (owner.get("uid").str(), metadata::text(&found, "uid"));
         if wanted != uid {

@@ -37,7 +37,7 @@ impl Plugin for PodResize {
         if name.is_empty() || generation(new) == generation(old) {
             return Ok(());
         }
-        let node = attempt.get("", "nodes", "", name).await;
+        let node = attempt.get("", "nodes", "", name).await?;
         let node = node.ok_or_else(|| attempt.forbidden(format!("node {name:?} not found")))?;
         let node = node.doc();
         judge(attempt, At::root(new).get("spec"), At::root(&node))

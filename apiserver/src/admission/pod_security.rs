@@ -111,7 +111,12 @@ fn those_there(attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
     let mut owners = HashSet::new();
     // Of each owner's pods one comes first, the others after all of them.
     let mut pods: Vec<(bool, Doc)> = Vec::new();
-    for object in attempt.objects().list("", "pods", &attempt.name) {
+    let Ok(objects) = attempt.objects().try_list("", "pods", &attempt.name) else {
+        return vec![
+            "failed to list pods while checking new PodSecurity enforce level".to_string(),
+        ];
+    };
+    for object in objects {
         let doc = object.doc();
         let references = At::root(&doc).path(&["metadata", "ownerReferences"]);
         let owner = references.items().find(|at| at.get("controller").flag());
@@ -231,7 +236,7 @@ fn would_violate(rule: Rule, found: &Violations) -> String {
 
 fn policy_of(attempt: &Attempt<'_>) -> Outcome<Policy> {
     let name = attempt.namespace();
-    let found = attempt.objects().get("", "namespaces", "", name);
+    let found = attempt.objects().try_get("", "namespaces", "", name)?;
     let found =
         found.ok_or_else(|| Status::internal(format!("failed to lookup namespace {name:?}")))?;
     Ok(Policy::of(At::root(found.kept_doc())).0)

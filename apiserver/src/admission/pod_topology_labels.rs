@@ -35,7 +35,7 @@ impl Plugin for PodTopologyLabels {
             return Ok(());
         };
         let node = At::root(pod).path(&["spec", "nodeName"]).str();
-        let Some(node) = attempt.objects().get("", "nodes", "", node) else {
+        let Some(node) = attempt.objects().try_get("", "nodes", "", node)? else {
             return Ok(());
         };
         let node = node.doc();

@@ -55,7 +55,7 @@ impl Plugin for Priority {
             return Ok(());
         }
         attempt.catch_up().await;
-        let Some(other) = default_class(attempt) else {
+        let Some(other) = default_class(attempt)? else {
             return Ok(());
         };
         let name = other.kept_doc().root().text(&["metadata", "name"]);
@@ -87,7 +87,7 @@ async fn resolve(attempt: &Attempt<'_>, pod: &mut Doc) -> Outcome<()> {
         .str()
         .to_string();
     let class = match &*name {
-        "" => default_class(attempt),
+        "" => default_class(attempt)?,
         name => Some(find(attempt, name).await?),
     };
     let class = class.as_ref().map(|class| At::root(class.kept_doc()));
@@ -123,16 +123,16 @@ async fn resolve(attempt: &Attempt<'_>, pod: &mut Doc) -> Outcome<()> {
 }
 
 async fn find(attempt: &Attempt<'_>, name: &str) -> Outcome<Arc<Object>> {
-    let found = attempt.get(CLASSES.0, CLASSES.1, "", name).await;
+    let found = attempt.get(CLASSES.0, CLASSES.1, "", name).await?;
     found.ok_or_else(|| attempt.forbidden(format!("no PriorityClass with name {name} was found")))
 }
 
 /// The class of pods without one; of several, which only a race can make, the lowest.
-fn default_class(attempt: &Attempt<'_>) -> Option<Arc<Object>> {
-    let classes = attempt.objects().list(CLASSES.0, CLASSES.1, "");
+fn default_class(attempt: &Attempt<'_>) -> Outcome<Option<Arc<Object>>> {
+    let classes = attempt.objects().try_list(CLASSES.0, CLASSES.1, "")?;
     let defaults = classes.into_iter();
     let defaults = defaults.filter(|class| At::root(class.kept_doc()).get("globalDefault").flag());
-    defaults.min_by_key(|class| At::root(class.kept_doc()).get("value").int())
+    Ok(defaults.min_by_key(|class| At::root(class.kept_doc()).get("value").int()))
 }
 
 #[cfg(test)]

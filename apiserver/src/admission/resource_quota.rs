@@ -64,7 +64,7 @@ impl Plugin for ResourceQuota {
         let Some(kind) = counted(attempt, new, old) else {
             return Ok(());
         };
-        let mut quotas = self.lookups.list(attempt, "resourcequotas").await;
+        let mut quotas = self.lookups.list(attempt, "resourcequotas").await?;
         quotas.retain(|quota| kind.concerns(At::root(&quota.doc())));
         if quotas.is_empty() {
             return Ok(());
@@ -258,7 +258,7 @@ fn commit(
     }
     attempt.afterwards(move |revision| {
         for charge in charges {
-            if let Ok(object) = Object::from_stored(revision, &charge.value, schema) {
+            if let Ok(object) = Object::from_written(revision, &charge.value, schema) {
                 turn.insert(charge.name, Arc::new(object));
             }
         }

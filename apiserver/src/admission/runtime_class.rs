@@ -90,7 +90,10 @@ async fn class_of(attempt: &Attempt<'_>, pod: At<'_>) -> Outcome<Option<Arc<Obje
         return Ok(None);
     }
     let name = name.str();
-    match attempt.get("node.k8s.io", "runtimeclasses", "", name).await {
+    match attempt
+        .get("node.k8s.io", "runtimeclasses", "", name)
+        .await?
+    {
         Some(found) => Ok(Some(found)),
         None => {
             let why = format!("pod rejected: RuntimeClass {name:?} not found");

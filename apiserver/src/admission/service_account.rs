@@ -154,7 +154,7 @@ async fn account_of(attempt: &Attempt<'_>, pod: At<'_>) -> Outcome<Arc<Object>> 
             let jitter = attempt.server.seams.rng.next_u64() % RETRY_MILLIS;
             sleep(Duration::from_millis(RETRY_MILLIS + jitter)).await;
         }
-        if let Some(found) = attempt.get("", "serviceaccounts", namespace, name).await {
+        if let Some(found) = attempt.get("", "serviceaccounts", namespace, name).await? {
             return Ok(found);
         }
     }

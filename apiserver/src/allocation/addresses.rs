@@ -163,10 +163,11 @@ pub(crate) fn holding(
 }
 
 fn is_held(call: &Call<'_>, address: &str) -> bool {
-    call.api
+    let held = call
+        .api
         .objects()
-        .get(GROUP, "ipaddresses", "", address)
-        .is_some()
+        .try_get(GROUP, "ipaddresses", "", address);
+    !matches!(held, Ok(None))
 }
 
 /// Whether an address can be had that a service asks for.

@@ -40,7 +40,7 @@ impl WriteHook for KubeDnsTakeover {
             caught_up.map_err(|error| failure::of_read(&error))
         };
         catch_up().await?;
-        let existing = api.objects().get("", "services", NAMESPACE, NAME);
+        let existing = api.objects().try_get("", "services", NAMESPACE, NAME)?;
         let existing = existing.map(|service| service.doc());
         let Some(existing) = existing.filter(|old| is_built_in(old) && collides(new, old)) else {
             return Ok(());

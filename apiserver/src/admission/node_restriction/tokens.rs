@@ -42,6 +42,14 @@ pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
     if names_audience(write, &pod, audience) || is_allowed(write, audience).await {
         return Ok(());
     }
+    // The audience may be in an object that cannot be read.
+    for (group, resource, namespace) in [
+        ("", "persistentvolumeclaims", attempt.namespace()),
+        ("", "persistentvolumes", ""),
+        ("storage.k8s.io", "csidrivers", ""),
+    ] {
+        attempt.objects().try_list(group, resource, namespace)?;
+    }
     write.refuse(format!(
         "audience {audience:?} not found in pod spec volume, {} is not authorized to request tokens \
          for this audience",

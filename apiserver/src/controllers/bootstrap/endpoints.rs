@@ -16,6 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::controllers::bootstrap::{object, remove, write};
 use crate::error::Outcome;
 use crate::instance::Api;
+use crate::storage::keys;
 use crate::validation::At;
 
 const GROUP: &str = "coordination.k8s.io";
@@ -69,6 +70,18 @@ async fn run(api: Arc<Api>, address: SocketAddr, tasks: seams::Tasks) {
 
 async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
     renew(api, own).await?;
+    // A server whose lease is unreadable here has not left.
+    for resource in api.storage.cache.unreadable() {
+        let prefix = format!("{NAMESPACE}/{PREFIX}");
+        if resource.prefix() == keys::prefix(GROUP, "leases", false)
+            && let Some((_, lease)) = resource
+                .objects
+                .iter()
+                .find(|(key, _)| key.starts_with(&prefix))
+        {
+            lease.readable()?;
+        }
+    }
     let mut addresses = BTreeSet::from([own]);
     let now = Instant::now();
     let leases = leases(api);

@@ -139,6 +139,42 @@ async fn authorizers_fail_instead_of_denying() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn admission_fails_instead_of_skipping_an_object() {
+    let server = Server::start().await;
+    server.namespace("n").await;
+    let pods = "/api/v1/namespaces/n/pods?dryRun=All";
+    for key in [
+        "/registry/limitranges/n/r",
+        "/registry/resourcequotas/n/q",
+        "/registry/priorityclasses/c",
+        "/registry/serviceaccounts/n/default",
+        "/registry/namespaces/n",
+    ] {
+        damage(&server, key).await;
+        let answer = server.create(pods, POD).await;
+        let (code, message) = answer.refusal();
+        assert!(code == 500 && message.contains(key), "{key}: {message}");
+        remove(&server, key).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_starts_although_built_in_objects_are_unreadable() {
+    let first = Server::start().await;
+    for key in [
+        "/registry/namespaces/default",
+        "/registry/namespaces/kube-system",
+        "/registry/clusterroles/view",
+        "/registry/priorityclasses/system-node-critical",
+        "/registry/flowschemas/catch-all",
+    ] {
+        damage(&first, key).await;
+    }
+    let second = first.another("two").await;
+    second.namespace("n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_unreadable_disruption_budget_blocks_evictions() {
     let server = Server::start().await;
     server.namespace("n").await;
