@@ -8,6 +8,7 @@
 //! connection goes to the next server, so that clients spread over all of them again.
 //!
 //! - [`config`]: where servers are and what to show them, also from kubeconfigs
+//! - `exec`, `proxy`: the credential plugin and the proxy of a kubeconfig
 //! - `failover`: one request at one server after the other
 //! - [`link`]: connections to one server
 //! - [`masters`]: which servers there are, for those who run for long
@@ -28,17 +29,20 @@ use tower::{BoxError, Service};
 
 use crate::transport::{Access, Identity, transport};
 
-mod any_server;
 pub mod config;
+mod exec;
 mod failover;
 pub mod link;
 pub mod masters;
+mod proxy;
 pub mod service_account;
 pub mod shown;
 
 pub use config::{Config, ConfigError, Source};
 use config::{Credentials, TlsParts};
+use exec::Plugin;
 use link::{Link, Streamed};
+use proxy::Proxy;
 use service_account::{AsServiceAccount, Tokens};
 
 /// How soon a dead server is noticed.
@@ -71,6 +75,8 @@ pub struct Remote {
 struct Inner {
     ring: Mutex<Ring>,
     credentials: Credentials,
+    plugin: Option<Plugin>,
+    proxy: Option<Proxy>,
     tls: Arc<TlsParts>,
     timings: Timings,
     seams: Seams,
@@ -99,6 +105,8 @@ impl Remote {
             inner: Arc::new(Inner {
                 ring: Mutex::default(),
                 credentials: Credentials::new(config, seams)?,
+                plugin: Plugin::of(config, seams)?,
+                proxy: config.proxy_url.as_deref().map(Proxy::parse).transpose()?,
                 tls: Arc::new(tls),
                 timings: config.timings,
                 seams: seams.clone(),
@@ -130,7 +138,15 @@ impl Remote {
             let known = before.iter().find(|link| *link.authority() == authority);
             known.cloned().unwrap_or_else(|| {
                 let (tls, seams, tasks) = (&inner.tls, &inner.seams, &inner.tasks);
-                Arc::new(Link::new(authority, tls, inner.timings, seams, tasks))
+                let proxy = inner.proxy.clone();
+                Arc::new(Link::new(
+                    authority,
+                    proxy,
+                    tls,
+                    inner.timings,
+                    seams,
+                    tasks,
+                ))
             })
         };
         ring.servers = authorities.into_iter().map(link).collect();

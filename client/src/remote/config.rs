@@ -1,24 +1,21 @@
 //! Where servers are, whom to trust and what to show, also as kubeconfigs say it. Files are read again
 //! from time to time: certificates and tokens are replaced while clients run.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use api::doc::Node;
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use http::header::HeaderValue;
-use rustls::crypto::ring;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_pki_types::pem::PemObject;
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+pub use api::kubeconfig::Source;
+use api::kubeconfig::{Connection, Exec, Kubeconfig};
+use api::tls::{Authorities, Verifier};
+use http::header::{AUTHORIZATION, HeaderMap, HeaderName, HeaderValue};
+use rustls_pki_types::ServerName;
 use seams::{Disk, Seams, lock};
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 
 use super::Timings;
-use crate::remote::any_server::AnyServer;
+use super::exec::Plugin;
 
 /// How old what was read from a file may become.
 const REREAD: Duration = Duration::from_secs(30);
@@ -36,23 +33,12 @@ impl ConfigError {
     }
 }
 
-/// Bytes that stand in the configuration, or in a file that it names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Source {
-    /// The bytes.
-    Bytes(Vec<u8>),
-    /// The file.
-    File(PathBuf),
-}
-
-impl Source {
-    fn read(&self, disk: &dyn Disk) -> Result<Vec<u8>, ConfigError> {
-        match self {
-            Self::Bytes(bytes) => Ok(bytes.clone()),
-            Self::File(path) => {
-                let read = disk.read(path);
-                read.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
-            }
+pub(super) fn read(source: &Source, disk: &dyn Disk) -> Result<Vec<u8>, ConfigError> {
+    match source {
+        Source::Bytes(bytes) => Ok(bytes.clone()),
+        Source::File(path) => {
+            let read = disk.read(path);
+            read.map_err(|error| ConfigError(format!("{}: {error}", path.display())))
         }
     }
 }
@@ -62,7 +48,7 @@ impl Source {
 pub struct Config {
     /// All API servers, each `https://HOST:PORT`.
     pub servers: Vec<String>,
-    /// Authorities of servers, in PEM.
+    /// Authorities of servers, in PEM; without any, the machine's.
     pub ca: Option<Source>,
     /// Servers are trusted whatever they show.
     pub is_insecure: bool,
@@ -72,13 +58,18 @@ pub struct Config {
     pub certificate: Option<(Source, Source)>,
     /// The bearer token to show.
     pub token: Option<Source>,
+    /// Headers for every request: impersonation and basic authentication.
+    pub headers: Vec<(String, String)>,
+    /// The plugin that supplies a token or a certificate.
+    pub exec: Option<Exec>,
+    /// The HTTP or SOCKS5 proxy for all connections.
+    pub proxy_url: Option<String>,
     /// How soon dead servers are noticed.
     pub timings: Timings,
 }
 
 impl Config {
-    /// What the current context of a kubeconfig says, or another one. All contexts' servers of the same
-    /// authority are not guessed: name more [servers](Self::servers) afterwards.
+    /// The current context of a kubeconfig, or another one, with the one server that it names.
     ///
     /// # Errors
     ///
@@ -88,38 +79,32 @@ impl Config {
         context: Option<&str>,
         disk: &dyn Disk,
     ) -> Result<Self, ConfigError> {
-        let wrong = |why: String| ConfigError(format!("{}: {why}", path.display()));
-        let bytes = disk.read(path).map_err(|error| wrong(error.to_string()))?;
-        let (doc, _) = api::codec::yaml::parse(&bytes).map_err(|error| wrong(error.to_string()))?;
-        let root = doc.root();
-        let name = context.unwrap_or_else(|| root.text(&["current-context"]));
-        let context = named(root, "contexts", name, "context");
-        let context = context.ok_or_else(|| wrong(format!("there is no context {name:?}")))?;
-        let cluster = named(root, "clusters", context.text(&["cluster"]), "cluster");
-        let cluster =
-            cluster.ok_or_else(|| wrong(format!("the context {name:?} has no cluster")))?;
-        let user = named(root, "users", context.text(&["user"]), "user");
-        let directory = path.parent().unwrap_or(Path::new(""));
-        let part = |node: Node<'_>, key: &str| part(node, key, directory).map_err(wrong);
-        let mut config = Self {
-            servers: vec![cluster.text(&["server"]).to_string()],
-            ca: part(cluster, "certificate-authority")?,
-            is_insecure: cluster
-                .get("insecure-skip-tls-verify")
-                .and_then(Node::as_bool)
-                == Some(true),
-            server_name: text(cluster, "tls-server-name"),
-            ..Self::default()
-        };
-        if let Some(user) = user {
-            let certificate = part(user, "client-certificate")?;
-            config.certificate = certificate.zip(part(user, "client-key")?);
-            config.token = match text(user, "tokenFile") {
-                Some(file) => Some(Source::File(directory.join(file))),
-                None => text(user, "token").map(|token| Source::Bytes(token.into_bytes())),
-            };
+        let file = Kubeconfig::load(&[path.to_path_buf()], |path| disk.read(path));
+        let connection = file
+            .map_err(|error| ConfigError(error.to_string()))?
+            .connection(context);
+        let connection =
+            connection.map_err(|why| ConfigError(format!("{}: {why}", path.display())))?;
+        Ok(connection.into())
+    }
+
+    /// The same, with the credentials of its plugin instead of the plugin: for commands that end before those expire,
+    /// and whose requests have less time than a login may take.
+    ///
+    /// # Errors
+    ///
+    /// If the plugin fails.
+    pub async fn logged_in(mut self, seams: &Seams) -> Result<Self, ConfigError> {
+        if let Some(plugin) = Plugin::of(&self, seams)? {
+            let credential = plugin.credential().await?;
+            self.token = credential
+                .token
+                .clone()
+                .map(|token| Source::Bytes(token.into()));
+            self.certificate.clone_from(&credential.certificate);
+            self.exec = None;
         }
-        Ok(config)
+        Ok(self)
     }
 
     /// What a pod shows: the token of its service account. Where the server is, stands in the
@@ -143,36 +128,33 @@ impl Config {
         Self {
             certificate: None,
             token: None,
+            headers: Vec::new(),
+            exec: None,
             ..self.clone()
         }
     }
 }
 
-fn named<'d>(root: Node<'d>, list: &str, name: &str, inner: &str) -> Option<Node<'d>> {
-    let mut entries = root.get(list)?.children();
-    let found = entries.find(|entry| entry.text(&["name"]) == name)?;
-    found.get(inner)
-}
-
-fn text(node: Node<'_>, key: &str) -> Option<String> {
-    let text = node.text(&[key]);
-    (!text.is_empty()).then(|| text.to_string())
-}
-
-/// What stands in a kubeconfig itself, or in a file that it names.
-fn part(node: Node<'_>, key: &str, directory: &Path) -> Result<Option<Source>, String> {
-    if let Some(data) = text(node, &format!("{key}-data")) {
-        let bytes = STANDARD.decode(data);
-        return match bytes {
-            Ok(bytes) => Ok(Some(Source::Bytes(bytes))),
-            Err(error) => Err(format!("{key}-data: {error}")),
-        };
+impl From<Connection> for Config {
+    fn from(connection: Connection) -> Self {
+        Self {
+            servers: vec![connection.server],
+            ca: connection.ca,
+            is_insecure: connection.is_insecure,
+            server_name: connection.server_name,
+            certificate: connection.certificate,
+            token: connection.token,
+            headers: connection.headers,
+            exec: connection.exec,
+            proxy_url: connection.proxy_url,
+            timings: Timings::default(),
+        }
     }
-    Ok(text(node, key).map(|file| Source::File(directory.join(file))))
 }
 
 /// What is shown in headers.
 pub(super) struct Credentials {
+    headers: HeaderMap,
     token: Option<Source>,
     disk: Arc<dyn Disk>,
     state: Mutex<Option<(Instant, HeaderValue)>>,
@@ -180,7 +162,18 @@ pub(super) struct Credentials {
 
 impl Credentials {
     pub(super) fn new(config: &Config, seams: &Seams) -> Result<Self, ConfigError> {
+        let mut headers = HeaderMap::new();
+        for (name, value) in &config.headers {
+            let header = HeaderName::try_from(name)
+                .ok()
+                .zip(HeaderValue::try_from(value).ok());
+            let (name, mut value) =
+                header.ok_or_else(|| ConfigError(format!("{name} is not a valid header")))?;
+            value.set_sensitive(name == AUTHORIZATION);
+            headers.append(name, value);
+        }
         let credentials = Self {
+            headers,
             token: config.token.clone(),
             disk: seams.disk.clone(),
             state: Mutex::default(),
@@ -192,7 +185,7 @@ impl Credentials {
     }
 
     fn read(&self) -> Result<HeaderValue, ConfigError> {
-        let token = self.token.as_ref().map(|token| token.read(&*self.disk));
+        let token = self.token.as_ref().map(|token| read(token, &*self.disk));
         let token = token.transpose()?.unwrap_or_default();
         let token = String::from_utf8_lossy(&token);
         let value = HeaderValue::from_str(&format!("Bearer {}", token.trim()));
@@ -202,8 +195,27 @@ impl Credentials {
         Ok(value)
     }
 
+    /// Adds the headers that the request does not have itself. Its own impersonation replaces all of ours.
+    pub(super) fn add_to(&self, headers: &mut HeaderMap) {
+        let authorization = self
+            .authorization()
+            .or_else(|| self.headers.get(AUTHORIZATION).cloned());
+        if let Some(authorization) = authorization {
+            headers.entry(AUTHORIZATION).or_insert(authorization);
+        }
+        if !self.headers.is_empty() && !headers.contains_key("impersonate-user") {
+            for (name, value) in self
+                .headers
+                .iter()
+                .filter(|(name, _)| *name != AUTHORIZATION)
+            {
+                headers.append(name, value.clone());
+            }
+        }
+    }
+
     /// The header that says who asks. A file that cannot be read now may be later.
-    pub(super) fn authorization(&self) -> Option<HeaderValue> {
+    fn authorization(&self) -> Option<HeaderValue> {
         self.token.as_ref()?;
         let mut state = lock(&self.state);
         if state
@@ -222,6 +234,8 @@ impl Credentials {
 /// What TLS connections are made with.
 pub(super) struct TlsParts {
     config: Config,
+    /// The certificate and key of a plugin, which replace those of the configuration.
+    issued: Mutex<Option<(Source, Source)>>,
     disk: Arc<dyn Disk>,
     state: Mutex<Option<Tls>>,
 }
@@ -237,6 +251,7 @@ impl TlsParts {
     pub(super) fn new(config: &Config, seams: &Seams) -> Self {
         Self {
             config: config.clone(),
+            issued: Mutex::default(),
             disk: seams.disk.clone(),
             state: Mutex::default(),
         }
@@ -267,6 +282,23 @@ impl TlsParts {
         }
     }
 
+    /// Makes new connections show a plugin's certificate.
+    pub(super) fn set_certificate(
+        &self,
+        certificate: &(Source, Source),
+    ) -> Result<(), ConfigError> {
+        let mut state = lock(&self.state);
+        let before = lock(&self.issued).replace(certificate.clone());
+        if before.as_ref() == Some(certificate) {
+            return Ok(());
+        }
+        let tls = self
+            .read(state.as_ref())
+            .inspect_err(|_| *lock(&self.issued) = before)?;
+        *state = Some(tls);
+        Ok(())
+    }
+
     /// Changes when the certificates do.
     pub(super) fn generation(&self) -> usize {
         // An error was told when it occurred.
@@ -290,10 +322,11 @@ impl TlsParts {
 
     fn read(&self, old: Option<&Tls>) -> Result<Tls, ConfigError> {
         let read = |source: Option<&Source>| match source {
-            Some(source) => source.read(&*self.disk),
+            Some(source) => read(source, &*self.disk),
             None => Ok(Vec::new()),
         };
-        let certificate = self.config.certificate.as_ref();
+        let issued = lock(&self.issued).clone();
+        let certificate = issued.as_ref().or(self.config.certificate.as_ref());
         let bytes = [
             read(self.config.ca.as_ref())?,
             read(certificate.map(|(certificate, _)| certificate))?,
@@ -321,37 +354,16 @@ fn connector(
     [ca, certificate, key]: &[Vec<u8>; 3],
     is_insecure: bool,
 ) -> Result<TlsConnector, ConfigError> {
-    let wrong = |error: &dyn std::fmt::Display| ConfigError(error.to_string());
-    let provider = Arc::new(ring::default_provider());
-    let builder =
-        ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
-    let builder = builder.map_err(|error| wrong(&error))?;
-    let builder = if is_insecure {
-        builder
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(AnyServer::new()))
-    } else {
-        let mut roots = RootCertStore::empty();
-        for authority in CertificateDer::pem_slice_iter(ca) {
-            let authority = authority.map_err(|error| wrong(&error))?;
-            roots.add(authority).map_err(|error| wrong(&error))?;
-        }
-        if roots.is_empty() {
-            return Err(ConfigError::new(
-                "no certificate authority is configured for the API server",
-            ));
-        }
-        builder.with_root_certificates(roots)
+    let trusting = |authorities| Verifier::new(Arc::new(authorities));
+    let verifier = match (is_insecure, ca.is_empty()) {
+        (true, _) => Verifier::any_certificate(),
+        (false, true) => trusting(Authorities::new(
+            rustls_native_certs::load_native_certs().certs,
+        )),
+        (false, false) => trusting(Authorities::from_pem(ca).map_err(ConfigError)?),
     };
-    let mut config = if certificate.is_empty() {
-        builder.with_no_client_auth()
-    } else {
-        let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(certificate).collect();
-        let chain = chain.map_err(|error| wrong(&error))?;
-        let key = PrivateKeyDer::from_pem_slice(key).map_err(|error| wrong(&error))?;
-        let config = builder.with_client_auth_cert(chain, key);
-        config.map_err(|error| wrong(&error))?
-    };
+    let certificate = (!certificate.is_empty()).then_some((&certificate[..], &key[..]));
+    let mut config = api::tls::client_config(verifier, certificate).map_err(ConfigError)?;
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(TlsConnector::from(Arc::new(config)))
 }
@@ -361,9 +373,9 @@ mod tests {
     use super::*;
 
     const FILE: &str = "current-context: b\ncontexts:\n- {name: a, context: {cluster: x, user: x}}\n\
-        - {name: b, context: {cluster: y, user: y}}\nclusters:\n- {name: x, cluster: {server: \"https://x:1\"}}\n\
-        - {name: y, cluster: {server: \"https://y:2\", certificate-authority: ca.crt, tls-server-name: z}}\n\
-        users:\n- {name: y, user: {tokenFile: t, client-certificate-data: YQ==, client-key: k}}\n\
+        - {name: b, context: {cluster: w, user: w}}\nclusters:\n- {name: x, cluster: {server: \"https://x:1\"}}\n\
+        - {name: w, cluster: {server: \"https://y:2\", certificate-authority: ca.crt, tls-server-name: z}}\n\
+        users:\n- {name: w, user: {tokenFile: t, client-certificate-data: YQ==, client-key: k}}\n\
         - {name: x, user: {token: secret}}\n";
 
     #[test]

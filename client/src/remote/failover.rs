@@ -11,7 +11,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use http::header::{AUTHORIZATION, RETRY_AFTER};
+use http::header::RETRY_AFTER;
 use http::uri::{Authority, Scheme};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri};
 use kube::client::Body;
@@ -64,16 +64,20 @@ pub(super) async fn send(
     inner: &Inner,
     request: Request<Body>,
 ) -> Result<Response<Streamed>, BoxError> {
-    let deadline = Instant::now() + PATIENCE;
     let (parts, mut body) = request.into_parts();
     let mut head = Head {
         method: parts.method,
         uri: parts.uri,
         headers: parts.headers,
     };
-    if let Some(authorization) = inner.credentials.authorization() {
-        head.headers.entry(AUTHORIZATION).or_insert(authorization);
+    inner.credentials.add_to(&mut head.headers);
+    if let Some(plugin) = &inner.plugin {
+        plugin
+            .credential()
+            .await?
+            .apply(&mut head.headers, &inner.tls)?;
     }
+    let deadline = Instant::now() + PATIENCE;
     let (mut failed, mut patience) = (0, HEAD_PATIENCE);
     loop {
         let (server, servers) = inner.server();
@@ -86,7 +90,13 @@ pub(super) async fn send(
         // The last server has all the time that there is.
         let is_last = servers == 1 || Instant::now() + patience >= deadline;
         let answer = match ask(inner, &server, sent, patience, may_repeat && !is_last).await {
-            Ok(response) if !is_unable(&response) => return Ok(response),
+            Ok(response) if !is_unable(&response) => {
+                if let (Some(plugin), StatusCode::UNAUTHORIZED) = (&inner.plugin, response.status())
+                {
+                    plugin.reject();
+                }
+                return Ok(response);
+            }
             answer => answer,
         };
         inner.leave(&server);

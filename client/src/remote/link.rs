@@ -21,6 +21,7 @@ use tower::BoxError;
 
 use super::Timings;
 use super::config::TlsParts;
+use super::proxy::Proxy;
 
 /// The server takes a thousand streams on a connection; beyond this another is opened.
 const STREAMS_MAX: usize = 900;
@@ -50,6 +51,7 @@ struct Connection {
 /// The way to one server.
 pub struct Link {
     authority: Authority,
+    proxy: Option<Proxy>,
     tls: Arc<TlsParts>,
     timings: Timings,
     seams: Seams,
@@ -67,6 +69,7 @@ pub struct Link {
 impl Link {
     pub(super) fn new(
         authority: Authority,
+        proxy: Option<Proxy>,
         tls: &Arc<TlsParts>,
         timings: Timings,
         seams: &Seams,
@@ -74,6 +77,7 @@ impl Link {
     ) -> Self {
         Self {
             authority,
+            proxy,
             tls: tls.clone(),
             timings,
             seams: seams.clone(),
@@ -158,7 +162,11 @@ impl Link {
     async fn connect(&self) -> Result<Connection, BoxError> {
         let port = self.authority.port_u16().unwrap_or(443);
         let host = self.authority.host();
-        let stream = self.seams.net.connect(&format!("{host}:{port}")).await?;
+        let (net, address) = (&self.seams.net, format!("{host}:{port}"));
+        let stream = match &self.proxy {
+            Some(proxy) => proxy.connect(net, &address).await?,
+            None => net.connect(&address).await?,
+        };
         let (connector, name) = self.tls.for_server(host)?;
         let stream = connector.connect(name, stream).await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {

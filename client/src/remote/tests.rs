@@ -1,5 +1,7 @@
 //! Failover between real API servers over HTTPS, in a network with holes.
 
+mod kubeconfig;
+
 use std::collections::HashMap;
 use std::io;
 use std::net::{IpAddr, SocketAddr};

@@ -1,0 +1,110 @@
+//! Connections through the `proxy-url` of a kubeconfig: HTTP CONNECT or SOCKS5.
+
+use std::io;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use futures::future::BoxFuture;
+use http::Uri;
+use hyper_util::client::legacy::connect::proxy::{SocksV5, Tunnel};
+use hyper_util::rt::TokioIo;
+use percent_encoding::percent_decode_str;
+use seams::{BoxedStream, Net};
+use tower::{BoxError, Service};
+
+use super::ConfigError;
+
+#[derive(Clone)]
+pub(super) struct Proxy {
+    uri: Uri,
+    is_socks: bool,
+    /// `HOST:PORT`.
+    address: String,
+    /// User name and password.
+    login: Option<(String, String)>,
+}
+
+impl Proxy {
+    /// The error does not quote the URL, which may hold a password.
+    pub(super) fn parse(url: &str) -> Result<Self, ConfigError> {
+        let unsupported = || ConfigError::new("proxy-url must be an http:// or socks5:// URL");
+        let uri: Uri = url.parse().map_err(|_| unsupported())?;
+        let (is_socks, default_port) = match uri.scheme_str() {
+            Some("http") => (false, 80),
+            Some("socks5") => (true, 1080),
+            _ => return Err(unsupported()),
+        };
+        let authority = uri.authority().ok_or_else(unsupported)?;
+        let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
+            let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
+            let (user, password) = login.split_once(':').unwrap_or((login, ""));
+            (decode(user), decode(password))
+        });
+        let port = authority.port_u16().unwrap_or(default_port);
+        Ok(Self {
+            address: format!("{}:{port}", authority.host()),
+            uri,
+            is_socks,
+            login,
+        })
+    }
+
+    /// A stream to `HOST:PORT`.
+    pub(super) fn connect(
+        &self,
+        net: &Arc<dyn Net>,
+        target: &str,
+    ) -> BoxFuture<'static, Result<BoxedStream, String>> {
+        let (proxy, net, target) = (self.clone(), net.clone(), target.to_string());
+        Box::pin(async move {
+            let tunnel = proxy.tunnel(net, &target).await;
+            tunnel.map_err(|error| format!("proxy {}: {error}", proxy.address))
+        })
+    }
+
+    async fn tunnel(&self, net: Arc<dyn Net>, target: &str) -> Result<BoxedStream, BoxError> {
+        let target: Uri = format!("https://{target}").parse()?;
+        let dialer = Dialer {
+            net,
+            address: self.address.clone(),
+        };
+        let stream = if self.is_socks {
+            let mut socks = SocksV5::new(self.uri.clone(), dialer);
+            if let Some((user, password)) = self.login.clone() {
+                socks = socks.with_auth(user, password);
+            }
+            socks.call(target).await?
+        } else {
+            let mut tunnel = Tunnel::new(self.uri.clone(), dialer);
+            if let Some((user, password)) = &self.login {
+                let login = STANDARD.encode(format!("{user}:{password}"));
+                tunnel = tunnel.with_auth(format!("Basic {login}").parse()?);
+            }
+            tunnel.call(target).await?
+        };
+        Ok(stream.into_inner())
+    }
+}
+
+/// Connects to the proxy. It is always ready.
+struct Dialer {
+    net: Arc<dyn Net>,
+    address: String,
+}
+
+impl Service<Uri> for Dialer {
+    type Response = TokioIo<BoxedStream>;
+    type Error = io::Error;
+    type Future = BoxFuture<'static, io::Result<Self::Response>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, _: Uri) -> Self::Future {
+        let (net, address) = (self.net.clone(), self.address.clone());
+        Box::pin(async move { net.connect(&address).await.map(TokioIo::new) })
+    }
+}
