@@ -5,16 +5,15 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::tls::{Authorities, Verifier};
 use client::backoff::Backoff;
 use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
-use rustls::{RootCertStore, ServerConfig};
-use rustls_pki_types::CertificateDer;
-use rustls_pki_types::pem::PemObject;
 use seams::{BoxedStream, Listener, Tasks};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
@@ -62,12 +61,8 @@ fn client_verifier(client_ca: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, Box<
     if client_ca.is_empty() {
         return Ok(WebPkiClientVerifier::no_client_auth());
     }
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_slice_iter(client_ca) {
-        roots.add(certificate?)?;
-    }
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider());
-    Ok(builder.allow_unauthenticated().build()?)
+    let authorities = Authorities::from_pem(client_ca)?;
+    Ok(Arc::new(Verifier::new(Arc::new(authorities))))
 }
 
 pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>, tls: TlsAcceptor) {
