@@ -1,16 +1,13 @@
 //! KubeSchedulerConfiguration (kubescheduler.config.k8s.io/v1): decoded strictly, defaulted and
 //! validated as upstream does, compiled into profiles.
 
+mod affinity;
 mod extenders;
 mod plugins;
-mod shape;
 mod validate;
 mod wire;
 
 use std::time::Duration;
-
-use serde::de::DeserializeOwned;
-use serde_json::Value;
 
 use crate::extenders::Extender;
 use crate::framework::{Defaults, Plugin};
@@ -72,21 +69,11 @@ impl Config {
     ///
     /// # Errors
     ///
-    /// In upstream's words: syntax, unknown or repeated fields, other types, invalid values.
-    pub fn parse(text: &str) -> Result<Config, ConfigError> {
-        let (doc, repeated) = api::codec::yaml::parse(text.as_bytes())
-            .map_err(|error| ConfigError(format!("error converting YAML to JSON: {error}")))?;
-        let value: Value = serde_json::from_str(&doc.root().to_string())
+    /// Syntax, unknown or repeated fields, other types, invalid values.
+    pub fn parse(text: impl AsRef<[u8]>) -> Result<Config, ConfigError> {
+        let configuration: Configuration = api::config::decode(text.as_ref(), KIND, &[API_VERSION])
             .map_err(|error| ConfigError(error.to_string()))?;
-        let of = |key: &str| value.get(key).and_then(Value::as_str).unwrap_or_default();
-        if (of("apiVersion"), of("kind")) != (API_VERSION, KIND) {
-            return Err(ConfigError(format!(
-                "no kind {:?} is registered for version {:?} in scheme",
-                of("kind"),
-                of("apiVersion")
-            )));
-        }
-        let idle = shape::without_effect(&value);
+        let idle = configuration.without_effect();
         if !idle.is_empty() {
             let fields = idle.join(", ");
             tracing::warn!(
@@ -94,9 +81,7 @@ impl Config {
                 "ignoring unsupported fields in the scheduler configuration"
             );
         }
-        let mut strict: Vec<String> = repeated.iter().map(ToString::to_string).collect();
-        shape::check(&value, &mut strict);
-        let configuration: Configuration = decode(value)?;
+        let mut strict = Vec::new();
         let args = wire::args(&configuration, &mut strict)?;
         if !strict.is_empty() {
             return Err(ConfigError(format!(
@@ -113,10 +98,6 @@ impl Config {
     pub fn profile(&self, name: &str) -> Option<&Profile> {
         self.profiles.iter().find(|profile| profile.name == name)
     }
-}
-
-fn decode<T: DeserializeOwned>(value: Value) -> Result<T, ConfigError> {
-    serde_json::from_value(value).map_err(|error| ConfigError(error.to_string()))
 }
 
 fn compile(configuration: &Configuration) -> Config {

@@ -143,8 +143,7 @@ pub(crate) fn scheduler(file: Option<&Path>, seams: &Seams) -> Result<scheduler:
     let Some(path) = file else {
         return Ok(scheduler::config::Config::default());
     };
-    let text = String::from_utf8_lossy(&read(path, seams)?).into_owned();
-    let config = scheduler::config::Config::parse(&text);
+    let config = scheduler::config::Config::parse(read(path, seams)?);
     Ok(config.map_err(|why| wrong("scheduler-config", format!("{}: {why}", path.display())))?)
 }
 

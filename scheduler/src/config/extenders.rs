@@ -4,10 +4,10 @@ use std::collections::HashSet;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use api::config::Base64;
 use api::field::FieldError;
 use api::name;
 use client::remote::Source;
-use k8s_openapi::ByteString;
 use serde::Deserialize;
 
 use super::wire::nanos;
@@ -44,9 +44,9 @@ struct WireTls {
     cert_file: String,
     key_file: String,
     ca_file: String,
-    cert_data: Option<ByteString>,
-    key_data: Option<ByteString>,
-    ca_data: Option<ByteString>,
+    cert_data: Option<Base64>,
+    key_data: Option<Base64>,
+    ca_data: Option<Base64>,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -57,7 +57,7 @@ pub(super) struct ManagedResource {
 }
 
 /// What stands in the configuration comes before a file that it names.
-fn source(data: Option<&ByteString>, file: &str) -> Option<Source> {
+fn source(data: Option<&Base64>, file: &str) -> Option<Source> {
     let data = data.filter(|data| !data.0.is_empty());
     let data = data.map(|data| Source::Bytes(data.0.clone()));
     data.or_else(|| (!file.is_empty()).then(|| Source::File(PathBuf::from(file))))

@@ -176,6 +176,72 @@ fn what_is_wrong_is_said_in_upstreams_words() {
     let other = Config::parse("apiVersion: v1\nkind: Pod").unwrap_err().0;
     assert_eq!(
         other,
-        "no kind \"Pod\" is registered for version \"v1\" in scheme"
+        "no kind \"Pod\" is registered for version \"v1\": expected kind KubeSchedulerConfiguration of kubescheduler.config.k8s.io/v1"
+    );
+}
+
+#[test]
+fn mistakes_in_any_field_are_rejected() {
+    let args = |name: &str, args: &str| {
+        format!("profiles: [{{pluginConfig: [{{name: {name}, args: {args}}}]}}]")
+    };
+    let term = |term: &str| {
+        let required = format!(
+            "requiredDuringSchedulingIgnoredDuringExecution: {{nodeSelectorTerms: [{term}]}}"
+        );
+        args(
+            "NodeAffinity",
+            &format!("{{addedAffinity: {{{required}}}}}"),
+        )
+    };
+    for (text, want) in [
+        (
+            term("{matchExpression: []}"),
+            "nodeSelectorTerms[0].matchExpression\"",
+        ),
+        (
+            term("{matchExpressions: [{key: a, operator: in}]}"),
+            "operator: Unsupported value",
+        ),
+        (
+            term("{matchExpressions: [{key: a, operator: In}]}"),
+            "matchExpressions[0]: Invalid value",
+        ),
+        (
+            term("{matchFields: [{key: a, operator: In}]}"),
+            "must have one element",
+        ),
+        (
+            args("PodTopologySpread", "{defaultConstraints: [{maxskew: 1}]}"),
+            "defaultConstraints[0].maxskew",
+        ),
+        (args("NodeResourcesFit", "[]"), "expected an object"),
+        (
+            "enableProfiling: maybe".into(),
+            "enableProfiling: expected a boolean",
+        ),
+        (
+            "clientConnection: {burst: -1}".into(),
+            "must be non-negative",
+        ),
+        (
+            "parallelism: 1\n---\nparallelism: 2".into(),
+            "more than one document",
+        ),
+    ] {
+        let error = parse(&text).unwrap_err();
+        assert!(error.contains(want), "{want}: {error}");
+    }
+    assert!(parse("profiles:\nleaderElection:\nextenders:\n---").is_ok());
+}
+
+#[test]
+fn fields_without_effect_are_named_if_they_are_set() {
+    let text = "{clientConnection: {qps: 50, contentType: ''}, enableProfiling: false, delayCacheUntilActive: true}";
+    let (doc, _) = api::codec::yaml::parse(text.as_bytes()).unwrap();
+    let configuration: super::Configuration = api::config::from_node(doc.root()).unwrap();
+    assert_eq!(
+        configuration.without_effect(),
+        ["clientConnection.qps", "delayCacheUntilActive"]
     );
 }

@@ -8,7 +8,7 @@ use super::wire::{
     Args, BalancedAllocationArgs, Configuration, FitArgs, LeaderElection, Located,
     PodTopologySpreadArgs, Point, WireProfile,
 };
-use super::{API_VERSION, extenders, plugins};
+use super::{API_VERSION, affinity, extenders, plugins};
 
 /// Plugins that were removed.
 const REMOVED: [&str; 4] = [
@@ -79,6 +79,14 @@ fn election(lease: &LeaderElection, errors: &mut Vec<FieldError>) {
 
 fn general(configuration: &Configuration, errors: &mut Vec<FieldError>) {
     let lease = &configuration.leader_election;
+    let burst = i64::from(configuration.client_connection.burst);
+    if burst < 0 {
+        errors.push(FieldError::invalid(
+            "clientConnection.burst",
+            burst,
+            "must be non-negative",
+        ));
+    }
     election(lease, errors);
     if lease.leader_elect != Some(false) && lease.resource_lock != "leases" {
         errors.push(FieldError::invalid(
@@ -271,7 +279,12 @@ fn of_args(path: &str, args: &Args, errors: &mut Vec<FieldError>) {
                 }
             }
         }
-        Args::NodeAffinity(_) | Args::None => {}
+        Args::NodeAffinity(args) => {
+            if let Some(added) = &args.added_affinity {
+                affinity::validate(&format!("{path}.addedAffinity"), added, errors);
+            }
+        }
+        Args::None => {}
     }
 }
 
@@ -485,11 +498,11 @@ mod tests {
             ),
             (
                 "{leaseDuration: 15}",
-                "invalid type: integer `15`, expected a string",
+                "leaderElection.leaseDuration: expected a string, found a number",
             ),
             (
                 "{leaseDuration: 15x}",
-                "time: unknown unit \"x\" in duration \"15x\"",
+                "leaderElection.leaseDuration: time: unknown unit \"x\" in duration \"15x\"",
             ),
         ] {
             assert_eq!(election(times).unwrap_err(), want, "{times}");

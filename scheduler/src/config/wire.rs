@@ -1,5 +1,6 @@
 //! The configuration as it is written.
 
+use api::codec::json;
 use api::values::duration;
 use k8s_openapi::api::core::v1::{NodeAffinity, TopologySpreadConstraint};
 use serde::{Deserialize, Deserializer, de};
@@ -8,7 +9,7 @@ use serde_json::Value;
 use crate::framework::Plugin;
 
 use super::extenders::WireExtender;
-use super::{ConfigError, DEFAULT_SCHEDULER, shape};
+use super::{ConfigError, DEFAULT_SCHEDULER};
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -20,6 +21,20 @@ pub(super) struct Configuration {
     pub(super) pod_max_backoff_seconds: Option<i64>,
     pub(super) profiles: Vec<WireProfile>,
     pub(super) extenders: Vec<WireExtender>,
+    pub(super) client_connection: ClientConnection,
+    delay_cache_until_active: bool,
+    enable_contention_profiling: bool,
+    enable_profiling: bool,
+}
+
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct ClientConnection {
+    kubeconfig: String,
+    accept_content_types: String,
+    content_type: String,
+    qps: f32,
+    pub(super) burst: i32,
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -75,6 +90,8 @@ pub(super) struct WirePlugins {
     pub(super) bind: PluginSet,
     pub(super) post_bind: PluginSet,
     pub(super) multi_point: PluginSet,
+    placement_generate: PluginSet,
+    placement_score: PluginSet,
 }
 
 impl WirePlugins {
@@ -238,6 +255,38 @@ impl LeaderElection {
 }
 
 impl Configuration {
+    /// The fields that are set but have no effect here: connections are made and profiled as the process is told,
+    /// and a standby always keeps its caches warm.
+    pub(super) fn without_effect(&self) -> Vec<&'static str> {
+        let connection = &self.client_connection;
+        let fields = [
+            (
+                "clientConnection.acceptContentTypes",
+                !connection.accept_content_types.is_empty(),
+            ),
+            ("clientConnection.burst", connection.burst != 0),
+            (
+                "clientConnection.contentType",
+                !connection.content_type.is_empty(),
+            ),
+            (
+                "clientConnection.kubeconfig",
+                !connection.kubeconfig.is_empty(),
+            ),
+            ("clientConnection.qps", connection.qps != 0.0),
+            ("delayCacheUntilActive", self.delay_cache_until_active),
+            (
+                "enableContentionProfiling",
+                self.enable_contention_profiling,
+            ),
+            ("enableProfiling", self.enable_profiling),
+        ];
+        fields
+            .into_iter()
+            .filter_map(|(name, is_set)| is_set.then_some(name))
+            .collect()
+    }
+
     /// With upstream's defaults.
     pub(super) fn defaulted(mut self) -> Self {
         if self.profiles.is_empty() {
@@ -282,23 +331,33 @@ impl WireProfile {
             .iter()
             .find(|one| one.name == plugin.name());
         let value = config.map(|one| one.args.clone()).unwrap_or_default();
-        parse_args(plugin, value)
+        parse_args(plugin, &value, &mut Vec::new())
     }
 }
 
-fn parse_args(plugin: Plugin, value: Value) -> Result<Args, ConfigError> {
-    fn decode<T: serde::de::DeserializeOwned + Default>(value: Value) -> Result<T, ConfigError> {
-        if value.is_null() {
-            return Ok(T::default());
-        }
-        serde_json::from_value(value).map_err(|error| ConfigError(error.to_string()))
+/// Decodes a plugin's arguments, and sets `unknown` to the paths of their unknown fields.
+fn parse_args(
+    plugin: Plugin,
+    value: &Value,
+    unknown: &mut Vec<String>,
+) -> Result<Args, ConfigError> {
+    fn decode<T: de::DeserializeOwned>(
+        value: &Value,
+        unknown: &mut Vec<String>,
+    ) -> Result<T, ConfigError> {
+        let doc = json::parse(value.to_string().into_bytes())
+            .map_err(|error| ConfigError(error.to_string()))?;
+        let decoded = api::config::with_unknown_fields(doc.root());
+        let (args, fields) = decoded.map_err(|error| ConfigError(error.to_string()))?;
+        *unknown = fields;
+        Ok(args)
     }
     Ok(match plugin {
-        Plugin::DefaultPreemption => Args::DefaultPreemption(decode(value)?),
-        Plugin::InterPodAffinity => Args::InterPodAffinity(decode(value)?),
-        Plugin::NodeAffinity => Args::NodeAffinity(decode(value)?),
+        Plugin::DefaultPreemption => Args::DefaultPreemption(decode(value, unknown)?),
+        Plugin::InterPodAffinity => Args::InterPodAffinity(decode(value, unknown)?),
+        Plugin::NodeAffinity => Args::NodeAffinity(decode(value, unknown)?),
         Plugin::NodeResourcesBalancedAllocation => {
-            let mut args: BalancedAllocationArgs = decode(value)?;
+            let mut args: BalancedAllocationArgs = decode(value, unknown)?;
             for resource in &mut args.resources {
                 if resource.weight == 0 {
                     resource.weight = 1;
@@ -307,7 +366,7 @@ fn parse_args(plugin: Plugin, value: Value) -> Result<Args, ConfigError> {
             Args::BalancedAllocation(args)
         }
         Plugin::NodeResourcesFit => {
-            let mut args: FitArgs = decode(value)?;
+            let mut args: FitArgs = decode(value, unknown)?;
             if let Some(strategy) = &mut args.scoring_strategy {
                 for resource in strategy.resources.iter_mut().filter(|one| one.weight == 0) {
                     resource.weight = 1;
@@ -316,14 +375,14 @@ fn parse_args(plugin: Plugin, value: Value) -> Result<Args, ConfigError> {
             Args::Fit(args)
         }
         Plugin::PodTopologySpread => {
-            let mut args: PodTopologySpreadArgs = decode(value)?;
+            let mut args: PodTopologySpreadArgs = decode(value, unknown)?;
             if args.defaulting_type.is_empty() {
                 args.defaulting_type = "System".to_string();
             }
             Args::PodTopologySpread(args)
         }
-        Plugin::VolumeBinding => Args::VolumeBinding(decode(value)?),
-        Plugin::DynamicResources => Args::DynamicResources(decode(value)?),
+        Plugin::VolumeBinding => Args::VolumeBinding(decode(value, unknown)?),
+        Plugin::DynamicResources => Args::DynamicResources(decode(value, unknown)?),
         _ => Args::None,
     })
 }
@@ -353,16 +412,17 @@ pub(super) fn args(
                     "decoding .profiles[{i}].pluginConfig[{j}]: args for plugin {plugin} were not of type {wanted}.{group}, got {kind}.{group}"
                 )));
             }
-            let mut complaints = Vec::new();
-            shape::check_args(plugin, &config.args, &mut complaints);
+            let mut unknown = Vec::new();
+            let args = parse_args(plugin, &config.args, &mut unknown)
+                .map_err(|error| ConfigError(format!("{place}{error}")))?;
+            let complaints =
+                Vec::from_iter(unknown.iter().map(|path| format!("unknown field {path:?}")));
             if !complaints.is_empty() {
                 strict.push(format!(
                     "{place}strict decoding error: {}",
                     complaints.join(", ")
                 ));
             }
-            let args = parse_args(plugin, config.args.clone())
-                .map_err(|error| ConfigError(format!("{place}{error}")))?;
             found.push((i, j, args));
         }
     }
