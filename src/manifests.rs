@@ -4,8 +4,9 @@
 //!
 //! One master does it at a time, under a Lease of its own, so that the directory of whichever master
 //! leads counts: keep it the same on all. Everything is applied again from time to time, which repairs
-//! what others changed. Objects are deleted only after the directory was the same for a while: editors
-//! replace files by removing them first. What could not be done is in the log and in the inventory, and is tried again.
+//! what others changed. Objects are deleted only after the directory was the same for a while and nobody
+//! writes to it: editors replace files by removing them first.
+//! What could not be done is in the log and in the inventory, and is tried again.
 
 mod files;
 mod inventory;
@@ -52,7 +53,7 @@ impl Manifests {
                     backoff.reset();
                 }
                 if is_new || Instant::now() >= due {
-                    let done = self.pass(!is_new, tasks).await;
+                    let done = self.pass((!is_new).then_some(&stamp), tasks).await;
                     let wait = match (done.is_whole, done.troubles.is_empty()) {
                         (false, _) => LOOK,
                         (true, true) => REPAIR,
@@ -77,8 +78,15 @@ impl Manifests {
         tasks.blocking(move || files::stamp(&dir)).await
     }
 
-    /// Applies everything, then deletes what is gone from the files if these have settled.
-    async fn pass(&self, is_settled: bool, tasks: &Tasks) -> Done {
+    /// Whether the files still have a stamp from before they were read, and nobody is writing them.
+    async fn is_at_rest(&self, stamp: &Stamp, tasks: &Tasks) -> bool {
+        let (dir, stamp, now) = (self.dir.clone(), stamp.clone(), self.seams.clock.wall());
+        let check = move || !files::is_being_written(&stamp, now) && files::stamp(&dir) == stamp;
+        tasks.blocking(check).await
+    }
+
+    /// Applies everything, then deletes what is gone from the files if these have settled at a stamp.
+    async fn pass(&self, settled: Option<&Stamp>, tasks: &Tasks) -> Done {
         let dir = self.dir.clone();
         let said = tasks.blocking(move || files::read(&dir)).await;
         let objects = Objects::new(&self.client);
@@ -107,6 +115,10 @@ impl Manifests {
         let is_gone = |item: &&Item| !said.objects.iter().any(|one| one.item.is_same(item));
         let gone: Vec<&Item> = held.items.iter().rev().filter(is_gone).collect();
         let mut left = wanted;
+        let is_settled = match settled {
+            Some(stamp) if !gone.is_empty() => self.is_at_rest(stamp, tasks).await,
+            _ => false,
+        };
         // While a file cannot be read nobody knows what it says.
         if said.is_complete && is_settled {
             left.extend(delete(&objects, &gone, &mut done.troubles).await);

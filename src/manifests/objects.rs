@@ -1,6 +1,6 @@
 //! The objects of manifests in the cluster: applied, deleted, remembered.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Mutex;
 use std::time::Duration;
 
@@ -27,6 +27,8 @@ pub(super) struct Objects<'c> {
     client: &'c Client,
     /// How kinds are served, by their apiVersion and name.
     kinds: Mutex<HashMap<(String, String), (ApiResource, Scope)>>,
+    /// The UIDs of the objects that were applied.
+    applied: Mutex<HashSet<String>>,
 }
 
 impl<'c> Objects<'c> {
@@ -34,6 +36,7 @@ impl<'c> Objects<'c> {
         Objects {
             client,
             kinds: Mutex::default(),
+            applied: Mutex::default(),
         }
     }
 
@@ -43,7 +46,9 @@ impl<'c> Objects<'c> {
         let params = PatchParams::apply(MANAGER).force().validation_strict();
         let patch = Patch::Apply(&manifest.object);
         let applied = bounded(api.patch(&manifest.item.name, &params, &patch));
-        applied.await.map(drop).map_err(words)
+        let uid = applied.await.map_err(words)?.metadata.uid;
+        lock(&self.applied).extend(uid);
+        Ok(())
     }
 
     /// Deletes what was applied, unless it is gone, or is somebody else's by now.
@@ -58,6 +63,15 @@ impl<'c> Objects<'c> {
         let Some(object) = found.filter(is_ours) else {
             return Ok(());
         };
+        // A file may name it in another way: a cluster-scoped object with another namespace.
+        if object
+            .metadata
+            .uid
+            .as_ref()
+            .is_some_and(|uid| lock(&self.applied).contains(uid))
+        {
+            return Ok(());
+        }
         let params = DeleteParams {
             preconditions: Some(Preconditions {
                 uid: object.metadata.uid,
