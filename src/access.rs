@@ -1,12 +1,13 @@
 //! How commands reach the API: a kubeconfig, found as kubectl finds it, and the servers that it leads to.
 
+use std::collections::HashSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use api::kubeconfig::{Kubeconfig, Server};
 use client::Identity;
 use client::remote::{Config, Remote, Source, Timings};
-use deploy::kubeconfig::{self, Server};
 use seams::{Seams, Tasks};
 
 /// Whose requests these are, to the API server.
@@ -15,6 +16,8 @@ const AGENT: &str = "trireme";
 /// The cluster that a kubeconfig leads to. Its connections end with the process.
 pub(crate) struct Cluster {
     pub(crate) seams: Seams,
+    /// The namespace of the context.
+    pub(crate) namespace: Option<String>,
     config: Config,
     /// The server of the context, then others of the same cluster.
     servers: Vec<Server>,
@@ -22,13 +25,22 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    pub(crate) fn open(path: &Path, context: Option<&str>) -> Result<Cluster> {
+    /// Merges the files as kubectl does, and runs the credential plugin, if there is one.
+    pub(crate) async fn open(paths: &[PathBuf], context: Option<&str>) -> Result<Cluster> {
         let seams = Seams::real();
-        let config = Config::kubeconfig(path, context, &*seams.disk)?;
-        let servers = kubeconfig::servers(path, context)?;
+        let file = Kubeconfig::load(paths, |path| seams.disk.read(path))?;
+        let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
+        let connection = file.connection(context).with_context(|| names.join(":"))?;
+        let mut servers = file.servers(context)?;
+        servers[0].url.clone_from(&connection.server);
+        let mut urls = HashSet::new();
+        servers.retain(|server| urls.insert(server.url.clone()));
+        let namespace = connection.namespace.clone();
+        let config = Config::from(connection).logged_in(&seams).await?;
         let tasks = seams.tasks();
         Ok(Cluster {
             seams,
+            namespace,
             config,
             servers,
             tasks,
@@ -81,9 +93,9 @@ impl Cluster {
     }
 }
 
-/// The kubeconfig that somebody means: the named one, else that of $KUBECONFIG, else ~/.kube/config, else
+/// The kubeconfig that somebody means: the named one, else those of $KUBECONFIG, else ~/.kube/config, else
 /// that of the user's own `trireme dev`.
-pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<PathBuf> {
+pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
     let own = || {
         let config = PathBuf::from(std::env::var_os("HOME")?).join(".kube/config");
         config.exists().then_some(config)
@@ -92,22 +104,18 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<PathBuf> {
         let config = crate::dev::default_dir().ok()?.join("kubeconfig");
         config.exists().then_some(config)
     };
-    let found = named.map(Path::to_path_buf);
-    let found = found.or_else(from_environment).or_else(own).or_else(dev);
+    let found = named
+        .map(|path| vec![path.to_path_buf()])
+        .or_else(from_environment);
+    let found = found.or_else(|| own().or_else(dev).map(|path| vec![path]));
     found.context("no kubeconfig found: pass --kubeconfig or set KUBECONFIG")
 }
 
-/// The file of $KUBECONFIG: of several the first that is there.
-pub(crate) fn from_environment() -> Option<PathBuf> {
+/// The files of $KUBECONFIG, if it names any.
+pub(crate) fn from_environment() -> Option<Vec<PathBuf>> {
     let listed = std::env::var_os("KUBECONFIG")?;
-    let mut files = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
-    let first = files.next()?;
-    let others = files.find(|path| path.exists());
-    match first.exists() {
-        true => Some(first),
-        // A name that leads nowhere is better complained about than passed over.
-        false => Some(others.unwrap_or(first)),
-    }
+    let files = std::env::split_paths(&listed).filter(|path| !path.as_os_str().is_empty());
+    Some(Vec::from_iter(files)).filter(|files| !files.is_empty())
 }
 
 /// The kubeconfig that entries are merged into: the named one, else the first of $KUBECONFIG, else

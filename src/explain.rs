@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use client::{clock, errors};
-use deploy::kubeconfig;
 use scheduler::explain::{Explanation, NodeVerdict, live};
 use serde_json::{Value, json};
 use tokio::time::timeout;
@@ -26,12 +25,12 @@ pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
 }
 
 async fn explain_pod(arguments: ExplainPod) -> Result<()> {
-    let path = access::kubeconfig(arguments.kubeconfig.as_deref())?;
+    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
     let context = arguments.context.as_deref();
-    let cluster = Cluster::open(&path, context)?;
+    let cluster = Cluster::open(&paths, context).await?;
     let config = settings::scheduler(arguments.scheduler_config.as_deref(), &cluster.seams)?;
     let namespace = arguments.namespace;
-    let namespace = namespace.or_else(|| kubeconfig::namespace(&path, context));
+    let namespace = namespace.or_else(|| cluster.namespace.clone());
     let namespace = namespace.unwrap_or_else(|| "default".into());
     let now = clock::now(&*cluster.seams.clock);
     let client = cluster.client()?;

@@ -43,7 +43,10 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         None => None,
     };
     let context = arguments.context.as_deref();
-    let cluster = kubeconfig.map(|path| Cluster::open(&path, context));
+    let cluster = match kubeconfig.is_empty() {
+        true => None,
+        false => Some(Cluster::open(&kubeconfig, context).await),
+    };
     let (cluster, unopened) = match cluster.transpose() {
         Ok(cluster) => (cluster, None),
         // The store can be looked at all the same.
@@ -77,33 +80,38 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
 
 /// Which store and which API: those of one cluster. What is named counts; else what the environment
 /// names, else the user's own local cluster, else that of the master on this machine.
-fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Option<PathBuf>)> {
+fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Vec<PathBuf>)> {
     let (connection, kubeconfig) = (&arguments.connection, arguments.kubeconfig.clone());
     if let Some(dir) = &connection.data {
         let config = kubeconfig.or_else(|| there(dir.join("kubeconfig")));
-        return Ok((Some(connection.clone()), config));
+        return Ok((Some(connection.clone()), Vec::from_iter(config)));
     }
     if !connection.is_empty() {
-        return Ok((Some(connection.clone()), kubeconfig));
+        return Ok((Some(connection.clone()), Vec::from_iter(kubeconfig)));
     }
     if let Some((store, config)) = arguments.dir.as_deref().and_then(of_dir) {
-        return Ok((Some(store), kubeconfig.or(config)));
+        return Ok((Some(store), Vec::from_iter(kubeconfig.or(config))));
     }
-    let config = kubeconfig.or_else(access::from_environment);
+    let config = kubeconfig
+        .map(|path| vec![path])
+        .or_else(access::from_environment);
     if client::is_in_environment() {
-        return Ok((Some(connection.clone()), config));
+        return Ok((Some(connection.clone()), config.unwrap_or_default()));
     }
     if let Some(config) = config {
         // What a cluster writes lies beside the way to its store.
-        let store = config.parent().and_then(of_dir).map(|(store, _)| store);
-        return Ok((store, Some(config)));
+        let first = config.iter().find(|path| path.exists());
+        let store = first
+            .and_then(|path| of_dir(path.parent()?))
+            .map(|(store, _)| store);
+        return Ok((store, config));
     }
     let own = [dev::default_dir().ok(), Some(MACHINE_DIR.into())];
     let found = own.iter().flatten().find_map(|dir| of_dir(dir));
     let (store, config) = found.context(
         "no cluster found: start one with `trireme dev`, or pass --data, --kubeconfig or --endpoints",
     )?;
-    Ok((Some(store), config))
+    Ok((Some(store), Vec::from_iter(config)))
 }
 
 fn there(path: PathBuf) -> Option<PathBuf> {

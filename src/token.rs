@@ -35,7 +35,7 @@ pub(crate) async fn run(arguments: TokenArguments) -> Result<()> {
     let dir = &arguments.dir;
     let kubeconfig = arguments.kubeconfig;
     let kubeconfig = kubeconfig.unwrap_or_else(|| dir.join(KUBECONFIG));
-    let cluster = Cluster::open(&kubeconfig, None);
+    let cluster = Cluster::open(std::slice::from_ref(&kubeconfig), None).await;
     let cluster = cluster.context("run this on a master, or pass --kubeconfig")?;
     let client = cluster.client()?;
     match arguments.action {

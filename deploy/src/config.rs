@@ -16,10 +16,13 @@ pub mod values;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use api::codec::yaml::Scalars;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_yaml_ng::{Mapping, Value};
 use thiserror::Error;
+
+use crate::yaml;
 
 pub use apiserver::{ApiConfig, ApiServerConfig, ServerConfig};
 pub use control_plane::{
@@ -156,7 +159,7 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
     let keys = keys::<S>();
     let mut merged = Mapping::new();
     for layer in [
-        file_layer(sources)?,
+        file_layer::<S>(sources)?,
         environment_layer::<S>(sources, &keys)?,
         flag_layer(sources),
     ] {
@@ -236,23 +239,34 @@ struct Entry {
     origin: String,
 }
 
-fn file_layer(sources: &Sources) -> Result<Vec<Entry>, ConfigError> {
+fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError> {
     let Some(path) = &sources.file else {
         return Ok(Vec::new());
     };
-    let text = fs::read_to_string(path).map_err(|source| ConfigError::Read {
+    let bytes = fs::read(path).map_err(|source| ConfigError::Read {
         path: path.clone(),
         source,
     })?;
-    parse_file(path, &text)
+    // A value such as `yes` or `1_000` is a string, unless the setting takes only the boolean or number.
+    let entries = parse_file(path, &bytes, Scalars::Core)?;
+    let others = parse_file(path, &bytes, Scalars::Kubernetes).unwrap_or_default();
+    let fits = |entry: &Entry| check_alone::<S>(canonical::<S>(&entry.key), entry).is_ok();
+    let choose = |mut entry: Entry| {
+        let other = others.iter().find(|other| other.key == entry.key);
+        if let Some(other) = other.filter(|other| !fits(&entry) && fits(other)) {
+            entry.value = other.value.clone();
+        }
+        entry
+    };
+    Ok(entries.into_iter().map(choose).collect())
 }
 
-fn parse_file(path: &Path, text: &str) -> Result<Vec<Entry>, ConfigError> {
+fn parse_file(path: &Path, bytes: &[u8], scalars: Scalars) -> Result<Vec<Entry>, ConfigError> {
     let syntax = |message: String| ConfigError::Syntax {
         path: path.to_path_buf(),
         message,
     };
-    let mapping = match serde_yaml_ng::from_str(text).map_err(|e| syntax(e.to_string()))? {
+    let mapping = match yaml::value(bytes, scalars).map_err(syntax)? {
         Value::Null => Mapping::new(),
         Value::Mapping(mapping) => mapping,
         _ => return Err(syntax("it holds a single value".into())),

@@ -1,9 +1,13 @@
 //! Kubeconfigs: written anew, merged into the file that somebody has already, and asked for servers.
+//! Their meaning is `api::kubeconfig`'s matter; editing keeps the fields that it does not know.
 
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use api::codec::{json, yaml};
+pub use api::kubeconfig::Server;
+use api::kubeconfig::{Kubeconfig, master_entry};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use serde_yaml_ng::{Mapping, Value};
@@ -43,105 +47,59 @@ fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Kubeco
     }
 }
 
-/// An API server that a kubeconfig names.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Server {
-    /// The name of the cluster's entry.
-    pub name: String,
-    /// Where it is.
-    pub url: String,
-}
-
-/// The servers of a context's cluster, or of the current one's: the server that it names, then those
-/// of other entries that trust the same authority, which are masters of the same cluster.
+/// The servers of a context's cluster, or of the current one's: the server that it names, then the
+/// other masters, if Trireme wrote entries for them.
 ///
 /// # Errors
 /// If the file cannot be read or has no such context.
 pub fn servers(path: &Path, context: Option<&str>) -> Result<Vec<Server>, KubeconfigError> {
-    let wrong = |message: String| KubeconfigError::Content {
+    let bytes = fs::read(path).map_err(failed("read", path))?;
+    let file = Kubeconfig::parse(&bytes, Path::new(""));
+    let servers = file.and_then(|file| file.servers(context));
+    servers.map_err(|error| KubeconfigError::Content {
         path: path.display().to_string(),
-        message,
-    };
-    let text = fs::read_to_string(path).map_err(failed("read", path))?;
-    let file: Value = serde_yaml_ng::from_str(&text).map_err(|error| wrong(error.to_string()))?;
-    let current = file.get("current-context").and_then(Value::as_str);
-    let context = context.or(current).unwrap_or_default();
-    let own = cluster_of(&file, context);
-    let own = own.ok_or_else(|| wrong(format!("the context {context:?} has no cluster")))?;
-    let server = |entry: &Value| {
-        Some(Server {
-            name: entry.get("name")?.as_str()?.to_string(),
-            url: entry.get("cluster")?.get("server")?.as_str()?.to_string(),
-        })
-    };
-    let is_sibling = |entry: &&Value| {
-        *entry != own && authority(entry).is_some() && authority(entry) == authority(own)
-    };
-    let others = file.get("clusters").and_then(Value::as_sequence);
-    let others = others.into_iter().flatten().filter(is_sibling);
-    let mut found: Vec<Server> = Vec::new();
-    for server in std::iter::once(own).chain(others).filter_map(server) {
-        if found.iter().all(|known| known.url != server.url) {
-            found.push(server);
-        }
-    }
-    Ok(found)
+        message: error.to_string(),
+    })
 }
 
-/// Makes these the [`servers`] of the current context of a file that has no other use for them.
+/// Makes these the [`servers`] of the current context. Other clusters stay as they are.
 ///
 /// # Errors
-/// As [`merge`].
+/// As [`merge`] and [`servers`].
 pub fn set_servers(path: &Path, urls: &[String]) -> Result<(), KubeconfigError> {
+    let before = servers(path, None)?;
+    let (Some((own, masters)), Some((first, others))) = (before.split_first(), urls.split_first())
+    else {
+        return Ok(());
+    };
     edit(path, |file| {
-        let before = Value::Mapping(file.clone());
-        let current = before.get("current-context").and_then(Value::as_str);
-        let own = cluster_of(&before, current.unwrap_or_default());
-        let (Some(own), Some(Value::Sequence(all))) = (own, file.get_mut("clusters")) else {
+        let Some(Value::Sequence(all)) = file.get_mut("clusters") else {
             return;
         };
-        all.retain(|entry| authority(entry) != authority(own));
-        for (at, url) in urls.iter().enumerate() {
-            let mut entry = own.clone();
+        // The masters of a local cluster have contexts, and stay.
+        for master in masters
+            .iter()
+            .filter(|master| master.name.ends_with(&master.url))
+        {
+            all.retain(|entry| !is_named(entry, &master.name));
+        }
+        let Some(entry) = all.iter_mut().find(|entry| is_named(entry, &own.name)) else {
+            return;
+        };
+        entry["cluster"]["server"] = first.as_str().into();
+        let template = entry.clone();
+        for url in others {
+            let (mut entry, name) = (template.clone(), master_entry(&own.name, url));
+            all.retain(|entry| !is_named(entry, &name));
             entry["cluster"]["server"] = url.as_str().into();
-            if at > 0 {
-                entry["name"] = url.as_str().into();
-            }
+            entry["name"] = name.into();
             all.push(entry);
         }
     })
 }
 
-/// The namespace that a context names.
-pub fn namespace(path: &Path, context: Option<&str>) -> Option<String> {
-    let file: Value = serde_yaml_ng::from_str(&fs::read_to_string(path).ok()?).ok()?;
-    let context = context.or(file.get("current-context")?.as_str())?;
-    let found = named(&file, "contexts", context)?
-        .get("context")?
-        .get("namespace")?;
-    found.as_str().map(str::to_string)
-}
-
-/// The entry of the cluster that a context leads to.
-fn cluster_of<'f>(file: &'f Value, context: &str) -> Option<&'f Value> {
-    let context = named(file, "contexts", context)?.get("context")?;
-    named(file, "clusters", context.get("cluster")?.as_str()?)
-}
-
-fn named<'f>(file: &'f Value, list: &str, name: &str) -> Option<&'f Value> {
-    let mut entries = file.get(list)?.as_sequence()?.iter();
-    entries.find(|entry| is_named(entry, name))
-}
-
 fn is_named(entry: &Value, name: &str) -> bool {
     entry.get("name").and_then(Value::as_str) == Some(name)
-}
-
-/// What a cluster's entry trusts, as it says so.
-fn authority(entry: &Value) -> Option<&Value> {
-    let cluster = entry.get("cluster")?;
-    let keys = ["certificate-authority-data", "certificate-authority"];
-    keys.iter().find_map(|key| cluster.get(*key))
 }
 
 /// Writes entries to a file, which keeps its others; the first one becomes the current context.
@@ -195,25 +153,30 @@ fn edit(path: &Path, change: impl FnOnce(&mut Mapping)) -> Result<(), Kubeconfig
         files::private_dir(parent).map_err(failed("create the directory of", &path))?;
     }
     let _lock = Lock::take(&path)?;
-    let before = match fs::read_to_string(&path) {
-        Ok(text) => text,
-        Err(error) if error.kind() == io::ErrorKind::NotFound => String::new(),
+    let before = match fs::read(&path) {
+        Ok(bytes) => bytes,
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
         Err(error) => return Err(failed("read", &path)(error)),
     };
     let wrong = |message: String| KubeconfigError::Content {
         path: path.display().to_string(),
         message,
     };
-    let mut file = match before.trim() {
-        "" => Mapping::new(),
-        text => match serde_yaml_ng::from_str(text).map_err(|error| wrong(error.to_string()))? {
-            Value::Mapping(file) => file,
-            _ => return Err(wrong("it is not a mapping".into())),
-        },
+    let mut file = match crate::yaml::value(&before, yaml::Scalars::Kubernetes).map_err(wrong)? {
+        Value::Null => Mapping::new(),
+        Value::Mapping(file) => file,
+        _ => return Err(wrong("it is not a mapping".into())),
     };
     change(&mut file);
-    let text = serde_yaml_ng::to_string(&file).map_err(|error| wrong(error.to_string()))?;
+    let text = text(&file).map_err(wrong)?;
     files::replace(&path, text.as_bytes(), files::SECRET).map_err(failed("write", &path))
+}
+
+/// The file as kubectl writes it: strings such as `no` are quoted.
+fn text(file: &Mapping) -> Result<String, String> {
+    let bytes = serde_json::to_vec(file).map_err(|error| error.to_string())?;
+    let doc = json::parse(bytes).map_err(|error| error.to_string())?;
+    Ok(yaml::write(doc.root()))
 }
 
 /// `FILE.lock`, which goes with this.
@@ -269,7 +232,7 @@ impl Entry {
     pub fn text(&self) -> String {
         let mut file = Mapping::new();
         self.put_into(&mut file);
-        serde_yaml_ng::to_string(&file).unwrap_or_default()
+        text(&file).unwrap_or_default()
     }
 
     /// Writes the entry to a file; one that is there keeps its other entries, and this one becomes
@@ -363,8 +326,7 @@ mod tests {
         entry("other", "https://o:1").merge_into(&path).unwrap();
         entry("ours", "https://a:1").merge_into(&path).unwrap();
         entry("ours", "https://b:1").merge_into(&path).unwrap();
-        let text = std::fs::read_to_string(&path).unwrap();
-        let file: Value = serde_yaml_ng::from_str(&text).unwrap();
+        let file: Value = crate::yaml::decode(&std::fs::read(&path).unwrap()).unwrap();
         let clusters = file["clusters"].as_sequence().unwrap();
         let servers: Vec<_> = clusters
             .iter()
@@ -382,12 +344,38 @@ mod tests {
     fn masters_come_and_go() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("config");
-        entry("n", "https://a:1").merge_into(&path).unwrap();
+        entry("node", "https://a:1").merge_into(&path).unwrap();
         for urls in [&["https://a:1", "https://b:1"][..], &["https://c:1"]] {
             let urls: Vec<String> = urls.iter().map(ToString::to_string).collect();
             set_servers(&path, &urls).unwrap();
             let found = servers(&path, None).unwrap().into_iter();
             assert_eq!(found.map(|one| one.url).collect::<Vec<_>>(), urls);
+        }
+    }
+
+    #[test]
+    fn masters_of_an_earlier_release_are_replaced_and_other_clusters_stay() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config");
+        let cluster = |name: &str, url: &str| {
+            format!(
+                "- {{name: '{name}', cluster: {{server: '{url}', certificate-authority: ca}}}}\n"
+            )
+        };
+        let start = "\u{feff}current-context: trireme\n\
+            contexts: [{name: trireme, context: {cluster: trireme, namespace: 'no'}}]\nclusters:\n";
+        let urls = || Vec::from_iter(servers(&path, None).unwrap().into_iter().map(|one| one.url));
+        let new = ["https://c".to_string(), "https://d".to_string()];
+        for (name, masters, stays) in [("https://b", 2, false), ("prod", 1, true)] {
+            let clusters = cluster("trireme", "https://a") + &cluster(name, "https://b");
+            fs::write(&path, format!("{start}{clusters}")).unwrap();
+            assert_eq!(urls().len(), masters);
+            set_servers(&path, &new).unwrap();
+            assert_eq!(urls(), new);
+            assert_eq!(
+                fs::read_to_string(&path).unwrap().contains("https://b"),
+                stays
+            );
         }
     }
 
@@ -399,24 +387,31 @@ mod tests {
         std::os::unix::fs::symlink(&path, &link).unwrap();
         let of = |name: &str| entry(name, &format!("https://{name}:1"));
         of("other").merge_into(&link).unwrap();
-        merge(&[of("dev"), of("dev-1")], &link).unwrap();
+        merge(&[of("trireme-dev"), of("trireme-dev-master-1")], &link).unwrap();
         assert!(std::fs::symlink_metadata(&link).unwrap().is_symlink());
         let urls = |context| {
             let servers = servers(&link, context).unwrap().into_iter();
             servers.map(|server| server.url).collect::<Vec<_>>()
         };
-        // All have the same authority; the context's own comes first.
+        // All have the same authority, but `other` is another cluster.
         assert_eq!(
             urls(None),
-            ["https://dev:1", "https://other:1", "https://dev-1:1"]
+            ["https://trireme-dev:1", "https://trireme-dev-master-1:1"]
         );
-        assert_eq!(urls(Some("dev-1"))[0], "https://dev-1:1");
+        assert_eq!(
+            urls(Some("trireme-dev-master-1"))[0],
+            "https://trireme-dev-master-1:1"
+        );
         assert!(servers(&link, Some("none")).is_err());
-        remove(&["dev".into(), "dev-1".into()], &link).unwrap();
+        remove(
+            &["trireme-dev".into(), "trireme-dev-master-1".into()],
+            &link,
+        )
+        .unwrap();
         assert_eq!(urls(Some("other")), ["https://other:1"]);
         assert!(servers(&link, None).is_err());
         std::fs::write(dir.path().join("real.lock"), "").unwrap();
-        let refused = of("dev").merge_into(&link).unwrap_err().to_string();
+        let refused = of("trireme-dev").merge_into(&link).unwrap_err().to_string();
         assert!(refused.contains("real.lock"), "{refused}");
     }
 }

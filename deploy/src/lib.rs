@@ -9,7 +9,7 @@
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
 //! - [`preflight`]: whether a machine can run pods.
 //! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
-//! - `files`: how all of them write files.
+//! - `files`, `yaml`: how all of them write files and read YAML.
 //!
 //! It leaves what a process does with its settings to the components, and composing them to the
 //! binary. Beside the source lie what an operator copies (`systemd/`) and the set-up of a build
@@ -28,3 +28,4 @@ pub mod master;
 pub mod pki;
 pub mod preflight;
 pub mod systemd;
+mod yaml;

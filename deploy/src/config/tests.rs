@@ -124,6 +124,42 @@ fn a_wrong_value_names_setting_origin_and_fix() {
 }
 
 #[test]
+fn files_are_read_as_editors_save_them() {
+    let load = |bytes: &[u8]| {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, bytes).unwrap();
+        load::<StoreConfig>(&Sources {
+            file: Some(file.path().into()),
+            ..Sources::default()
+        })
+    };
+    let clean = load(b"name: 'no'\ninsecure: true\n").unwrap();
+    let utf16 = "\u{feff}name: no\r\ninsecure: true\r\n".encode_utf16();
+    assert_eq!(
+        load(&Vec::from_iter(utf16.flat_map(u16::to_le_bytes))).unwrap(),
+        clean
+    );
+    for text in [
+        "\u{feff}name: no\ninsecure: true\n",
+        "name: no\ninsecure: true\n---\n",
+        "name: no\ninsecure: yes\n",
+        "<<: {name: other, insecure: on}\nname: no\n",
+    ] {
+        assert_eq!(load(text.as_bytes()).unwrap(), clean, "{text}");
+    }
+    assert_eq!(load(b"name: 010\ninsecure: true").unwrap().name, "010");
+    for text in [
+        "insecure: true\n---\nname: a\n",
+        "insecure: true\nname: a\nname: b\n",
+    ] {
+        assert!(
+            matches!(load(text.as_bytes()), Err(ConfigError::Syntax { .. })),
+            "{text}"
+        );
+    }
+}
+
+#[test]
 fn a_file_that_is_no_mapping_is_refused() {
     assert!(matches!(
         with("just words", &[], &[]),

@@ -3,13 +3,12 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use api::kubeconfig::{Kubeconfig, Source};
 use client::bootstrap_token::{KUBECONFIG_KEY, SIGNATURE_PREFIX, Token};
 use ring::digest::{SHA256, digest};
-use serde_yaml_ng::Value;
 use thiserror::Error;
 use x509_parser::pem::Pem;
 
@@ -114,17 +113,17 @@ pub fn judge(
 
 /// The only cluster of a kubeconfig.
 fn parse(content: &str) -> Result<Found, DiscoveryError> {
-    let wrong = |why: &str| DiscoveryError::Content(why.into());
-    let file: Value =
-        serde_yaml_ng::from_str(content).map_err(|error| wrong(&error.to_string()))?;
-    let cluster = &file["clusters"][0]["cluster"];
-    let server = cluster["server"].as_str();
-    let server = server.ok_or_else(|| wrong("it names no server"))?;
-    let authority = cluster["certificate-authority-data"].as_str();
-    let authority = authority.and_then(|text| STANDARD.decode(text).ok());
+    let file = Kubeconfig::parse(content.as_bytes(), Path::new(""));
+    let cluster = file.and_then(|file| file.first_cluster());
+    let cluster = cluster.map_err(|error| DiscoveryError::Content(error.to_string()))?;
+    let Some(Source::Bytes(authority)) = cluster.ca else {
+        return Err(DiscoveryError::Content(
+            "it has no certificate authority".into(),
+        ));
+    };
     Ok(Found {
-        server: server.into(),
-        authority: authority.ok_or_else(|| wrong("it has no certificate authority"))?,
+        server: cluster.server,
+        authority,
     })
 }
 

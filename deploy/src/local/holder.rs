@@ -57,7 +57,7 @@ pub fn run(config: &Path) -> Result<(), LocalError> {
         return Err(LocalError::Options(message.into()));
     }
     let spec: Spec = fs::read(config)
-        .and_then(|text| serde_yaml_ng::from_slice(&text).map_err(io::Error::other))
+        .and_then(|text| crate::yaml::decode(&text).map_err(io::Error::other))
         .map_err(LocalError::io("read", config))?;
     umask(Mode::from_bits_truncate(0o022));
     let failed = |action| LocalError::io(action, Path::new(&spec.hostname));

@@ -103,8 +103,8 @@ impl Layout {
     pub fn open(options: &Options) -> Result<Layout, LocalError> {
         let dir = directory(&options.data)?;
         let path = dir.join(DEFINITION);
-        let held = match fs::read_to_string(&path) {
-            Ok(text) => Some(Definition::read(&path, &text)?),
+        let held = match fs::read(&path) {
+            Ok(bytes) => Some(Definition::read(&path, &bytes)?),
             Err(error) if error.kind() == io::ErrorKind::NotFound => None,
             Err(error) => return Err(LocalError::io("read", &path)(error)),
         };

@@ -49,8 +49,8 @@ impl Ledger {
         let path = dir.join(FILE);
         let entries = match path.exists() {
             false => Vec::new(),
-            true => serde_yaml_ng::from_str(&read(&path)?)
-                .map_err(|error| content_error(&path, error.to_string()))?,
+            true => crate::yaml::decode(read(&path)?.as_bytes())
+                .map_err(|error| content_error(&path, error))?,
         };
         Ok(Ledger {
             dir: dir.to_path_buf(),

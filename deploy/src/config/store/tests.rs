@@ -43,7 +43,7 @@ fn a_config_survives_being_written() {
     config.resolve();
     let text = serde_yaml_ng::to_string(&config).unwrap();
     assert_eq!(
-        serde_yaml_ng::from_str::<StoreConfig>(&text).unwrap(),
+        crate::yaml::decode::<StoreConfig>(text.as_bytes()).unwrap(),
         config
     );
 }
@@ -51,7 +51,7 @@ fn a_config_survives_being_written() {
 #[test]
 fn the_example_for_operators_is_right_but_for_its_certificates() {
     let text = include_str!("../../../systemd/store.yaml");
-    let found = problems(serde_yaml_ng::from_str(text).unwrap());
+    let found = problems(crate::yaml::decode(text.as_bytes()).unwrap());
     assert_eq!(found.len(), 6, "{found:?}");
     assert!(
         found

@@ -37,13 +37,21 @@ pub(super) struct Definition {
     pub(super) subnets: Option<Subnets>,
     #[serde(default)]
     pub(super) hollow: u32,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "as_text")]
     pub(super) settings: BTreeMap<String, String>,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "as_text")]
     pub(super) node_settings: BTreeMap<String, String>,
     /// Where others reach the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) advertise_address: Option<IpAddr>,
+}
+
+/// Settings are kept as flags give them, also where an editor of the file left out the quotes.
+fn as_text<'de, D: serde::Deserializer<'de>>(
+    from: D,
+) -> Result<BTreeMap<String, String>, D::Error> {
+    let settings = BTreeMap::<String, serde_yaml_ng::Value>::deserialize(from)?;
+    Ok(crate::config::listed(&settings).into_iter().collect())
 }
 
 fn is_zero(count: &u16) -> bool {
@@ -59,10 +67,9 @@ const FORMAT: u32 = 1;
 
 impl Definition {
     /// What the file at a path holds.
-    pub(super) fn read(path: &Path, text: &str) -> Result<Definition, LocalError> {
+    pub(super) fn read(path: &Path, bytes: &[u8]) -> Result<Definition, LocalError> {
         let wrong = |message: String| LocalError::Options(format!("{}: {message}", path.display()));
-        let definition: Definition =
-            serde_yaml_ng::from_str(text).map_err(|error| wrong(error.to_string()))?;
+        let definition: Definition = crate::yaml::decode(bytes).map_err(wrong)?;
         if definition.format != FORMAT {
             return Err(wrong(format!(
                 "format {} is unsupported: this version reads format {FORMAT}; upgrade trireme",
@@ -201,5 +208,30 @@ fn check_advertised(address: IpAddr, definition: &Definition) -> Result<(), Loca
             "{address} reaches no other machine: advertise an address of a network, such as `hostname -I` shows"
         ))),
         false => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_edited_file_keeps_its_meaning() {
+        let read =
+            |text: &str| Definition::read(Path::new("cluster.yaml"), text.as_bytes()).unwrap();
+        let start = "format: 1\nmasters: 3\nport-base: 7000\n";
+        let edited = read(&format!(
+            "\u{feff}{start}insecure: no\nsettings: {{a: 5, b: true}}\n---\n"
+        ));
+        assert_eq!(
+            edited,
+            read(&format!(
+                "{start}insecure: false\nsettings: {{a: '5', b: 'true'}}"
+            ))
+        );
+        assert_eq!(
+            read(&format!("{start}insecure: false\nsettings: {{name: no}}")).settings["name"],
+            "no"
+        );
     }
 }
