@@ -17,6 +17,7 @@
 //! - [`bbolt`], [`import`], [`export`]: etcd's database file, read and written.
 //! - [`restore`]: a source becomes the data directories of a new cluster.
 //! - [`recover`]: a member that lost its quorum for good becomes a new cluster.
+//! - [`successor`]: either of the two, such that old members stop and no revision is reused.
 //! - [`boundary`]: the few facts of other modules that these need, in one place.
 //!
 //! Invariants: nothing here writes into a directory that holds a member's only copy of anything;
@@ -34,6 +35,7 @@ pub mod live;
 pub mod recover;
 pub mod restore;
 pub mod saved;
+pub mod successor;
 
 #[cfg(test)]
 mod fixtures;

@@ -9,6 +9,8 @@
 //!   `appends`: the connections that carry entries;
 //!   `outgoing`: what waits for other things to go with it; `traffic`: how much of it all;
 //!   `reach`: what the log says of peers that do not answer.
+//! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
+//!   `probing`: a follower's position; `acknowledged`: what it holds; `failover`: calls to a silent leader.
 //! - [`snapshot`]: checkpoints as directories, and their resumable transfer.
 //! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
 //!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
@@ -16,10 +18,13 @@
 //!   `contact`: since when it was not;
 //!   `followers`: how it knows that it still is one.
 
+mod acknowledged;
 pub(crate) mod appends;
+mod connections;
 mod contact;
 pub(crate) mod control;
 pub mod databases;
+mod failover;
 mod followers;
 mod forward;
 mod heartbeats;
@@ -30,13 +35,16 @@ mod outgoing;
 mod pace;
 pub mod peer_server;
 pub mod peers;
+mod probing;
 pub mod raft;
 mod reach;
 mod read_index;
 pub(crate) mod recovery;
+mod round_trips;
 pub mod runtime;
 pub mod snapshot;
 pub(crate) mod standing;
 pub mod state_machine;
+mod tie_break;
 mod traffic;
 pub mod types;

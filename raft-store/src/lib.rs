@@ -12,12 +12,14 @@
 //! - [`server`]: the etcd v3 services over gRPC and HTTP; [`remote`]: a `Store` over any etcd v3
 //!   endpoint.
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
-//! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss.
+//! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
+//!   replaced which.
 
 pub mod backup;
 pub mod consensus;
 pub mod engine;
 pub mod error;
+mod lineage;
 pub mod member;
 pub mod metrics;
 #[cfg(feature = "mutants")]

@@ -3,16 +3,20 @@
 //! - [`config`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
 //!   see them.
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
+//! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
+//!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
 //! - [`store`]: the in-process [`crate::Store`].
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
-//!   [`space`]: room on the disk and within the quota; [`probe`]: the speed of the disk.
+//!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
+//!   [`probe`]: the speed of the disk.
 //! - [`fatal`]: why a member stops by itself; [`belonging`]: whether it is still a member;
 //!   [`measured`]: what it takes and counts.
 
 mod belonging;
 pub mod config;
 mod fatal;
+mod first_revision;
 pub mod format;
 mod founding;
 pub mod identity;
@@ -20,8 +24,12 @@ mod joining;
 pub mod lessor;
 mod measured;
 pub mod membership;
+mod monitor;
+mod pause;
 mod peering;
 mod probe;
+mod record;
+mod replacement;
 pub mod space;
 pub mod start;
 mod store;
@@ -47,6 +55,7 @@ pub use identity::Identity;
 
 use crate::consensus::raft::Consensus;
 use crate::error::{Error, Result};
+use crate::lineage::Lineage;
 use crate::metrics::Metrics;
 use crate::mvcc::Mvcc;
 use crate::pb::etcdserverpb::{AlarmRequest, AlarmResponse, HashKvResponse, ResponseHeader};
@@ -63,6 +72,8 @@ pub struct Member(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
+    lineage: Lineage,
+    splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
     seams: Seams,
     tasks: Tasks,
@@ -94,8 +105,10 @@ struct Inner {
     quarantined: watch::Sender<bool>,
     /// Why the member stopped by itself, where that is known to be more than a passing trouble.
     failure_kind: std::sync::OnceLock<FailureKind>,
-    /// Set while the disk has so little room that writes are refused.
+    /// Set while the disk is nearly full.
     disk_short: AtomicBool,
+    /// Set while clients are rejected because of that.
+    paused: AtomicBool,
     /// What bounds the memory that long ranges take together.
     long_ranges: Semaphore,
     peer_addresses: Vec<SocketAddr>,
@@ -273,6 +286,11 @@ impl Member {
         self.consensus().is_learner()
     }
 
+    /// The measured round-trip time to the farthest peer; zero before the first measurement.
+    pub fn round_trip(&self) -> std::time::Duration {
+        self.consensus().peers.round_trips.longest()
+    }
+
     /// The current term.
     pub fn term(&self) -> u64 {
         self.consensus().term()
@@ -325,7 +343,7 @@ impl Member {
 
     /// Waits until the state covers every write acknowledged anywhere before the call.
     pub async fn read_barrier(&self) -> Result<()> {
-        self.check_serving()?;
+        self.check_replicating()?;
         let metrics = &self.0.metrics;
         let begun = self.0.seams.clock.now();
         let read = self.consensus().read_barrier().await;
@@ -385,13 +403,22 @@ impl Member {
         Ok(())
     }
 
+    /// A paused member serves only what needs no new entries: serializable reads.
+    fn check_replicating(&self) -> Result<()> {
+        self.check_serving()?;
+        if self.is_paused() {
+            return Err(Error::DiskFull);
+        }
+        Ok(())
+    }
+
     /// For an answer in many pieces: fails from the moment on at which the member's data is found
     /// wrong, and stays so.
     pub(crate) fn still_sound(&self) -> impl Fn() -> Result<()> + Send + use<> {
         let hub = self.0.hub.clone();
         let began = hub.cuts();
         move || match hub.is_cut(began) {
-            true => Err(Error::Quarantined),
+            true => Err(hub.cut_reason()),
             false => Ok(()),
         }
     }
@@ -444,6 +471,7 @@ impl Member {
                 *self.0.recovered.borrow(),
                 "the member is still catching up after its start",
             ),
+            check("disk", !self.is_paused(), "the disk is full"),
             check("leader", self.leader().is_some(), "etcdserver: no leader"),
         ]
     }

@@ -38,6 +38,7 @@ use crate::pb::log::command::Op;
 use crate::position::LogPosition;
 use crate::watch::{EventRing, Revision};
 
+pub(crate) use builder::rebase;
 pub use builder::{Builder, Origin};
 pub use chunks::{Export, RangeChunks};
 pub use decoded::Decoded;

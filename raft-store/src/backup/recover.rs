@@ -33,6 +33,7 @@ use crate::backup::boundary::{
 };
 use crate::backup::restore::{self, DEFAULT_REVISION_BUMP, Target};
 use crate::backup::saved::Summary;
+use crate::backup::successor::{BeforeIdentity, Successor};
 use crate::backup::{BackupError, Header, OnProgress, Result, Source};
 use crate::position::LogPosition;
 
@@ -239,6 +240,24 @@ pub fn execute(
     states: &dyn States,
     report: OnProgress<'_>,
 ) -> Result<Recovered> {
+    let with = Successor {
+        seams,
+        format,
+        states,
+        by_clock: false,
+    };
+    execute_with(&plan, shape, &with, stopped, &|_, _| Ok(()), report)
+}
+
+pub(super) fn execute_with(
+    plan: &Plan,
+    shape: &Shape,
+    with: &Successor<'_>,
+    stopped: &dyn Stopped,
+    before_identity: BeforeIdentity<'_>,
+    report: OnProgress<'_>,
+) -> Result<Recovered> {
+    let (seams, format, states) = (with.seams, with.format, with.states);
     let disk = &*seams.disk;
     let best = &plan.candidates[plan.chosen];
     let (dir, scratch) = (best.dir.as_path(), best.dir.join(SCRATCH));
@@ -277,6 +296,7 @@ pub fn execute(
 
     let aside = dir.join(format!("{ASIDE}{time}"));
     swap(dir, &scratch.join("new"), &aside, disk)?;
+    before_identity(&identity, revision)?;
     let identity_file = dir.join(IDENTITY_FILE);
     disk.write_atomic(&identity_file, &format.encode_identity(&identity))
         .map_err(BackupError::io("write", &identity_file))?;
@@ -400,7 +420,10 @@ fn check_related(first: &Identity, other: &Identity, dir: &Path) -> Result<()> {
 }
 
 /// The cluster's members as the applied state knows them, or else the founders.
-fn known_members(candidate: &Candidate, format: &dyn MemberFormat) -> Result<Vec<MemberInfo>> {
+pub(super) fn known_members(
+    candidate: &Candidate,
+    format: &dyn MemberFormat,
+) -> Result<Vec<MemberInfo>> {
     match &candidate.standing.membership {
         None => Ok(candidate.identity.members.clone()),
         Some(bytes) => format

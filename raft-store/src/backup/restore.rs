@@ -24,6 +24,7 @@ use crate::backup::boundary::{
     DB_DIR, FIRST_DB, FIRST_POSITION, IDENTITY_FILE, Identity, LOCK_FILE, MemberFormat, MemberInfo,
     Start, States, WAL_DIR,
 };
+use crate::backup::successor::{BeforeIdentity, Successor};
 use crate::backup::{BackupError, Meter, OnProgress, Progress, Result, Source};
 
 /// How far a restored cluster starts above its backup: at 1,000 writes a second, a backup would
@@ -104,6 +105,24 @@ pub fn restore(
     states: &dyn States,
     report: OnProgress<'_>,
 ) -> Result<Restored> {
+    let with = Successor {
+        seams,
+        format,
+        states,
+        by_clock: false,
+    };
+    restore_with(source, fingerprint, target, &with, &|_, _| Ok(()), report)
+}
+
+pub(super) fn restore_with(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    target: &Target,
+    with: &Successor<'_>,
+    before_identity: BeforeIdentity<'_>,
+    report: OnProgress<'_>,
+) -> Result<Restored> {
+    let (seams, format, states) = (with.seams, with.format, with.states);
     let identity = identify(&fingerprint, target)?;
     let revision = raise(source.header().revision, target.revision_bump)?;
     let (disk, dir) = (&*seams.disk, target.data_dir.as_path());
@@ -119,6 +138,7 @@ pub fn restore(
         membership: format.encode_membership(&identity.members),
     };
     let totals = fill(source, &start, dir, disk, states, report)?;
+    before_identity(&identity, revision)?;
     let identity_file = dir.join(IDENTITY_FILE);
     disk.write_atomic(&identity_file, &format.encode_identity(&identity))
         .map_err(BackupError::io("write", &identity_file))?;

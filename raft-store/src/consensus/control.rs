@@ -3,6 +3,7 @@
 //! Whether any of it is wise, the member decides.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use openraft::ChangeMembers;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
@@ -68,6 +69,17 @@ impl Consensus {
     pub(crate) async fn transfer_leader(&self, target: u64) -> Result<()> {
         let told = self.raft.trigger().transfer_leader(target).await;
         told.map_err(|_| Error::Stopped)
+    }
+
+    /// Pauses or resumes this member. While it is paused it accepts no entries, snapshots or votes and does not
+    /// campaign, so its peers treat it as down.
+    pub(crate) fn set_paused(&self, paused: bool) {
+        self.paused.store(paused, Ordering::Release);
+        self.raft.runtime_config().elect(!paused);
+    }
+
+    pub(crate) fn is_paused(&self) -> bool {
+        self.paused.load(Ordering::Acquire)
     }
 
     /// Begins a checkpoint.

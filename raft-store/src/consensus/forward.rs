@@ -34,6 +34,7 @@ pub(crate) struct Proposal {
 
 /// Forwards what arrives until the member stops.
 pub(crate) async fn run(consensus: Consensus, mut queue: mpsc::Receiver<Proposal>, tasks: Tasks) {
+    let consensus = Arc::new(consensus);
     let calls = Arc::new(Semaphore::new(CALLS_MAX));
     loop {
         let first = tokio::select! {
@@ -49,12 +50,13 @@ pub(crate) async fn run(consensus: Consensus, mut queue: mpsc::Receiver<Proposal
             return;
         };
         let batch = with_others(first, &mut queue);
-        let Some(client) = consensus.leader_client() else {
+        let Some(leader) = consensus.leader_client() else {
             fail(batch, || Attempt::Retry(Error::NoLeader));
             continue;
         };
+        let consensus = consensus.clone();
         tasks.spawn("forwarded batch", async move {
-            send(client, batch).await;
+            send(&consensus, leader, batch).await;
             drop(permit);
         });
     }
@@ -81,7 +83,7 @@ fn fail(batch: Vec<Proposal>, attempt: impl Fn() -> Attempt) {
     }
 }
 
-async fn send(mut client: Client, batch: Vec<Proposal>) {
+async fn send(consensus: &Consensus, (leader, mut client): (u64, Client), batch: Vec<Proposal>) {
     let Some(deadline) = batch.iter().map(|proposal| proposal.deadline).max() else {
         return;
     };
@@ -91,9 +93,11 @@ async fn send(mut client: Client, batch: Vec<Proposal>) {
             .map(|proposal| proposal.command.clone())
             .collect(),
     };
-    let results = match timeout_at(deadline, client.propose(request)).await {
-        Ok(Ok(reply)) => reply.into_inner().results,
-        Ok(Err(status)) => {
+    let call = consensus.unless_failed(leader, client.propose(request));
+    let results = match timeout_at(deadline, call).await {
+        Ok(Some(Ok(reply))) => reply.into_inner().results,
+        Ok(None) => return fail(batch, || Attempt::Final(Error::TimeoutLeaderFail)),
+        Ok(Some(Err(status))) => {
             tracing::debug!(code = ?status.code(), reason = status.message(), "forwarding failed");
             // Only while there is no connection is it certain that nothing was sent.
             return if never_sent(&status) {

@@ -1,54 +1,143 @@
-//! Heartbeats of a leader to one peer: messages on a stream that stays open.
+//! Heartbeats of a leader to one peer: pipelined messages on a stream that stays open.
 //!
 //! A call of its own for each would cost both sides twice as much, and heartbeats are most of what an idle
 //! cluster does.
+//!
+//! openraft waits one interval for a reply, less than a round trip to a distant peer. So replies are read by a task
+//! of their own, and a late one is reported to openraft for the heartbeat that is then under way. That overstates
+//! openraft's lease by a round trip, on which no read relies: `followers` gets each reply with its own send time.
 
-use futures::StreamExt;
-use tokio::sync::mpsc;
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use seams::{Tasks, lock};
+use tokio::sync::{mpsc, watch};
+use tokio::time::Instant;
 use tokio_stream::wrappers::ReceiverStream;
-use tonic::{Status, Streaming};
+use tonic::Status;
 
+use super::followers::Followers;
 use super::peers::Client;
-use crate::pb::peer::{AppendReply, AppendRequest};
+use super::round_trips::RoundTrips;
+use crate::metrics::Histogram;
+use crate::pb::peer::{AppendReply, AppendRequest, append_reply};
 
-/// The stream, if there is one.
-#[derive(Default)]
+/// Heartbeats that may wait for the connection.
+pub(super) const IN_FLIGHT_MAX: usize = 32;
+/// Assumed until the round-trip time is measured.
+const UNMEASURED: Duration = Duration::from_millis(500);
+
+/// The peer, and where its replies are recorded.
+#[derive(Clone)]
+pub(super) struct Target {
+    pub(super) id: u64,
+    pub(super) client: Client,
+    pub(super) followers: Followers,
+    pub(super) round_trips: RoundTrips,
+    pub(super) histogram: Histogram,
+    pub(super) tasks: Tasks,
+}
+
+/// The heartbeats of one leadership to one peer.
 pub(super) struct Heartbeats {
+    target: Target,
     open: Option<Open>,
 }
 
+/// A reply and the time that it took.
+type Latest = Result<(AppendReply, Duration), Status>;
+/// The term and the send time of each unanswered heartbeat. Replies come in the same order.
+type Unanswered = Arc<Mutex<VecDeque<(u64, Instant)>>>;
+
 struct Open {
     requests: mpsc::Sender<AppendRequest>,
-    replies: Streaming<AppendReply>,
+    unanswered: Unanswered,
+    /// Dropping it ends the task that reads the replies.
+    latest: watch::Receiver<Latest>,
 }
 
 impl Heartbeats {
-    /// Sends a heartbeat and waits for its answer. A stream that fails, or whose answer is not waited for,
-    /// is given up: the next heartbeat opens another one, and no answer is taken for that to another.
+    pub(super) fn new(target: Target) -> Self {
+        Self { target, open: None }
+    }
+
+    /// Sends a heartbeat, and returns the next reply that was not returned yet. The caller cancels the call after
+    /// `interval`; the stream stays open then.
     pub(super) async fn call(
         &mut self,
-        client: &mut Client,
         request: AppendRequest,
+        interval: Duration,
     ) -> Result<AppendReply, Status> {
-        let mut open = match self.open.take() {
-            Some(open) => {
-                let sent = open.requests.send(request).await;
-                sent.map_err(|_| ended())?;
-                open
-            }
-            None => {
-                let (requests, receiver) = mpsc::channel(1);
-                requests.send(request).await.map_err(|_| ended())?;
-                let replies = client.heartbeats(ReceiverStream::new(receiver)).await?;
-                Open {
-                    requests,
-                    replies: replies.into_inner(),
+        let round_trip = self.target.round_trips.to(self.target.id);
+        let overdue = interval / 2 + round_trip.unwrap_or(UNMEASURED) * 2;
+        self.open.take_if(|open| open.is_broken(overdue));
+        let open = self.open.get_or_insert_with(|| Open::new(&self.target));
+        // A peer that replies in time again is no longer one reply behind.
+        let is_prompt = matches!(&*open.latest.borrow(), Ok((_, took)) if *took < interval);
+        if is_prompt && lock(&open.unanswered).is_empty() {
+            open.latest.mark_unchanged();
+        }
+        let term = request.vote.map_or(0, |vote| vote.term);
+        lock(&open.unanswered).push_back((term, Instant::now()));
+        if open.requests.try_send(request).is_err() {
+            self.open = None;
+            return Err(ended());
+        }
+        open.latest.changed().await.map_err(|_| ended())?;
+        let latest = open.latest.borrow_and_update().clone();
+        latest.map(|(reply, _)| reply)
+    }
+}
+
+impl Open {
+    fn new(target: &Target) -> Self {
+        let (requests, queue) = mpsc::channel(IN_FLIGHT_MAX);
+        let (replies, latest) = watch::channel(Err(ended()));
+        let unanswered = Unanswered::default();
+        let (reader, sent) = (target.clone(), unanswered.clone());
+        target.tasks.core("heartbeat replies", async move {
+            tokio::select! {
+                () = reader.tasks.cancelled() => {}
+                () = replies.closed() => {}
+                Err(status) = read(&reader, queue, &sent, &replies) => {
+                    replies.send_modify(|latest| *latest = Err(status));
                 }
             }
-        };
-        let reply = open.replies.next().await.ok_or_else(ended)??;
-        self.open = Some(open);
-        Ok(reply)
+        });
+        Self {
+            requests,
+            unanswered,
+            latest,
+        }
+    }
+
+    /// Whether the stream has ended or is stuck.
+    fn is_broken(&self, overdue: Duration) -> bool {
+        let oldest = lock(&self.unanswered).front().copied();
+        self.latest.has_changed().is_err()
+            || oldest.is_some_and(|(_, sent)| sent.elapsed() > overdue)
+    }
+}
+
+/// Opens the stream and publishes its replies until it fails.
+async fn read(
+    target: &Target,
+    queue: mpsc::Receiver<AppendRequest>,
+    unanswered: &Unanswered,
+    latest: &watch::Sender<Latest>,
+) -> Result<(), Status> {
+    let mut client = target.client.clone();
+    let replies = client.heartbeats(ReceiverStream::new(queue)).await?;
+    let mut replies = replies.into_inner();
+    loop {
+        let reply = replies.message().await?.ok_or_else(ended)?;
+        let (term, sent) = lock(unanswered).pop_front().ok_or_else(ended)?;
+        if matches!(reply.result, Some(append_reply::Result::Matching(_))) {
+            target.followers.note(target.id, term, sent);
+        }
+        target.histogram.observe_duration(sent.elapsed());
+        latest.send_modify(|latest| *latest = Ok((reply, sent.elapsed())));
     }
 }
 

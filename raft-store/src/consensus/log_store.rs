@@ -23,6 +23,8 @@ use crate::wal::{Durable, LogRecord, Wal};
 /// Bytes of entries in one append to a follower: enough to fill a link, small enough to be
 /// encoded, written and acknowledged well within a heartbeat.
 const APPEND_BYTES_MAX: usize = 1 << 20;
+/// Entries in one append.
+pub(super) const APPEND_ENTRIES_MAX: u64 = 1024;
 
 /// A shared handle to the log.
 #[derive(Clone)]
@@ -178,6 +180,24 @@ impl LogStore {
     pub(super) fn is_outvoted(&self, vote: &Vote) -> bool {
         let saved = self.wal.vote();
         saved.is_some_and(|saved| saved.term > vote_to_wal(vote).term)
+    }
+
+    /// Whether no entry follows this one.
+    pub(super) fn ends_with(&self, id: &LogId) -> bool {
+        self.wal.last() == Some(position(id))
+    }
+
+    /// One append's worth of the entries after `last`; `None` unless this log holds `last` and `vote` still stands.
+    pub(super) fn continuation(&self, vote: &Vote, last: &LogId) -> Option<Vec<Entry>> {
+        let next = last.index + 1;
+        let held = self.read(last.index, next, APPEND_BYTES_MAX).ok()?;
+        let held = held.first().map(|entry| entry.log_id);
+        if held.or(self.wal.purged().map(log_id)) != Some(*last) {
+            return None;
+        }
+        let entries = self.bounded_batch(*vote.leader_id(), next, next + APPEND_ENTRIES_MAX);
+        let entries = entries.ok()?;
+        (entries.first()?.log_id.index == next).then_some(entries)
     }
 
     fn bounded_batch(

@@ -1,8 +1,9 @@
 //! What a member sends to its peers on behalf of Raft.
 
-use std::collections::BTreeMap;
-use std::mem;
-use std::sync::{Arc, Mutex, PoisonError};
+mod locate;
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
 
@@ -26,29 +27,31 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
+use super::acknowledged::Acknowledged;
 use super::appends::{Leading, Session};
+use super::connections::{Connections, SETUP_TIMEOUT};
 use super::contact::Contact;
 use super::followers::Followers;
-use super::heartbeats::Heartbeats;
+use super::heartbeats::{self, Heartbeats};
 use super::log_store::LogStore;
 use super::outgoing::{self, Awaited, Spare};
 use super::peers::{Client, Peers};
+use super::probing::Hints;
 use super::raft::Parts;
 use super::reach::{self, Reach};
 use super::snapshot::{SnapshotDir, sending};
 use super::state_machine::Snapshot;
+use super::tie_break::TieBreak;
 use super::types::{
-    LogId, Node, TypeConfig, Vote, entry_to_pb, log_id_from_pb, log_id_to_pb, vote_from_pb,
+    Node, TypeConfig, Vote, entry_to_pb, log_id_from_pb, log_id_to_pb, position, vote_from_pb,
     vote_to_pb,
 };
 use crate::error::Error;
 use crate::metrics::{Histogram, Metrics, To};
 use crate::pb::peer;
 use crate::server::status::status;
+use locate::Search;
 
-/// Setting up a connection for appends: some round trips, perhaps to another continent. One to a peer that is gone
-/// is given up sooner.
-const SETUP_TIMEOUT: Duration = Duration::from_secs(3);
 /// First and longest pause before an unreachable peer is tried again. One that has restarted serves nothing before.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(100));
 
@@ -58,6 +61,9 @@ type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 #[derive(Clone)]
 pub struct Network {
     peers: Peers,
+    connections: Connections,
+    tie_break: TieBreak,
+    hints: Arc<Hints>,
     from: u64,
     metrics: Arc<Metrics>,
     log: LogStore,
@@ -71,70 +77,21 @@ pub struct Network {
     quarantined: watch::Receiver<bool>,
 }
 
-/// What each peer has acknowledged to this leadership, as its vote and the index.
-///
-/// A peer that denies it later has lost log entries that a majority may have been counted with.
-/// openraft would take its answer for a bug and panic: it is told that the peer is unreachable,
-/// and the peer, which finds out by itself, stops.
-#[derive(Default)]
-struct Acknowledged(Mutex<BTreeMap<u64, (Vote, u64)>>);
-
-impl Acknowledged {
-    fn note(&self, target: u64, vote: Vote, last: Option<&LogId>) {
-        let Some(last) = last else { return };
-        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let peer = peers.entry(target).or_insert((vote, last.index));
-        if peer.0 == vote {
-            peer.1 = peer.1.max(last.index);
-        } else {
-            *peer = (vote, last.index);
-        }
-    }
-
-    /// Whether a peer has acknowledged all entries up to this one.
-    fn has(&self, target: u64, vote: Vote, last: Option<&LogId>) -> bool {
-        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let had = peers.get(&target).filter(|(to, _)| *to == vote);
-        had.zip(last)
-            .is_some_and(|((_, had), last)| last.index <= *had)
-    }
-
-    /// Passes an answer on, unless the peer denies what it had acknowledged.
-    fn check(
-        &self,
-        target: u64,
-        vote: Vote,
-        answer: StreamAppendResult<TypeConfig>,
-    ) -> Rpc<StreamAppendResult<TypeConfig>> {
-        match &answer {
-            Ok(last) => self.note(target, vote, last.as_ref()),
-            Err(StreamAppendError::Conflict(at)) => {
-                let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-                let had = peers.get(&target).filter(|(to, _)| *to == vote);
-                if let Some((_, had)) = had.filter(|(_, had)| *had >= at.index) {
-                    let text = format!(
-                        "it denies entry {} of the log, although it acknowledged all up to {had}",
-                        at.index
-                    );
-                    return Err(RPCError::Unreachable(Unreachable::from_string(text)));
-                }
-            }
-            Err(StreamAppendError::HigherVote(_)) => {}
-        }
-        Ok(answer)
-    }
-}
-
 impl Network {
     /// The network as the member made of these parts sees it.
-    pub(crate) fn new(
+    pub(super) fn new(
         parts: &Parts,
         awaited: Awaited,
         followers: Followers,
         contact: Contact,
+        connections: Connections,
+        tie_break: TieBreak,
     ) -> Self {
         Self {
             peers: parts.peers.clone(),
+            connections,
+            tie_break,
+            hints: Arc::default(),
             from: parts.id,
             metrics: parts.metrics.clone(),
             log: parts.log.clone(),
@@ -154,9 +111,10 @@ impl Network {
             target,
             name: reach::name_of(target, node),
             heartbeat,
-            heartbeats: Heartbeats::default(),
+            heartbeats: tokio::sync::Mutex::default(),
+            search: Search::Pending,
             appends: Mutex::default(),
-            client: self.peers.client(target, node),
+            client: self.connections.client(target, node),
             node: node.clone(),
             figures: Figures::new(&self.metrics, target, heartbeat),
         }
@@ -170,7 +128,6 @@ impl RaftNetworkFactory<TypeConfig> for Network {
         self.link(target, node, false)
     }
 
-    // Heartbeats have a connection of their own: a large append must not delay them.
     async fn new_heartbeat_client(&mut self, target: u64, node: &Node) -> Link {
         self.link(target, node, true)
     }
@@ -182,7 +139,8 @@ pub struct Link {
     target: u64,
     name: String,
     heartbeat: bool,
-    heartbeats: Heartbeats,
+    heartbeats: tokio::sync::Mutex<Option<Heartbeats>>,
+    search: Search,
     /// The connection for appends, between two streams: a new leader looks for the last entry that a peer shares
     /// with it by one stream after the other, and commits nothing before it is found.
     appends: Mutex<Option<Leading>>,
@@ -195,20 +153,17 @@ pub struct Link {
 struct Figures {
     failures: Counter,
     /// On the link for heartbeats.
-    heartbeats: Option<(Counter, Histogram)>,
+    heartbeat_failures: Option<Counter>,
     snapshots: [Gauge; 2],
     snapshot_time: Histogram,
 }
 
 impl Figures {
     fn new(metrics: &Metrics, target: u64, heartbeat: bool) -> Figures {
-        let to = To {
-            To: format!("{target:x}"),
-        };
-        let round_trip = || metrics.peer_round_trip.get_or_create(&to).clone();
+        let to = label(target);
         Figures {
             failures: metrics.peer_send_failures.get_or_create(&to).clone(),
-            heartbeats: heartbeat.then(|| (metrics.heartbeat_send_failures.clone(), round_trip())),
+            heartbeat_failures: heartbeat.then(|| metrics.heartbeat_send_failures.clone()),
             snapshots: [
                 metrics.snapshot_send_failures.get_or_create(&to).clone(),
                 metrics.snapshots_sent.get_or_create(&to).clone(),
@@ -217,26 +172,62 @@ impl Figures {
         }
     }
 
-    fn called(&self, ok: bool, took: Duration) {
-        if !ok {
-            self.failures.inc();
-        }
-        match &self.heartbeats {
-            Some((_, round_trip)) if ok => round_trip.observe_duration(took),
-            Some((failures, _)) => {
-                failures.inc();
-            }
-            None => {}
+    fn failed(&self) {
+        self.failures.inc();
+        if let Some(failures) = &self.heartbeat_failures {
+            failures.inc();
         }
     }
 }
 
+fn label(target: u64) -> To {
+    To {
+        To: format!("{target:x}"),
+    }
+}
+
 impl Link {
-    /// A new connection for appends.
+    fn heartbeat_target(&self) -> heartbeats::Target {
+        let (network, to) = (&self.network, label(self.target));
+        heartbeats::Target {
+            id: self.target,
+            client: self.client.clone(),
+            followers: network.followers.clone(),
+            round_trips: network.peers.round_trips.clone(),
+            histogram: network.metrics.peer_round_trip.get_or_create(&to).clone(),
+            tasks: network.tasks.clone(),
+        }
+    }
+
+    /// Sends appends, and returns the stream of their answers.
+    async fn append(
+        &self,
+        vote: Vote,
+        requests: BoxStream<'static, peer::AppendRequest>,
+        spare: Arc<Spare>,
+    ) -> Rpc<Answers<'_>> {
+        Ok(Answers {
+            replies: Session::new(self.connect().await?, requests),
+            target: self.target,
+            vote,
+            acknowledged: self.network.acknowledged.clone(),
+            spare,
+            followers: self.network.followers.clone(),
+            kept: &self.appends,
+        })
+    }
+
+    /// A connection for appends: that of the last stream, the spare one, or a new one.
     async fn connect(&self) -> Rpc<Leading> {
+        let connections = &self.network.connections;
+        let kept = lock(&self.appends).take();
+        if let Some(open) = kept.or_else(|| connections.take_spare(self.target, &self.node)) {
+            return Ok(open);
+        }
+        let limit = self.network.peers.round_trips.deadline(SETUP_TIMEOUT);
         let connecting = self.network.peers.appends(self.target, &self.node);
         let connecting = async { connecting.await.map(tonic::Response::new) };
-        self.within(RPCTypes::AppendEntries, SETUP_TIMEOUT, connecting)
+        self.within(RPCTypes::AppendEntries, limit, connecting)
             .await
     }
 
@@ -255,7 +246,6 @@ impl Link {
         limit: Duration,
         call: impl Future<Output = Result<tonic::Response<T>, Status>>,
     ) -> Rpc<T> {
-        let begun = Instant::now();
         // Heartbeats alone go to a peer all the time.
         let noted = self
             .heartbeat
@@ -266,14 +256,19 @@ impl Link {
             (Some(call), Ok(Err(status))) => call.failed(status),
             (_, _) => {}
         }
-        self.figures
-            .called(matches!(answer, Ok(Ok(_))), begun.elapsed());
+        if !matches!(answer, Ok(Ok(_))) {
+            self.figures.failed();
+        }
         match answer {
             Ok(Ok(response)) => Ok(response.into_inner()),
             Ok(Err(status)) => Err(rpc_error(&status)),
             Err(_) => Err(self.timed_out(action, limit)),
         }
     }
+}
+
+fn unreachable(why: &str) -> RPCError<TypeConfig> {
+    RPCError::Unreachable(Unreachable::from_string(why))
 }
 
 /// A peer that cannot be reached is left alone for a while; other failures are tried again.
@@ -335,31 +330,30 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
-        let (mut client, mut heartbeats) = (self.client.clone(), mem::take(&mut self.heartbeats));
-        let (vote, sent) = (request.vote, Instant::now());
+        let (vote, limit) = (request.vote, option.hard_ttl());
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
             ..append_to_pb(request)
         };
+        let mut heartbeats = self.heartbeats.lock().await;
+        let heartbeats = heartbeats.get_or_insert_with(|| Heartbeats::new(self.heartbeat_target()));
         let call = async {
-            let reply = heartbeats.call(&mut client, message).await;
-            reply.map(tonic::Response::new)
+            heartbeats
+                .call(message, limit)
+                .await
+                .map(tonic::Response::new)
         };
-        let reply = self
-            .within(RPCTypes::AppendEntries, option.hard_ttl(), call)
-            .await?;
-        self.heartbeats = heartbeats;
+        let reply = self.within(RPCTypes::AppendEntries, limit, call).await?;
         let result = append_result(reply)?;
         let acknowledged = &self.network.acknowledged;
-        Ok(match acknowledged.check(self.target, vote, result)? {
-            Ok(last) => {
-                let term = vote.leader_id().term;
-                self.network.followers.note(self.target, term, sent);
-                AppendEntriesResponse::PartialSuccess(last)
+        // The reply may be that to an earlier heartbeat, so openraft is told no position.
+        match acknowledged.check(self.target, vote, result)? {
+            Ok(_) => Ok(AppendEntriesResponse::Success),
+            Err(StreamAppendError::HigherVote(vote)) => Ok(AppendEntriesResponse::HigherVote(vote)),
+            Err(StreamAppendError::Conflict(_)) => {
+                Err(unreachable("it denies a heartbeat's entry"))
             }
-            Err(StreamAppendError::Conflict(_)) => AppendEntriesResponse::Conflict,
-            Err(StreamAppendError::HigherVote(vote)) => AppendEntriesResponse::HigherVote(vote),
-        })
+        }
     }
 
     fn stream_append<'s, S>(
@@ -380,6 +374,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
+            if let Some(answer) = self.answer_probe(&first).await? {
+                return Ok(Box::pin(stream::iter([Ok(answer)])) as BoxStream<'s, _>);
+            }
             let vote = first.vote;
             let log = self.network.log.clone();
             // Before openraft ends the stream of a leader that was deposed, it looks for entries after the
@@ -389,28 +386,14 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 false => input.poll_next_unpin(context),
             });
             let input = stream::iter([first]).chain(input);
-            let (target, acknowledged) = (self.target, self.network.acknowledged.clone());
-            let known = acknowledged.clone();
+            let (target, known) = (self.target, self.network.acknowledged.clone());
             let is_known = move |request: &AppendEntriesRequest<TypeConfig>| {
                 known.has(target, request.vote, request.prev_log_id.as_ref())
             };
             let spare = Arc::<Spare>::default();
             let input = outgoing::paced(input, &self.network.awaited, spare.clone(), is_known);
             let requests = input.map(append_to_pb).boxed();
-            let kept = lock(&self.appends).take();
-            let connection = match kept {
-                Some(connection) => connection,
-                None => self.connect().await?,
-            };
-            let answers = Answers {
-                replies: Session::new(connection, requests),
-                target,
-                vote,
-                acknowledged,
-                spare,
-                followers: self.network.followers.clone(),
-                kept: &self.appends,
-            };
+            let answers = self.append(vote, requests, spare).await?;
             let answers = stream::unfold(
                 Some(answers),
                 |answers| async move { answers?.next().await },
@@ -427,7 +410,11 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let mut client = self.client.clone();
         let call = client.vote(vote_request_to_pb(&request));
         let reply = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?;
-        Ok(vote_response(reply))
+        let (response, term) = (vote_response(reply), request.vote.leader_id().term);
+        self.network
+            .hints
+            .note(self.target, term, response.last_log_id);
+        Ok(response)
     }
 
     async fn pre_vote(
@@ -435,9 +422,19 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
+        let tie_break = &self.network.tie_break;
+        let deferred = || unreachable("this member defers to another candidate");
+        if tie_break.defers() {
+            return Err(deferred());
+        }
+        let last = request.last_log_id.as_ref().map(position);
+        tie_break.begin((last, Reverse(self.network.from)), option.hard_ttl());
         let mut client = self.client.clone();
         let call = client.pre_vote(vote_request_to_pb(&request));
         let reply = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        if reply.granted && tie_break.defers() {
+            return Err(deferred());
+        }
         Ok(vote_response(reply))
     }
 
@@ -450,7 +447,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let last = snapshot.meta.last_log_id;
         let tasks = self.network.tasks.clone();
-        let sending = sending::send(self.client.clone(), vote, snapshot, tasks);
+        // On a connection of its own: it must not delay heartbeats.
+        let client = self.network.peers.client(self.target, &self.node);
+        let sending = sending::send(client, vote, snapshot, tasks);
         let mut quarantined = self.network.quarantined.clone();
         // Wrong data goes to nobody, whoever is to lead next.
         let sending = async {

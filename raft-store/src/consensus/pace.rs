@@ -77,7 +77,7 @@ impl Pace {
                     }
                     return patience;
                 }
-                if !self.stands {
+                if !self.stands && !self.consensus.is_paused() {
                     self.stands = true;
                     let _ = trigger.elect(true).await;
                 }

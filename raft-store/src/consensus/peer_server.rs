@@ -1,5 +1,6 @@
 //! What a member answers to its peers.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,7 +16,6 @@ use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::appends;
-use super::forward;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
 use super::raft::{Attempt, Consensus};
 use super::snapshot::receiving::Inbox;
@@ -24,6 +24,7 @@ use super::types::{
     TypeConfig, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position, vote_from_pb,
     vote_to_pb,
 };
+use super::{forward, heartbeats};
 use crate::error::Error;
 use crate::pb::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -60,6 +61,10 @@ pub trait Local: Send + Sync + 'static {
     fn check_data(&self) -> crate::Result<()>;
     /// This member's log lacks an entry that it had acknowledged: it must not go on.
     fn lost_log(&self, entry: u64);
+    /// Adds the fields of a description that consensus does not know.
+    fn complete_description(&self, _reply: &mut peer::DescribeReply) -> crate::Result<()> {
+        Ok(())
+    }
 }
 
 /// The peer service of one member.
@@ -108,9 +113,6 @@ impl PeerService {
             let value = headers.get(key)?.to_str().ok()?;
             u64::from_str_radix(value, 16).ok()
         };
-        if !self.admitted.load(Ordering::Acquire) {
-            return Err(status(&Error::NoLeader));
-        }
         if named(CLUSTER_KEY) != Some(self.cluster_id) {
             return Err(status(&Error::ClusterIdMismatch));
         }
@@ -119,7 +121,19 @@ impl PeerService {
                 "trireme: this is another member",
             ));
         }
-        Ok(())
+        if !self.admitted.load(Ordering::Acquire) {
+            self.consensus.addressed.store(true, Ordering::Release);
+            return Err(status(&Error::NoLeader));
+        }
+        self.check_not_paused()
+    }
+
+    #[allow(clippy::result_large_err, reason = "tonic's error type")]
+    fn check_not_paused(&self) -> Result<(), Status> {
+        match self.consensus.is_paused() {
+            true => Err(status(&Error::DiskFull)),
+            false => Ok(()),
+        }
     }
 
     /// Answers a request for a connection for appends, whose messages have at most so many bytes, and serves it.
@@ -154,7 +168,11 @@ impl PeerService {
     async fn serve_appends(&self, connection: appends::Following) {
         let (replies, requests) = connection.split();
         // A broken connection or request ends the input; what arrived before is answered.
+        // openraft reads the input in a task of its own, which must not outlive the member.
+        let paused = self.consensus.paused.clone();
         let input = requests
+            .take_until(self.tasks.token().cancelled_owned())
+            .take_while(move |_| std::future::ready(!paused.load(Ordering::Acquire)))
             .map(|message| append_from_pb(message.ok()?).ok())
             .take_while(|request| std::future::ready(request.is_some()))
             .filter_map(std::future::ready);
@@ -171,6 +189,7 @@ impl PeerService {
     }
 
     async fn heartbeat(&self, message: peer::AppendRequest) -> Result<peer::AppendReply, Status> {
+        self.check_not_paused()?;
         let alone = message.alone;
         let request = append_from_pb(message)?;
         let (prev, last) = (
@@ -299,10 +318,12 @@ impl Peer for PeerService {
     ) -> Result<Response<ReplyStream>, Status> {
         self.check(&request)?;
         let this = self.clone();
-        let replies = request.into_inner().then(move |message| {
+        let replies = request.into_inner().map(move |message| {
             let this = this.clone();
             async move { this.heartbeat(message?).await }
         });
+        // A heartbeat renews the leader's lease on arrival, while earlier ones may still wait for the disk.
+        let replies = replies.buffered(heartbeats::IN_FLIGHT_MAX);
         Ok(Response::new(Box::pin(replies)))
     }
 
@@ -333,8 +354,19 @@ impl Peer for PeerService {
         request: Request<peer::VoteRequest>,
     ) -> Result<Response<peer::VoteReply>, Status> {
         let raft = self.consensus.raft.clone();
-        self.vote_with(request, |wanted| async move { raft.pre_vote(wanted).await })
-            .await
+        let asked = *request.get_ref();
+        let answered = self
+            .vote_with(request, |wanted| async move { raft.pre_vote(wanted).await })
+            .await?;
+        if let Some(candidate) = asked.vote.filter(|_| answered.get_ref().granted) {
+            let last = asked.last.map(|last| position(&log_id_from_pb(&last)));
+            let round_trip = self.consensus.peers.round_trips.to(candidate.node);
+            let rank = (last, Reverse(candidate.node));
+            self.consensus
+                .tie_break
+                .granted(rank, round_trip.unwrap_or_default());
+        }
+        Ok(answered)
     }
 
     async fn transfer_leader(
@@ -517,14 +549,17 @@ impl Peer for PeerService {
         } else {
             None
         };
-        let reply = self.consensus.view(|metrics| peer::DescribeReply {
+        let mut reply = self.consensus.view(|metrics| peer::DescribeReply {
             cluster_id: self.cluster_id,
             member_id: self.consensus.id,
             members: confirmed
                 .unwrap_or_else(|| members_of(metrics.membership_config.membership())),
             leader: metrics.current_leader.unwrap_or(0),
             format: FORMAT,
+            ..peer::DescribeReply::default()
         });
+        let completed = self.local.complete_description(&mut reply);
+        completed.map_err(|error| status(&error))?;
         Ok(Response::new(reply))
     }
 }

@@ -18,6 +18,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use super::appends::{self, Leading};
+use super::round_trips::RoundTrips;
 use super::traffic;
 use super::types::Node;
 use crate::metrics::Metrics;
@@ -27,6 +28,7 @@ use crate::pb::peer::peer_client::PeerClient;
 pub(crate) const CLUSTER_KEY: &str = "trireme-cluster";
 pub(crate) const TARGET_KEY: &str = "trireme-to";
 
+/// This and the ping's timeout grow with the round-trip time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
 const PING_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,6 +71,7 @@ pub struct Peers {
     dial: Dial,
     /// Where is counted, on behalf of which member.
     metrics: Option<(Arc<Metrics>, u64)>,
+    pub(crate) round_trips: RoundTrips,
 }
 
 impl Peers {
@@ -78,6 +81,7 @@ impl Peers {
             cluster_id,
             dial,
             metrics: None,
+            round_trips: RoundTrips::default(),
         }
     }
 
@@ -100,7 +104,12 @@ impl Peers {
         target: u64,
         node: &Node,
     ) -> impl Future<Output = Result<Leading, Status>> + use<> {
-        let dialing = connect(self.dial(Some(target)), node.peer_urls.clone().into());
+        let limit = self.round_trips.deadline(CONNECT_TIMEOUT);
+        let dialing = connect(
+            self.dial(Some(target)),
+            node.peer_urls.clone().into(),
+            limit,
+        );
         let mut address = MetadataMap::new();
         self.address(Some(target)).write(&mut address);
         async move {
@@ -130,7 +139,7 @@ impl Peers {
     pub(crate) fn client_of_urls(&self, target: Option<u64>, urls: &[String]) -> Client {
         let address = self.address(target);
         let dial = self.dial(target);
-        PeerClient::with_interceptor(channel(&dial, urls), address)
+        PeerClient::with_interceptor(channel(&dial, urls, &self.round_trips), address)
             // Answers to writes may hold whole ranges: what was done must not fail for the size of its answer.
             .max_decoding_message_size(usize::MAX)
     }
@@ -143,10 +152,10 @@ fn hexadecimal(id: u64) -> MetadataValue<Ascii> {
 }
 
 /// Tries the URLs in turn.
-async fn connect(dial: Dial, urls: Arc<[String]>) -> io::Result<BoxedStream> {
+async fn connect(dial: Dial, urls: Arc<[String]>, limit: Duration) -> io::Result<BoxedStream> {
     let mut failure = io::Error::new(io::ErrorKind::AddrNotAvailable, "no peer URL");
     for url in urls.iter() {
-        match timeout(CONNECT_TIMEOUT, dial(url.clone())).await {
+        match timeout(limit, dial(url.clone())).await {
             Ok(Ok(stream)) => return Ok(stream),
             Ok(Err(error)) => failure = error,
             Err(_) => failure = io::ErrorKind::TimedOut.into(),
@@ -156,11 +165,13 @@ async fn connect(dial: Dial, urls: Arc<[String]>) -> io::Result<BoxedStream> {
 }
 
 /// A lazy channel.
-fn channel(dial: &Dial, urls: &[String]) -> Channel {
-    let dial = dial.clone();
+fn channel(dial: &Dial, urls: &[String], round_trips: &RoundTrips) -> Channel {
+    let ping_timeout = round_trips.deadline(PING_TIMEOUT);
+    let (dial, round_trips) = (dial.clone(), round_trips.clone());
     let urls: Arc<[String]> = urls.into();
     let connector = tower::service_fn(move |_: http::Uri| {
-        let connecting = connect(dial.clone(), urls.clone());
+        let limit = round_trips.deadline(CONNECT_TIMEOUT);
+        let connecting = connect(dial.clone(), urls.clone(), limit);
         async { connecting.await.map(TokioIo::new) }
     });
     // The name is never resolved: the connector knows the addresses. The connector also bounds the
@@ -168,7 +179,7 @@ fn channel(dial: &Dial, urls: &[String]) -> Channel {
     // think that the request may have been sent.
     Endpoint::from_static("http://peer")
         .http2_keep_alive_interval(PING_INTERVAL)
-        .keep_alive_timeout(PING_TIMEOUT)
+        .keep_alive_timeout(ping_timeout)
         .keep_alive_while_idle(true)
         .initial_stream_window_size(WINDOW_BYTES)
         .initial_connection_window_size(2 * WINDOW_BYTES)

@@ -4,7 +4,8 @@
 //! proposals travel in batches and are never sent twice once they may have arrived; read
 //! barriers share one round of heartbeats.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,15 +20,17 @@ use seams::Tasks;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 
+use super::connections::Connections;
 use super::contact::Contact;
 use super::followers::Followers;
-use super::log_store::LogStore;
+use super::log_store::{APPEND_ENTRIES_MAX, LogStore};
 use super::network::Network;
 use super::outgoing::Awaited;
 use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
-use super::types::{Command, LogId, Node, TypeConfig, position};
-use super::{forward, pace, read_index};
+use super::tie_break::TieBreak;
+use super::types::{Command, LogId, TypeConfig, position};
+use super::{forward, pace, read_index, runtime};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
 use crate::mvcc::{Mvcc, Outcome};
@@ -37,7 +40,8 @@ use crate::mvcc::{Mvcc, Outcome};
 pub struct Timings {
     /// How often the leader tells its followers that it is alive.
     pub heartbeat: Duration,
-    /// The shortest wait before another election when one came to nothing; the longest is `election_max`.
+    /// The deadline of a vote, and the shortest wait before another election when one came to nothing; the
+    /// longest is `election_max`.
     pub election_min: Duration,
     /// The leader's lease: for how long it may be silent before others stand for election. It must be the
     /// same on all members.
@@ -87,8 +91,12 @@ pub struct Consensus {
     pub(crate) contact: Contact,
     #[cfg(feature = "mutants")]
     pub(crate) mutants: crate::mutants::Mutants,
-    /// The connection to the leader, with whom it leads to.
-    link: Arc<Mutex<Option<(u64, Node, Client)>>>,
+    pub(crate) connections: Connections,
+    pub(super) tie_break: TieBreak,
+    /// Set while this member takes no part in Raft; see `control`.
+    pub(super) paused: Arc<AtomicBool>,
+    /// Set once a peer has sent a Raft message for this member's ID before it was admitted.
+    pub(crate) addressed: Arc<AtomicBool>,
 }
 
 /// What a proposal came to: the index of its entry and the state machine's answer.
@@ -136,16 +144,26 @@ impl Consensus {
         let (log, state_machine) = (parts.log.clone(), parts.state_machine.clone());
         let (awaited, followers) = (Awaited::default(), Followers::default());
         let contact = Contact::new();
-        let network = Network::new(&parts, awaited.clone(), followers.clone(), contact.clone());
+        let connections = Connections::new(parts.peers.clone());
+        let tie_break = TieBreak::new(parts.timings.election_max);
+        let network = Network::new(
+            &parts,
+            awaited.clone(),
+            followers.clone(),
+            contact.clone(),
+            connections.clone(),
+            tie_break.clone(),
+        );
         let raft = Raft::new(
             parts.id,
             Arc::new(config),
             network,
             parts.log,
             parts.state_machine,
-        )
-        .await
-        .map_err(|error| Error::Internal(error.to_string()))?;
+        );
+        let raft = runtime::owned_by(parts.tasks.clone(), raft)
+            .await
+            .map_err(|error| Error::Internal(error.to_string()))?;
         let (proposals, queue) = mpsc::channel(forward::QUEUE_MAX);
         let (barriers, waiting) = mpsc::channel(read_index::QUEUE_MAX);
         let this = Self {
@@ -164,7 +182,10 @@ impl Consensus {
             contact,
             #[cfg(feature = "mutants")]
             mutants: parts.mutants,
-            link: Arc::default(),
+            connections,
+            tie_break,
+            paused: Arc::default(),
+            addressed: Arc::default(),
         };
         parts.tasks.core(
             "forward proposals",
@@ -221,24 +242,14 @@ impl Consensus {
         Instant::now() + self.timings.request_timeout
     }
 
-    /// A client of the leader, when that is another member. The connection is kept.
-    pub(crate) fn leader_client(&self) -> Option<Client> {
+    /// The leader's ID and a client of it, when that is another member.
+    pub(crate) fn leader_client(&self) -> Option<(u64, Client)> {
         let (leader, node) = self.view(|metrics| {
             let leader = metrics.current_leader.filter(|leader| *leader != self.id)?;
             let node = metrics.membership_config.membership().get_node(&leader)?;
             Some((leader, node.clone()))
         })?;
-        let mut link = self.link.lock().unwrap_or_else(PoisonError::into_inner);
-        match link.as_ref() {
-            Some((to, at, client)) if *to == leader && at.peer_urls == node.peer_urls => {
-                Some(client.clone())
-            }
-            _ => {
-                let client = self.peers.client(leader, &node);
-                *link = Some((leader, node, client.clone()));
-                Some(client)
-            }
-        }
+        Some((leader, self.connections.client(leader, &node)))
     }
 
     /// Proposes an encoded command, wherever the leader is, and waits until it is applied.
@@ -250,7 +261,7 @@ impl Consensus {
         loop {
             let attempt = if self.is_leader() {
                 self.propose_here(command.clone(), deadline).await
-            } else if self.leader().is_some() {
+            } else if self.leader().is_some() && !self.suspects_leader() {
                 self.propose_there(command.clone(), deadline).await
             } else {
                 Err(Attempt::Retry(Error::NoLeader))
@@ -442,7 +453,8 @@ impl Consensus {
             membership.get_joint_config().clone()
         });
         let confirmed = self.followers.confirm(self.id, &voters, at.term, since);
-        match timeout(self.timings.election_max, confirmed).await {
+        let limit = self.peers.round_trips.deadline(self.timings.election_max);
+        match timeout(limit, confirmed).await {
             Ok(()) => Ok(at.index),
             Err(_) => Err(Attempt::Retry(Error::LeaderChanged)),
         }
@@ -540,7 +552,7 @@ fn raft_config(parts: &Parts) -> Result<RaftConfig> {
         max_in_snapshot_log_to_keep: u64::MAX,
         // Ours is a whole transfer with its own deadlines.
         install_snapshot_timeout: millis(Duration::from_secs(600)),
-        max_payload_entries: 1024,
+        max_payload_entries: APPEND_ENTRIES_MAX,
         replication_lag_threshold: parts.log_entries_kept.max(1),
         // The least that openraft allows: a lease and an election.
         quorum_loss_probe_interval: Some(millis(timings.election_max * 2)),

@@ -123,8 +123,8 @@ pub(super) fn name_of(id: u64, node: &Node) -> String {
 /// Why a peer cannot be reached, for people.
 fn reason(status: &Status) -> String {
     if status::error(status) == Error::ClusterIdMismatch {
-        return "it belongs to another cluster: empty its data directory and let it join"
-            .to_owned();
+        // Either side may be the outdated one, so there is no advice to delete anything.
+        return "its address belongs to another cluster now".to_owned();
     }
     // The last cause is the one that helps: `Connection refused`.
     let mut cause = status.source();
@@ -183,7 +183,7 @@ mod tests {
     #[test]
     fn reasons_are_for_people() {
         let foreign = status::status(&Error::ClusterIdMismatch);
-        assert!(reason(&foreign).contains("empty its data directory"));
+        assert!(reason(&foreign).contains("another cluster"));
         let io = std::io::Error::new(std::io::ErrorKind::ConnectionRefused, "refused");
         assert_eq!(reason(&Status::from_error(Box::new(io))), "refused");
         assert_eq!(spoken(Duration::from_millis(1440)), "1.4 s");

@@ -64,19 +64,16 @@ async fn round(consensus: &Consensus, deadline: Instant) -> Result<u64> {
 }
 
 async fn ask_leader(consensus: &Consensus, deadline: Instant) -> Result<u64, Attempt> {
-    let Some(mut client) = consensus.leader_client() else {
+    let Some((leader, mut client)) = consensus.leader_client() else {
         return Err(Attempt::Retry(Error::NoLeader));
     };
     // The leader may die while it is asked: ask again before the whole deadline is used up.
-    let patience = Instant::now() + consensus.timings.election_max * 2;
-    match timeout_at(
-        deadline.min(patience),
-        client.read_index(ReadIndexRequest {}),
-    )
-    .await
-    {
-        Ok(Ok(reply)) => Ok(reply.into_inner().index),
-        Ok(Err(_)) => Err(Attempt::Retry(Error::LeaderChanged)),
+    let round_trips = &consensus.peers.round_trips;
+    let patience = Instant::now() + round_trips.deadline(consensus.timings.election_max * 2);
+    let call = consensus.unless_failed(leader, client.read_index(ReadIndexRequest {}));
+    match timeout_at(deadline.min(patience), call).await {
+        Ok(Some(Ok(reply))) => Ok(reply.into_inner().index),
+        Ok(Some(Err(_)) | None) => Err(Attempt::Retry(Error::LeaderChanged)),
         Err(_) => Err(Attempt::Retry(Error::Timeout)),
     }
 }

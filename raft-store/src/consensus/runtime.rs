@@ -1,19 +1,45 @@
 //! The async runtime that openraft runs on: tokio, with randomness that a simulation can seed.
+//!
+//! openraft notices a panic of its core only. A replication or heartbeat task that panicked would leave a leader
+//! that never reaches one follower again, so a panic in any of its long-lived tasks fails the member.
 
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::future::Future;
 use std::io;
+use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::time::Duration;
 
+use futures::FutureExt;
 use openraft::{AsyncRuntime, OptionalSend, TokioRuntime};
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use seams::{RealRng, Rng};
+use seams::{RealRng, Rng, Tasks};
 
 thread_local! {
     /// Set only by a simulation, which runs all of its members on one thread.
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
+}
+
+tokio::task_local! {
+    /// The tasks that fail when this task of openraft, or one that it spawns, panics.
+    static OWNER: Tasks;
+}
+
+/// Runs a future. A panic in a task that openraft spawns from it, directly or not, fails `owner`.
+pub(super) async fn owned_by<F: Future>(owner: Tasks, future: F) -> F::Output {
+    OWNER.scope(owner, Box::pin(future)).await
+}
+
+async fn fail_on_panic<F: Future>(owner: Tasks, future: F) -> F::Output {
+    let run = AssertUnwindSafe(owned_by(owner.clone(), future));
+    run.catch_unwind().await.unwrap_or_else(|panic| {
+        owner.fail(
+            "Raft panicked, which is a bug: please report it with the log above. Nothing that was \
+             acknowledged is lost: start the member again",
+        );
+        resume_unwind(panic)
+    })
 }
 
 /// Makes every later random choice of openraft on this thread follow from `seed`.
@@ -44,7 +70,11 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        TokioRuntime::spawn(future)
+        match OWNER.try_with(Tasks::clone) {
+            Ok(owner) => TokioRuntime::spawn(fail_on_panic(owner, Box::pin(future))),
+            // The task of one connection, which ends with it.
+            Err(_) => TokioRuntime::spawn(future),
+        }
     }
 
     fn sleep(duration: Duration) -> Self::Sleep {
@@ -101,5 +131,21 @@ impl AsyncRuntime for Runtime {
         T: Send + 'static,
     {
         TokioRuntime::spawn_blocking(f)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use seams::Threads;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_panic_in_a_nested_task_fails_the_owner() {
+        let owner = Tasks::new(Threads::Real);
+        let core = async { Runtime::spawn(async { panic!("in replication") }).await };
+        let ended = owned_by(owner.clone(), async { Runtime::spawn(core).await }).await;
+        assert!(ended.unwrap().is_err());
+        assert!(owner.failure().unwrap().contains("Raft panicked"));
     }
 }

@@ -69,6 +69,18 @@ impl Consensus {
         self.view(|metrics| metrics.membership_config.membership().clone())
     }
 
+    /// Resolves at the first change of the membership, the leader or the vote after this call.
+    pub(crate) fn next_change(&self) -> impl Future<Output = ()> + use<> {
+        let mut news = self.raft.server_metrics();
+        news.borrow_and_update();
+        async move {
+            if news.changed().await.is_err() {
+                // Raft has stopped.
+                std::future::pending().await
+            }
+        }
+    }
+
     /// Whether this member has no vote.
     pub(crate) fn is_learner(&self) -> bool {
         self.view(|metrics| {

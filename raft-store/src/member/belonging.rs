@@ -70,11 +70,14 @@ async fn ask(member: &Member) -> Verdict {
         let mut client = member.consensus().peers.client_of_urls(None, urls);
         let request = DescribeRequest {
             confirmed_for: member.cluster_id(),
+            ..DescribeRequest::default()
         };
         let answer = timeout(ASK_TIMEOUT, client.describe(request)).await;
         Some(answer.ok()?.ok()?.into_inner())
     });
-    let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    // Members of a cluster that this one has replaced are the ones that have to go.
+    answers.retain(|answer| !member.0.lineage.has_replaced(member.cluster_id(), answer));
     // With this member, the others are all that could form a majority.
     let members = others.len() + 1;
     let majority = members / 2 + 1;

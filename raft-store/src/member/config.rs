@@ -27,6 +27,8 @@ pub struct Config {
     pub advertise_client: Vec<String>,
     /// How the member comes into being. Ignored once its data directory has an identity.
     pub start: Start,
+    /// The file outside the data directory that keeps a member whose disk was lost from founding a cluster.
+    pub record: RecordConfig,
     /// How often Raft acts.
     pub timings: Timings,
     /// TLS between members; `None` is plain text, for loopback and tests.
@@ -68,6 +70,18 @@ pub enum Start {
         /// Whether to stay a learner instead of becoming a voter when caught up.
         learner: bool,
     },
+}
+
+/// Where and how the member record is kept; the default keeps none.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct RecordConfig {
+    /// Its possible paths. All are read; the first writable one is written.
+    pub files: Vec<PathBuf>,
+    /// Whether the cluster is disposable: it is founded again once all its members have lost their data.
+    pub is_trial: bool,
+    /// Whether a release that kept no record may have run with this configuration. The only initial member then
+    /// listens for former peers during three election timeouts before it founds a cluster.
+    pub may_be_missing: bool,
 }
 
 /// The certificates for traffic between members.
@@ -148,6 +162,7 @@ impl Config {
             advertise_peer: Vec::new(),
             advertise_client: Vec::new(),
             start,
+            record: RecordConfig::default(),
             timings: Timings::default(),
             peer_tls: None,
             client_tls: None,

@@ -56,10 +56,14 @@ impl Member {
 
     /// Stops, because the peers belong to another cluster now.
     pub(super) fn is_foreign(&self, cluster: u64) {
-        if self.0.failure_kind.set(FailureKind::Directory).is_err() {
-            return;
+        self.stop_for_directory(self.foreign(cluster));
+    }
+
+    /// Stops, because the data directory must not be used as it is.
+    pub(super) fn stop_for_directory(&self, reason: String) {
+        if self.0.failure_kind.set(FailureKind::Directory).is_ok() {
+            self.tasks().fail(reason);
         }
-        self.tasks().fail(self.foreign(cluster));
     }
 
     /// That a peer is of another cluster, and what to do.

@@ -6,18 +6,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::future::join_all;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 
 use super::identity::IDENTITY_FILE;
-use super::{Member, StartError};
+use super::record::{self, Founding};
+use super::{Member, StartError, monitor, replacement};
 use crate::consensus::types::Node;
 use crate::pb::etcdserverpb::Member as PbMember;
-use crate::pb::peer::{DescribeReply, DescribeRequest};
+use crate::pb::peer::DescribeReply;
 
 /// How long a founding member looks for its peers before it founds the cluster with a majority.
 const FOUNDING_PATIENCE: Duration = Duration::from_secs(10);
-/// One question to a peer.
-const ASK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Election timeouts within which the members of a cluster contact one that is missing, with or without a quorum.
+const LISTEN_TIMEOUTS: u32 = 3;
 /// The pause between two rounds of questions.
 const ASK_PAUSE: Duration = Duration::from_millis(100);
 
@@ -31,6 +32,7 @@ pub(super) async fn found(member: &Member, admitted: &AtomicBool) -> Result<(), 
         .await
         .map_err(StartError::Cluster)?;
     if initialized || identity.founders.is_empty() {
+        replacement::check_at_start(member).await?;
         admitted.store(true, Ordering::Release);
         return Ok(());
     }
@@ -83,6 +85,17 @@ async fn refuse_wiped(member: &Member) -> Result<(), StartError> {
         return Ok(());
     }
     let founders = &member.0.identity.founders;
+    let founding = match member.mvcc().applied() {
+        // Restored.
+        Some(_) => Founding::Allowed,
+        None => record::check(member.config(), member.seams().disk.as_ref())?,
+    };
+    if founders.len() == 1
+        && member.config().record.may_be_missing
+        && member.mvcc().applied().is_none()
+    {
+        return refuse_if_addressed(member).await;
+    }
     let others = founders.iter().filter(|founder| founder.id != member.id());
     let mut silent: Vec<_> = others.collect();
     let mut words = Vec::new();
@@ -100,8 +113,9 @@ async fn refuse_wiped(member: &Member) -> Result<(), StartError> {
         });
         let impatient = member.seams().clock.now() >= patience;
         match judge(founders.len(), &words, impatient) {
+            Verdict::Begin if founding == Founding::IfUnanimous && !silent.is_empty() => {}
             Verdict::Begin => return Ok(()),
-            Verdict::Wiped => return Err(wiped(member)?),
+            Verdict::Wiped => return Err(wiped(member).await?),
             Verdict::Wait => {}
         }
         if impatient && !std::mem::replace(&mut told, true) {
@@ -132,15 +146,31 @@ fn judge(founders: usize, words: &[Word], impatient: bool) -> Verdict {
     }
 }
 
+/// The only initial member cannot ask anybody. If the cluster has grown since, its members keep sending to this one.
+async fn refuse_if_addressed(member: &Member) -> Result<(), StartError> {
+    sleep(member.config().timings.election_max * LISTEN_TIMEOUTS).await;
+    match member.consensus().addressed.load(Ordering::Acquire) {
+        true => Err(wiped(member).await?),
+        false => Ok(()),
+    }
+}
+
 /// Asks a peer about this member; `None` when the peer does not answer.
 async fn ask(member: &Member, peer_urls: &[String]) -> Option<Word> {
-    let mut client = member.consensus().peers.client_of_urls(None, peer_urls);
-    let answer = timeout(ASK_TIMEOUT, client.describe(DescribeRequest::default())).await;
-    let described = answer.ok()?.ok()?.into_inner();
+    let described = monitor::describe_at(&member.consensus().peers, peer_urls).await?;
     Some(word(member.cluster_id(), member.id(), &described))
 }
 
+/// Whether member `id` has served in the cluster of `peer`.
+pub(super) fn has_served(id: u64, peer: &DescribeReply) -> bool {
+    word(peer.cluster_id, id, peer) == Word::Served
+}
+
 fn word(cluster: u64, id: u64, peer: &DescribeReply) -> Word {
+    let mut ancestors = peer.lineage.iter().flat_map(|lineage| &lineage.ancestors);
+    if ancestors.any(|ancestor| *ancestor == cluster) {
+        return Word::Served;
+    }
     // Only a member that has started publishes its client URLs.
     let has_served = |member: &PbMember| !member.client_ur_ls.is_empty();
     if peer.cluster_id != cluster || !peer.members.iter().any(has_served) {
@@ -153,7 +183,9 @@ fn word(cluster: u64, id: u64, peer: &DescribeReply) -> Word {
     }
 }
 
-fn wiped(member: &Member) -> Result<StartError, StartError> {
+async fn wiped(member: &Member) -> Result<StartError, StartError> {
+    // The peers may be down at the next start.
+    record::update(member, None).await;
     // The directory holds nothing of value: without an identity it can join anew.
     let path = member.config().data_dir.join(IDENTITY_FILE);
     let removed = member.seams().disk.remove_file(&path);

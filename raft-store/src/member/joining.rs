@@ -11,6 +11,7 @@ use super::config::{Config, Start};
 use super::identity::Identity;
 use crate::consensus::peers::{Dial, Peers};
 use crate::error::Error;
+use crate::lineage::Lineage;
 use crate::pb::etcdserverpb::MemberAddRequest;
 use crate::pb::peer::{DescribeReply, DescribeRequest, MemberChange, member_change::Change};
 
@@ -19,14 +20,17 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The identity of a member that has none yet.
+/// The identity and the lineage of a member that has none yet.
 pub(super) async fn new_identity(
     config: &Config,
     rng: &dyn Rng,
     dial: &Dial,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, Lineage), StartError> {
     match &config.start {
-        Start::New { members, token } => Identity::founding(&config.name, members, token),
+        Start::New { members, token } => {
+            let identity = Identity::founding(&config.name, members, token)?;
+            Ok((identity, Lineage::default()))
+        }
         Start::Join { peers, learner } => {
             let add = MemberChange {
                 change: Some(Change::Add(MemberAddRequest {
@@ -48,13 +52,13 @@ async fn join(
     peers: &[String],
     add: MemberChange,
     dial: &Dial,
-) -> Result<Identity, StartError> {
+) -> Result<(Identity, Lineage), StartError> {
     let mut last = "no peer URL was given".to_owned();
     let asking = timeout(JOIN_PATIENCE, async {
         loop {
             for url in peers {
                 match ask_to_join(config, url, &add, dial).await {
-                    Ok(identity) => return Ok(identity),
+                    Ok(joined) => return Ok(joined),
                     Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
                     Err(Refusal::Passing(reason)) => last = format!("{url}: {reason}"),
                 }
@@ -82,13 +86,13 @@ async fn ask_to_join(
     url: &str,
     add: &MemberChange,
     dial: &Dial,
-) -> Result<Identity, Refusal> {
+) -> Result<(Identity, Lineage), Refusal> {
     let passing = |error: tonic::Status| Refusal::Passing(error.message().to_owned());
     let anyone = Peers::new(0, dial.clone());
     let mut client = anyone.client_of_urls(None, &[url.to_owned()]);
     let described = client.describe(DescribeRequest::default()).await;
     let described = described.map_err(passing)?.into_inner();
-    let joined = |member_id| Identity {
+    let identity = |member_id| Identity {
         format: super::identity::FORMAT,
         cluster_id: described.cluster_id,
         member_id,
@@ -97,6 +101,7 @@ async fn ask_to_join(
         founders: Vec::new(),
         retired: None,
     };
+    let joined = |member_id| (identity(member_id), Lineage::inherited(&described));
     if let Some(id) = own(config, &described) {
         return Ok(joined(id));
     }

@@ -3,7 +3,7 @@
 //! A new member joins as a learner: it has no vote until it holds the log. One that was asked for
 //! as a voter is promoted by the leader once it has caught up.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -20,7 +20,9 @@ use crate::pb::etcdserverpb::{
     MemberUpdateRequest, MoveLeaderRequest,
 };
 use crate::pb::log::{AllocateMemberId, command::Op};
-use crate::pb::peer::{DescribeRequest, MemberChange, MemberChangeReply, member_change::Change};
+use crate::pb::peer::{
+    DescribeReply, DescribeRequest, MemberChange, MemberChangeReply, member_change::Change,
+};
 
 /// A member that answered a heartbeat within this time may still be there.
 const HEARD: Duration = Duration::from_secs(5);
@@ -372,12 +374,17 @@ impl Member {
                 .consensus()
                 .lag_of(target)
                 .is_some_and(|lag| lag <= TRANSFER_LAG_MAX)
-            && !self.answering(&BTreeSet::from([target])).await.is_empty();
+            && self
+                .describe_all(&BTreeSet::from([target]))
+                .await
+                .values()
+                .any(|reply| !reply.disk_full);
         // A transfer blocks reads and writes until the target leads: only one that can.
         if !able {
             return Err(Error::BadLeaderTransferee);
         }
-        let deadline = Instant::now() + TRANSFER_TIMEOUT;
+        let round_trips = &self.consensus().peers.round_trips;
+        let deadline = Instant::now() + round_trips.deadline(TRANSFER_TIMEOUT);
         self.consensus().transfer_leader(target).await?;
         let own = self.id();
         let mut leader = self.leader_watch();
@@ -441,23 +448,25 @@ impl Member {
         Ok(answering)
     }
 
-    /// Those of `ids` that answer when asked now, this member included. That they were heard of
-    /// lately is not enough: they may have died since.
+    /// Those of `ids` that answer when asked now and take part in Raft, this member included. That they were
+    /// heard of lately is not enough: they may have died since.
     async fn answering(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
-        let membership = self.membership();
-        let asked = ids.iter().map(|id| async {
-            if *id != self.id() {
-                let node = membership.get_node(id)?;
-                let mut client = self.consensus().peers.client(*id, node);
-                let answer =
-                    timeout(PROBE_TIMEOUT, client.describe(DescribeRequest::default())).await;
-                let there = answer.ok()?.ok()?.into_inner();
-                // The address may have passed to another member, even of another cluster.
-                if (there.cluster_id, there.member_id) != (self.cluster_id(), *id) {
-                    return None;
-                }
-            }
-            Some(*id)
+        let replies = self.describe_all(ids).await.into_iter();
+        let active = replies.filter_map(|(id, reply)| (!reply.paused).then_some(id));
+        active.chain(ids.get(&self.id()).copied()).collect()
+    }
+
+    /// The replies of the other members among `ids`.
+    pub(super) async fn describe_all(&self, ids: &BTreeSet<u64>) -> BTreeMap<u64, DescribeReply> {
+        let (membership, peers) = (self.membership(), &self.consensus().peers);
+        let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
+        let asked = ids.iter().filter(|id| **id != self.id()).map(|id| async {
+            let mut client = peers.client(*id, membership.get_node(id)?);
+            let answer = timeout(limit, client.describe(DescribeRequest::default())).await;
+            let there = answer.ok()?.ok()?.into_inner();
+            // The address may have passed to another member, even of another cluster.
+            ((there.cluster_id, there.member_id) == (self.cluster_id(), *id))
+                .then_some((*id, there))
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -478,11 +487,11 @@ impl Member {
         }
     }
 
-    /// The names of the other voters that were not heard of for so long, as the leader sees it; nobody
+    /// The names of the other voters that were not heard of for so long and two round trips, as the leader sees it; nobody
     /// else knows, and none are named then. A leader that hears no majority may be the one that is gone: it may
     /// have been frozen, or have just begun to lead. Names that have passed on to members that are there are left out.
     pub fn silent(&self, patience: Duration) -> Vec<String> {
-        self.consensus().silent(patience)
+        self.consensus().silent(patience + self.round_trip() * 2)
     }
 
     /// The other voters that were heard of lately, those that hold most of the log first.

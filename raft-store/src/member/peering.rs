@@ -1,5 +1,6 @@
 //! What a member asks of the leader, and answers as the leader, beyond Raft.
 
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use tokio::time::{Instant, timeout_at};
@@ -29,7 +30,7 @@ impl Member {
         H: Future<Output = Result<T>>,
         T2: Future<Output = Result<tonic::Response<T>, Status>>,
     {
-        self.check_serving()?;
+        self.check_replicating()?;
         let consensus = self.consensus();
         let deadline = consensus.deadline();
         let mut pause = Pause::new(consensus);
@@ -39,12 +40,14 @@ impl Member {
                     Ok(done) => return Ok(done),
                     Err(error) => error,
                 }
-            } else if let Some(leader) = consensus.leader_client() {
+            } else if let Some((id, leader)) = consensus.leader_client() {
                 // The leader may die while it is asked: leave time to ask the next.
                 let patience = Instant::now() + consensus.timings.request_timeout / 4;
-                match timeout_at(patience.min(deadline), there(leader)).await {
-                    Ok(Ok(response)) => return Ok(response.into_inner()),
-                    Ok(Err(answer)) => match status::error(&answer) {
+                let call = consensus.unless_failed(id, there(leader));
+                match timeout_at(patience.min(deadline), call).await {
+                    Ok(Some(Ok(response))) => return Ok(response.into_inner()),
+                    Ok(None) => Error::TimeoutLeaderFail,
+                    Ok(Some(Err(answer))) => match status::error(&answer) {
                         // No word of the leader's, but of the connection to it.
                         Error::Remote { code, .. } if code == Code::Unavailable as i32 => {
                             Error::TimeoutConnectionLost
@@ -102,6 +105,13 @@ impl Local for Member {
     fn lost_log(&self, entry: u64) {
         self.retire(Retired::LostLog { entry });
     }
+
+    fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
+        reply.disk_full = self.0.disk_short.load(Ordering::Relaxed);
+        reply.paused = self.is_paused();
+        reply.lineage = Some(self.0.lineage.to_pb());
+        Ok(())
+    }
 }
 
 impl Member {
@@ -153,5 +163,9 @@ impl Local for Late {
         if let Ok(member) = self.member() {
             member.lost_log(entry);
         }
+    }
+
+    fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
+        self.member()?.complete_description(reply)
     }
 }

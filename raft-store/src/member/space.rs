@@ -2,7 +2,8 @@
 //!
 //! A full disk stops a member, so the member acts before. In its directory lies a file of zeros,
 //! the reserve. When little is left, a leader hands leadership over. When very little is left,
-//! the reserve is given up and the NOSPACE alarm raised: the cluster takes no more writes, and
+//! the reserve is given up, and the member pauses if the others can do without it (`pause`).
+//! Otherwise it raises the NOSPACE alarm: the cluster takes no more writes, and
 //! deletes and compactions have the reserve's room to work in. Once there is room again, the
 //! reserve is made anew and the alarm cleared, with a margin so that it does not flutter.
 //!
@@ -19,6 +20,7 @@ use tokio::time::sleep;
 
 use super::Member;
 use super::config::Limits;
+use super::pause::{Role, Roles};
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{AlarmRequest, AlarmType};
 
@@ -187,7 +189,7 @@ impl Stand {
     }
 }
 
-/// Watches over disk and quota for as long as the member runs.
+/// Watches over disk and quota until it is dropped.
 pub(super) async fn watch(member: Member) {
     let disk = member.0.seams.disk.clone();
     let limits = &member.config().limits;
@@ -206,7 +208,7 @@ pub(super) async fn watch(member: Member) {
         short: reserve.held == 0,
         ..Stand::default()
     };
-    let mut quota_warned = false;
+    let (mut quota_warned, mut roles) = (false, Roles::default());
     loop {
         match disk.free_bytes(&dir) {
             Ok(free) => {
@@ -220,12 +222,20 @@ pub(super) async fn watch(member: Member) {
             Err(error) => tracing::warn!(%error, "cannot read the free disk space"),
         }
         member.0.disk_short.store(stand.short, Ordering::Relaxed);
-        member.tend_alarms(stand.short, &mut quota_warned).await;
-        let pause = member.seams().clock.until_tick(TICK);
-        tokio::select! {
-            () = member.tasks().cancelled() => return,
-            () = sleep(pause) => {}
+        let role = roles.check(&member, stand.short).await;
+        if role != Role::Dispensable {
+            member.resume();
         }
+        // Without a leader a proposal would wait, and take effect when it is out of date.
+        if role != Role::Undecided && !member.is_paused() && member.leader().is_some() {
+            member
+                .tend_alarms(role == Role::Needed, &mut quota_warned)
+                .await;
+        }
+        if role == Role::Dispensable {
+            member.pause().await;
+        }
+        sleep(member.seams().clock.until_tick(TICK)).await;
     }
 }
 
@@ -247,8 +257,8 @@ impl Member {
             Step::Close => {
                 tracing::error!(
                     free,
-                    "the disk under {dir} is nearly full: the cluster rejects writes. Free \
-             disk space, or delete keys and compact; writes then resume"
+                    "the disk under {dir} is nearly full: free disk space, or delete keys and \
+                     compact; this member then recovers by itself"
                 );
                 report(reserve.give_up(disk), "release the reserve file");
             }

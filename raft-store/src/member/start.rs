@@ -11,9 +11,13 @@ use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tower_service::Service;
 
 use super::config::{Config, Start};
-use super::identity::{Identity, Retired};
+use super::first_revision::Agreement;
+use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::lessor::Lessor;
-use super::{Inner, Member, StartError, fatal, founding, joining, measured, probe, space, upkeep};
+use super::{
+    Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
+    space, upkeep,
+};
 use crate::consensus::databases::Databases;
 use crate::consensus::log_store::LogStore;
 use crate::consensus::peer_server::PeerService;
@@ -23,8 +27,9 @@ use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{appends, leading, recovery};
 use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
+use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
-use crate::mvcc::{Mvcc, MvccConfig};
+use crate::mvcc::{self, Mvcc, MvccConfig};
 use crate::pb::peer::peer_server::PeerServer;
 use crate::server::listen::{Handler, Security, listen};
 use crate::server::tls::{ClientTls, ServerTls};
@@ -81,6 +86,10 @@ async fn start(
 ) -> Result<Member, StartError> {
     let data_dir = config.data_dir.clone();
     let disk = seams.disk.clone();
+    if !disk.exists(&data_dir.join(IDENTITY_FILE)) {
+        // Before anything is written: the directory may be the mount point of a disk that is missing.
+        record::check(&config, disk.as_ref())?;
+    }
     disk.create_dir_all(&data_dir)
         .map_err(|error| StartError::io("create", &data_dir, error))?;
     let lock_path = data_dir.join(LOCK_FILE);
@@ -109,7 +118,14 @@ async fn start(
             identity
         }
         None => {
-            let identity = joining::new_identity(&config, seams.rng.as_ref(), &dial).await?;
+            let (identity, lineage) =
+                joining::new_identity(&config, seams.rng.as_ref(), &dial).await?;
+            if lineage != Lineage::default() {
+                let saved = lineage.save(disk.as_ref(), &data_dir, identity.member_id);
+                saved.map_err(|error| {
+                    StartError::io("write", &data_dir.join(LINEAGE_FILE), error)
+                })?;
+            }
             identity.save(disk.as_ref(), &data_dir)?;
             identity
         }
@@ -122,6 +138,23 @@ async fn start(
         });
     }
 
+    let mut lineage = load_lineage(&identity, &seams, &data_dir)?;
+    let announcing = tasks.child();
+    let mut first_revision = None;
+    if let Some(start) = lineage.deferred.filter(|_| !identity.has_log) {
+        let agreement = Agreement {
+            config: &config,
+            seams: &seams,
+            identity: &identity,
+            peers: Peers::new(identity.cluster_id, dial.clone()),
+            security: &security.server,
+            tasks: &announcing,
+        };
+        let (revision, cluster_id) = agreement.reach(&mut lineage, start).await?;
+        // Saved below, once the database has the revision.
+        (first_revision, identity.cluster_id) = (Some(revision), cluster_id);
+    }
+
     let databases = Databases::new(&data_dir, disk.clone());
     let io = |action, error| StartError::io(action, &data_dir, error);
     databases.sweep().map_err(|error| io("clean up", error))?;
@@ -129,6 +162,9 @@ async fn start(
     sweep_snapshots(&seams, &snapshots).map_err(|error| io("clean up", error))?;
     let live = databases.live().map_err(|error| io("read", error))?;
     let engine = open_engine(&live)?;
+    if let Some(revision) = first_revision {
+        mvcc::rebase(engine.as_ref(), revision)?;
+    }
     let mvcc = Mvcc::open(
         engine,
         MvccConfig {
@@ -210,6 +246,8 @@ async fn start(
     let recovered = recovery::follow(&consensus, &tasks);
     let mut inner = Inner {
         identity,
+        lineage,
+        splits: Default::default(),
         config,
         seams,
         serving: tasks.child(),
@@ -231,6 +269,7 @@ async fn start(
         quarantined,
         failure_kind: OnceLock::new(),
         disk_short: AtomicBool::new(false),
+        paused: AtomicBool::new(false),
         long_ranges: Semaphore::new(super::store::LONG_RANGES_MAX),
         peer_addresses: Vec::new(),
         client_addresses: OnceLock::new(),
@@ -238,6 +277,7 @@ async fn start(
     };
     let slot = Arc::new(OnceLock::new());
     let admitted = Arc::new(AtomicBool::new(false));
+    announcing.shutdown().await;
     inner.peer_addresses =
         listen_for_peers(&inner, &security, slot.clone(), snapshots, &admitted).await?;
     let member = Member(Arc::new(inner));
@@ -246,9 +286,38 @@ async fn start(
     // As etcd, before it may have to wait for its peers: whoever asks is told that it is not ready.
     let addresses = listen_for_clients(&member).await?;
     let _ = member.0.client_addresses.set(addresses);
-    founding::found(&member, &admitted).await?;
+    if let Err(error) = founding::found(&member, &admitted).await {
+        member.consensus().shutdown().await;
+        return Err(error);
+    }
+    record::keep(&member).await;
     upkeep::start(&member);
     Ok(member)
+}
+
+/// Reads the lineage, and fails if the member's cluster was recovered without it.
+fn load_lineage(
+    identity: &Identity,
+    seams: &Seams,
+    data_dir: &Path,
+) -> Result<Lineage, StartError> {
+    let path = data_dir.join(LINEAGE_FILE);
+    let loaded = Lineage::load(seams.disk.as_ref(), data_dir, identity.member_id);
+    let mut lineage = loaded.map_err(|error| match error.kind() {
+        std::io::ErrorKind::InvalidData => {
+            StartError::Directory(format!("{}: {error}", path.display()))
+        }
+        _ => StartError::io("read", &path, error),
+    })?;
+    if let Some(successor) = lineage.replaced_by {
+        let why = replacement::recovered_without(identity, data_dir, successor);
+        return Err(StartError::Directory(why));
+    }
+    if let Some(start) = lineage.deferred.as_mut().filter(|_| identity.has_log) {
+        // An older release may have started it, with the revision that the restore wrote.
+        start.agreed.get_or_insert(start.provisional_revision);
+    }
+    Ok(lineage)
 }
 
 fn log_is_missing(identity: &Identity, data_dir: &Path) -> StartError {

@@ -43,7 +43,7 @@ impl Drop for Pending<'_> {
 impl Member {
     /// Proposes one operation and returns the state machine's answer to it.
     pub(crate) async fn propose(&self, op: Op, metadata: Bytes) -> Result<Response> {
-        self.check_serving()?;
+        self.check_replicating()?;
         self.0.mvcc.check_alarms(&op)?;
         let command = self.encode(op, metadata)?;
         let _pending = Pending::new(&self.0.metrics.proposals_pending);

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::config::AutoCompaction;
 use super::joining::namesake;
 use super::start::SNAPSHOTS_DIR;
-use super::{Member, belonging, space};
+use super::{Member, belonging, monitor, replacement, space};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::{CompactionRequest, Member as PbMember};
@@ -80,8 +80,16 @@ pub(super) fn start(member: &Member) {
     let tasks = member.tasks();
     tasks.core("auto compaction", member.clone().compact_by_itself());
     tasks.core("garbage", member.clone().collect_garbage());
-    tasks.core("room", space::watch(member.clone()));
+    let room = space::watch(member.clone());
+    tasks.core("room", tasks.token().run_until_cancelled_owned(room));
     tasks.core("belonging", belonging::watch(member.clone()));
+    let probes = monitor::run(member.clone());
+    tasks.core("monitor", tasks.token().run_until_cancelled_owned(probes));
+    let probes = replacement::watch_former_peers(member.clone());
+    tasks.core(
+        "former peers",
+        tasks.token().run_until_cancelled_owned(probes),
+    );
 }
 
 /// Runs `work` once in each `period` until the member stops.
@@ -326,7 +334,9 @@ impl Member {
 
     fn release(&self) {
         self.0.quarantined.send_replace(false);
-        self.0.hub.resume();
+        if !self.is_paused() {
+            self.0.hub.resume();
+        }
         tracing::info!("this member's data matches the majority's; serving again");
     }
 

@@ -139,17 +139,7 @@ impl Builder {
             seed: origin.seed,
             indexed: revision,
         };
-        self.batch.put(Space::Meta, keys::STATE, &state.encode());
-        // No changes, but the hash that later ones continue.
-        let place = keys::revision_key(revision);
-        RevisionRecord::begin(state.hash, 0, &mut self.value);
-        RevisionRecord::finish(&place, &mut self.value);
-        self.batch.put(Space::Revisions, &place, &self.value);
-        let collected = GcRecord {
-            next: compact,
-            ..GcRecord::default()
-        };
-        self.batch.put(Space::Meta, keys::GC, &collected.encode());
+        put_start(&mut self.batch, &state);
         if let Some((position, membership)) = origin.membership {
             let record = keys::encode_membership(position, &membership);
             self.batch.put(Space::Meta, keys::MEMBERSHIP, &record);
@@ -168,4 +158,43 @@ impl Builder {
         self.batch.clear();
         Ok(())
     }
+}
+
+/// Moves a store that was built and has applied nothing since to another first revision, which is above those of
+/// its keys. Atomic and idempotent.
+pub(crate) fn rebase(engine: &dyn Engine, revision: i64) -> Result<(), EngineError> {
+    let invalid = || EngineError::Invalid("the database is not a freshly restored one".into());
+    let record = engine.get(Space::Meta, keys::STATE)?.ok_or_else(invalid)?;
+    let built = StateRecord::decode(&record)?;
+    if built.compact != built.revision || built.applied.is_some_and(|at| at.index > 0) {
+        return Err(invalid());
+    }
+    let mut batch = Batch::default();
+    if built.revision != revision {
+        batch.delete(Space::Revisions, &keys::revision_key(built.revision));
+    }
+    let state = StateRecord {
+        revision,
+        compact: revision,
+        indexed: revision,
+        ..built
+    };
+    put_start(&mut batch, &state);
+    engine.write(&batch)?;
+    engine.flush()
+}
+
+/// Adds the records of a store without history.
+fn put_start(batch: &mut Batch, state: &StateRecord) {
+    batch.put(Space::Meta, keys::STATE, &state.encode());
+    // No changes, but the hash that later ones continue.
+    let (place, mut value) = (keys::revision_key(state.revision), Vec::new());
+    RevisionRecord::begin(state.hash, 0, &mut value);
+    RevisionRecord::finish(&place, &mut value);
+    batch.put(Space::Revisions, &place, &value);
+    let collected = GcRecord {
+        next: state.compact,
+        ..GcRecord::default()
+    };
+    batch.put(Space::Meta, keys::GC, &collected.encode());
 }

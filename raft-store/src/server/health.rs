@@ -17,7 +17,9 @@ pub(super) async fn check(
     request: HealthCheckRequest,
 ) -> Result<HealthCheckResponse> {
     if is_served(&request.service) {
-        return Ok(response(serving(server.member.is_quarantined())));
+        return Ok(response(serving(
+            server.member.is_quarantined() || server.member.is_paused(),
+        )));
     }
     let code = tonic::Code::NotFound as i32;
     Err(Error::Remote {
@@ -44,8 +46,8 @@ pub(super) fn watch(
         .map(status)
 }
 
-fn serving(quarantined: bool) -> ServingStatus {
-    match quarantined {
+fn serving(is_out: bool) -> ServingStatus {
+    match is_out {
         true => ServingStatus::NotServing,
         false => ServingStatus::Serving,
     }

@@ -91,7 +91,7 @@ pub async fn listen(
         ));
     }
     let owner = tasks.clone();
-    tasks.spawn("listen", accept_loop(listener, security, owner, handler));
+    tasks.core("listen", accept_loop(listener, security, owner, handler));
     Ok(bound)
 }
 

@@ -34,6 +34,7 @@ pub fn status(member: &Member) -> StatusResponse {
         errors: no_leader
             .into_iter()
             .chain(alarms.iter().map(alarm_text))
+            .chain(member.problems())
             .collect(),
         db_size_in_use: sizes.live_bytes as i64,
         is_learner: member.is_learner(),

@@ -47,6 +47,7 @@ const FIXED: &[Error] = &[
     Error::TimeoutWaitAppliedIndex,
     Error::Unhealthy,
     Error::Quarantined,
+    Error::DiskFull,
     Error::Corrupt,
 ];
 
@@ -92,6 +93,7 @@ pub fn code(error: &Error) -> Code {
         | E::TimeoutConnectionLost
         | E::TimeoutWaitAppliedIndex
         | E::Unhealthy
+        | E::DiskFull
         | E::Quarantined => Code::Unavailable,
         E::Corrupt => Code::DataLoss,
         E::Unimplemented(_) => Code::Unimplemented,

@@ -296,7 +296,7 @@ fn watch_files(
 ) {
     let owner = tasks.clone();
     let reload = Arc::new(reload);
-    tasks.spawn("tls-reload", async move {
+    tasks.core("tls-reload", async move {
         let mut seen = contents(&owner, &disk, &paths).await;
         // What was loaded before this task began may already be older than what it has seen.
         let mut first = true;

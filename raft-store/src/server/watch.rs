@@ -112,7 +112,7 @@ impl WatchService {
             return Err(status::status(&Error::Stopped));
         }
         if self.parts.hub.is_suspended() {
-            return Err(status::status(&Error::Quarantined));
+            return Err(status::status(&self.parts.hub.cut_reason()));
         }
         let leader = match requires_leader(&request) {
             false => None,

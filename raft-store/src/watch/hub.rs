@@ -49,6 +49,8 @@ struct Shared {
     suspended: AtomicBool,
     /// How often all streams were ended at once.
     cuts: AtomicU64,
+    /// The error that the last of these cuts ended them with.
+    cut_reason: Mutex<Error>,
     watchers: AtomicU64,
     history_reads: AtomicU64,
     lagging: AtomicU64,
@@ -138,6 +140,7 @@ impl WatchHub {
             stopped: AtomicBool::new(false),
             suspended: AtomicBool::new(false),
             cuts: AtomicU64::new(0),
+            cut_reason: Mutex::new(Error::Quarantined),
             watchers: AtomicU64::new(0),
             history_reads: AtomicU64::new(0),
             lagging: AtomicU64::new(0),
@@ -178,6 +181,17 @@ impl WatchHub {
     /// Ends all streams, because what they were told may be wrong, and takes no new ones until
     /// [`resume`](Self::resume).
     pub fn suspend(&self) {
+        self.suspend_with(Error::Quarantined);
+    }
+
+    /// The error of a stream that was cut or refused.
+    pub(crate) fn cut_reason(&self) -> Error {
+        seams::lock(&self.shared.cut_reason).clone()
+    }
+
+    /// As [`suspend`](Self::suspend), for another reason.
+    pub(crate) fn suspend_with(&self, reason: Error) {
+        *seams::lock(&self.shared.cut_reason) = reason;
         self.shared.suspended.store(true, Ordering::Release);
         self.shared.cuts.fetch_add(1, Ordering::AcqRel);
         self.shared

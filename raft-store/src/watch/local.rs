@@ -107,7 +107,7 @@ impl WatchHub {
         let start = start + i64::from(request.start_revision > 0 && self.mutants().drop_on_resume);
         let cuts = self.cuts();
         if self.is_suspended() {
-            return Err(Error::Quarantined);
+            return Err(self.cut_reason());
         }
         let mut cursor = Cursor::new(self.join());
         cursor.start(&range, start);
@@ -231,7 +231,7 @@ impl WatchStream for LocalWatch {
                 return Err(Error::Stopped);
             }
             if self.hub().is_cut(self.cuts) {
-                return Err(Error::Quarantined);
+                return Err(self.hub().cut_reason());
             }
             let (item, asleep) = match self.cursor.step(BATCH_BYTES) {
                 Step::Revisions(revisions) => (self.select(&revisions)?, false),

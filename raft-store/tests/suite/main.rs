@@ -3,7 +3,9 @@
 mod contract;
 mod deadlines;
 mod debian;
+mod distance;
 mod founding;
+mod full_disks;
 mod gateway;
 mod members;
 mod metadata;

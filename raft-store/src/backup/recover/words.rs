@@ -56,8 +56,8 @@ impl fmt::Display for Plan {
         )?;
         writeln!(
             f,
-            "3. Start a new cluster from that state, with a new cluster ID: the old members cannot \
-             talk to it any more. Their disks must be emptied before they join it."
+            "3. Start a new cluster from that state, with a new cluster ID: the old members stop \
+             when they find it. Their disks must be emptied before they join it."
         )?;
         write!(
             f,

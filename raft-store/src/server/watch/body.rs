@@ -79,7 +79,7 @@ impl WatchBody {
             return Err(status::status(&Error::Stopped));
         }
         if self.session.is_cut() {
-            return Err(status::status(&Error::Quarantined));
+            return Err(status::status(&self.session.cut_reason()));
         }
         if let Some(lost) = &mut self.leader_lost
             && lost.as_mut().poll(&mut cx).is_ready()

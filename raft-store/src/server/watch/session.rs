@@ -90,6 +90,11 @@ impl Session {
         self.hub().is_cut(self.cuts)
     }
 
+    /// The error of a stream that was cut.
+    pub(super) fn cut_reason(&self) -> Error {
+        self.hub().cut_reason()
+    }
+
     /// Answers one request.
     pub(super) fn handle(&mut self, request: WatchRequest) {
         match request.request_union {

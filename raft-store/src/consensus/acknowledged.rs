@@ -1,0 +1,71 @@
+//! The entries that each peer has acknowledged to the leader.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use openraft::errors::{RPCError, Unreachable};
+use openraft::raft::{StreamAppendError, StreamAppendResult};
+
+use super::types::{LogId, TypeConfig, Vote};
+
+type Rpc<T> = Result<T, RPCError<TypeConfig>>;
+
+/// What each peer has acknowledged to this leadership, as its vote and the index.
+///
+/// A peer that denies it later has lost log entries that a majority may have been counted with.
+/// openraft would take its answer for a bug and panic: it is told that the peer is unreachable,
+/// and the peer, which finds out by itself, stops.
+#[derive(Default)]
+pub(super) struct Acknowledged(Mutex<BTreeMap<u64, (Vote, u64)>>);
+
+impl Acknowledged {
+    pub(super) fn note(&self, target: u64, vote: Vote, last: Option<&LogId>) {
+        let Some(last) = last else { return };
+        let mut peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let peer = peers.entry(target).or_insert((vote, last.index));
+        if peer.0 == vote {
+            peer.1 = peer.1.max(last.index);
+        } else {
+            *peer = (vote, last.index);
+        }
+    }
+
+    /// Whether a peer has acknowledged any entry to this leadership.
+    pub(super) fn has_any(&self, target: u64, vote: Vote) -> bool {
+        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        peers.get(&target).is_some_and(|(to, _)| *to == vote)
+    }
+
+    /// Whether a peer has acknowledged all entries up to this one.
+    pub(super) fn has(&self, target: u64, vote: Vote, last: Option<&LogId>) -> bool {
+        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let had = peers.get(&target).filter(|(to, _)| *to == vote);
+        had.zip(last)
+            .is_some_and(|((_, had), last)| last.index <= *had)
+    }
+
+    /// Passes an answer on, unless the peer denies what it had acknowledged.
+    pub(super) fn check(
+        &self,
+        target: u64,
+        vote: Vote,
+        answer: StreamAppendResult<TypeConfig>,
+    ) -> Rpc<StreamAppendResult<TypeConfig>> {
+        match &answer {
+            Ok(last) => self.note(target, vote, last.as_ref()),
+            Err(StreamAppendError::Conflict(at)) => {
+                let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+                let had = peers.get(&target).filter(|(to, _)| *to == vote);
+                if let Some((_, had)) = had.filter(|(_, had)| *had >= at.index) {
+                    let text = format!(
+                        "it denies entry {} of the log, although it acknowledged all up to {had}",
+                        at.index
+                    );
+                    return Err(RPCError::Unreachable(Unreachable::from_string(text)));
+                }
+            }
+            Err(StreamAppendError::HigherVote(_)) => {}
+        }
+        Ok(answer)
+    }
+}

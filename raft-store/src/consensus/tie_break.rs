@@ -1,0 +1,106 @@
+//! Avoids split votes between distant members.
+//!
+//! Followers campaign tens of milliseconds apart. When a round trip is longer than that, all of them win their
+//! pre-votes and then vote for themselves. So a member that grants a pre-vote drops its own pre-vote round for a
+//! moment, unless that round has begun and ranks higher. This only delays a campaign, so it cannot affect safety.
+
+use std::cmp::Reverse;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use seams::lock;
+use tokio::time::Instant;
+
+use crate::position::LogPosition;
+
+/// The time that a candidate needs beyond two round trips: it syncs its own vote first.
+const SYNC_ALLOWANCE: Duration = Duration::from_millis(30);
+/// Election timeouts between two deferrals: a candidate that cannot win must not hold back one that can.
+const COOLDOWN: u32 = 3;
+
+/// The order of candidates: the longer log wins, then the lower ID.
+pub(super) type Rank = (Option<LogPosition>, Reverse<u64>);
+
+/// The state of one member's pre-votes. Clones share it.
+#[derive(Debug, Clone)]
+pub(super) struct TieBreak {
+    election_timeout: Duration,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// This member's latest round and its deadline.
+    round: Option<(Rank, Instant)>,
+    /// The start and the length of the latest deferral.
+    deferral: Option<(Instant, Duration)>,
+}
+
+impl TieBreak {
+    pub(super) fn new(election_timeout: Duration) -> Self {
+        Self {
+            election_timeout,
+            state: Arc::default(),
+        }
+    }
+
+    /// Whether this member defers to another candidate now.
+    pub(super) fn defers(&self) -> bool {
+        let deferral = lock(&self.state).deferral;
+        deferral.is_some_and(|(since, length)| since.elapsed() < length)
+    }
+
+    /// Records that this member requests pre-votes, for at most `limit`.
+    pub(super) fn begin(&self, own: Rank, limit: Duration) {
+        lock(&self.state).round = Some((own, Instant::now() + limit));
+    }
+
+    /// Records that this member granted a pre-vote to a candidate that is `round_trip` away.
+    pub(super) fn granted(&self, candidate: Rank, round_trip: Duration) {
+        let (mut state, now) = (lock(&self.state), Instant::now());
+        let outranks = |(own, end): (Rank, Instant)| now < end && own > candidate;
+        let is_recent = |(since, _)| now - since < self.election_timeout * COOLDOWN;
+        if !state.round.is_some_and(outranks) && !state.deferral.is_some_and(is_recent) {
+            state.deferral = Some((now, round_trip * 2 + SYNC_ALLOWANCE));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+
+    const TIMEOUT: Duration = Duration::from_millis(450);
+    const TRIP: Duration = Duration::from_millis(100);
+
+    fn rank(index: u64, id: u64) -> Rank {
+        (Some(LogPosition { term: 1, index }), Reverse(id))
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn exactly_one_of_two_concurrent_candidates_defers() {
+        for (winner, loser) in [(rank(5, 1), rank(5, 2)), (rank(6, 2), rank(5, 1))] {
+            let (one, other) = (TieBreak::new(TIMEOUT), TieBreak::new(TIMEOUT));
+            one.begin(winner, TIMEOUT);
+            other.begin(loser, TIMEOUT);
+            one.granted(loser, TRIP);
+            other.granted(winner, TRIP);
+            assert_eq!((one.defers(), other.defers()), (false, true));
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_candidate_that_never_wins_cannot_hold_back_others() {
+        let member = TieBreak::new(TIMEOUT);
+        member.granted(rank(5, 1), TRIP);
+        assert!(member.defers());
+        advance(TIMEOUT).await;
+        member.granted(rank(5, 1), TRIP);
+        assert!(!member.defers());
+        advance(TIMEOUT * COOLDOWN).await;
+        member.granted(rank(5, 1), TRIP);
+        assert!(member.defers());
+    }
+}

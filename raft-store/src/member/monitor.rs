@@ -1,0 +1,109 @@
+//! Probes every peer periodically: keeps its connections open, measures the round-trip time, and notices when its
+//! address has passed to another cluster.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures::future::join_all;
+use seams::lock;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::Member;
+use crate::consensus::peers::{Client, Peers};
+use crate::consensus::types::Node;
+use crate::pb::peer::{DescribeReply, DescribeRequest};
+
+/// The interval between probes while all peers respond, and otherwise.
+const INTERVAL: Duration = Duration::from_secs(2);
+const RETRY_INTERVAL: Duration = Duration::from_millis(500);
+/// A change of the membership or the leader triggers a probe after this delay.
+const CHANGE_DELAY: Duration = Duration::from_millis(50);
+/// Includes dialing; it grows with the round-trip time.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The result of probing one peer.
+enum Probe {
+    Connected(u64),
+    /// Another cluster responds at its address; the text is for `status`.
+    Split(String),
+    Failed,
+}
+
+/// Runs until it is dropped.
+pub(super) async fn run(member: Member) {
+    let consensus = member.consensus();
+    let mut connected = BTreeSet::new();
+    loop {
+        let change = consensus.next_change();
+        let membership = consensus.membership();
+        consensus
+            .connections
+            .retain(|id| membership.get_node(&id).is_some());
+        let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        let others = membership.nodes().filter(|(id, _)| **id != member.id());
+        let probes = others.map(|(id, node)| {
+            let may_lead = voters.contains(&member.id());
+            probe(&member, *id, node, connected.contains(id), may_lead)
+        });
+        let probes = join_all(probes).await;
+        let (count, mut splits) = (probes.len(), Vec::new());
+        connected.clear();
+        for probe in probes {
+            match probe {
+                Probe::Connected(id) => drop(connected.insert(id)),
+                Probe::Split(text) => splits.push(text),
+                Probe::Failed => {}
+            }
+        }
+        lock(&member.0.splits).at_members = splits;
+        let interval = match connected.len() == count {
+            true => INTERVAL,
+            false => RETRY_INTERVAL,
+        };
+        tokio::select! {
+            () = sleep(member.seams().clock.until_tick(interval)) => {}
+            () = change => sleep(CHANGE_DELAY).await,
+        }
+    }
+}
+
+async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_lead: bool) -> Probe {
+    let (connections, peers) = (&member.consensus().connections, &member.consensus().peers);
+    let client = connections.client(id, node);
+    // The first call dials, so its duration is no round-trip time.
+    let is_reachable = is_connected || describe(peers, client.clone()).await.is_some();
+    let sent = Instant::now();
+    let reply = match is_reachable {
+        true => describe(peers, client).await,
+        false => None,
+    };
+    let own = (member.cluster_id(), id);
+    match reply {
+        Some(reply) if (reply.cluster_id, reply.member_id) == own => {
+            peers.round_trips.record(id, sent.elapsed());
+            match reply.paused || !may_lead || connections.renew_spare(id, node).await {
+                true => Probe::Connected(id),
+                false => Probe::Failed,
+            }
+        }
+        Some(reply) if reply.cluster_id != member.cluster_id() => {
+            connections.drop_spare(id, node);
+            Probe::Split(member.found_other_cluster(&node.peer_urls, &reply))
+        }
+        _ => {
+            connections.drop_spare(id, node);
+            Probe::Failed
+        }
+    }
+}
+
+/// Asks whoever listens at one of the URLs, on a new connection.
+pub(super) async fn describe_at(peers: &Peers, urls: &[String]) -> Option<DescribeReply> {
+    describe(peers, peers.client_of_urls(None, urls)).await
+}
+
+async fn describe(peers: &Peers, mut client: Client) -> Option<DescribeReply> {
+    let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
+    let reply = timeout(limit, client.describe(DescribeRequest::default())).await;
+    Some(reply.ok()?.ok()?.into_inner())
+}

@@ -1,0 +1,135 @@
+//! The member record: a file outside the data directory which says that this member has had data. Format 1.
+//!
+//! An empty data directory looks the same before a cluster is founded and after a disk was lost. The peers can tell
+//! the two apart only if they are up and `initial-cluster` names them; the record can in every case.
+
+use std::path::{Path, PathBuf};
+
+use seams::Disk;
+use serde::{Deserialize, Serialize};
+
+use super::config::{Config, Start};
+use super::{Member, StartError};
+
+const FORMAT: u32 = 1;
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Record {
+    format: u32,
+    cluster_id: u64,
+    member_id: u64,
+    /// Those of the other members.
+    peer_urls: Vec<String>,
+}
+
+/// Whether a member without data may found a cluster.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Founding {
+    Allowed,
+    /// Only if every other initial member confirms that it has no such cluster either.
+    IfUnanimous,
+}
+
+/// Checks the record of a member that has no data.
+pub(super) fn check(config: &Config, disk: &dyn Disk) -> Result<Founding, StartError> {
+    let Start::New { members, .. } = &config.start else {
+        return Ok(Founding::Allowed);
+    };
+    let Some(path) = config.record.files.iter().find(|path| disk.exists(path)) else {
+        return Ok(Founding::Allowed);
+    };
+    // A record that cannot be read still proves that the member has run.
+    let record = read(disk, path);
+    let is_initial = |url: &String| members.iter().any(|(_, urls)| urls.contains(url));
+    let names_all = |record: &Record| record.peer_urls.iter().all(is_initial);
+    if config.record.is_trial && record.as_ref().is_some_and(names_all) {
+        return Ok(Founding::IfUnanimous);
+    }
+    let rejoin = match record.filter(|record| !record.peer_urls.is_empty()) {
+        Some(record) => format!(
+            "If other members are left, run `trireme member remove {:x}` and start this one with \
+             --join {}. ",
+            record.member_id,
+            record.peer_urls.join(",")
+        ),
+        None => "If other members are left, remove this one and start it with --join. ".to_owned(),
+    };
+    Err(StartError::Directory(format!(
+        "member {} has been part of this cluster before, but {} holds no data: its disk was lost or \
+         is not mounted. {rejoin}If the cluster's data is lost, run `trireme backup restore`. To \
+         found a new, empty cluster instead, delete {}",
+        config.name,
+        config.data_dir.display(),
+        path.display()
+    )))
+}
+
+fn read(disk: &dyn Disk, path: &Path) -> Option<Record> {
+    serde_json::from_slice(&disk.read(path).ok()?).ok()
+}
+
+/// Writes the record, and again whenever the membership changes.
+pub(super) async fn keep(member: &Member) {
+    let mut change = member.consensus().next_change();
+    let mut written = update(member, None).await;
+    let member = member.clone();
+    let tasks = member.tasks().clone();
+    let follow = async move {
+        loop {
+            change.await;
+            change = member.consensus().next_change();
+            written = update(&member, Some(written)).await;
+        }
+    };
+    tasks.core(
+        "member record",
+        tasks.token().run_until_cancelled_owned(follow),
+    );
+}
+
+/// Writes the record if it differs from the one that was `written` last, and returns it.
+pub(super) async fn update(member: &Member, written: Option<Record>) -> Record {
+    let others = member.members_now().into_iter();
+    let others = others.filter(|other| other.id != member.id());
+    let record = Record {
+        format: FORMAT,
+        cluster_id: member.cluster_id(),
+        member_id: member.id(),
+        peer_urls: others.flat_map(|other| other.peer_ur_ls).collect(),
+    };
+    if written.as_ref() != Some(&record) && !member.config().record.files.is_empty() {
+        let (member, record) = (member.clone(), record.clone());
+        let tasks = member.tasks().clone();
+        let write = move || {
+            let (config, disk) = (&member.config().record, member.seams().disk.as_ref());
+            // A trial without peers may always begin again, so it leaves no file behind.
+            let is_needed = !config.is_trial || !record.peer_urls.is_empty();
+            if is_needed || config.files.iter().any(|path| disk.exists(path)) {
+                write(disk, &config.files, &record);
+            }
+        };
+        tasks.blocking(write).await;
+    }
+    record
+}
+
+/// Writes the first of the files that can be written. Read-only configuration must keep working, so a failure
+/// is only logged.
+fn write(disk: &dyn Disk, files: &[PathBuf], record: &Record) {
+    let mut failures = Vec::new();
+    for path in files {
+        if read(disk, path).as_ref() == Some(record) {
+            return;
+        }
+        let bytes = serde_json::to_vec_pretty(record).map_err(std::io::Error::from);
+        match bytes.and_then(|bytes| disk.write_atomic(path, &bytes)) {
+            Ok(()) => return,
+            Err(error) => failures.push(format!("{}: {error}", path.display())),
+        }
+    }
+    tracing::warn!(
+        "cannot write the member record ({}): after the loss of its disk this member could found \
+         an empty cluster. Set member-file to a writable path on another disk",
+        failures.join("; ")
+    );
+}

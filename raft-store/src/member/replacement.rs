@@ -1,0 +1,143 @@
+//! Keeps a cluster that was recovered or restored from serving beside its successor.
+//!
+//! Old members may be a quorum among themselves, so each one asks its peers before it takes part in Raft, and
+//! `monitor` keeps asking. The successor only observes its former peers: a copy that is recovered for a drill must
+//! not stop the real cluster.
+
+use std::path::Path;
+use std::time::Duration;
+
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use seams::lock;
+use tokio::time::sleep;
+
+use super::identity::Identity;
+use super::{Member, StartError, monitor};
+use crate::error::Error;
+use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
+use crate::pb::peer::DescribeReply;
+
+/// How long a starting member waits for peers that do not respond.
+const START_TIMEOUT: Duration = Duration::from_secs(1);
+/// The interval between probes of the members that `recover` left out.
+const FORMER_PEERS_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Other clusters that were found, in words for `status`.
+#[derive(Default)]
+pub(super) struct Splits {
+    pub(super) at_members: Vec<String>,
+    at_former_peers: Vec<String>,
+}
+
+/// Fails if a peer belongs to a successor of this member's cluster.
+pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
+    let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
+    let members = member.members_now();
+    let others = members.iter().filter(|other| other.id != member.id());
+    let replies: FuturesUnordered<_> = others
+        .map(|other| monitor::describe_at(peers, &other.peer_ur_ls))
+        .collect();
+    let mut replies = std::pin::pin!(replies.take_until(sleep(START_TIMEOUT)));
+    while let Some(reply) = replies.next().await {
+        if let Some(successor) =
+            reply.and_then(|reply| lineage.successor(member.cluster_id(), &reply))
+        {
+            return Err(StartError::Directory(member.yield_to(successor)));
+        }
+    }
+    Ok(())
+}
+
+/// Reports former peers that still serve the old cluster: they run an older release, or cannot reach this member.
+/// Runs until it is dropped.
+pub(super) async fn watch_former_peers(member: Member) {
+    let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
+    while !lineage.former_peers.is_empty() {
+        let members = member.members_now();
+        let is_member = |urls: &Vec<String>| members.iter().any(|known| known.peer_ur_ls == *urls);
+        let former = lineage.former_peers.iter().filter(|urls| !is_member(urls));
+        let probes = former.map(|urls| async {
+            let reply = monitor::describe_at(peers, urls).await?;
+            let serves = reply.leader != 0 && lineage.has_replaced(member.cluster_id(), &reply);
+            serves.then(|| member.found_other_cluster(urls, &reply))
+        });
+        let found: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+        let known = std::mem::replace(&mut lock(&member.0.splits).at_former_peers, found.clone());
+        for text in found.iter().filter(|text| !known.contains(text)) {
+            tracing::error!("{text}");
+        }
+        sleep(member.seams().clock.until_tick(FORMER_PEERS_INTERVAL)).await;
+    }
+}
+
+/// Why a member whose cluster was recovered without it does not start.
+pub(super) fn recovered_without(identity: &Identity, data_dir: &Path, successor: u64) -> String {
+    format!(
+        "member {} belongs to another cluster ({:x}) than the one that `trireme recover` made from \
+         it ({successor:x}), and must not serve again. To rejoin, empty {} and start it with --join",
+        identity.name,
+        identity.cluster_id,
+        data_dir.display()
+    )
+}
+
+impl Member {
+    /// The problems that `Status` reports beside alarms.
+    pub(crate) fn problems(&self) -> Vec<String> {
+        let splits = lock(&self.0.splits);
+        let paused = self.is_paused().then(|| Error::DiskFull.to_string());
+        let splits = splits.at_members.iter().chain(&splits.at_former_peers);
+        paused.into_iter().chain(splits.cloned()).collect()
+    }
+
+    /// Stops this member if `reply` comes from its cluster's successor. Returns a description for `status`.
+    pub(super) fn found_other_cluster(&self, urls: &[String], reply: &DescribeReply) -> String {
+        let (own, lineage) = (self.cluster_id(), &self.0.lineage);
+        match lineage.successor(own, reply) {
+            // A backup that was restored by mistake must not stop a cluster with newer data.
+            Some(Successor::Restored(_)) if self.leader().is_some() => {}
+            Some(successor) => self.stop_for_directory(self.yield_to(successor)),
+            None => {}
+        }
+        let (urls, other) = (urls.join(","), reply.cluster_id);
+        match lineage.has_replaced(own, reply) {
+            true => format!(
+                "split cluster: the member at {urls} still runs in cluster {other:x}, which this \
+                 one ({own:x}) has replaced: stop that member"
+            ),
+            false => format!(
+                "split cluster: the member at {urls} belongs to cluster {other:x}, not to this one \
+                 ({own:x})"
+            ),
+        }
+    }
+
+    /// Records a recovery, so that this member stays out while the successor is down. Returns why it stops.
+    fn yield_to(&self, successor: Successor) -> String {
+        let dir = &self.config().data_dir;
+        let cluster = match successor {
+            Successor::Recovered(cluster) => cluster,
+            Successor::Restored(cluster) => {
+                return format!(
+                    "member {} belongs to another cluster ({:x}) than one of its peers, which was \
+                     restored from a backup of it ({cluster:x}). If that restore was a mistake, \
+                     stop that peer and start this member again. Otherwise empty {} and start it \
+                     with --join",
+                    self.name(),
+                    self.cluster_id(),
+                    dir.display()
+                );
+            }
+        };
+        let lineage = Lineage {
+            replaced_by: Some(cluster),
+            ..self.0.lineage.clone()
+        };
+        if let Err(error) = lineage.save(self.seams().disk.as_ref(), dir, self.id()) {
+            tracing::warn!(%error, "cannot write {LINEAGE_FILE}: do not start this member again");
+        }
+        recovered_without(&self.0.identity, dir, cluster)
+    }
+}
