@@ -155,6 +155,7 @@ impl FieldManager<'_> {
             // Somebody switched tracking off for this object.
             return;
         }
+        self.reconcile(&mut managed);
         self.track(&mut managed, live, new, manager);
         managed.cap(MAX_UPDATERS);
         managed.write(new);
@@ -210,6 +211,7 @@ impl FieldManager<'_> {
         let mut managed = Managed::read(live).map_err(|error| {
             ApplyError::Invalid(format!("failed to decode managed fields: {error}"))
         })?;
+        self.reconcile(&mut managed);
         let mut old = live.clone();
         drop_managed_fields(&mut old);
         if managed.is_empty() {

@@ -86,6 +86,11 @@ impl Pattern {
         self.0.weight
     }
 
+    /// The weight that the next search has to compile: none if its program is retained.
+    pub fn pending_weight(&self) -> u64 {
+        self.0.compiled.get().map_or(self.0.weight, |_| 0)
+    }
+
     /// Whether the pattern matches anywhere in a text.
     pub fn is_match(&self, text: &str) -> bool {
         self.regex().is_some_and(|regex| regex.is_match(text))

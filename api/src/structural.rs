@@ -62,8 +62,10 @@ pub struct Schema {
     pub has_rules: bool,
     /// There is an embedded resource here or below.
     pub has_embedded: bool,
-    /// There is a default here or below.
-    has_defaults: bool,
+    /// The summed [`Pattern::weight`] of the patterns here and below.
+    pub pattern_weight: u64,
+    /// An estimate from above of the bytes that defaults add to one empty value; 0 without defaults.
+    pub default_bytes: usize,
     /// There is a list of type `set` or `map` here or below.
     has_unique_lists: bool,
     /// Positions of the properties that have a default.

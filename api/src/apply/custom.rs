@@ -3,7 +3,7 @@
 use std::borrow::Cow;
 
 use super::atom::{Atom, Items, Place, by_keys, by_value};
-use super::set::{Scalar, Step};
+use super::set::{Scalar, Set, Step};
 use crate::doc::{Kind, Node};
 use crate::schema::{Shape, Topology, object_meta};
 use crate::structural::{Additional, ListType, Schema, ValueType, is_resource_field};
@@ -129,6 +129,23 @@ impl<'s> Custom<'s> {
     }
 }
 
+/// A set in which paths into an atomic value are replaced by the path of that value.
+pub(super) fn collapse_atomic(set: &Set, place: Place<'_>) -> Set {
+    let atom = place.atom(None);
+    set.mapped(|step, below| {
+        let place = match (step, atom) {
+            (Step::Field(name), _) => atom.child(name),
+            (_, Atom::List(items)) => Some(items.place()),
+            _ => None,
+        };
+        match place.filter(|place| matches!(place, Place::Custom(_))) {
+            Some(place) if matches!(place.atom(None), Atom::Leaf) => (true, Set::default()),
+            Some(place) => (false, collapse_atomic(below, place)),
+            None => (false, below.clone()),
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use crate::apply::{FieldManager, Versions};
@@ -234,6 +251,16 @@ mod tests {
             let error = apply(&Doc::new(), ONE, config).unwrap_err();
             assert!(error.ends_with(&format!("): {want}")), "{error}");
         }
+    }
+
+    #[test]
+    fn owners_within_a_value_that_became_atomic_own_all_of_it() {
+        let live = Doc::literal(
+            r#"{"kind":"Foo","metadata":{"managedFields":[{"manager":"one","operation":"Apply","apiVersion":"a.b/v1",
+                "fieldsType":"FieldsV1","fieldsV1":{"f:spec":{"f:whole":{"f:a":{}}}}}]},"spec":{"whole":{"a":1}}}"#,
+        );
+        let conflict = apply(&live, TWO, r#"{"whole":{"b":1}}"#).unwrap_err();
+        assert!(conflict.ends_with(r#""one": .spec.whole"#), "{conflict}");
     }
 
     #[test]

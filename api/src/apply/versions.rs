@@ -3,8 +3,9 @@
 
 use std::borrow::Cow;
 
+use super::atom::Place;
 use super::managed::{Managed, Manager, Owned};
-use super::{Changes, FieldManager, Set, split, walk};
+use super::{Changes, FieldManager, Set, custom, split, walk};
 use crate::conform::{Unknown, conform};
 use crate::convert::convert;
 use crate::doc::Doc;
@@ -21,6 +22,18 @@ pub trait Versions {
 }
 
 impl FieldManager<'_> {
+    /// A definition may make a value atomic that has owners in it: they then own it as a whole.
+    pub(super) fn reconcile(&self, managed: &mut Managed) {
+        if self.schema.structural.is_none() {
+            return;
+        }
+        for owned in managed.owners.values_mut() {
+            if let Some(then) = self.through(&owned.api_version) {
+                owned.fields = custom::collapse_atomic(&owned.fields, Place::root(then.schema));
+            }
+        }
+    }
+
     /// Takes from all owners but one what a write changes or removes; `lost` is told what each had of the former.
     /// Owners through versions that exist no more are forgotten.
     pub(super) fn dispossess(

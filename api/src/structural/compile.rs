@@ -189,10 +189,17 @@ fn build(node: Node<'_>, parts: &Parts<'_>, preserves: bool) -> Result<Schema, S
     let items = parts.under("items").next();
     let list_type = list_type(node, items.as_deref())?;
     let default = node.get("default").filter(|value| !value.is_null());
+    let default = default.map(|value| Box::new(canonical_copy(value)));
     let rules: Box<[Rule]> = list(node, "x-kubernetes-validations").map(rule).collect();
     let embedded = flag(node, "x-kubernetes-embedded-resource");
     let below = |has: fn(&Schema) -> bool| parts.children.iter().any(|child| has(&child.2));
+    let constraints = constraints(node, parts);
+    let pattern = constraints
+        .as_ref()
+        .and_then(|all| all.pattern.as_ref()?.as_ref().ok());
+    let weights = parts.children.iter().map(|child| child.2.pattern_weight);
     Ok(Schema {
+        pattern_weight: weights.chain(pattern.map(Pattern::weight)).sum(),
         value_type,
         format: node.text(&["format"]).into(),
         known_format: Format::known(value_type, node.text(&["format"])),
@@ -202,17 +209,29 @@ fn build(node: Node<'_>, parts: &Parts<'_>, preserves: bool) -> Result<Schema, S
         atomic_map: node.text(&["x-kubernetes-map-type"]) == "atomic",
         has_rules: !rules.is_empty() || below(|child| child.has_rules),
         has_embedded: embedded || below(|child| child.has_embedded),
-        has_defaults: default.is_some() || below(|child| child.has_defaults),
+        default_bytes: default_bytes(default.as_deref(), parts),
         has_unique_lists: list_type != ListType::Atomic || below(|child| child.has_unique_lists),
         defaulted: defaulted.map(|(at, _)| at).collect(),
         properties: properties.into_iter().collect(),
-        default: default.map(|value| Box::new(canonical_copy(value))),
-        constraints: constraints(node, parts),
+        default,
+        constraints,
         embedded,
         additional,
         items,
         list_type,
         rules,
+    })
+}
+
+/// Each value in a default may get the defaults below.
+fn default_bytes(default: Option<&Doc>, parts: &Parts<'_>) -> usize {
+    let below = parts.children.iter().map(|child| child.2.default_bytes);
+    let below = below.fold(0, usize::saturating_add);
+    default.map_or(below, |default| {
+        let values = default.cells.len();
+        below
+            .saturating_mul(values)
+            .saturating_add(default.size_hint())
     })
 }
 

@@ -28,7 +28,7 @@ struct Pass<'d> {
 
 impl Pass<'_> {
     fn value(&mut self, id: Id, schema: &Schema) {
-        if !schema.has_defaults || self.added > MAX_ADDED_BYTES {
+        if schema.default_bytes == 0 || self.added > MAX_ADDED_BYTES {
             return;
         }
         if let Some(default) = &schema.default

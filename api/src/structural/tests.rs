@@ -129,6 +129,7 @@ fn nested_defaults_cannot_fill_the_memory() {
     let kind = kind(&format!("{}{{}}{}", level.repeat(40), "}".repeat(40)));
     let mut doc = Doc::new();
     crate::defaults::apply(&mut doc, &kind, "");
+    assert_eq!(kind.structural.unwrap().default_bytes, usize::MAX);
     assert!((4 << 20..16 << 20).contains(&doc.size_hint()));
 }
 
@@ -267,6 +268,14 @@ fn validation_ends_when_its_budget_is_spent() {
     let list = Doc::literal(&format!("[{}]", vec!["1"; 100].join(",")));
     assert_eq!(schema.validate_within(20_000, "", list.root(), None), []);
     let errors = schema.validate_within(5_000, "", list.root(), None);
+    assert!(errors[0].detail.ends_with("too much work"), "{errors:?}");
+}
+
+#[test]
+fn compiling_a_pattern_is_charged_before_it_starts() {
+    let schema = compiled(r#"{"items":{"pattern":"\\pL{900}"}}"#);
+    assert!(schema.pattern_weight > 100_000);
+    let errors = schema.validate_within(100_000, "", Doc::literal(r#"[""]"#).root(), None);
     assert!(errors[0].detail.ends_with("too much work"), "{errors:?}");
 }
 

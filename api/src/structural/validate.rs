@@ -24,7 +24,7 @@ const BYTES_PER_STEP: usize = 16;
 
 /// In the worst case, matching visits every state of a pattern for every byte. So many visits are
 /// one step.
-const MATCHES_PER_STEP: usize = 128;
+const MATCHES_PER_STEP: u64 = 128;
 
 impl Schema {
     /// Validates a normalised value, whose fields are reported below `prefix`. With an `old` value,
@@ -242,8 +242,9 @@ impl Pass {
         } else if let Some(pattern) = &constraints.pattern {
             let failed = match pattern {
                 Ok(pattern) => {
-                    let states = usize::try_from(pattern.size()).unwrap_or(usize::MAX);
-                    let steps = text.len().saturating_mul(states) / MATCHES_PER_STEP;
+                    let visits = pattern.size().saturating_mul(text.len() as u64);
+                    let steps = visits / MATCHES_PER_STEP + pattern.pending_weight();
+                    let steps = usize::try_from(steps).unwrap_or(usize::MAX);
                     (self.spend(steps) && !pattern.is_match(text)).then(|| pattern.as_str())
                 }
                 Err(text) => Some(text.as_str()),
