@@ -1,5 +1,7 @@
 //! Tests of custom kinds, through the steps that the generic path takes.
 
+mod needs_shared;
+
 use api::conform::{Unknown, conform, conform_stored};
 use serde_json::{Value, json};
 
