@@ -19,7 +19,7 @@ use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
 use crate::negotiate::{self, MEDIA_TYPE_NAMES, TEXT_TYPE_NAMES, Target};
-use crate::registry::long::{is_long_read, is_long_write};
+use crate::registry::long::{is_long_read, is_long_with_defaults};
 use crate::registry::{Call, Row, is_restart};
 use crate::request::{Query, RequestInfo};
 use crate::respond::{self, Form, Reply, takes_gzip};
@@ -121,7 +121,7 @@ async fn try_answer(api: &Arc<Api>, mut incoming: Incoming<'_>) -> Outcome<Reply
             Some(_) => incoming.body.clone(),
             None => std::mem::take(&mut incoming.body),
         };
-        let is_long = is_long_write(body.len()) || is_long_read(&call);
+        let is_long = is_long_with_defaults(body.len(), &row.schema) || is_long_read(&call);
         let done = {
             let done = pin!(dispatch(api, &row, &call, body));
             api.tasks.computing(is_long, done).await

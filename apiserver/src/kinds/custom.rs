@@ -29,6 +29,9 @@ use crate::validation::{At, Raw};
 /// this product, it leaves the runtime's threads.
 const INLINE_PRODUCT_MAX: usize = 1 << 26;
 
+/// Patterns of this weight take some tens of milliseconds to compile.
+const INLINE_PATTERN_WEIGHT_MAX: u64 = 100_000;
+
 const STANDARD_FINALIZERS: [&str; 3] = ["kubernetes", "orphan", "foregroundDeletion"];
 
 /// A custom kind in one version. Its documents are of that version, pruned and defaulted.
@@ -80,7 +83,9 @@ impl CustomKind {
 
     fn validate(&self, cx: &Cx<'_>, new: &Doc, old: Option<&Doc>) -> Vec<FieldError> {
         let product = self.definition_bytes.saturating_mul(new.size_hint());
-        let is_long = self.structural.has_rules || product > INLINE_PRODUCT_MAX;
+        let is_long = self.structural.has_rules
+            || product > INLINE_PRODUCT_MAX
+            || self.structural.pattern_weight > INLINE_PATTERN_WEIGHT_MAX;
         let work = future::lazy(|_| self.errors(cx, new, old));
         let errors = self.tasks.computing(is_long, work).now_or_never();
         errors.expect("validation does not wait")

@@ -1,16 +1,33 @@
 //! Which work may keep a thread for long. A master's few threads run Raft as well: two such requests at
 //! once would silence a leader until it is deposed. So they are done under `Tasks::computing`.
 
+use api::schema::Type;
+
 use crate::registry::Call;
 
 /// Above what most objects have, so that ordinary writes do not pay for a change of threads.
 const BYTES_MAX: usize = 32 * 1024;
 /// So many objects are encoded in some tens of milliseconds, in whatever form.
 const OBJECTS_MAX: usize = 1000;
+/// A document is assumed to get its defaults once for so many bytes.
+const BYTES_PER_DEFAULTED: usize = 64;
 
 /// Of work on so many bytes of documents.
 pub fn is_long_write(bytes: usize) -> bool {
     bytes > BYTES_MAX
+}
+
+/// Like [`is_long_write`], for objects of a type. The defaults of a custom kind can make a small document large.
+pub fn is_long_with_defaults(bytes: usize, of: &Type) -> bool {
+    let defaults = of
+        .structural
+        .as_ref()
+        .map_or(0, |schema| schema.default_bytes);
+    is_long_write(
+        defaults
+            .saturating_mul(1 + bytes / BYTES_PER_DEFAULTED)
+            .saturating_add(bytes),
+    )
 }
 
 /// Of what a request reads before it is answered.

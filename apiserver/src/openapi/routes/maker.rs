@@ -216,7 +216,7 @@ impl<'m> Maker<'m> {
                 verb: "delete",
                 id: format!("Collection{namespaced}{kind}"),
                 description: format!("delete collection of {kind}"),
-                body: self.delete_options(),
+                body: self.delete_options().filter(|_| !self.is_custom),
                 payload: self.status(),
                 of,
             });

@@ -18,7 +18,7 @@ use tokio::time::{Instant, timeout_at};
 use super::{Custom, Definition};
 use crate::error::Outcome;
 use crate::failure;
-use crate::registry::long::is_long_write;
+use crate::registry::long::is_long_with_defaults;
 use crate::registry::{Call, Context, Converter, Row};
 use crate::storage::{Object, ViewKey, object};
 
@@ -116,6 +116,8 @@ impl Custom {
             return Ok(());
         }
         let bytes = objects.iter().map(|object| object.json.len()).sum();
+        self.definition.compile(&context.tasks).await;
+        let schema = &self.definition.kind(self.version)?.schema;
         let work = pin!(async {
             let mut docs = Vec::with_capacity(objects.len());
             for object in &objects {
@@ -123,7 +125,6 @@ impl Custom {
                 docs.push(json::parse(object.json.to_vec()).map_err(Status::internal)?);
             }
             self.load(context, &mut docs, deadline).await?;
-            let schema = &self.definition.kind(self.version)?.schema;
             for (object, mut doc) in objects.into_iter().zip(docs) {
                 let value = object::to_stored(&mut doc);
                 if object.is_stored_as(&value) {
@@ -137,7 +138,10 @@ impl Custom {
             }
             Ok(())
         });
-        context.tasks.computing(is_long_write(bytes), work).await
+        context
+            .tasks
+            .computing(is_long_with_defaults(bytes, schema), work)
+            .await
     }
 
     /// Turns stored documents into those of this version.
