@@ -31,6 +31,9 @@ impl Plugin for NamespaceLifecycle {
                 let why = "this namespace may not be deleted";
                 return Err(Status::forbidden(NAMESPACES, &attempt.name, why).into());
             }
+            if attempt.subresource() == "finalize" {
+                require_discoverable_content(attempt)?;
+            }
             return Ok(());
         }
         let is_write = matches!(attempt.operation, Operation::Create | Operation::Update);
@@ -58,6 +61,23 @@ impl Plugin for NamespaceLifecycle {
         along.needs(key, i64::try_from(revision).unwrap_or(i64::MAX));
         Ok(())
     }
+}
+
+/// Discovery lacks the resources of an unreadable CRD or APIService, so the namespace controller has not deleted their
+/// objects. Those of a CRD are in the cache; those of an APIService cannot be known.
+fn require_discoverable_content(attempt: &Attempt<'_>) -> Outcome<()> {
+    let objects = attempt.objects();
+    objects.try_list("apiregistration.k8s.io", "apiservices", "")?;
+    let definitions = keys::prefix("apiextensions.k8s.io", "customresourcedefinitions", false);
+    let unreadable = attempt.server.storage.cache.unreadable();
+    let unreadable = unreadable.iter().filter(|one| one.prefix() == definitions);
+    for (name, definition) in unreadable.flat_map(|one| &one.objects) {
+        let (plural, group) = name.split_once('.').unwrap_or_default();
+        if !objects.try_list(group, plural, &attempt.name)?.is_empty() {
+            definition.readable()?;
+        }
+    }
+    Ok(())
 }
 
 /// The revision of the namespace, if the attempt may go on in it.

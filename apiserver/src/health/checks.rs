@@ -62,7 +62,7 @@ const COMMON: &[(&str, State)] = &[
     ("poststarthook/priority-and-fairness-filter", FLOW),
     ("poststarthook/storage-object-count-tracker-hook", State::CacheFilled),
     ("poststarthook/start-apiextensions-informers", State::CacheFilled),
-    ("poststarthook/start-apiextensions-controllers", State::CacheFilled),
+    ("poststarthook/start-apiextensions-controllers", State::Task("definitions")),
     ("poststarthook/crd-informer-synced", State::CacheFilled),
     ("poststarthook/start-system-namespaces-controller", State::Bootstrapped),
     ("poststarthook/start-cluster-authentication-info-controller", State::Bootstrapped),

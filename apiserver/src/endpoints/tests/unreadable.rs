@@ -22,9 +22,13 @@ const POD: &str =
 
 /// Overwrites a key of the store with a value that is no object.
 async fn damage(server: &Server, key: &str) {
+    put(server, key, "garbage").await;
+}
+
+async fn put(server: &Server, key: &str, value: &'static str) {
     let put = PutRequest {
         key: key.to_string().into(),
-        value: Bytes::from_static(b"garbage"),
+        value: value.into(),
         ..PutRequest::default()
     };
     server.store().put(put, Bytes::new()).await.unwrap();
@@ -172,6 +176,24 @@ async fn a_server_starts_although_built_in_objects_are_unreadable() {
     }
     let second = first.another("two").await;
     second.namespace("n").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_namespace_outlasts_the_objects_of_an_unreadable_definition() {
+    let server = Server::start().await;
+    let thing =
+        r#"{"kind":"Thing","apiVersion":"a.io/v1","metadata":{"name":"t","namespace":"full"}}"#;
+    put(&server, "/registry/a.io/things/full/t", thing).await;
+    let definition = "/registry/apiextensions.k8s.io/customresourcedefinitions/things.a.io";
+    damage(&server, definition).await;
+    for (name, want) in [("full", 500), ("empty", 200)] {
+        server.namespace(name).await;
+        let path = format!("/api/v1/namespaces/{name}");
+        server.ask("DELETE", &path, "").await.ok();
+        let body = format!(r#"{{"metadata":{{"name":"{name}"}},"spec":{{"finalizers":[]}}}}"#);
+        let finalized = server.ask("PUT", &format!("{path}/finalize"), &body).await;
+        assert_eq!(finalized.code, want, "{}", finalized.doc);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
