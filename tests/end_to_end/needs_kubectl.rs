@@ -6,6 +6,7 @@ mod ha;
 mod joining;
 mod load_balancers;
 mod metrics;
+mod operator;
 mod standalone;
 mod upkeep;
 mod workloads;

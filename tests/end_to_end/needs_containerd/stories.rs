@@ -24,6 +24,7 @@ const STORIES: &[Story] = &[
     ("pulls", pulls),
     ("bad-input", bad_input),
     ("egress", egress),
+    ("metrics", metrics),
 ];
 
 #[test]
@@ -49,6 +50,14 @@ fn event_says(kubectl: &Kubectl, pod: &str, reason: &str, expected: &str) {
     let selector = format!("--field-selector=involvedObject.name={pod},reason={reason}");
     let messages = "-ojsonpath={.items[*].message}";
     kubectl.prints(&["get", "events", &selector, messages], expected);
+}
+
+/// Nothing is installed for it.
+fn metrics(kubectl: &Kubectl) {
+    run_pod(kubectl, &pod("measured", IDLE));
+    kubectl.prints(&["top", "pod", "measured"], "measured");
+    let nodes = kubectl.prints(&["top", "node", "node-2"], "%");
+    assert!(!nodes.contains("unknown"), "{nodes}");
 }
 
 fn hello(kubectl: &Kubectl) {
