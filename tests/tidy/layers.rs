@@ -18,7 +18,7 @@ pub(crate) const LAYERS: &[&str] = &[
     "registry",
     "allocation instance reviews",
     "endpoints estimate handler health in_process server streams tls tracking",
-    "controllers start",
+    "controllers definitions start",
     "cost testing",
 ];
 
