@@ -61,8 +61,10 @@ pub(super) fn are_served_until_their_crd_is_deleted(kubectl: &Kubectl) {
         "apiVersion: v1\nkind: ConfigMap\nmetadata:\n  name: owned\n  \
          ownerReferences: [{{apiVersion: example.com/v1, kind: Widget, name: a, uid: {uid}}}]"
     ));
-    kubectl.must(&["delete", "crd", "widgets.example.com"]);
+    kubectl.must(&["delete", "widget", "a"]);
     kubectl.is_gone("configmap/owned");
+
+    kubectl.must(&["delete", "crd", "widgets.example.com"]);
     kubectl.apply(CRD);
     assert_eq!(kubectl.must(&["get", "widgets", "-o", "name"]).trim(), "");
     kubectl.must(&["delete", "crd", "widgets.example.com"]);
