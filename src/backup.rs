@@ -9,8 +9,9 @@ use futures::StreamExt;
 use raft_store::backup::boundary::MemberInfo;
 use raft_store::backup::import::{EtcdReport, EtcdSnapshot};
 use raft_store::backup::live::Directories;
-use raft_store::backup::restore::{Restored, Target, parse_initial_cluster, restore};
+use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, Restored, Target, parse_initial_cluster};
 use raft_store::backup::saved::{self, Download, Format as FileFormat, Summary, verify};
+use raft_store::backup::successor::{FirstRevision, Successor};
 use raft_store::backup::{Progress, Source};
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
 use raft_store::member::format::MemberFiles;
@@ -59,19 +60,21 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
             Ok(())
         }
         BackupCommand::Restore { file, target } => {
+            let by_clock = target.bump_revision.is_none();
             let target = described(target)?;
             let (summary, mut source) = saved::open(&*seams.disk, &file, &mut progress())?;
             if let FileFormat::Etcd(report) = &summary.format {
                 warn(report);
             }
-            make(&mut *source, summary.hash, &target, &seams)
+            make(&mut *source, summary.hash, &target, by_clock, &seams)
         }
         BackupCommand::Import { file, target } => {
+            let by_clock = target.bump_revision.is_none();
             let target = described(target)?;
             let mut snapshot = EtcdSnapshot::open(&*seams.disk, &file, &mut progress())?;
             warn(snapshot.report());
             let fingerprint = snapshot.fingerprint();
-            make(&mut snapshot, fingerprint, &target, &seams)
+            make(&mut snapshot, fingerprint, &target, by_clock, &seams)
         }
     }
 }
@@ -98,20 +101,35 @@ fn make(
     source: &mut dyn Source,
     fingerprint: [u8; 32],
     target: &Target,
+    by_clock: bool,
     seams: &Seams,
 ) -> Result<()> {
     let files = directories(seams);
-    let restored = restore(
-        source,
-        fingerprint,
-        target,
+    let successor = Successor {
         seams,
-        &*files.format,
-        &files,
-        &mut progress(),
-    )?;
+        format: &*files.format,
+        states: &files,
+        by_clock,
+    };
+    let (restored, first) = successor.restore(source, fingerprint, target, &mut progress())?;
     tell(target, &restored);
+    explain_revision(first, by_clock);
     Ok(())
+}
+
+/// Says so if the revision that was printed is provisional, or may not be unique.
+pub(crate) fn explain_revision(first: FirstRevision, by_clock: bool) {
+    match first {
+        FirstRevision::Deferred => say(
+            "The revision and the cluster ID are provisional: the members agree on the final ones \
+             when they first start.",
+        ),
+        FirstRevision::Bumped if by_clock => complain(
+            "warning: this machine's clock is wrong, so the revision was bumped by a billion instead. \
+             After an earlier restore, that may reuse revisions: set the clock and run this again",
+        ),
+        FirstRevision::Bumped | FirstRevision::Clock => {}
+    }
 }
 
 fn warn(report: &EtcdReport) {
@@ -161,7 +179,7 @@ fn described(new: NewMember) -> Result<Target> {
         cluster,
         token: new.initial_cluster_token,
         data_dir: new.data_dir,
-        revision_bump: new.bump_revision,
+        revision_bump: new.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
     })
 }
 
@@ -261,7 +279,7 @@ mod tests {
             initial_cluster: cluster.map(str::to_string),
             initial_cluster_token: "t".into(),
             data_dir: "/x".into(),
-            bump_revision: 7,
+            bump_revision: Some(7),
         }
     }
 

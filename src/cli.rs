@@ -401,9 +401,9 @@ pub(crate) struct NewMember {
     /// The data directory to create; it must be empty
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
-    /// Amount to add to the revision
-    #[arg(long, value_name = "N", default_value_t = raft_store::backup::restore::DEFAULT_REVISION_BUMP)]
-    pub(crate) bump_revision: i64,
+    /// Amount to add to the revision [default: the revision becomes the time in microseconds]
+    #[arg(long, value_name = "N")]
+    pub(crate) bump_revision: Option<i64>,
 }
 
 /// `trireme recover`.
@@ -422,9 +422,9 @@ pub(crate) struct RecoverArguments {
     /// Distinguishes this recovery from others of the same members
     #[arg(long, value_name = "TOKEN", default_value = "recovery")]
     pub(crate) initial_cluster_token: String,
-    /// Amount to add to the revision
-    #[arg(long, value_name = "N", default_value_t = raft_store::backup::restore::DEFAULT_REVISION_BUMP)]
-    pub(crate) bump_revision: i64,
+    /// Amount to add to the revision [default: the revision becomes the time in microseconds]
+    #[arg(long, value_name = "N")]
+    pub(crate) bump_revision: Option<i64>,
     /// Print the members' log positions and the plan, and change nothing
     #[arg(long, conflicts_with = "yes")]
     pub(crate) dry_run: bool,

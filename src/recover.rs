@@ -3,13 +3,14 @@
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use anyhow::{Result, bail};
-use raft_store::backup::recover::{Recovered, Shape, execute, plan};
-use raft_store::backup::restore::parse_initial_cluster;
+use raft_store::backup::recover::{Recovered, Shape, plan};
+use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, parse_initial_cluster};
+use raft_store::backup::successor::Successor;
 use seams::Seams;
 
-use crate::backup::{directories, progress};
+use crate::backup::{directories, explain_revision, progress};
 use crate::cli::RecoverArguments;
-use crate::output::say;
+use crate::output::{complain, say};
 
 /// Shows where the members stand, asks, and acts.
 pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
@@ -21,7 +22,7 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
             None => Vec::new(),
         },
         token: arguments.initial_cluster_token,
-        revision_bump: arguments.bump_revision,
+        revision_bump: arguments.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
     };
     let plan = plan(&arguments.dirs, &seams, &*files.format, &files)?;
     say(&plan.to_string());
@@ -32,15 +33,14 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         bail!("nothing was done");
     }
     let dir = plan.candidates[plan.chosen].dir.clone();
-    let done = execute(
-        plan,
-        &shape,
-        &seams,
-        &*files.format,
-        &files,
-        &files,
-        &mut progress(),
-    )?;
+    let by_clock = arguments.bump_revision.is_none();
+    let successor = Successor {
+        seams: &seams,
+        format: &*files.format,
+        states: &files,
+        by_clock,
+    };
+    let (done, first, unmarked) = successor.recover(plan, &shape, &files, &mut progress())?;
     let Recovered {
         identity,
         revision,
@@ -66,6 +66,12 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
             ""
         },
     ));
+    explain_revision(first, by_clock);
+    for error in unmarked {
+        complain(&format!(
+            "warning: do not start this old member again: {error}"
+        ));
+    }
     Ok(())
 }
 

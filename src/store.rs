@@ -1,6 +1,7 @@
 //! `trireme store`: one member of the store, from its settings to its graceful end.
 
 use std::convert::Infallible;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use deploy::config::values::Url;
@@ -26,22 +27,25 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
     })?;
     let settings = telemetry::Settings::for_store(&config);
     run::serving(run::runtime()?, &settings, async {
-        serve(&config).await.map_err(|error| {
-            // Why a member stopped by itself was logged when it did.
-            match error.is::<Stopped>() {
-                true => anyhow::Error::new(Said::new(&error)),
-                false => error,
-            }
-        })
+        serve(&config, arguments.config.as_deref())
+            .await
+            .map_err(|error| {
+                // Why a member stopped by itself was logged when it did.
+                match error.is::<Stopped>() {
+                    true => anyhow::Error::new(Said::new(&error)),
+                    false => error,
+                }
+            })
     })
 }
 
-async fn serve(config: &StoreConfig) -> Result<()> {
+async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
     let mut signals = Signals::new()?;
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
         tracing::info!("join is set: ignoring initial-cluster");
     }
-    let Some(member) = start(member_config(config), Seams::real(), &mut signals).await? else {
+    let Some(member) = start(member_config(config, file), Seams::real(), &mut signals).await?
+    else {
         return Ok(());
     };
     until_told(&member, &mut signals).await?;
@@ -100,8 +104,8 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
     Ok(())
 }
 
-/// The member's own configuration.
-pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
+/// The member's own configuration; `file` is the configuration file.
+pub(crate) fn member_config(config: &StoreConfig, file: Option<&Path>) -> member::Config {
     let shares = config.memory_shares();
     member::Config {
         listen_peer: config.listen_peer_urls.iter().map(Url::authority).collect(),
@@ -123,6 +127,7 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
             election_max: config.election_timeout.0,
             ..Timings::default()
         },
+        record: record(config, file),
         client_tls: client_tls(config),
         peer_tls: peer_tls(config),
         limits: member::Limits {
@@ -145,6 +150,37 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
         hash_check_interval: config.corrupt_check_time.0,
         ..member::Config::new(&config.name, &config.data_dir, origin(config))
     }
+}
+
+/// The member record lies with the configuration, which outlives the data's disk. If that is read-only, or there
+/// is no file, it lies beside the data directory.
+fn record(config: &StoreConfig, file: Option<&Path>) -> member::RecordConfig {
+    if let Some(named) = &config.member_file {
+        return member::RecordConfig {
+            files: vec![named.clone()],
+            ..member::RecordConfig::default()
+        };
+    }
+    // A pipe has no directory.
+    let file = file.filter(|file| file.is_file() && !file.starts_with("/dev"));
+    let name = StoreConfig::member_file_name(&config.name);
+    let beside_file = file.map(|file| file.with_file_name(name));
+    let beside_file = beside_file.filter(|path| !path.starts_with(&config.data_dir));
+    member::RecordConfig {
+        files: beside_file
+            .into_iter()
+            .chain(beside(&config.data_dir))
+            .collect(),
+        is_trial: config.insecure && file.is_none(),
+        may_be_missing: file.is_some(),
+    }
+}
+
+fn beside(data_dir: &Path) -> Option<PathBuf> {
+    let dir = std::path::absolute(data_dir).ok()?;
+    let mut name = dir.file_name()?.to_owned();
+    name.push(".member");
+    Some(dir.with_file_name(name))
 }
 
 fn origin(config: &StoreConfig) -> member::Start {
@@ -239,7 +275,7 @@ mod tests {
 
     #[test]
     fn settings_reach_the_member() {
-        let member = member_config(&founding());
+        let member = member_config(&founding(), None);
         assert_eq!(member.listen_client, ["127.0.0.1:2379"]);
         assert_eq!(member.advertise_peer, ["https://127.0.0.1:2380"]);
         let member::Start::New { members, token } = &member.start else {
@@ -259,7 +295,7 @@ mod tests {
 
     #[test]
     fn the_defaults_are_those_of_the_member() {
-        let ours = member_config(&founding());
+        let ours = member_config(&founding(), None);
         let start = member::Start::Join {
             peers: Vec::new(),
             learner: false,
@@ -268,7 +304,7 @@ mod tests {
         // A member by itself is livelier and keeps more: what the simulation needs, and etcd's clients.
         let mut timings = theirs.timings.clone();
         timings.heartbeat *= 3;
-        timings.election_min = timings.election_min * 3 / 2;
+        timings.election_min = timings.election_min * 9 / 4;
         timings.election_max = timings.election_max * 3 / 2;
         assert_eq!(format!("{:?}", ours.timings), format!("{timings:?}"));
         let mut limits = theirs.limits.clone();
@@ -286,6 +322,28 @@ mod tests {
     }
 
     #[test]
+    fn the_record_lies_outside_the_data_directory() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let config = StoreConfig {
+            data_dir: "/var/lib/a/".into(),
+            ..founding()
+        };
+        let beside_data = PathBuf::from("/var/lib/a.member");
+        let found = record(&config, Some(file.path()));
+        assert_eq!(
+            found.files,
+            [file.path().with_file_name("a.member"), beside_data.clone()]
+        );
+        assert!(found.may_be_missing && !found.is_trial);
+        let insecure = StoreConfig {
+            insecure: true,
+            ..config
+        };
+        let found = record(&insecure, None);
+        assert!(found.is_trial && found.files == [beside_data]);
+    }
+
+    #[test]
     fn joining_and_plain_text() {
         let config = StoreConfig {
             join: vec!["http://127.0.0.1:1".parse().unwrap()],
@@ -293,7 +351,7 @@ mod tests {
             insecure: true,
             ..founding()
         };
-        let member = member_config(&config);
+        let member = member_config(&config, None);
         assert!(member.client_tls.is_none() && member.peer_tls.is_none());
         let member::Start::Join { peers, learner } = member.start else {
             panic!("{:?}", member.start);

@@ -296,7 +296,10 @@ impl Master {
             }
             files::replace(&mark, b"", files::PUBLIC).map_err(failed("create", &mark))?;
         }
+        // The record of a former cluster would keep the new one from being founded.
+        let record = self.dir.join(StoreConfig::member_file_name(&self.name));
         let clear = || {
+            gone(&record, std::fs::remove_file(&record))?;
             gone(&config, std::fs::remove_file(&config))?;
             gone(&pki, std::fs::remove_dir_all(&pki))
         };

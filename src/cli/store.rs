@@ -51,6 +51,10 @@ pub(super) struct StoreFlags {
     /// Data directory [default: /var/lib/trireme/store]
     #[arg(long, value_name = "DIR", help_heading = "Member")]
     data_dir: Option<String>,
+    /// File outside the data directory that records that this member has had data [default: NAME.member beside the
+    /// configuration file, or else DATA-DIR.member]
+    #[arg(long, value_name = "FILE", help_heading = "Member")]
+    member_file: Option<String>,
     /// URLs to listen on for clients [default: https://127.0.0.1:2379, or http:// if insecure]
     #[arg(long, value_name = "URL,...", help_heading = "Member")]
     listen_client_urls: Vec<String>,

@@ -13,15 +13,58 @@ use crate::output::size;
 pub(super) struct Report {
     pub(super) endpoint: String,
     answer: Result<StatusResponse, Error>,
+    /// How its answer contradicts another member's.
+    conflict: Option<String>,
 }
 
 /// Asks all members.
 pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
-    let asked = endpoints(client).await.into_iter().map(async |endpoint| {
+    let ask = async |endpoint: String| {
         let answer = client.of_one(&endpoint)?.store.status().await;
-        anyhow::Ok(Report { endpoint, answer })
-    });
-    try_join_all(asked).await
+        anyhow::Ok(Report {
+            endpoint,
+            answer,
+            conflict: None,
+        })
+    };
+    let listed = async { try_join_all(endpoints(client).await.into_iter().map(&ask)).await };
+    // An endpoint that was named may be missing from the list, because it is in another cluster.
+    let named = try_join_all(client.endpoints().iter().cloned().map(&ask));
+    let (mut reports, named) = tokio::try_join!(listed, named)?;
+    for report in named {
+        let is_known = reports
+            .iter()
+            .any(|known| cluster(known) == cluster(&report));
+        if cluster(&report).is_some() && !is_known {
+            reports.push(report);
+        }
+    }
+    mark_conflicts(&mut reports);
+    Ok(reports)
+}
+
+/// Marks the members that show a split: another cluster than the first one's, or a second leader.
+fn mark_conflicts(reports: &mut [Report]) {
+    let (mut first, mut leader) = (None, None);
+    for report in reports {
+        let (Some(own), Ok(status)) = (cluster(report), &report.answer) else {
+            continue;
+        };
+        let (first, at) = first.get_or_insert((own, report.endpoint.clone()));
+        if *first != own {
+            report.conflict = Some(format!(
+                "split cluster: it is in cluster {own:x}, and {at} in cluster {first:x}"
+            ));
+        } else if role(status) == "leader" {
+            let (first, at) = leader.get_or_insert((id(status), report.endpoint.clone()));
+            report.conflict = (*first != id(status))
+                .then(|| format!("split cluster: both it and {at} claim to be the leader"));
+        }
+    }
+}
+
+fn cluster(report: &Report) -> Option<u64> {
+    Some(report.answer.as_ref().ok()?.header.as_ref()?.cluster_id)
 }
 
 /// All members that the cluster knows of; without a quorum those that were named.
@@ -98,7 +141,7 @@ pub(super) fn document(report: &Report, leader: Option<u64>) -> Value {
             "appliedIndex": status.raft_applied_index,
             "lag": lag(status),
             "behindLeader": behind(status, leader),
-            "errors": status.errors,
+            "errors": status.errors.iter().chain(&report.conflict).collect::<Vec<_>>(),
         }),
     }
 }
@@ -110,7 +153,12 @@ pub(super) fn troubles(report: &Report) -> Vec<String> {
         Ok(status) if status.leader == 0 && status.errors.is_empty() => {
             vec![Error::NoLeader.to_string()]
         }
-        Ok(status) => status.errors.clone(),
+        Ok(status) => status
+            .errors
+            .iter()
+            .chain(&report.conflict)
+            .cloned()
+            .collect(),
     }
 }
 
@@ -166,6 +214,7 @@ mod tests {
         Report {
             endpoint: "https://a:1".into(),
             answer: Ok(status),
+            conflict: None,
         }
     }
 
@@ -177,9 +226,27 @@ mod tests {
         let down = Report {
             endpoint: "x".into(),
             answer: Err(Error::Timeout),
+            conflict: None,
         };
         assert_eq!(troubles(&down).len(), 1);
         assert_eq!(row(&down, None)[2], "unreachable");
+    }
+
+    #[test]
+    fn another_cluster_or_a_second_leader_is_a_split() {
+        let member = |cluster_id, member_id, leader| {
+            let mut one = report(leader, &[]);
+            let header = one.answer.as_mut().unwrap().header.as_mut().unwrap();
+            (header.cluster_id, header.member_id) = (cluster_id, member_id);
+            one
+        };
+        let splits = |mut all: [Report; 2]| {
+            mark_conflicts(&mut all);
+            all.iter().flat_map(troubles).count()
+        };
+        assert_eq!(splits([member(1, 7, 7), member(1, 8, 7)]), 0);
+        assert_eq!(splits([member(1, 7, 7), member(2, 8, 9)]), 1);
+        assert_eq!(splits([member(1, 7, 7), member(1, 8, 8)]), 1);
     }
 
     #[test]

@@ -19,6 +19,9 @@ pub struct StoreConfig {
     pub name: String,
     /// Where the member keeps everything. Default: `/var/lib/trireme/store`.
     pub data_dir: PathBuf,
+    /// The member record, which keeps a member whose data was lost from founding an empty cluster. Default:
+    /// `NAME.member` beside the configuration file, or else `DATA-DIR.member`.
+    pub member_file: Option<PathBuf>,
     /// Where clients connect. Default: `https://127.0.0.1:2379`, `http://` if insecure.
     #[serde(with = "texts")]
     pub listen_client_urls: Vec<Url>,
@@ -123,6 +126,7 @@ impl Default for StoreConfig {
         StoreConfig {
             name: "default".into(),
             data_dir: "/var/lib/trireme/store".into(),
+            member_file: None,
             listen_client_urls: Vec::new(),
             advertise_client_urls: Vec::new(),
             listen_peer_urls: Vec::new(),
@@ -225,10 +229,15 @@ impl StoreConfig {
         }
     }
 
-    /// The shortest wait before another election when one came to nothing; see `election_timeout` for the
-    /// longest.
+    /// The deadline of a vote, which must exceed a round trip and an fsync, and the shortest wait before another
+    /// election; see `election_timeout` for the longest.
     pub fn election_timeout_min(&self) -> Duration {
-        self.election_timeout.0 / 2
+        self.election_timeout.0 * 3 / 4
+    }
+
+    /// The default name of a member's record beside its configuration file.
+    pub fn member_file_name(name: &str) -> String {
+        format!("{}.member", name.replace('/', "_"))
     }
 
     fn check_addresses(&self, found: &mut Found) {
@@ -285,6 +294,13 @@ impl StoreConfig {
                     "`{}` is empty or has a comma, `=` or space in it",
                     self.name
                 ),
+            );
+        }
+        let record = self.member_file.as_ref();
+        if record.is_some_and(|file| file.starts_with(&self.data_dir)) {
+            found.add(
+                "member-file",
+                "is inside data-dir, and would be lost with it: put it on another disk",
             );
         }
         if !self.join.is_empty() {

@@ -1,6 +1,9 @@
 //! How members begin and how they end that cannot go on: what the service manager hears, the exit
 //! code and the last words of the real binary.
 
+mod replaced;
+mod wiped;
+
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;

@@ -105,17 +105,12 @@ fn a_new_cluster_of_what_is_left_serves_and_fences_the_old_members() {
     };
     let before = term(&alone);
     let log = dir.path().join("two.log");
-    members.run("master-2", log.clone(), &["--config", &config(2)]);
-    until("it is told that it does not belong", || {
-        fs::read_to_string(&log)
-            .unwrap()
-            .contains("belongs to another cluster")
-    });
+    let said = refused(&["store", "--config", &config(2)]);
+    assert!(said.contains("belongs to another cluster"), "{said}");
     let old = etcdctl.at(&etcdctl.endpoints()[1]);
     assert!(!old.succeeds(&["put", "kept", "lost", "--command-timeout", "1s"]));
     assert_eq!(alone.get("kept"), "safe");
     assert_eq!(term(&alone), before);
-    members.stop("master-2");
 
     // With an empty disk it joins anew, although its file still has the founding members.
     fs::remove_dir_all(data(2)).unwrap();

@@ -259,6 +259,8 @@ impl Layout {
         let file = |name: String| secure.then(|| pki.join(name));
         StoreConfig {
             data_dir: self.unit_dir(Unit::Master(master)).join("data"),
+            // Not in the master's directory, which may be deleted as a whole.
+            member_file: Some(self.dir.join(StoreConfig::member_file_name(&name))),
             listen_client_urls: vec![self.client_url(master)],
             listen_peer_urls: vec![self.peer_url(master)],
             initial_cluster: self.masters().map(founder).collect(),
