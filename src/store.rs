@@ -161,8 +161,8 @@ fn record(config: &StoreConfig, file: Option<&Path>) -> member::RecordConfig {
             ..member::RecordConfig::default()
         };
     }
-    // A pipe has no directory.
-    let file = file.filter(|file| file.is_file() && !file.starts_with("/dev"));
+    // A pipe or /dev/stdin has no directory.
+    let file = file.filter(|file| file.is_file() && file.parent() != Some(Path::new("/dev")));
     let name = StoreConfig::member_file_name(&config.name);
     let beside_file = file.map(|file| file.with_file_name(name));
     let beside_file = beside_file.filter(|path| !path.starts_with(&config.data_dir));

@@ -19,17 +19,9 @@ pub(super) struct Report {
 
 /// Asks all members.
 pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
-    let ask = async |endpoint: String| {
-        let answer = client.of_one(&endpoint)?.store.status().await;
-        anyhow::Ok(Report {
-            endpoint,
-            answer,
-            conflict: None,
-        })
-    };
-    let listed = async { try_join_all(endpoints(client).await.into_iter().map(&ask)).await };
+    let listed = async { ask_each(client, &endpoints(client).await).await };
     // An endpoint that was named may be missing from the list, because it is in another cluster.
-    let named = try_join_all(client.endpoints().iter().cloned().map(&ask));
+    let named = ask_each(client, client.endpoints());
     let (mut reports, named) = tokio::try_join!(listed, named)?;
     for report in named {
         let is_known = reports
@@ -43,9 +35,22 @@ pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
     Ok(reports)
 }
 
+async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
+    let asked = endpoints.iter().cloned().map(async |endpoint| {
+        let answer = client.of_one(&endpoint)?.store.status().await;
+        anyhow::Ok(Report {
+            endpoint,
+            answer,
+            conflict: None,
+        })
+    });
+    try_join_all(asked).await
+}
+
 /// Marks the members that show a split: another cluster than the first one's, or a second leader.
 fn mark_conflicts(reports: &mut [Report]) {
-    let (mut first, mut leader) = (None, None);
+    let mut first: Option<(u64, String)> = None;
+    let mut leader: Option<(u64, String)> = None;
     for report in reports {
         let (Some(own), Ok(status)) = (cluster(report), &report.answer) else {
             continue;
