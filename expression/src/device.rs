@@ -17,6 +17,15 @@ const MAX_ENTRIES: u64 = 32;
 #[derive(Debug, Clone)]
 pub struct DeviceSelector(Program);
 
+/// The outcome of a selector for one device.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
+    /// Whether it is selected. Using an attribute that the device lacks is an error.
+    pub verdict: Result<bool, String>,
+    /// The steps that it took, each about the visit of one value.
+    pub work: u64,
+}
+
 /// A device as selectors see it. A name without a domain is in that of the driver.
 #[derive(Debug, Clone, Default)]
 pub struct Device<'a> {
@@ -79,26 +88,22 @@ impl DeviceSelector {
         self.0.max_cost()
     }
 
-    /// Whether it selects a device.
-    ///
-    /// # Errors
-    ///
-    /// If the evaluation fails, as it does for an attribute that the device lacks.
-    pub fn matches(&self, device: &Device<'_>) -> Result<bool, String> {
+    /// Evaluates it for a device.
+    pub fn matches(&self, device: &Device<'_>) -> Selection {
         let mut scope = Scope::new();
-        scope.bind("device", device.value()?);
-        let value = self
-            .0
-            .evaluate(&mut scope)
-            .result
-            .map_err(|error| error.to_string())?;
-        let wrong = || {
-            format!(
-                "CEL result of type {} could not be converted to bool",
-                value.head()
-            )
-        };
-        value.as_bool().ok_or_else(wrong)
+        let verdict = device.value().and_then(|device| {
+            scope.bind("device", device);
+            let value = self
+                .0
+                .evaluate(&mut scope)
+                .result
+                .map_err(|error| error.to_string())?;
+            let found = value.head();
+            (value.as_bool())
+                .ok_or_else(|| format!("CEL result of type {found} could not be converted to bool"))
+        });
+        let work = scope.meter.steps as u64;
+        Selection { verdict, work }
     }
 }
 

@@ -6,7 +6,7 @@
 //!
 //! - `environment`, `program`, `variables`, `scope`, `error`: the interface
 //! - `syntax`: text to tree, with macros
-//! - `types`, `declared`, `escape`: types, and the types and sizes that schemas declare
+//! - `types`, `known_types`, `declared`, `escape`: types, and those that schemas declare, with sizes
 //! - `check`: the type checker and the checks of literals
 //! - `cost`, `estimate`: the cost of each function, and the worst case of an expression
 //! - `plan`, `evaluate`: constant folding, and evaluation with counted cost
@@ -28,6 +28,7 @@ mod error;
 mod escape;
 mod estimate;
 mod evaluate;
+mod known_types;
 mod library;
 mod meter;
 mod plan;
@@ -41,7 +42,7 @@ mod value;
 mod variables;
 
 pub use cost::{CALL_LIMIT, MATCH_BUDGET, OBJECT_BUDGET};
-pub use device::{Attribute, Device, DeviceSelector};
+pub use device::{Attribute, Device, DeviceSelector, Selection};
 pub use environment::{Environment, Mode};
 pub use error::{CompileError, Error};
 pub use escape::is_identifier;

@@ -33,7 +33,7 @@ const KEPT_PATTERNS: usize = 64;
 
 #[derive(Default)]
 pub(crate) struct Meter {
-    steps: usize,
+    pub(crate) steps: usize,
     step_limit: usize,
     pub(crate) memory: usize,
     /// The children of large containers, by document address and place. The children of a `Doc`

@@ -90,6 +90,8 @@ pub(crate) struct Planned {
     /// The number of local variables. None shares a slot, because bindings are lazy.
     pub(crate) slots: usize,
     pub(crate) globals: BTreeSet<Name>,
+    /// The fields that are selected directly from a variable.
+    pub(crate) fields: BTreeSet<(Name, Name)>,
 }
 
 struct Planner<'c> {
@@ -98,6 +100,7 @@ struct Planner<'c> {
     locals: Vec<(&'c str, usize)>,
     slots: usize,
     globals: BTreeSet<Name>,
+    fields: BTreeSet<(Name, Name)>,
 }
 
 pub(crate) fn plan(checked: &Checked, environment: &Environment) -> Result<Planned> {
@@ -107,13 +110,14 @@ pub(crate) fn plan(checked: &Checked, environment: &Environment) -> Result<Plann
         locals: Vec::new(),
         slots: 0,
         globals: BTreeSet::new(),
+        fields: BTreeSet::new(),
     };
     let root = planner.plan(checked.tree.root)?;
-    let Planner { slots, globals, .. } = planner;
     Ok(Planned {
         root,
-        slots,
-        globals,
+        slots: planner.slots,
+        globals: planner.globals,
+        fields: planner.fields,
     })
 }
 
@@ -168,6 +172,9 @@ impl<'c> Planner<'c> {
     }
 
     fn select(&mut self, operand: Id, field: &Name, how: Selection) -> Result<Plan> {
+        if let Kind::Ident(variable) = &self.checked.tree[operand] {
+            self.fields.insert((variable.clone(), field.clone()));
+        }
         let key = Plan::Constant(Value::String(Text::Shared(field.clone())));
         self.plan(operand)
             .map(|operand| operand.qualified(key, how))

@@ -82,6 +82,11 @@ impl Program {
         rests.any(|rest| rest.is_empty() || rest.starts_with('.'))
     }
 
+    /// Whether its text has `variable.field` or `variable.?field`.
+    pub fn selects(&self, variable: &str, field: &str) -> bool {
+        (self.planned.fields).contains(&(variable.into(), field.into()))
+    }
+
     /// The estimated worst-case cost; `u64::MAX` if the environment declares no sizes.
     pub fn max_cost(&self) -> u64 {
         self.max_cost

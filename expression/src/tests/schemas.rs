@@ -79,7 +79,7 @@ fn device_selectors() {
          device.attributes['gpu.io'].model => CEL result of type string could not be converted to bool
          device.driver => must evaluate to bool or the unknown type, not string",
         |text| {
-            let verdict = DeviceSelector::compile(Mode::New, text).and_then(|s| s.matches(&device));
+            let verdict = DeviceSelector::compile(Mode::New, text).and_then(|s| s.matches(&device).verdict);
             verdict.map_or_else(|error| error, |verdict| verdict.to_string())
         },
     );

@@ -4,9 +4,11 @@ use api::doc::{Kind, Node};
 use api::structural::{Schema, ValueType, formats};
 use api::values::{base64, go};
 
-use super::{List, Map, Value};
+use super::{Entries, List, Map, Value};
 use crate::declared::has_implicit_metadata;
 use crate::library::Timestamp;
+
+const MAX_CLAIM_DEPTH: usize = 32;
 
 /// The schema of an object's members.
 #[derive(Clone, Copy)]
@@ -59,6 +61,12 @@ impl<'a> Value<'a> {
         }
     }
 
+    /// A value of a document as authentication presents claims and users: all numbers are doubles,
+    /// and `a__dot__b` finds the key `a.b`.
+    pub fn of_claims(node: Node<'a>) -> Self {
+        claims(node, 0)
+    }
+
     /// A value of a document as its schema types it: formats give timestamps, durations and bytes,
     /// numbers are doubles, names are escaped, and sets and map lists have no order.
     pub fn typed(node: Node<'a>, schema: &'a Schema, resource_root: bool) -> Self {
@@ -97,6 +105,28 @@ impl<'a> Value<'a> {
             (Some(ValueType::Boolean), _) => node.as_bool().map_or_else(|| got("bool"), Self::Bool),
             (None, _) => Self::Unknown(node),
         }
+    }
+}
+
+fn claims(node: Node<'_>, depth: usize) -> Value<'_> {
+    let children = node
+        .children()
+        .map(|child| (child.key(), claims(child, depth + 1)));
+    match node.kind() {
+        // Deeper values keep their integers and have no escapes.
+        _ if depth == MAX_CLAIM_DEPTH => Value::of(node),
+        Kind::Int => Value::Double(node.as_f64().unwrap_or_default()),
+        Kind::List => List::build(children.map(|child| child.1).collect())
+            .unwrap_or_else(|error| invalid(error.to_string())),
+        Kind::Object => {
+            let mut entries = Entries::default();
+            entries.unescapes = true;
+            for (key, value) in children {
+                entries.set(key.into(), value);
+            }
+            entries.into()
+        }
+        _ => Value::of(node),
     }
 }
 

@@ -31,6 +31,8 @@ pub(crate) struct Entries<'a> {
     depth: usize,
     /// The value of all other keys.
     pub(crate) fallback: Option<Value<'a>>,
+    /// Lookups also take escaped names.
+    pub(super) unescapes: bool,
 }
 
 pub(super) type Pairs<'a> = Box<dyn Iterator<Item = (Value<'a>, Value<'a>)> + 'a>;
@@ -118,8 +120,11 @@ impl<'a> Map<'a> {
     pub(crate) fn get(&self, key: &Value<'a>, meter: &mut Meter) -> Result<Option<Value<'a>>> {
         meter.scan(key.byte_len())?;
         match (&self.0, key.as_str()) {
-            (Source::Built(built), _) => {
-                let place = Key::of(key).and_then(|key| built.places.get(&key).copied());
+            (Source::Built(built), name) => {
+                let plain = name.filter(|_| built.unescapes).and_then(unescape);
+                let plain = plain.map(|name| Value::from(name.into_owned()));
+                let key = Key::of(plain.as_ref().unwrap_or(key));
+                let place = key.and_then(|key| built.places.get(&key).copied());
                 let value = place.map(|place| &built.entries[place].1);
                 Ok(value.or(built.fallback.as_ref()).cloned())
             }
