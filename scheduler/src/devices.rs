@@ -5,6 +5,7 @@ pub(crate) mod allocate;
 mod capacity;
 pub(crate) mod extended;
 mod result;
+mod selectors;
 pub(crate) mod stock;
 mod want;
 
@@ -15,6 +16,8 @@ use std::sync::Arc;
 use k8s_openapi::api::resource::v1::{
     AllocationResult, DeviceClass, DeviceRequestAllocationResult, ResourceClaim, ResourceSlice,
 };
+
+use selectors::Selectors;
 
 use crate::views::pod::OF_CLASS;
 use crate::views::{Pod, name, namespace, version};
@@ -33,6 +36,7 @@ pub(crate) struct Devices {
     classes: HashMap<String, Arc<DeviceClass>>,
     /// The classes that serve extended resources, by resource.
     serving: HashMap<String, Arc<DeviceClass>>,
+    selectors: Selectors,
 }
 
 /// An allocation that the API does not show yet.
@@ -184,12 +188,14 @@ impl Devices {
 
     /// A slice that is new or has changed.
     pub(crate) fn set_slice(&mut self, slice: &Arc<ResourceSlice>) {
+        self.selectors.forget(name(&slice.metadata));
         self.slices
             .insert(name(&slice.metadata).to_string(), Arc::clone(slice));
     }
 
     /// A slice that is gone.
     pub(crate) fn remove_slice(&mut self, name: &str) {
+        self.selectors.forget(name);
         self.slices.remove(name);
     }
 

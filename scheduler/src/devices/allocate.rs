@@ -25,8 +25,6 @@ pub(crate) enum Stuck {
     Node,
     /// It might have, if its pools were in order.
     Invalid,
-    /// Nor has any: what is asked for cannot be understood.
-    Claim(String),
     /// What is asked for cannot be had as it is asked for, at least now.
     Failed(String),
     /// There are too many ways to try.
@@ -65,11 +63,11 @@ pub(crate) fn allocate(
     stock: &Stock<'_>,
     node: &Node,
     claims: &[Arc<ResourceClaim>],
-    steps: u64,
+    mut steps: u64,
 ) -> Result<Vec<AllocationResult>, Stuck> {
     let Reach { candidates, faulty } = stock.of(node);
     let asked = claims.iter().map(|claim| Asked::new(stock.devices, claim));
-    let mut asked = asked.collect::<Result<Vec<_>, _>>()?;
+    let mut asked = Vec::from_iter(asked);
     for one in &mut asked {
         for want in one.requests.iter_mut().flatten() {
             if let Some(((driver, pool), fault)) = faulty.first().filter(|_| want.is_all) {
@@ -83,6 +81,7 @@ pub(crate) fn allocate(
                 )));
             }
             want.among = among(&candidates, want);
+            (stock.devices.selectors).narrow(one.claim, want, &candidates, &mut steps)?;
             if want.is_all {
                 want.count = want.among.len();
             }
@@ -111,6 +110,11 @@ pub(crate) fn allocate(
             result(stock.devices, one, node, candidates, own)
         });
         return Ok(results.collect());
+    }
+    // The search stops early where too few devices are left, but a failed selector is the better reason.
+    let wants = asked.iter().flat_map(|one| one.requests.iter().flatten());
+    if let Some(error) = wants.flat_map(|want| want.failures.values()).next() {
+        return Err(Stuck::Failed(error.clone()));
     }
     let is_invalid = faulty.iter().any(|(_, fault)| *fault == Fault::Invalid);
     Err(if is_invalid {
@@ -212,6 +216,10 @@ impl<'c> Search<'_, 'c> {
         for (at, candidate) in fitting.iter().enumerate() {
             if fitting.len() - at < missing {
                 break;
+            }
+            // As upstream, a selector's error counts only for a device that the search reaches.
+            if let Some(error) = want.failures.get(candidate) {
+                return Err(Stuck::Failed(error.clone()));
             }
             self.take(place, want, *candidate);
             let found = self.devices(place, want, &fitting[at + 1..], have + 1)?;

@@ -15,6 +15,7 @@ use crate::framework::{Action, Change, Event, Object, Plugin};
 use crate::testing::{Cluster, merged, node, on, pod};
 
 mod allocator;
+mod selectors;
 
 const GPU: &str = "example.com/gpu";
 /// More than any search here takes.

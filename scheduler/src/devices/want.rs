@@ -1,12 +1,13 @@
 //! What claims ask for, made plain: requests, each with its alternatives.
 
+use std::collections::BTreeMap;
+
 use k8s_openapi::api::resource::v1::{
     CapacityRequirements, DeviceConstraint, DeviceRequest, DeviceSelector, DeviceToleration,
     ResourceClaim,
 };
 
 use super::Devices;
-use super::allocate::Stuck;
 use crate::views::{name, namespace};
 
 /// The most devices that one claim may get.
@@ -28,8 +29,12 @@ pub(super) struct Want<'c> {
     pub(super) tolerations: &'c [DeviceToleration],
     /// How much of each device.
     pub(super) capacity: Option<&'c CapacityRequirements>,
+    pub(super) class_selectors: &'c [DeviceSelector],
+    pub(super) selectors: &'c [DeviceSelector],
     /// Devices of the node that come into question.
     pub(super) among: Vec<usize>,
+    /// The errors of those among them for which a selector failed.
+    pub(super) failures: BTreeMap<usize, String>,
 }
 
 impl Want<'_> {
@@ -52,14 +57,11 @@ pub(super) fn key(claim: &ResourceClaim) -> String {
 }
 
 impl<'c> Asked<'c> {
-    pub(super) fn new(devices: &Devices, claim: &'c ResourceClaim) -> Result<Self, Stuck> {
+    pub(super) fn new(devices: &'c Devices, claim: &'c ResourceClaim) -> Self {
         let spec = claim.spec.devices.iter();
         let requests = spec.flat_map(|one| one.requests.iter().flatten());
-        let wants = requests.map(|request| wants(devices, claim, request));
-        Ok(Asked {
-            claim,
-            requests: wants.collect::<Result<_, _>>()?,
-        })
+        let requests = requests.map(|request| wants(devices, request)).collect();
+        Asked { claim, requests }
     }
 
     pub(super) fn constraints(&self) -> &'c [DeviceConstraint] {
@@ -76,29 +78,13 @@ impl<'c> Asked<'c> {
     }
 }
 
-fn wants<'c>(
-    devices: &Devices,
-    claim: &ResourceClaim,
-    request: &'c DeviceRequest,
-) -> Result<Vec<Want<'c>>, Stuck> {
+fn wants<'c>(devices: &'c Devices, request: &'c DeviceRequest) -> Vec<Want<'c>> {
     let of = &*request.name;
-    let want = |name: String, class: &'c str, selectors: Option<&Vec<DeviceSelector>>| {
+    let want = |name: String, class: &'c str, selectors: Option<&'c [DeviceSelector]>| {
         let of_class = devices
             .class(class)
-            .and_then(|class| class.spec.selectors.as_ref());
-        if of_class
-            .into_iter()
-            .chain(selectors)
-            .flatten()
-            .next()
-            .is_some()
-        {
-            let claim = key(claim);
-            return Err(Stuck::Claim(format!(
-                "claim {claim}, request {name}: CEL selectors cannot be evaluated yet"
-            )));
-        }
-        Ok(Want {
+            .and_then(|class| class.spec.selectors.as_deref());
+        Want {
             name,
             of,
             class,
@@ -107,32 +93,35 @@ fn wants<'c>(
             is_admin: false,
             tolerations: &[],
             capacity: None,
+            class_selectors: of_class.unwrap_or_default(),
+            selectors: selectors.unwrap_or_default(),
             among: Vec::new(),
-        })
+            failures: BTreeMap::new(),
+        }
     };
     let count = |count: Option<i64>| usize::try_from(count.unwrap_or(1)).unwrap_or(0);
     let is_all = |mode: &Option<String>| mode.as_deref() == Some("All");
     if let Some(exact) = &request.exactly {
-        let selectors = exact.selectors.as_ref();
-        return Ok(vec![Want {
+        let selectors = exact.selectors.as_deref();
+        return vec![Want {
             count: count(exact.count),
             is_all: is_all(&exact.allocation_mode),
             is_admin: exact.admin_access == Some(true),
             tolerations: exact.tolerations.as_deref().unwrap_or_default(),
             capacity: exact.capacity.as_ref(),
-            ..want(of.to_string(), &exact.device_class_name, selectors)?
-        }]);
+            ..want(of.to_string(), &exact.device_class_name, selectors)
+        }];
     }
     let alternatives = request.first_available.iter().flatten();
     let alternatives = alternatives.map(|one| {
         let name = format!("{of}/{}", one.name);
-        Ok(Want {
+        Want {
             count: count(one.count),
             is_all: is_all(&one.allocation_mode),
             tolerations: one.tolerations.as_deref().unwrap_or_default(),
             capacity: one.capacity.as_ref(),
-            ..want(name, &one.device_class_name, one.selectors.as_ref())?
-        })
+            ..want(name, &one.device_class_name, one.selectors.as_deref())
+        }
     });
     alternatives.collect()
 }

@@ -232,7 +232,6 @@ pub(crate) fn plan(state: &State<'_>, node: &NodeInfo) -> Result<DevicePlan, Fai
         }
         Err(Stuck::Node) => Err(rejected("cannot allocate all claims")),
         Err(Stuck::Invalid) => Err(rejected("invalid resource pools were encountered")),
-        Err(Stuck::Claim(reason)) => Err(rejected(reason)),
         Err(Stuck::Failed(error)) => Err(Failure::Error(error)),
         Err(Stuck::Late) => {
             let node = node.node.name();

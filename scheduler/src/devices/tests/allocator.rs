@@ -1,5 +1,4 @@
-//! What upstream's tests of its allocator ask for, under their names, as far as it does not take CEL: devices
-//! are told apart by their capacity instead.
+//! The cases of upstream's allocator, under their names. Devices are told apart by their capacity.
 
 use super::*;
 use crate::testing::device_names;
