@@ -1,5 +1,4 @@
-//! resource.k8s.io: devices that drivers offer, and claims to them. Expressions are only judged for
-//! their size: they are compiled elsewhere.
+//! resource.k8s.io: devices that drivers offer, and claims to them.
 
 mod claim;
 mod slice;
@@ -8,6 +7,7 @@ use std::collections::HashSet;
 
 use api::field::FieldError;
 use api::name;
+use expression::{CALL_LIMIT, DeviceSelector, Mode};
 
 pub use claim::{CLAIM, TEMPLATE};
 pub use slice::SLICE;
@@ -26,8 +26,16 @@ const ID_BYTES_MAX: usize = 32;
 /// What is particular about device classes.
 pub const DEVICE_CLASS: Facts = Facts {
     generation: Generation::Of(&["spec"]),
-    create: |_, new, errors| device_class(errors, new.get("spec")),
-    update: |_, new, _, errors| device_class(errors, new.get("spec")),
+    create: |_, new, errors| {
+        device_class(errors, new.get("spec"));
+        compile_selectors(errors, new.get("spec"));
+    },
+    update: |_, new, old, errors| {
+        device_class(errors, new.get("spec"));
+        if new.path(&["spec", "selectors"]).node() != old.path(&["spec", "selectors"]).node() {
+            compile_selectors(errors, new.get("spec"));
+        }
+    },
     ..Facts::PLAIN
 };
 
@@ -75,6 +83,31 @@ fn selectors(errors: &mut Errors, list: At<'_>) {
             errors.required(cel, "");
         } else if cel.get("expression").str().len() > EXPRESSION_BYTES_MAX {
             errors.too_long(cel.get("expression"), EXPRESSION_BYTES_MAX);
+        }
+    }
+}
+
+/// Compiles the `selectors` of a class or request. Only new ones are compiled, so that an object with
+/// a stored selector that does not compile can still be updated and finalized.
+fn compile_selectors(errors: &mut Errors, owner: At<'_>) {
+    let list = owner.get("selectors");
+    for selector in list
+        .items()
+        .filter(|_| list.items().nth(ENTRIES_MAX).is_none())
+    {
+        let expression = selector.path(&["cel", "expression"]);
+        if !selector.get("cel").is_set()
+            || expression.str().len() > EXPRESSION_BYTES_MAX
+            || errors.is_full()
+        {
+            continue;
+        }
+        match DeviceSelector::compile(Mode::New, expression.str()) {
+            Err(error) => errors.invalid(expression, error),
+            Ok(compiled) if compiled.max_cost() > CALL_LIMIT => {
+                errors.forbidden(expression, "too complex, exceeds cost limit");
+            }
+            Ok(_) => {}
         }
     }
 }

@@ -38,6 +38,7 @@ pub const CLAIM: Facts = Facts {
     create: |cx, new, errors| {
         admin_access(cx, new, new.get("spec"), errors);
         devices(errors, new.path(&["spec", "devices"]));
+        compile_requests(errors, new.get("spec"));
     },
     update: |_, new, old, errors| errors.immutable(new.get("spec"), old.get("spec")),
     sub_update: |cx, new, old, errors| {
@@ -52,6 +53,7 @@ pub const TEMPLATE: Facts = Facts {
     create: |cx, new, errors| {
         admin_access(cx, new, new.path(&["spec", "spec"]), errors);
         template(errors, new.get("spec"));
+        compile_requests(errors, new.path(&["spec", "spec"]));
     },
     update: |_, new, old, errors| {
         template(errors, new.get("spec"));
@@ -59,6 +61,22 @@ pub const TEMPLATE: Facts = Facts {
     },
     ..Facts::PLAIN
 };
+
+fn compile_requests(errors: &mut Errors, spec: At<'_>) {
+    for request in spec
+        .path(&["devices", "requests"])
+        .items()
+        .take(super::ENTRIES_MAX)
+    {
+        let alternatives = request.get("firstAvailable").items();
+        for one in alternatives
+            .take(super::ENTRIES_MAX)
+            .chain([request.get("exactly")])
+        {
+            super::compile_selectors(errors, one);
+        }
+    }
+}
 
 fn admin_access(cx: &Cx<'_>, new: At<'_>, spec: At<'_>, errors: &mut Errors) {
     let requests = spec.path(&["devices", "requests"]);
@@ -420,6 +438,13 @@ mod tests {
                     "spec devices requests 0 exactly deviceClassName",
                     r#""""#,
                     &["spec.devices.requests[0].exactly.deviceClassName: Required value"],
+                ),
+                Case::create(
+                    "spec devices requests 0 exactly selectors 0 cel expression",
+                    r#""lists.range(1000000).all(n, true)""#,
+                    &[
+                        "spec.devices.requests[0].exactly.selectors[0].cel.expression: Forbidden: too complex, exceeds cost limit",
+                    ],
                 ),
                 Case::create(
                     "spec devices requests 0 exactly count",
