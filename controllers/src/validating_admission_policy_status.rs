@@ -1,15 +1,15 @@
-//! Says of each ValidatingAdmissionPolicy which generation was seen.
-//!
-//! Upstream's controller also checks the types of a policy's expressions. There is no CEL here yet: the
-//! status has no `typeChecking`, whose presence would say that they were checked. Once there is, policies
-//! without it are to be looked at again, whatever generation was seen.
+//! Checks the expressions of each ValidatingAdmissionPolicy against the types of the kinds that it
+//! matches, and reports the warnings in its status.
+
+mod kinds;
+mod warnings;
 
 use async_trait::async_trait;
 use client::{Informer, Queue, Subscription, View, errors};
 use k8s_openapi::api::admissionregistration::v1::ValidatingAdmissionPolicy;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
@@ -39,9 +39,19 @@ impl Controller for PolicyStatus {
 
     async fn sync(&self, name: &String) -> Result<Again, Error> {
         let policy = self.policies.get("", name);
-        let Some(status) = policy.and_then(|policy| status(&policy)) else {
+        let Some(policy) = policy.filter(|policy| needs_check(policy)) else {
             return Ok(Again::Done);
         };
+        let spec = policy.spec.clone().unwrap_or_default();
+        let kinds = kinds::resolve(&self.context, &spec).await?;
+        let warnings = self
+            .context
+            .tasks
+            .blocking(move || warnings::of(&spec, &kinds));
+        let status = json!({
+            "observedGeneration": policy.metadata.generation,
+            "typeChecking": {"expressionWarnings": warnings.await},
+        });
         let apply = Patch::Apply(json!({
             "apiVersion": "admissionregistration.k8s.io/v1",
             "kind": "ValidatingAdmissionPolicy",
@@ -55,14 +65,11 @@ impl Controller for PolicyStatus {
     }
 }
 
-/// The status to write; none if a policy was seen as it is.
-fn status(policy: &ValidatingAdmissionPolicy) -> Option<Value> {
-    let generation = policy.metadata.generation.unwrap_or_default();
-    let seen = policy
-        .status
-        .as_ref()
-        .and_then(|status| status.observed_generation);
-    (generation > seen.unwrap_or_default()).then(|| json!({"observedGeneration": generation}))
+/// Earlier releases observed generations without checking them.
+fn needs_check(policy: &ValidatingAdmissionPolicy) -> bool {
+    policy.status.as_ref().is_none_or(|status| {
+        status.type_checking.is_none() || status.observed_generation < policy.metadata.generation
+    })
 }
 
 #[cfg(test)]
@@ -79,14 +86,14 @@ mod tests {
     );
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_policy_says_which_generation_was_seen() {
+    async fn each_generation_is_type_checked() {
         let cluster = Cluster::start().await;
         cluster.run(&[ROW]);
         let policies = Api::<ValidatingAdmissionPolicy>::all(cluster.admin.clone());
         let policy = json!({"metadata": {"name": "p"}, "spec": {
             "matchConstraints": {"resourceRules": [{"apiGroups": ["apps"], "apiVersions": ["v1"],
                 "operations": ["CREATE"], "resources": ["deployments"]}]},
-            "validations": [{"expression": "true"}]}});
+            "validations": [{"expression": "object.spec.replicas > 1"}]}});
         let policy = serde_json::from_value(policy).unwrap();
         policies
             .create(&PostParams::default(), &policy)
@@ -99,12 +106,35 @@ mod tests {
             })
             .await
         };
-        assert_eq!(seen(1).await.type_checking, None, "nothing was checked");
-        let patch = Patch::Merge(json!({"spec": {"failurePolicy": "Ignore"}}));
+        let warnings = async |generation| {
+            let checked = seen(generation).await.type_checking.unwrap();
+            checked.expression_warnings.unwrap_or_default()
+        };
+        assert_eq!(warnings(1).await, []);
+        let patch = Patch::Merge(json!({"spec": {
+            "paramKind": {"apiVersion": "v1", "kind": "ConfigMap"},
+            "variables": [{"name": "replicas", "expression": "object.spec.replicas"}],
+            "validations": [
+                {"expression": "params.data.max == 'x'"},
+                {"expression": "variables.replicas > params.data.max", "messageExpression": "string(oldObject.spec.nope)"}]}}));
         policies
             .patch("p", &PatchParams::default(), &patch)
             .await
             .unwrap();
-        seen(2).await;
+        let found = warnings(2).await;
+        let fields = Vec::from_iter(found.iter().map(|one| &*one.field_ref));
+        assert_eq!(
+            fields,
+            [
+                "spec.validations[1].expression",
+                "spec.validations[1].messageExpression"
+            ]
+        );
+        assert_eq!(
+            found[0].warning,
+            "apps/v1, Kind=Deployment: ERROR: <input>:1:20: found no matching overload for '_>_' \
+             applied to '(int, string)'\n | variables.replicas > params.data.max\n | ...................^\n"
+        );
+        assert!(found[1].warning.contains("undefined field 'nope'"));
     }
 }
