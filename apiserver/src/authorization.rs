@@ -3,10 +3,12 @@
 //!
 //! - [`rbac`]: roles and bindings; [`rules`]: what roles consist of
 //! - [`node`]: nodes reach what runs on them
-//! - [`webhook`]: an authorizer elsewhere
+//! - [`webhook`]: an authorizer elsewhere, and its match conditions
+//! - [`read_config`]: the chain of an AuthorizationConfiguration
 //! - [`bootstrap_policy`]: the roles and bindings that every cluster has
 
 pub mod bootstrap_policy;
+mod config;
 pub mod node;
 pub mod rbac;
 pub mod rules;
@@ -21,6 +23,7 @@ use api::selector::{FieldSelector, LabelSelector};
 use api::status::{Qualified, Status};
 
 use crate::user::{MASTERS, User};
+pub use config::read_config;
 use node::NodeAuthorizer;
 use rbac::Rbac;
 use rules::Rule;
@@ -202,7 +205,7 @@ impl Authorizer {
                     all.push('\n');
                     all.push_str(&reason);
                 }
-                Decision::Failed(why) => failure = Some(why),
+                Decision::Failed(why) if !mode.denies_on_failure() => failure = Some(why),
                 decided => return decided,
             }
         }
@@ -248,6 +251,10 @@ impl Authorizer {
 }
 
 impl Mode {
+    fn denies_on_failure(&self) -> bool {
+        matches!(self, Self::Webhook(webhook) if webhook.denies_on_failure())
+    }
+
     async fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
         match self {
             Self::AlwaysAllow => Decision::Allow(Cow::Borrowed("")),

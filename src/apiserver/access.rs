@@ -146,6 +146,7 @@ fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
         }),
         uid: None,
         required: required.collect::<Result<_>>()?,
+        expressions: oidc::Expressions::default(),
     };
     Ok((vec![provider], None))
 }
@@ -169,6 +170,10 @@ fn start_provider(
 
 /// Who says what users may do.
 pub(super) fn authorization(config: &ApiConfig, seams: &Seams) -> Result<Vec<Wanted>> {
+    if let Some(path) = &config.authorization_config {
+        return authorization::read_config(&read(path, seams)?, seams)
+            .map_err(|why| wrong(path, why));
+    }
     let modes = config.authorization_mode.iter();
     modes
         .map(|mode| match &**mode {
@@ -197,6 +202,7 @@ fn authorization_webhook(config: &ApiConfig, seams: &Seams) -> Result<Wanted> {
         version: version.map_err(|why| anyhow!("authorization-webhook-version: {why}"))?,
         authorized_ttl: config.authorization_webhook_cache_authorized_ttl.0,
         unauthorized_ttl: config.authorization_webhook_cache_unauthorized_ttl.0,
+        ..authorization::webhook::Config::default()
     };
     let webhook = authorization::webhook::Webhook::new(client, settings, seams);
     Ok(Wanted::Webhook(Arc::new(webhook)))

@@ -178,6 +178,9 @@ struct ApiFlags {
     /// Authorizers, in order: AlwaysAllow, AlwaysDeny, Node, RBAC, Webhook [default: Node,RBAC]
     #[arg(long, value_name = "MODE,...", help_heading = "Access")]
     authorization_mode: Vec<String>,
+    /// AuthorizationConfiguration, in place of the modes and the webhook's settings
+    #[arg(long, value_name = "FILE", help_heading = "Access")]
+    authorization_config: Option<String>,
     /// Kubeconfig of the authorization webhook
     #[arg(long, value_name = "FILE", help_heading = "Access")]
     authorization_webhook_config_file: Option<String>,

@@ -1,7 +1,8 @@
 //! Tokens of identity providers (OpenID Connect). A provider says where its keys are; what a token
-//! claims is mapped to a user by plain claims.
+//! claims is mapped to a user by plain claims or by expressions.
 
 mod config;
+mod expressions;
 mod file;
 #[cfg(test)]
 mod tests;
@@ -17,6 +18,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 
 pub use config::{Claim, Config, read};
+pub use expressions::Expressions;
 
 use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
 use super::service_account::{credential_id, seconds};
@@ -166,7 +168,7 @@ impl Provider {
             let error = "oidc: verify token: oidc: current time before the nbf (not before) time";
             return Err(error.to_string());
         }
-        let user = self.user(claims)?;
+        let mut user = self.user(claims)?;
         for (claim, want) in &self.config.required {
             let found = claims.root().get(claim);
             let found = found
@@ -179,11 +181,11 @@ impl Provider {
                 ));
             }
         }
+        self.config.expressions.apply(claims.root(), &mut user)?;
         Ok(user)
     }
 
-    fn user(&self, claims: &Doc) -> Result<User, String> {
-        let root = claims.root();
+    fn username(&self, root: Node<'_>) -> Result<String, String> {
         let config = &self.config;
         let name = root.get(&config.username.claim).ok_or("claim not present");
         let name = name.and_then(|name| name.as_str().ok_or("it is no string"));
@@ -202,7 +204,16 @@ impl Provider {
                 }
             }
         }
-        let mut user = User::new(&format!("{}{name}", config.username.prefix), &[]);
+        Ok(format!("{}{name}", config.username.prefix))
+    }
+
+    /// The user as far as plain claims describe it.
+    fn user(&self, claims: &Doc) -> Result<User, String> {
+        let (root, config) = (claims.root(), &self.config);
+        let mut user = User::default();
+        if !config.expressions.has_username() {
+            user.name = self.username(root)?;
+        }
         if let Some(mapping) = &config.groups {
             let groups = root.get(&mapping.claim).map(texts).unwrap_or_default();
             user.groups.extend(

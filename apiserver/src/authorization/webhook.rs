@@ -1,5 +1,7 @@
 //! An authorizer elsewhere: it is asked with a SubjectAccessReview, and its answers are kept a while.
 
+mod conditions;
+
 use std::borrow::Cow;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -11,6 +13,8 @@ use seams::{Clock, Seams, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
 
+pub use conditions::MatchConditions;
+
 use super::{Attributes, Decision, Rules};
 use crate::outbound::{Client, ReviewVersion};
 
@@ -19,6 +23,7 @@ const CACHED_MAX: usize = 8192;
 const KEPT_BYTES_MAX: usize = 10_000;
 
 /// How it is asked.
+#[derive(Default)]
 pub struct Config {
     /// Where it is.
     pub url: String,
@@ -28,6 +33,10 @@ pub struct Config {
     pub authorized_ttl: Duration,
     /// How long anything else holds.
     pub unauthorized_ttl: Duration,
+    /// It is asked only about requests that meet them all.
+    pub conditions: MatchConditions,
+    /// If it or a condition fails, no later authorizer is asked.
+    pub denies_on_failure: bool,
 }
 
 /// Asks an authorizer elsewhere.
@@ -49,8 +58,17 @@ impl Webhook {
         }
     }
 
+    pub(super) fn denies_on_failure(&self) -> bool {
+        self.config.denies_on_failure
+    }
+
     /// What it says.
     pub async fn authorize(&self, attributes: &Attributes<'_>) -> Decision {
+        match self.config.conditions.matches(attributes) {
+            Ok(true) => {}
+            Ok(false) => return Decision::NONE,
+            Err(error) => return Decision::Failed(error.into()),
+        }
         let review = question(attributes, self.config.version);
         let text = review.to_string();
         let key: [u8; 32] = Sha256::digest(&text).into();
@@ -84,6 +102,9 @@ impl Webhook {
             true => self.config.authorized_ttl,
             false => self.config.unauthorized_ttl,
         };
+        if ttl.is_zero() {
+            return;
+        }
         let mut answers = lock(&self.answers);
         if answers.len() >= CACHED_MAX {
             answers.retain(|_, (_, until)| *until > now);

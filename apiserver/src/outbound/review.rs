@@ -3,9 +3,10 @@
 use std::str::FromStr;
 
 /// An API version of reviews.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum ReviewVersion {
     /// `v1`.
+    #[default]
     V1,
     /// `v1beta1`, in which a SubjectAccessReview has `group` for `groups`.
     V1Beta1,

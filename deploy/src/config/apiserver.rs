@@ -104,6 +104,8 @@ pub struct ApiConfig {
     /// Who says what users may do, in order. Default: `Node,RBAC`.
     #[serde(with = "texts")]
     pub authorization_mode: Vec<String>,
+    /// An AuthorizationConfiguration, in place of the modes and the webhook's settings.
+    pub authorization_config: Option<PathBuf>,
     /// The server that mode Webhook asks, as a kubeconfig.
     pub authorization_webhook_config_file: Option<PathBuf>,
     /// The version of its SubjectAccessReviews: v1 or v1beta1. Default: v1.
@@ -207,6 +209,7 @@ impl Default for ApiConfig {
             requestheader_group_headers: vec!["X-Remote-Group".into()],
             requestheader_extra_headers_prefix: vec!["X-Remote-Extra-".into()],
             authorization_mode: vec!["Node".into(), "RBAC".into()],
+            authorization_config: None,
             authorization_webhook_config_file: None,
             authorization_webhook_version: "v1".into(),
             authorization_webhook_cache_authorized_ttl: Span::from_millis(300_000),
@@ -302,6 +305,12 @@ impl ApiConfig {
         if let Some(mode) = self.authorization_mode.iter().find(unknown) {
             let message = format!("{mode:?} is not known; use any of {}", MODES.join(", "));
             wrong("authorization-mode", message);
+        }
+        if self.authorization_config.is_some()
+            && self.authorization_mode != Self::default().authorization_mode
+        {
+            let message = "set this or authorization-mode, not both".into();
+            wrong("authorization-config", message);
         }
         let asks = self.authorization_mode.iter().any(|mode| mode == "Webhook");
         if asks != self.authorization_webhook_config_file.is_some() {
@@ -541,6 +550,11 @@ cluster-signing-key-file: /etc/trireme/pki/api-ca.key
         };
         let config = wrong(&[("authorization-mode", "Node,RBAC")]).unwrap();
         assert_eq!(config.api.authorization_mode, ["Node", "RBAC"]);
+        let both = wrong(&[
+            ("authorization-config", "a"),
+            ("authorization-mode", "RBAC"),
+        ]);
+        assert!(both.unwrap_err().contains("not both"));
         for (flags, key) in [
             (
                 &[("authorization-mode", "Webhook")],

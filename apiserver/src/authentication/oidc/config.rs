@@ -1,8 +1,8 @@
-//! Which providers are believed, from an AuthenticationConfiguration. Expressions are refused: what
-//! cannot be evaluated must not be ignored.
+//! The identity providers of an AuthenticationConfiguration.
 
 use api::config::validated;
 
+use super::Expressions;
 use super::file::{Authenticator, File, Mapping};
 use crate::authentication::Anonymous;
 use crate::authentication::jwt::ALGORITHMS;
@@ -43,6 +43,8 @@ pub struct Config {
     pub uid: Option<String>,
     /// Claims that must have a value.
     pub required: Vec<(String, String)>,
+    /// Mappings and rules in CEL. A mapping here replaces the claim above.
+    pub expressions: Expressions,
 }
 
 /// Reads an AuthenticationConfiguration: its providers, and where anonymous requests are allowed, if it says so.
@@ -50,14 +52,20 @@ pub struct Config {
 ///
 /// # Errors
 ///
-/// If it is malformed or invalid, or has expressions.
+/// If it is malformed or invalid.
 pub fn read(
     text: &[u8],
     reserved_issuers: &[String],
 ) -> Result<(Vec<Config>, Option<Anonymous>), String> {
     let file = api::config::decode::<File>(text, "AuthenticationConfiguration", &API_VERSIONS);
     let file = file.map_err(|error| error.to_string())?;
-    validated(&file.validate(reserved_issuers)).map_err(|error| error.to_string())?;
+    let mut errors = file.validate(reserved_issuers);
+    let providers = file.jwt.into_iter().enumerate().map(|(at, jwt)| {
+        let expressions = Expressions::compile(&jwt, &format!("jwt[{at}]"), &mut errors);
+        provider(jwt, expressions)
+    });
+    let providers = providers.collect();
+    validated(&errors).map_err(|error| error.to_string())?;
     let anonymous = file.anonymous.map(|anonymous| {
         let paths = Vec::from_iter(anonymous.conditions.into_iter().map(|one| one.path));
         match (anonymous.enabled, paths.is_empty()) {
@@ -66,10 +74,10 @@ pub fn read(
             (false, _) => Anonymous::Nowhere,
         }
     });
-    Ok((file.jwt.into_iter().map(provider).collect(), anonymous))
+    Ok((providers, anonymous))
 }
 
-fn provider(jwt: Authenticator) -> Config {
+fn provider(jwt: Authenticator, expressions: Expressions) -> Config {
     let claim = |mapping: Mapping| Claim {
         claim: mapping.claim,
         prefix: mapping.prefix.unwrap_or_default(),
@@ -86,8 +94,10 @@ fn provider(jwt: Authenticator) -> Config {
         groups: Some(claim(mappings.groups)).filter(|groups| !groups.claim.is_empty()),
         uid: Some(mappings.uid.claim).filter(|claim| !claim.is_empty()),
         required: rules
+            .filter(|rule| !rule.claim.is_empty())
             .map(|rule| (rule.claim, rule.required_value))
             .collect(),
+        expressions,
     }
 }
 
@@ -109,6 +119,7 @@ jwt:
     fn a_file_allows_every_algorithm() {
         let (providers, anonymous) = read(FILE.as_bytes(), &[]).unwrap();
         let want = Config {
+            expressions: Expressions::default(),
             issuer: "https://i".into(),
             discovery_url: None,
             ca: String::new(),
@@ -198,11 +209,7 @@ jwt:
             ("claim: sub, ", "", "claimMappings.username: Required"),
             (", prefix: 'p:'", "", "username.prefix: Required"),
             ("claim: u}", "claim: u, expression: e}", "can't both be set"),
-            (
-                "claim: u}",
-                "expression: e}",
-                "expressions are not supported",
-            ),
+            ("claim: u}", "expression: e}", "undeclared reference to 'e'"),
         ] {
             let text = FILE.replacen(from, to, 1);
             let error = read(text.as_bytes(), &["https://cluster".into()]).unwrap_err();

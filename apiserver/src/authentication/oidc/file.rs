@@ -3,12 +3,11 @@
 use api::field::FieldError;
 use api::tls::Authorities;
 use serde::Deserialize;
-use serde::de::IgnoredAny;
 
 const AUTHENTICATORS_MAX: usize = 64;
 const BOTH_SET: &str = "claim and expression can't both be set";
 const NEITHER_SET: &str = "claim or expression is required";
-const NO_EXPRESSIONS: &str = "expressions are not supported";
+const WITH_EXPRESSION: &str = "may not be specified when expression is set";
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
@@ -36,7 +35,14 @@ pub(super) struct Authenticator {
     pub(super) issuer: Issuer,
     pub(super) claim_validation_rules: Vec<ClaimRule>,
     pub(super) claim_mappings: Mappings,
-    user_validation_rules: Vec<IgnoredAny>,
+    pub(super) user_validation_rules: Vec<UserRule>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct UserRule {
+    pub(super) expression: String,
+    pub(super) message: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -56,8 +62,8 @@ pub(super) struct Issuer {
 pub(super) struct ClaimRule {
     pub(super) claim: String,
     pub(super) required_value: String,
-    expression: String,
-    message: String,
+    pub(super) expression: String,
+    pub(super) message: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -66,7 +72,14 @@ pub(super) struct Mappings {
     pub(super) username: Mapping,
     pub(super) groups: Mapping,
     pub(super) uid: UidMapping,
-    extra: Vec<IgnoredAny>,
+    pub(super) extra: Vec<Extra>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Extra {
+    pub(super) key: String,
+    pub(super) value_expression: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -74,14 +87,14 @@ pub(super) struct Mappings {
 pub(super) struct Mapping {
     pub(super) claim: String,
     pub(super) prefix: Option<String>,
-    expression: String,
+    pub(super) expression: String,
 }
 
 #[derive(Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct UidMapping {
     pub(super) claim: String,
-    expression: String,
+    pub(super) expression: String,
 }
 
 impl File {
@@ -110,12 +123,6 @@ impl File {
             );
             jwt.claim_mappings
                 .validate(&format!("{path}.claimMappings"), &mut errors);
-            if !jwt.user_validation_rules.is_empty() {
-                errors.push(FieldError::forbidden(
-                    format!("{path}.userValidationRules"),
-                    NO_EXPRESSIONS,
-                ));
-            }
         }
         if let Some(anonymous) = &self.anonymous
             && !anonymous.enabled
@@ -228,7 +235,17 @@ impl Mappings {
         }
         for (name, mapping) in [("username", &self.username), ("groups", &self.groups)] {
             let path = format!("{path}.{name}");
-            expression(&path, &mapping.claim, &mapping.expression, errors);
+            match (&*mapping.claim, &*mapping.expression, &mapping.prefix) {
+                (_, "", _) | ("", _, None) => {}
+                ("", _, Some(prefix)) => {
+                    errors.push(FieldError::invalid(
+                        format!("{path}.prefix"),
+                        &**prefix,
+                        WITH_EXPRESSION,
+                    ));
+                }
+                _ => errors.push(FieldError::invalid(&path, "", BOTH_SET)),
+            }
             if !mapping.claim.is_empty()
                 && mapping.expression.is_empty()
                 && mapping.prefix.is_none()
@@ -237,17 +254,15 @@ impl Mappings {
                 errors.push(FieldError::required(format!("{path}.prefix"), detail));
             }
         }
-        expression(
-            &format!("{path}.uid"),
-            &self.uid.claim,
-            &self.uid.expression,
-            errors,
-        );
-        if !self.extra.is_empty() {
-            errors.push(FieldError::forbidden(
-                format!("{path}.extra"),
-                NO_EXPRESSIONS,
-            ));
+        if !self.uid.claim.is_empty() && !self.uid.expression.is_empty() {
+            errors.push(FieldError::invalid(format!("{path}.uid"), "", BOTH_SET));
+        }
+        for (at, extra) in self.extra.iter().enumerate() {
+            let field = format!("{path}.extra[{at}].key");
+            extra_key(&field, &extra.key, errors);
+            if self.extra[..at].iter().any(|other| other.key == extra.key) {
+                errors.push(FieldError::duplicate(field, &*extra.key));
+            }
         }
     }
 }
@@ -256,7 +271,16 @@ fn claim_rules(path: &str, rules: &[ClaimRule], errors: &mut Vec<FieldError>) {
     for (at, rule) in rules.iter().enumerate() {
         let path = format!("{path}[{at}]");
         if !rule.expression.is_empty() {
-            expression(&path, &rule.claim, &rule.expression, errors);
+            if !rule.claim.is_empty() {
+                errors.push(FieldError::invalid(path, &*rule.claim, BOTH_SET));
+            } else if !rule.required_value.is_empty() {
+                let field = format!("{path}.requiredValue");
+                errors.push(FieldError::invalid(
+                    field,
+                    &*rule.required_value,
+                    WITH_EXPRESSION,
+                ));
+            }
         } else if rule.claim.is_empty() {
             errors.push(FieldError::required(path, NEITHER_SET));
         } else {
@@ -275,15 +299,41 @@ fn claim_rules(path: &str, rules: &[ClaimRule], errors: &mut Vec<FieldError>) {
     }
 }
 
-/// Validates the `expression` that may stand instead of a `claim`.
-fn expression(path: &str, claim: &str, expression: &str, errors: &mut Vec<FieldError>) {
-    match (claim, expression) {
-        (_, "") => {}
-        ("", _) => errors.push(FieldError::forbidden(
-            format!("{path}.expression"),
-            NO_EXPRESSIONS,
-        )),
-        _ => errors.push(FieldError::invalid(path, claim, BOTH_SET)),
+/// A key of `extra` is a lowercase path with a domain that is not Kubernetes' own.
+fn extra_key(field: &str, key: &str, errors: &mut Vec<FieldError>) {
+    let (domain, path) = key.split_once('/').unwrap_or_default();
+    if key.is_empty() {
+        return errors.push(FieldError::required(field, ""));
+    }
+    let mut invalid =
+        |value: &str, detail: &str| errors.push(FieldError::invalid(field, value, detail));
+    if domain.is_empty() || path.is_empty() {
+        return invalid(
+            key,
+            r#"must be a domain-prefixed path (such as "acme.io/foo")"#,
+        );
+    }
+    for problem in api::name::dns_1123_subdomain(domain) {
+        invalid(domain, &problem);
+    }
+    if !path
+        .chars()
+        .all(|c| c.is_ascii_alphanumeric() || "/-._~%!$&'()*+,;=:".contains(c))
+    {
+        invalid(
+            path,
+            r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')",
+        );
+    }
+    if key != key.to_lowercase() {
+        invalid(key, "must be lowercase");
+    }
+    let dotted = format!(".{domain}");
+    if dotted.ends_with(".k8s.io") || dotted.ends_with(".kubernetes.io") {
+        invalid(
+            key,
+            "k8s.io, kubernetes.io and their subdomains are reserved for Kubernetes use",
+        );
     }
 }
 

@@ -1,5 +1,7 @@
 //! A provider and a webhook that run here, over plain HTTP.
 
+mod expressions;
+
 use http_body_util::BodyExt as _;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -71,6 +73,7 @@ fn config(issuer: &str) -> Config {
         }),
         uid: None,
         required: vec![("hd".to_string(), "acme".to_string())],
+        expressions: Expressions::default(),
     }
 }
 
@@ -204,6 +207,7 @@ async fn webhooks_are_asked() {
         version: ReviewVersion::V1,
         authorized_ttl: Duration::from_secs(60),
         unauthorized_ttl: Duration::from_secs(60),
+        ..authorizer::Config::default()
     };
     let elsewhere = Arc::new(authorizer::Webhook::new(client(&seams), config, &seams));
     let user = User::new("x", &["g"]);
@@ -274,6 +278,7 @@ async fn webhooks_get_v1beta1_reviews_on_request() {
         version,
         authorized_ttl: ttl,
         unauthorized_ttl: ttl,
+        ..authorizer::Config::default()
     };
     let user = User::new("x", &["g"]);
     let webhook = authorizer::Webhook::new(client(&seams), config, &seams);
