@@ -85,13 +85,34 @@ fn the_table_is_upstreams_needs_rbac_fixtures() {
             }
         }
     }
+    let mut differences = Vec::new();
     for wanted in parse(&[TABLE]) {
         let kind = wanted.doc.root().text(&["kind"]).to_string();
         let fixture = all.remove(&(kind, wanted.namespace, wanted.name.clone()));
         let fixture = fixture.unwrap_or_else(|| panic!("{} is not upstream's", wanted.name));
-        assert_eq!(Doc::literal(&fixture), wanted.doc);
+        let pair = [fixture, wanted.doc.to_string()];
+        let [theirs, ours] = pair.map(|text| comparable(&wanted.name, &text));
+        if theirs != ours {
+            differences.push(format!("upstream: {theirs}\nours:     {ours}"));
+        }
     }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
     assert!(all.is_empty(), "missing: {all:?}");
+}
+
+/// An object without the table's one deliberate difference: our controllers may patch what they may update.
+fn comparable(name: &str, json: &str) -> serde_json::Value {
+    let mut object: serde_json::Value = serde_json::from_str(json).unwrap();
+    let rules = object
+        .get_mut("rules")
+        .and_then(|rules| rules.as_array_mut());
+    for rule in rules.into_iter().flatten() {
+        let verbs = rule["verbs"].as_array_mut().unwrap();
+        if name.contains("controller") && verbs.contains(&"update".into()) {
+            verbs.retain(|verb| verb != "patch");
+        }
+    }
+    object
 }
 
 #[test]
