@@ -59,6 +59,12 @@ pub enum Scalars {
 /// If it is not YAML, has keys that JSON cannot have, or is nested too deeply.
 pub fn parse(input: &[u8]) -> Result<(Doc, Option<Strict>), YamlError> {
     let text = events::decode(input)?;
+    // JSON strings may hold these unescaped, and YAML would fold them as line breaks.
+    if text.contains(['\u{85}', '\u{2028}', '\u{2029}'])
+        && let Some(doc) = single_json(&text)
+    {
+        return Ok((doc, None));
+    }
     let first = Documents::new(&text, Scalars::Kubernetes)?.next();
     let document = match first.transpose() {
         Ok(Some(document)) => document,

@@ -134,6 +134,7 @@ fn forms_that_yaml_1_2_forbids_are_accepted() {
             "[\u{fdd0}, \"\\uFDD1\", a:]",
             "[\"\u{fdd0}\",\"\u{fdd1}\",\"a:\"]",
         ),
+        ("{\"a\":\"b \u{85} c\"}", "{\"a\":\"b \u{85} c\"}"),
         ("12e4567", r#""12e4567""#),
         ("!!set {a}", r#"{"a":null}"#),
         ("&k a: *k\n", r#"{"a":"a"}"#),
