@@ -9,7 +9,8 @@
 //!   are dead lets it be taken over before it expires.
 //! - The holder's identity is new with every term, so that every term begins with a change of holder,
 //!   which is what moves the fence, even if the answer to the write that began a term was lost.
-//! - Losing the Lease cancels the term's tasks, never the process.
+//! - Losing the Lease cancels the term's tasks, never the process. So does a panic in any of them: the
+//!   Lease is released, and this candidate backs off.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -172,7 +173,7 @@ impl Elector {
                 held = self.acquire() => held,
                 () = tasks.cancelled() => return,
             };
-            let scope = tasks.child();
+            let scope = tasks.fault_domain(&self.config.name);
             let Some(fence) = self.fence(&held.lease) else {
                 tracing::error!(lease = self.config.name, "the Lease has no resourceVersion");
                 sleep(self.config.retry_period).await;
@@ -203,7 +204,9 @@ impl Elector {
             tracing::info!(lease = self.config.name, "no longer holds the leader lease");
             if is_by_itself {
                 // Whoever stopped leading may not be fit to: others go first.
-                sleep(self.seams.rng.jitter(self.config.retry_period)).await;
+                let pause = self.seams.rng.jitter(self.config.retry_period);
+                let pause = pause.max(scope.restart_delay().unwrap_or_default());
+                tasks.token().run_until_cancelled(sleep(pause)).await;
             }
             if tasks.is_cancelled() {
                 return;
@@ -275,7 +278,7 @@ impl Elector {
         let spec = lease.spec.get_or_insert_default();
         let now = self.now();
         spec.lease_transitions = match old {
-            Some(_) => Some(spec.lease_transitions.unwrap_or_default() + 1),
+            Some(_) => Some(spec.lease_transitions.unwrap_or_default().saturating_add(1)),
             None => Some(0),
         };
         spec.acquire_time = Some(now.clone());

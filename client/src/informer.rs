@@ -5,26 +5,35 @@
 //! them; between two of them an object may have changed more than once. An object that was deleted and
 //! made anew is told as a deletion and a creation. A deletion tells how the object was last. After a
 //! time without the server, what is told is the difference. Objects come without `managedFields`.
+//!
+//! An object that the view cannot read is never reported as deleted: it stays as it was last read. If it
+//! never was, it is missing, so code that acts on absence checks [`Informer::unreadable`] first.
 
 use std::any::{Any, TypeId};
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
 use std::time::Duration;
 
+use futures::FutureExt;
 use futures::future::join_all;
 use seams::{Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
-use crate::key::View;
+use crate::key::{Key, View};
 use crate::queue::Queue;
-use crate::store::{Change, Index, IndexBy, Store};
+use crate::store::{Index, IndexBy, Store};
 
+mod apply;
+mod borrowed;
+mod decode;
 mod follow;
-mod lenient;
 mod lines;
+
+pub use borrowed::Borrowed;
+pub use decode::Unreadable;
 
 /// An informer that is behind asks again after this.
 const CATCH_UP_RETRY: Duration = Duration::from_millis(100);
@@ -53,6 +62,19 @@ struct Source {
     is_metadata_only: bool,
 }
 
+impl Source {
+    /// The metadata of all objects of a resource.
+    fn metadata(group: &str, version: &str, resource: &str) -> Self {
+        Self {
+            group: group.to_string(),
+            version: version.to_string(),
+            resource: resource.to_string(),
+            selection: Selection::default(),
+            is_metadata_only: true,
+        }
+    }
+}
+
 /// Makes informers, one for each type and selection; who asks for the same gets the same.
 ///
 /// Informers live as long as the tasks that they were made with, whoever leads and whoever uses them: who
@@ -73,9 +95,15 @@ struct Progress {
     /// Makes it ask again from there: the answer begins with what it does not know, and with how far
     /// the server is.
     ask_again: Notify,
+    /// The objects whose current version the view cannot read.
+    unreadable: Mutex<BTreeMap<Key, Arc<Unreadable>>>,
 }
 
 impl Progress {
+    fn unreadable(&self) -> Vec<Arc<Unreadable>> {
+        lock(&self.unreadable).values().cloned().collect()
+    }
+
     async fn synced(&self) {
         // The sender lives as long as this does.
         let _ = self.is_synced.subscribe().wait_for(|is| *is).await;
@@ -96,7 +124,17 @@ struct Inner {
     client: kube::Client,
     seams: Seams,
     tasks: Tasks,
-    known: Mutex<HashMap<(TypeId, Source), Box<dyn Any + Send>>>,
+    known: Mutex<HashMap<(TypeId, Source), Known>>,
+}
+
+/// An [`Informer`] of any view.
+struct Known {
+    informer: Box<dyn Any + Send>,
+    progress: Arc<Progress>,
+    /// Somebody asked for it who keeps it until [`Informers::stop`].
+    is_kept: bool,
+    /// How many [`Borrowed`] there are of it.
+    borrowers: usize,
 }
 
 impl Informers {
@@ -140,49 +178,77 @@ impl Informers {
 
     /// The metadata of all objects of a resource, whose name need not be known before; see [`crate::Partial`].
     pub fn of_resource<V: View>(&self, group: &str, version: &str, resource: &str) -> Informer<V> {
-        self.informer(Source {
-            group: group.to_string(),
-            version: version.to_string(),
-            resource: resource.to_string(),
-            selection: Selection::default(),
-            is_metadata_only: true,
-        })
+        self.informer(Source::metadata(group, version, resource))
     }
 
     fn informer<V: View>(&self, source: Source) -> Informer<V> {
-        let mut known = lock(&self.inner.known);
-        let key = (TypeId::of::<V>(), source.clone());
-        let found = known.get(&key).and_then(|any| any.downcast_ref());
-        let informer = found.cloned().unwrap_or_else(|| {
-            let tasks = self.inner.tasks.child();
-            let informer = Informer::<V>::new(tasks.clone());
-            known.insert(key, Box::new(informer.clone()));
-            let (client, seams) = (self.inner.client.clone(), self.inner.seams.clone());
-            let following = follow::follow(source, client, informer.shared.clone(), seams);
-            let ends = tasks.token();
-            tasks.spawn("informer", async move {
-                tokio::select! {
-                    () = following => {}
-                    () = ends.cancelled() => {}
-                }
-            });
-            informer
-        });
+        let informer = self.find_or_start::<V>(source, |known| known.is_kept = true);
         lock(&self.used).push(informer.shared.progress.clone());
         informer
     }
 
+    fn find_or_start<V: View>(&self, source: Source, claim: fn(&mut Known)) -> Informer<V> {
+        let mut all = lock(&self.inner.known);
+        let key = (TypeId::of::<V>(), source.clone());
+        let found = all
+            .get(&key)
+            .and_then(|known| known.informer.downcast_ref());
+        let informer = found.cloned().unwrap_or_else(|| self.start::<V>(source));
+        claim(all.entry(key).or_insert_with(|| Known {
+            informer: Box::new(informer.clone()),
+            progress: informer.shared.progress.clone(),
+            is_kept: false,
+            borrowers: 0,
+        }));
+        informer
+    }
+
+    fn start<V: View>(&self, source: Source) -> Informer<V> {
+        let tasks = self.inner.tasks.child();
+        let informer = Informer::<V>::new(tasks.clone());
+        let (client, seams) = (self.inner.client.clone(), self.inner.seams.clone());
+        let shared = informer.shared.clone();
+        tasks.supervise("informer", move |run| {
+            let following = follow::follow(
+                source.clone(),
+                client.clone(),
+                shared.clone(),
+                seams.clone(),
+            );
+            run.token().run_until_cancelled_owned(following.boxed())
+        });
+        informer
+    }
+
     /// Ends an informer that nobody needs any more, such as that of a resource which is no longer served.
+    /// One that is [`Borrowed`] ends when it is returned.
     pub fn stop<V: View>(&self, informer: &Informer<V>) {
-        informer.shared.tasks.cancel();
-        let is_it = |any: &Box<dyn Any + Send>| {
-            let known = any.downcast_ref::<Informer<V>>();
-            known.is_some_and(|known| Arc::ptr_eq(&known.shared, &informer.shared))
-        };
-        lock(&self.inner.known).retain(|_, any| !is_it(any));
+        self.release(informer, |known| known.is_kept = false);
         // Whoever waits for all does not wait for this one.
-        let progress = &informer.shared.progress;
-        lock(&self.used).retain(|used| !Arc::ptr_eq(used, progress));
+        lock(&self.used).retain(|used| !Arc::ptr_eq(used, &informer.shared.progress));
+    }
+
+    /// Gives up a claim on an informer, and ends it if that was the last.
+    fn release<V>(&self, informer: &Informer<V>, give_up: fn(&mut Known)) {
+        let shared = &informer.shared;
+        lock(&self.inner.known).retain(|_, known| {
+            if !Arc::ptr_eq(&known.progress, &shared.progress) {
+                return true;
+            }
+            give_up(known);
+            let is_needed = known.is_kept || known.borrowers > 0;
+            if !is_needed {
+                shared.tasks.cancel();
+            }
+            is_needed
+        });
+    }
+
+    /// The objects that any informer cannot read, whichever handle asked for it.
+    pub fn unreadable(&self) -> Vec<Arc<Unreadable>> {
+        let known = lock(&self.inner.known);
+        let all = known.values().map(|known| known.progress.unreadable());
+        all.flatten().collect()
     }
 
     /// Waits until all informers that were asked for through this handle have their objects.
@@ -247,6 +313,7 @@ impl<V: View> Informer<V> {
                 is_synced: watch::Sender::new(false),
                 version: watch::Sender::new(0),
                 ask_again: Notify::new(),
+                unreadable: Mutex::default(),
             }),
             tasks,
         };
@@ -276,6 +343,22 @@ impl<V: View> Informer<V> {
         self.store().in_namespace(namespace)
     }
 
+    /// Whether a namespace has any objects.
+    pub fn has_any_in(&self, namespace: &str) -> bool {
+        self.store().has_any_in(namespace)
+    }
+
+    /// The objects that exist, but whose current version the view cannot read.
+    pub fn unreadable(&self) -> Vec<Arc<Unreadable>> {
+        self.shared.progress.unreadable()
+    }
+
+    /// Whether an object is among the [unreadable](Self::unreadable) ones.
+    pub fn is_unreadable(&self, namespace: &str, name: &str) -> bool {
+        let unreadable = lock(&self.shared.progress.unreadable);
+        !unreadable.is_empty() && unreadable.contains_key(&Key::new(namespace, name))
+    }
+
     /// How many objects there are.
     pub fn len(&self) -> usize {
         self.store().len()
@@ -288,7 +371,7 @@ impl<V: View> Informer<V> {
 
     /// An index; who asks for one of the same name gets the same.
     pub fn index(&self, name: &'static str, by: IndexBy<V>) -> Index<V> {
-        Index::new(&self.shared.store, name, by)
+        Index::new(&self.shared.store, name, by, &self.shared.tasks)
     }
 
     /// Tells changes: what there was and what there is now. What is there already is told first, as
@@ -299,13 +382,14 @@ impl<V: View> Informer<V> {
     ) -> Subscription {
         let is_wanted = Arc::new(AtomicBool::new(true));
         let mut subscribers = lock(&self.shared.subscribers);
-        for object in self.list() {
-            handler(None, Some(&object));
-        }
-        subscribers.push(Subscriber {
+        let subscriber = Subscriber {
             is_wanted: is_wanted.clone(),
             handler: Box::new(handler),
-        });
+        };
+        for object in self.list() {
+            self.shared.notify(&subscriber, None, Some(&object));
+        }
+        subscribers.push(subscriber);
         Subscription { is_wanted }
     }
 
@@ -335,36 +419,6 @@ impl<V: View> Informer<V> {
     /// Waits until it has had all objects.
     pub async fn synced(&self) {
         self.shared.progress.synced().await;
-    }
-}
-
-impl<V: View> Shared<V> {
-    /// The objects are as they were at a version.
-    fn knows(&self, version: Option<&str>) {
-        // Versions of servers that do not count are compared with nothing.
-        let version = version.and_then(|version| version.parse().ok());
-        if let Some(version) = version {
-            self.progress.version.send_replace(version);
-        }
-    }
-
-    /// Changes the objects and tells it.
-    fn change<C>(&self, change: impl FnOnce(&mut Store<V>) -> C)
-    where
-        C: IntoIterator<Item = Change<V>>,
-    {
-        let mut subscribers = lock(&self.subscribers);
-        let changes = {
-            let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
-            change(&mut store)
-        };
-        let is_wanted = |one: &Subscriber<V>| one.is_wanted.load(Ordering::Acquire);
-        subscribers.retain(is_wanted);
-        for (old, new) in changes {
-            for one in subscribers.iter().filter(|one| is_wanted(one)) {
-                (one.handler)(old.as_ref(), new.as_ref());
-            }
-        }
     }
 }
 

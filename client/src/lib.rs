@@ -6,7 +6,7 @@
 //! - [`remote`]: servers over HTTPS, with failover
 //! - [`key`]: names of objects, and what is held of them
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
-//!   [`reflector`], the [`store`] with its indexes
+//!   [`reflector`], the [`store`] with its indexes; [`lenient`]: repairs of what Rust's types cannot read
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes
@@ -27,6 +27,7 @@ pub mod errors;
 pub mod in_tree;
 pub mod informer;
 pub mod key;
+pub mod lenient;
 pub mod lru;
 pub mod metrics;
 pub mod queue;
@@ -40,7 +41,7 @@ pub mod transport;
 
 pub use api::fence::Fence;
 pub use election::{Elector, Leadership};
-pub use informer::{Informer, Informers, Selection, Subscription};
+pub use informer::{Borrowed, Informer, Informers, Selection, Subscription, Unreadable};
 pub use key::{Key, Partial, View};
 pub use queue::Queue;
 pub use recorder::{EventType, Recorder};

@@ -24,6 +24,8 @@ pub const FAILURE_WAIT: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_secs(1000));
 /// How many failures in a row are told apart: more would be longer than the longest wait.
 const FAILURES_MAX: u32 = 20;
+/// Delays come from specs, and `Instant` overflows. No process runs for ten years.
+const DELAY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// All retries together, as upstream's default controller rate limiter.
 const BUCKET: f64 = 100.0;
 const BUCKET_PER_SECOND: f64 = 10.0;
@@ -120,7 +122,7 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
         if state.is_closed {
             return;
         }
-        let at = Instant::now() + delay;
+        let at = Instant::now() + delay.min(DELAY_MAX);
         if let Some(known) = state.later_at.get(&key).copied() {
             if known.0 <= at {
                 return;

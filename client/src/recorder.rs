@@ -76,18 +76,19 @@ impl Recorder {
         tasks: &Tasks,
     ) -> Self {
         let (sender, receiver) = mpsc::channel(QUEUE);
-        let writer = Writer {
-            client: client.clone(),
-            correlator: Correlator::default(),
-            series: SeriesWriter::new(client.clone()),
-            seams: seams.clone(),
-        };
-        let ends = tasks.token();
-        tasks.spawn("events", async move {
-            tokio::select! {
-                () = writer.run(receiver) => {}
-                () = ends.cancelled() => {}
-            }
+        // Shared by the runs of the task, one at a time.
+        let receiver = Arc::new(tokio::sync::Mutex::new(receiver));
+        let (client, world) = (client.clone(), seams.clone());
+        tasks.supervise("events", move |run| {
+            let writer = Writer {
+                client: client.clone(),
+                correlator: Correlator::default(),
+                series: SeriesWriter::new(client.clone()),
+                seams: world.clone(),
+            };
+            let receiver = receiver.clone();
+            let writing = async move { writer.run(&mut *receiver.lock().await).await };
+            run.token().run_until_cancelled_owned(Box::pin(writing))
         });
         Self {
             sender,
@@ -176,7 +177,7 @@ struct Writer {
 }
 
 impl Writer {
-    async fn run(mut self, mut receiver: mpsc::Receiver<Message>) {
+    async fn run(mut self, receiver: &mut mpsc::Receiver<Message>) {
         loop {
             let message = tokio::select! {
                 message = receiver.recv() => message,

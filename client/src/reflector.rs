@@ -6,7 +6,7 @@
 //!   ▲ ▲                │ broken                        │  │      │ events, bookmarks; broken: ask
 //!   │ └────────────────┘                          410  │  └──────┘ again from the same version
 //!   └──────────────────────────────────────────────────┘
-//!  where the server knows no streams of initial events, pages of a list fill the copy
+//!  where a stream of initial events fails, pages of a list fill the copy
 //! ```
 
 use std::collections::BTreeMap;
@@ -53,6 +53,19 @@ pub enum Event<V> {
     Error(Box<Status>),
 }
 
+impl<V> Event<V> {
+    /// The same event with its object converted.
+    pub fn map<W>(self, convert: impl FnOnce(V) -> W) -> Event<W> {
+        match self {
+            Self::Added(object) => Event::Added(convert(object)),
+            Self::Modified(object) => Event::Modified(convert(object)),
+            Self::Deleted(object) => Event::Deleted(convert(object)),
+            Self::Bookmark(bookmark) => Event::Bookmark(bookmark),
+            Self::Error(status) => Event::Error(status),
+        }
+    }
+}
+
 /// How far a watch has come.
 #[derive(Debug, Deserialize)]
 pub struct Bookmark {
@@ -75,6 +88,16 @@ pub struct Page<V> {
     metadata: ListMeta,
     #[serde(default = "Vec::new")]
     items: Vec<V>,
+}
+
+impl<V> Page<V> {
+    /// The same page with its objects converted.
+    pub fn map<W>(self, convert: impl FnMut(V) -> W) -> Page<W> {
+        Page {
+            metadata: self.metadata,
+            items: self.items.into_iter().map(convert).collect(),
+        }
+    }
 }
 
 /// What an answer does to the copy.
@@ -108,6 +131,8 @@ enum State<V> {
 pub struct Reflector<V> {
     state: State<V>,
     knows_streams: bool,
+    /// The last attempt to fill the copy was a stream, and it failed.
+    has_stream_failed: bool,
 }
 
 impl<V> Default for Reflector<V> {
@@ -115,6 +140,7 @@ impl<V> Default for Reflector<V> {
         Self {
             state: State::Cold,
             knows_streams: true,
+            has_stream_failed: false,
         }
     }
 }
@@ -132,7 +158,7 @@ impl<V: View> Reflector<V> {
             State::Cold | State::Filling { .. } => {
                 // Of what came before a stream broke off nobody knows how it went on.
                 self.state = State::Cold;
-                match self.knows_streams {
+                match self.knows_streams && !self.has_stream_failed {
                     true => Ask::Stream,
                     false => Ask::List { after: None },
                 }
@@ -220,6 +246,7 @@ impl<V: View> Reflector<V> {
 
     /// A page of a list.
     pub fn page(&mut self, page: Page<V>) -> Effect<V> {
+        self.has_stream_failed = false;
         let mut objects = match std::mem::replace(&mut self.state, State::Cold) {
             State::Paging { objects, .. } => objects,
             _ => BTreeMap::new(),
@@ -245,6 +272,14 @@ impl<V: View> Reflector<V> {
         }
     }
 
+    /// A stream or a list ended before it had filled the copy: the next attempt is of the other kind.
+    /// A server may ignore `sendInitialEvents`, or reject it with any code.
+    pub fn fill_failed(&mut self) {
+        if matches!(self.state, State::Cold | State::Filling { .. }) {
+            self.has_stream_failed = !self.has_stream_failed;
+        }
+    }
+
     /// The server refused what it was asked for.
     pub fn refused(&mut self, status: &Status) {
         match (&self.state, status.code) {
@@ -252,6 +287,8 @@ impl<V: View> Reflector<V> {
             (_, 410) => self.state = State::Cold,
             // As a server says it that does not know the parameters.
             (State::Cold | State::Filling { .. }, 400 | 422) => self.knows_streams = false,
+            (State::Cold | State::Filling { .. }, 429) => {}
+            (State::Cold | State::Filling { .. }, _) => self.fill_failed(),
             (State::Paging { .. }, 400..500) if status.code != 429 => self.state = State::Cold,
             // A version that is none, or of another history.
             (State::Following { .. }, 400 | 422) => self.state = State::Cold,

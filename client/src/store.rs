@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::{Arc, PoisonError, RwLock};
 
+use seams::Tasks;
+
 use crate::key::{Key, View};
 
 /// What changed: what there was and what there is now.
@@ -34,6 +36,8 @@ pub struct Store<V> {
 struct Indexed<V> {
     name: &'static str,
     by: IndexBy<V>,
+    /// Counts the panics of `by`.
+    tasks: Tasks,
     buckets: BTreeMap<String, Bucket<V>>,
 }
 
@@ -64,6 +68,11 @@ impl<V: View> Store<V> {
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<V>> {
         let names = self.namespaces.get(namespace);
         names.map_or_else(Vec::new, |names| names.values().cloned().collect())
+    }
+
+    /// Whether a namespace has any objects.
+    pub fn has_any_in(&self, namespace: &str) -> bool {
+        self.namespaces.contains_key(namespace)
     }
 
     /// How many there are.
@@ -113,7 +122,8 @@ impl<V: View> Store<V> {
         Some((Some(Arc::new(last)), None))
     }
 
-    fn take(&mut self, key: &Key) -> Option<Arc<V>> {
+    /// Removes an object by its key.
+    pub(crate) fn take(&mut self, key: &Key) -> Option<Arc<V>> {
         let names = self.namespaces.get_mut(&*key.namespace)?;
         let old = names.remove(&*key.name)?;
         if names.is_empty() {
@@ -149,12 +159,17 @@ impl<V: View> Store<V> {
         changes
     }
 
-    fn index(&mut self, name: &'static str, by: IndexBy<V>) -> usize {
+    fn index(&mut self, name: &'static str, by: IndexBy<V>, tasks: &Tasks) -> usize {
         if let Some(at) = self.indexes.iter().position(|index| index.name == name) {
             return at;
         }
         let buckets = BTreeMap::new();
-        let mut index = Indexed { name, by, buckets };
+        let mut index = Indexed {
+            name,
+            by,
+            tasks: tasks.clone(),
+            buckets,
+        };
         for object in self.list() {
             index.change(&Key::of(&*object), None, Some(&object));
         }
@@ -164,8 +179,16 @@ impl<V: View> Store<V> {
 }
 
 impl<V: View> Indexed<V> {
+    /// The keys of an object; none if the index function panics on it.
+    fn keys(&self, object: &V) -> Vec<String> {
+        let keys = self
+            .tasks
+            .isolate_call("informer index", || (self.by)(object));
+        keys.unwrap_or_default()
+    }
+
     fn change(&mut self, key: &Key, old: Option<&Arc<V>>, new: Option<&Arc<V>>) {
-        for value in old.map(|old| (self.by)(old)).unwrap_or_default() {
+        for value in old.map(|old| self.keys(old)).unwrap_or_default() {
             if let Some(bucket) = self.buckets.get_mut(&value)
                 && bucket.is_empty_without(key)
             {
@@ -173,7 +196,7 @@ impl<V: View> Indexed<V> {
             }
         }
         if let Some(new) = new {
-            for value in (self.by)(new) {
+            for value in self.keys(new) {
                 match self.buckets.entry(value) {
                     Entry::Occupied(bucket) => bucket.into_mut().put(key, new),
                     Entry::Vacant(bucket) => {
@@ -251,9 +274,14 @@ impl<V> Clone for Index<V> {
 }
 
 impl<V: View> Index<V> {
-    pub(crate) fn new(store: &Arc<RwLock<Store<V>>>, name: &'static str, by: IndexBy<V>) -> Self {
+    pub(crate) fn new(
+        store: &Arc<RwLock<Store<V>>>,
+        name: &'static str,
+        by: IndexBy<V>,
+        tasks: &Tasks,
+    ) -> Self {
         let mut locked = store.write().unwrap_or_else(PoisonError::into_inner);
-        let at = locked.index(name, by);
+        let at = locked.index(name, by, tasks);
         drop(locked);
         Self {
             store: store.clone(),
@@ -340,9 +368,10 @@ mod tests {
         let put = |object| store.write().unwrap().put(object);
         put(object("x", "1", "5"));
         let by: IndexBy<ConfigMap> = |object| vec![object.uid().to_string()];
-        let index = Index::new(&store, "uid", by);
+        let tasks = Tasks::new(seams::Threads::Simulated);
+        let index = Index::new(&store, "uid", by, &tasks);
         put(object("y", "1", "6"));
-        assert_eq!(Index::new(&store, "uid", by).get("1").len(), 2);
+        assert_eq!(Index::new(&store, "uid", by, &tasks).get("1").len(), 2);
         put(object("x", "2", "7"));
         assert_eq!((index.count("1"), index.count("2")), (1, 1));
         store.write().unwrap().remove(object("y", "1", "8"));

@@ -1,5 +1,6 @@
 //! A real API server for tests of this crate, and ways to it that fail as they are told.
 
+use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -37,7 +38,7 @@ struct Inner {
     ways: Vec<Transport>,
     at: AtomicUsize,
     asked: Mutex<Vec<String>>,
-    refusal: Mutex<Option<u16>>,
+    refusals: Mutex<VecDeque<u16>>,
     /// The next request that writes gets no answer.
     ignores_next: AtomicBool,
     /// What is open breaks off when this changes.
@@ -52,7 +53,7 @@ impl Switch {
                 ways,
                 at: AtomicUsize::new(0),
                 asked: Mutex::default(),
-                refusal: Mutex::default(),
+                refusals: Mutex::default(),
                 ignores_next: AtomicBool::new(false),
                 cut: watch::Sender::new(0),
                 stalled: watch::Sender::new(false),
@@ -77,7 +78,12 @@ impl Switch {
 
     /// What is open breaks off, and the next request is refused.
     pub(crate) fn refuse_next(&self, code: u16) {
-        *self.inner.refusal.lock().unwrap() = Some(code);
+        self.refuse_each(&[code]);
+    }
+
+    /// The same for several requests in a row.
+    pub(crate) fn refuse_each(&self, codes: &[u16]) {
+        *self.inner.refusals.lock().unwrap() = codes.iter().copied().collect();
         self.inner.cut.send_modify(|cut| *cut += 1);
     }
 
@@ -115,7 +121,7 @@ impl Service<Request<Body>> for Switch {
             flows(&inner.stalled).await;
             let asked = format!("{} {}", request.method(), request.uri());
             inner.asked.lock().unwrap().push(asked);
-            let refusal = inner.refusal.lock().unwrap().take();
+            let refusal = inner.refusals.lock().unwrap().pop_front();
             if let Some(code) = refusal {
                 let status = serde_json::json!({"kind": "Status", "code": code, "message": "told"});
                 let body = http_body_util::Full::from(status.to_string());

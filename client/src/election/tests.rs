@@ -233,3 +233,16 @@ async fn whoever_writes_a_lease_s_labels_deposes_nobody() {
     server.ask("DELETE", path, "").await.ok();
     one.leads(2).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_any_task_of_a_term_ends_the_term() {
+    let server = Server::start().await;
+    let process = Process::start(&server, "one", [15_000, 10_000, 100], None);
+    process.leads(1).await;
+    let (term, _) = process.term();
+    term.spawn("worker", async { panic!("a bug") });
+    process.leads(2).await;
+    assert!(term.is_cancelled());
+    let report = process.tasks.panics().report();
+    assert_eq!((&*report[0].task, report[0].count), ("test", 1));
+}

@@ -12,12 +12,12 @@ use kube::core::Status;
 use seams::{Rng, Seams};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::lenient;
+use super::decode::{self, Item};
 use super::lines::{Lines, without_managed_fields};
 use super::{Shared, Source};
 use crate::backoff::Backoff;
 use crate::key::View;
-use crate::reflector::{Ask, Effect, Event, Reflector};
+use crate::reflector::{Ask, Event, Reflector};
 
 /// The server ends watches after a time between these, as client-go asks it to.
 const WATCH_SECONDS: (u64, u64) = (300, 600);
@@ -31,6 +31,11 @@ const PAGE: usize = 500;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(30));
 /// A watch that ran for so long was in order.
 const HEALTHY: Duration = Duration::from_secs(5);
+/// A stream of initial events that pauses for so long is given up for a list.
+const INITIAL_EVENTS_PAUSE_MAX: Duration = Duration::from_secs(10);
+/// Failures are logged as warnings once they have lasted this long, which no failover does, and again
+/// at this interval.
+const WARN_AFTER: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(300));
 /// What is read of a refusal.
 const REFUSAL_BYTES_MAX: usize = 64 << 10;
 
@@ -106,6 +111,8 @@ enum Broken {
     Refused(Box<Status>),
     #[error("the API server did not respond in time")]
     Silent,
+    #[error("the watch ended before its initial events did")]
+    Incomplete,
     #[error("cannot decode the response: {0}")]
     Nonsense(#[from] serde_json::Error),
     #[error("the response was interrupted: {0}")]
@@ -131,30 +138,32 @@ pub(super) async fn follow<V: View>(
 ) {
     let mut reflector = Reflector::default();
     let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+    let mut warn_at = None;
     loop {
         let start = Instant::now();
         let asked = ask(&source, &client, &shared, &mut reflector, &*seams.rng).await;
-        if start.elapsed() >= HEALTHY {
+        if reflector.version().is_some() && start.elapsed() >= HEALTHY {
             backoff.reset();
+            warn_at = None;
         }
         let mut least = Duration::ZERO;
         match asked {
             Ok(Asked::Page | Asked::Again) => continue,
-            Ok(Asked::Watch) => {}
+            Ok(Asked::Watch) => warn_at = None,
             Err(broken) => {
-                if let Broken::Refused(status) = &broken {
-                    reflector.refused(status);
+                match &broken {
+                    Broken::Refused(status) => reflector.refused(status),
+                    // The server was not reached, which says nothing of its features.
+                    Broken::Client(_) | Broken::Cut(_) => {}
+                    _ => reflector.fill_failed(),
                 }
                 let version = reflector.version().unwrap_or_default();
-                let resource = &source.resource;
-                match &broken {
-                    // That will not pass by itself.
-                    Broken::Nonsense(error) => {
-                        tracing::warn!(resource, version, %error, "list or watch failed; retrying");
-                    }
-                    broken => {
-                        tracing::debug!(resource, version, %broken, "watch ended unexpectedly")
-                    }
+                let (path, now) = (source.path(), Instant::now());
+                if now >= *warn_at.get_or_insert(now + WARN_AFTER.0) {
+                    warn_at = Some(now + WARN_AFTER.1);
+                    tracing::warn!(path, version, %broken, "an informer cannot sync; retrying");
+                } else {
+                    tracing::debug!(path, version, %broken, "watch ended unexpectedly");
                 }
                 least = retry_after(&broken);
             }
@@ -170,7 +179,7 @@ fn retry_after(broken: &Broken) -> Duration {
     };
     let details = status.details.as_ref();
     let seconds = details.map_or(0, |details| details.retry_after_seconds);
-    Duration::from_secs(u64::from(seconds))
+    Duration::from_secs(u64::from(seconds)).min(BACKOFF.1)
 }
 
 /// Asks once, and takes what comes until it ends.
@@ -178,7 +187,7 @@ async fn ask<V: View>(
     source: &Source,
     client: &kube::Client,
     shared: &Shared<V>,
-    reflector: &mut Reflector<V>,
+    reflector: &mut Reflector<Item<V>>,
     rng: &dyn Rng,
 ) -> Result<Asked, Broken> {
     let ask = reflector.ask();
@@ -193,8 +202,8 @@ async fn ask<V: View>(
     if let Ask::List { .. } = ask {
         let body = timeout(ANSWER_TIMEOUT, response.into_body().collect()).await;
         let body = body.map_err(|_| Broken::Silent)??.to_bytes();
-        let page = lenient::read(&body)?;
-        apply(shared, reflector.page(page));
+        let page = decode::page(&body, &shared.tasks)?;
+        shared.apply(reflector.page(page));
         shared.knows(reflector.version());
         return Ok(Asked::Page);
     }
@@ -202,6 +211,10 @@ async fn ask<V: View>(
     let mut lines = Lines::default();
     let mut body = response.into_body();
     loop {
+        let deadline = match reflector.version() {
+            Some(_) => deadline,
+            None => deadline.min(Instant::now() + INITIAL_EVENTS_PAUSE_MAX),
+        };
         let frame = tokio::select! {
             frame = timeout_at(deadline, body.frame()) => frame,
             () = shared.progress.ask_again.notified() => return Ok(Asked::Again),
@@ -210,7 +223,10 @@ async fn ask<V: View>(
             return Err(Broken::Silent);
         };
         let Some(frame) = frame else {
-            return Ok(Asked::Watch);
+            return reflector
+                .version()
+                .map(|_| Asked::Watch)
+                .ok_or(Broken::Incomplete);
         };
         let frame = frame.map_err(|error| Broken::Cut(error.into()))?;
         let Ok(data) = frame.into_data() else {
@@ -218,11 +234,11 @@ async fn ask<V: View>(
         };
         lines.add(data);
         while let Some(line) = lines.next() {
-            let event: Event<V> = lenient::read(&without_managed_fields(&line))?;
+            let event = decode::event(&without_managed_fields(&line), &shared.tasks)?;
             if let Event::Error(status) = event {
                 return Err(Broken::Refused(status));
             }
-            apply(shared, reflector.event(event));
+            shared.apply(reflector.event(event));
         }
         shared.knows(reflector.version());
     }
@@ -242,18 +258,6 @@ async fn refusal(response: Response<Body>) -> Box<Status> {
         let text = String::from_utf8_lossy(&bytes);
         Status::failure(text.trim(), "").with_code(code)
     }))
-}
-
-fn apply<V: View>(shared: &Shared<V>, effect: Effect<V>) {
-    match effect {
-        Effect::None => {}
-        Effect::Put(object) => shared.change(|store| store.put(object)),
-        Effect::Remove(object) => shared.change(|store| store.remove(object)),
-        Effect::Replace(objects) => {
-            shared.change(|store| store.replace(objects));
-            shared.progress.is_synced.send_replace(true);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -267,3 +267,110 @@ async fn a_new_leader_knows_what_had_happened_before_its_term() {
     assert!(early.await.is_err());
     tasks.shutdown().await;
 }
+
+/// A ConfigMap whose `x` is a number. Reading 13 panics.
+#[derive(Debug, Clone, serde::Deserialize)]
+struct Counted {
+    metadata: k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta,
+    #[serde(rename = "data", deserialize_with = "count")]
+    x: u8,
+}
+
+crate::view!(Counted, ConfigMap);
+
+fn count<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    let data: BTreeMap<String, String> = serde::Deserialize::deserialize(from)?;
+    let x = data.get("x").and_then(|x| x.parse().ok());
+    assert_ne!(x, Some(13), "a bug in the view");
+    x.ok_or_else(|| serde::de::Error::custom("no number"))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unreadable_object_costs_itself_alone_and_is_not_deleted() {
+    let server = Server::start().await;
+    let (client, switch) = (client(&server), Switch::new(vec![admin(&server)]));
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    create(&client, "a", "1").await;
+    create(&client, "never", "text").await;
+    let informers = Informers::new(switch.client(), &seams, &tasks);
+    let informer = informers.selected::<Counted>(Selection {
+        namespace: Some("default".to_string()),
+        ..Selection::default()
+    });
+    let deleted = Arc::new(Mutex::new(Vec::new()));
+    let into = deleted.clone();
+    let _subscription = informer.on_change(move |old, new| {
+        let gone = old.filter(|_| new.is_none());
+        into.lock().unwrap().extend(gone.map(|old| old.x));
+    });
+    let x = |name: &str| informer.get("default", name).map(|object| object.x);
+    change(&client, "a", "2").await;
+    eventually("a is read", || (x("a") == Some(2)).then_some(())).await;
+    change(&client, "a", "13").await;
+    create(&client, "b", "1").await;
+    eventually("the watch goes on", || x("b")).await;
+    // A relist by pages keeps the last readable version too.
+    switch.stall(true);
+    create(&client, "c", "1").await;
+    switch.refuse_each(&[410, 500]);
+    switch.stall(false);
+    eventually("the list is read", || x("c")).await;
+    assert!(switch.asked().iter().any(|one| one.contains("limit=500")));
+    assert_eq!((x("a"), x("never")), (Some(2), None));
+    assert!(informer.is_unreadable("default", "a") && informer.is_unreadable("default", "never"));
+    assert_eq!(informers.unreadable().len(), 2);
+    assert!(deleted.lock().unwrap().is_empty());
+    change(&client, "never", "3").await;
+    delete(&client, "a").await;
+    let is_deleted = || (*deleted.lock().unwrap() == [2]).then_some(());
+    eventually("a is deleted", is_deleted).await;
+    assert_eq!((x("never"), informer.unreadable().len()), (Some(3), 0));
+    assert_eq!(tasks.panics().check(), Ok(()));
+    tasks.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_a_handler_or_an_index_costs_one_change() {
+    let server = Server::start().await;
+    let client = client(&server);
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let informer = Informers::new(client.clone(), &seams, &tasks).of::<ConfigMap>();
+    let index = informer.index("x", |map| {
+        assert_ne!(map.name(), "a", "a bug in the index");
+        by_x(map)
+    });
+    let _broken = informer.on_change(|_, new| {
+        assert_ne!(new.map(|new| new.name()), Some("a"), "a bug in the handler");
+    });
+    informer.synced().await;
+    let told = Told::of(&informer);
+    create(&client, "a", "1").await;
+    create(&client, "b", "1").await;
+    assert_eq!(told.until("b:->1").await, ["a:->1", "b:->1"]);
+    assert_eq!(index.count("1"), 1);
+    let panics = tasks.panics().report().into_iter();
+    let panics: Vec<_> = panics
+        .map(|one| format!("{} {}", one.task, one.count))
+        .collect();
+    assert_eq!(panics, ["informer handler 1", "informer index 1"]);
+    tasks.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_informer_ends_with_its_last_user() {
+    let server = Server::start().await;
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let informers = Informers::new(client(&server), &seams, &tasks);
+    let borrow = || informers.borrow_resource::<Partial>("", "v1", "configmaps");
+    let kept = informers.of_resource::<Partial>("", "v1", "configmaps");
+    drop(borrow());
+    let borrowed = borrow();
+    informers.stop(&kept);
+    assert!(Arc::ptr_eq(&kept.shared, &borrowed.shared) && !kept.shared.tasks.is_cancelled());
+    drop(borrowed);
+    assert!(kept.shared.tasks.is_cancelled());
+    tasks.shutdown().await;
+}

@@ -113,11 +113,26 @@ fn refusals_of_the_moment_change_nothing() {
         let mut reflector = following();
         reflector.refused(&refusal(code));
         assert_eq!(reflector.version(), Some("7"), "{code}");
+    }
+}
+
+#[test]
+fn a_rejected_stream_falls_back_to_a_list_unless_throttled() {
+    let list = Ask::List { after: None };
+    for code in [403, 405, 500, 501, 503] {
         let mut reflector = Reflector::<ConfigMap>::default();
-        reflector.ask();
+        reflector.refused(&refusal(429));
+        assert_eq!(reflector.ask(), Ask::Stream);
+        reflector.refused(&refusal(code));
+        assert_eq!(reflector.ask(), list, "{code}");
         reflector.refused(&refusal(code));
         assert_eq!(reflector.ask(), Ask::Stream, "{code}");
     }
+    // A server that ignores `sendInitialEvents` never sends the last bookmark.
+    let mut reflector = Reflector::default();
+    reflector.event(event("ADDED", object("x", "3")));
+    reflector.fill_failed();
+    assert_eq!(reflector.ask(), list);
 }
 
 #[test]

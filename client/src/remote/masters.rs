@@ -1,10 +1,11 @@
 //! Which masters there are. What runs for long learns of those that come and go, so that it depends on none
 //! that were there when it started: the Endpoints of the service `kubernetes` name every API server that lives.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use kube::client::Client;
-use seams::{Seams, Tasks};
+use seams::{Rng, Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -71,34 +72,36 @@ pub(super) fn follow(
     tasks: &Tasks,
 ) -> watch::Receiver<Vec<String>> {
     let (sender, receiver) = watch::channel(known);
-    let (rng, owner) = (seams.rng.clone(), tasks.clone());
-    let looks = async move {
-        loop {
-            let known = sender.borrow().clone();
-            match look(&client, &known).await {
-                Ok(masters) if masters == known => {}
-                Ok(masters) => {
-                    tracing::info!(?masters, "the API server endpoints changed");
-                    let turned = transports.iter().try_for_each(|one| one.turn_to(&masters));
-                    match turned {
-                        Ok(()) => drop(sender.send_replace(masters)),
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot use the new API server endpoints")
-                        }
-                    }
-                }
-                Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
-            }
-            sleep(rng.jitter(INTERVAL)).await;
-        }
-    };
-    tasks.spawn("masters", async move {
-        tokio::select! {
-            () = looks => {}
-            () = owner.cancelled() => {}
-        }
+    let rng = seams.rng.clone();
+    tasks.supervise("masters", move |run| {
+        let (transports, client) = (transports.clone(), client.clone());
+        let polling = poll(transports, client, sender.clone(), rng.clone());
+        run.token().run_until_cancelled_owned(polling)
     });
     receiver
+}
+
+async fn poll(
+    transports: [Remote; 2],
+    client: Client,
+    sender: watch::Sender<Vec<String>>,
+    rng: Arc<dyn Rng>,
+) {
+    loop {
+        let known = sender.borrow().clone();
+        match look(&client, &known).await {
+            Ok(masters) if masters == known => {}
+            Ok(masters) => {
+                tracing::info!(?masters, "the API server endpoints changed");
+                match transports.iter().try_for_each(|one| one.turn_to(&masters)) {
+                    Ok(()) => drop(sender.send_replace(masters)),
+                    Err(error) => tracing::warn!(%error, "cannot use the new API server endpoints"),
+                }
+            }
+            Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
+        }
+        sleep(rng.jitter(INTERVAL)).await;
+    }
 }
 
 #[cfg(test)]

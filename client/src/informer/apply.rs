@@ -1,0 +1,112 @@
+//! Applies the reflector's effects to an informer's store, and calls its handlers.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
+
+use seams::lock;
+
+use super::decode::{Item, Unreadable};
+use super::{Shared, Subscriber};
+use crate::key::{Key, View};
+use crate::reflector::Effect;
+use crate::store::{Change, Store};
+
+impl<V: View> Shared<V> {
+    /// Applies an effect. An object is marked unreadable before the store changes and unmarked after
+    /// it, so that a reader never finds it in neither place.
+    pub(super) fn apply(&self, effect: Effect<Item<V>>) {
+        match effect {
+            Effect::None => {}
+            Effect::Put(Item::Read(object)) => self.change(|store| {
+                let was_unreadable = !lock(&self.progress.unreadable).is_empty();
+                let key = was_unreadable.then(|| Key::of(&object));
+                let changes = store.put(object);
+                if let Some(key) = key {
+                    lock(&self.progress.unreadable).remove(&key);
+                }
+                changes
+            }),
+            Effect::Put(ref item @ Item::Unreadable(ref object)) => {
+                self.mark_unreadable(Key::of(item), object);
+            }
+            Effect::Remove(item) => self.change(|store| {
+                let key = Key::of(&item);
+                lock(&self.progress.unreadable).remove(&key);
+                match item {
+                    Item::Read(last) => store.remove(last),
+                    Item::Unreadable(_) => store.take(&key).map(|last| (Some(last), None)),
+                }
+            }),
+            Effect::Replace(items) => {
+                self.change(|store| self.replace(store, items));
+                self.progress.is_synced.send_replace(true);
+            }
+        }
+    }
+
+    fn replace(&self, store: &mut Store<V>, items: BTreeMap<Key, Item<V>>) -> Vec<Change<V>> {
+        let mut unreadable = BTreeMap::new();
+        let objects = items.into_iter().filter_map(|(key, item)| match item {
+            Item::Read(object) => Some((key, object)),
+            Item::Unreadable(object) => {
+                self.mark_unreadable(key.clone(), &object);
+                let last = store.get(&key.namespace, &key.name);
+                let last = last.filter(|last| last.meta().uid == object.metadata.uid);
+                unreadable.insert(key.clone(), object);
+                last.map(|last| (key, V::clone(&last)))
+            }
+        });
+        let objects = objects.collect();
+        let changes = store.replace(objects);
+        *lock(&self.progress.unreadable) = unreadable;
+        changes
+    }
+
+    fn mark_unreadable(&self, key: Key, object: &Arc<Unreadable>) {
+        let known = lock(&self.progress.unreadable).insert(key.clone(), object.clone());
+        if known.is_none() {
+            let (view, error) = (std::any::type_name::<V>(), &object.error);
+            tracing::warn!(view, %key, error, "cannot read an object; ignoring its changes");
+        }
+    }
+
+    /// The objects are as they were at a version.
+    pub(super) fn knows(&self, version: Option<&str>) {
+        // Versions of servers that do not count are compared with nothing.
+        let version = version.and_then(|version| version.parse().ok());
+        if let Some(version) = version {
+            self.progress.version.send_replace(version);
+        }
+    }
+
+    /// Changes the objects and tells it.
+    fn change<C>(&self, change: impl FnOnce(&mut Store<V>) -> C)
+    where
+        C: IntoIterator<Item = Change<V>>,
+    {
+        let mut subscribers = lock(&self.subscribers);
+        let changes = {
+            let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
+            change(&mut store)
+        };
+        let is_wanted = |one: &Subscriber<V>| one.is_wanted.load(Ordering::Acquire);
+        subscribers.retain(is_wanted);
+        for (old, new) in changes {
+            for one in subscribers.iter().filter(|one| is_wanted(one)) {
+                self.notify(one, old.as_ref(), new.as_ref());
+            }
+        }
+    }
+
+    /// Calls a handler. If it panics, it misses this change and nothing else.
+    pub(super) fn notify(&self, to: &Subscriber<V>, old: Option<&Arc<V>>, new: Option<&Arc<V>>) {
+        let handled = self
+            .tasks
+            .isolate_call("informer handler", || (to.handler)(old, new));
+        if let (Err(panic), Some(object)) = (handled, new.or(old)) {
+            let (view, key) = (std::any::type_name::<V>(), Key::of(&**object));
+            tracing::error!(view, %key, %panic, "an informer's handler skipped a change");
+        }
+    }
+}
