@@ -22,6 +22,8 @@ pub(crate) enum ObjectError {
     Unregistered { namespace: String, name: String },
     #[error("failed to sync {kind} cache: timed out waiting for the condition")]
     SyncTimeout { kind: String },
+    #[error("{kind} {name:?} cannot be decoded")]
+    Unreadable { kind: String, name: String },
     #[error("{kind} {name:?} not found")]
     NotFound { kind: String, name: String },
 }

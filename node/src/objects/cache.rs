@@ -100,6 +100,10 @@ impl<K: View + Resource + Serialize> Cache<K> {
             copies.find_map(Result::transpose).transpose()
         };
         match run_state::choose(&self.ctx, &informer, started, load).await {
+            Source::Informer if informer.is_unreadable(namespace, name) => {
+                let (kind, name) = (K::KIND.to_lowercase(), name.to_string());
+                Err(ObjectError::Unreadable { kind, name })
+            }
             Source::Informer => Ok(informer.get(namespace, name)),
             Source::Saved(object) => Ok(object.map(Arc::new)),
             Source::Unavailable => Err(ObjectError::SyncTimeout {
@@ -172,7 +176,10 @@ impl<K: View + Resource + Serialize> Cache<K> {
         if used.is_empty() {
             files::if_exists(std::fs::remove_dir_all(&directory))?;
         }
-        for (key, informer) in used.iter().filter(|(_, informer)| informer.is_synced()) {
+        for (key, informer) in &used {
+            if !informer.is_synced() || informer.is_unreadable(&key.namespace, &key.name) {
+                continue;
+            }
             let object = informer.get(&key.namespace, &key.name);
             run_state::write(&directory.join(file_name(key)), &object.as_deref())?;
         }

@@ -41,6 +41,8 @@ pub(crate) struct Manager {
 /// The pods that the sources have.
 struct Sources {
     pods: BTreeMap<String, Source>,
+    /// The UIDs of API pods that cannot be read. They are not gone.
+    unreadable: BTreeSet<String>,
     has_api: bool,
     has_static: bool,
 }
@@ -120,6 +122,11 @@ impl Manager {
     fn sources(&self, static_pods: Option<&[StaticPod]>) -> Sources {
         let informer = &self.services.admission.api_pods;
         let has_api = informer.is_synced();
+        // Before the list: a pod that becomes readable in between is in both, never in neither.
+        let unreadable = informer.unreadable().into_iter();
+        let unreadable = unreadable
+            .filter_map(|pod| pod.metadata.uid.clone())
+            .collect();
         let api_pods = informer
             .list()
             .into_iter()
@@ -131,6 +138,7 @@ impl Manager {
             |(pod, stored): (Arc<Pod>, _)| (pod.uid().to_string(), Source::Present { pod, stored });
         Sources {
             pods: api_pods.chain(from_files).map(entry).collect(),
+            unreadable,
             has_api,
             has_static: static_pods.is_some(),
         }
@@ -141,7 +149,7 @@ impl Manager {
         for (uid, handle) in &workers {
             let is_read = match handle.static_name {
                 Some(_) => sources.has_static,
-                None => sources.has_api,
+                None => sources.has_api && !sources.unreadable.contains(uid),
             };
             match sources.pods.get(uid) {
                 Some(source) => handle.signals.set_source(source.clone()),
@@ -174,7 +182,8 @@ impl Manager {
 
     fn remove_orphans(&self, sources: &Sources, candidates: BTreeSet<String>) {
         for uid in candidates {
-            if !sources.pods.contains_key(&uid) && self.workers.signals(&uid).is_none() {
+            let exists = sources.pods.contains_key(&uid) || sources.unreadable.contains(&uid);
+            if !exists && self.workers.signals(&uid).is_none() {
                 let mut pod = Pod::default();
                 pod.metadata.uid = Some(uid);
                 self.spawn(Arc::new(pod), Source::Gone);
