@@ -207,15 +207,18 @@ impl Candidate {
         &self,
         name: &'static str,
         elector: Elector,
-        lead: impl FnMut(Leadership) -> F + Send + 'static,
+        lead: impl FnMut(Leadership) -> F + Clone + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
-        let (tasks, api) = (self.tasks.clone(), self.api.clone());
-        self.tasks.spawn(name, async move {
-            tokio::select! {
-                () = bootstrapped(api) => elector.run(&tasks, lead).await,
-                () = tasks.cancelled() => {}
+        let (elector, api) = (Arc::new(elector), self.api.clone());
+        self.tasks.supervise(name, move |tasks| {
+            let (elector, api, lead) = (elector.clone(), api.clone(), lead.clone());
+            async move {
+                tokio::select! {
+                    () = bootstrapped(api) => elector.run(&tasks, lead).await,
+                    () = tasks.cancelled() => {}
+                }
             }
         });
     }
@@ -256,9 +259,10 @@ impl Candidate {
         let scheduler = Scheduler::new(access, config, &self.process, metrics, seams, &self.tasks);
         let scheduler = Arc::new(scheduler.extended(extenders));
         if is_alone {
-            let tasks = self.tasks.clone();
-            let run = async move { scheduler.run(None, &tasks).await };
-            self.tasks.spawn("scheduler", run);
+            self.tasks.supervise("scheduler", move |tasks| {
+                let scheduler = scheduler.clone();
+                async move { scheduler.run(None, &tasks).await }
+            });
             return Ok(());
         }
         self.compete("scheduler", self.elector(lease), move |term| {
@@ -299,23 +303,19 @@ fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
 fn dead(member: &Member, tasks: &Tasks) -> Dead {
     let (sender, receiver) = watch::channel(BTreeSet::new());
     let member = member.clone();
-    let ends = tasks.token();
-    tasks.spawn("silent masters", async move {
-        let mut leader = member.leader_watch();
-        let watching = async {
+    tasks.supervise("silent masters", move |run| {
+        let (member, sender) = (member.clone(), sender.clone());
+        run.token().run_until_cancelled_owned(async move {
+            let mut leader = member.leader_watch();
             loop {
+                sender.send_replace(BTreeSet::new());
                 let leads = |leader: &Option<u64>| *leader == Some(member.id());
                 if leader.wait_for(leads).await.is_err() {
                     return;
                 }
                 look_while_leading(&member, &sender).await;
-                sender.send_replace(BTreeSet::new());
             }
-        };
-        tokio::select! {
-            () = watching => {}
-            () = ends.cancelled() => {}
-        }
+        })
     });
     receiver
 }

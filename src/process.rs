@@ -1,9 +1,11 @@
 //! What processes beside masters share: their way to the API, their end, and where they are looked at.
 
+use std::future::ready;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use axum::Router;
+use axum::http::StatusCode;
 use axum::routing::get;
 use client::Access;
 use client::metrics::metrics;
@@ -133,13 +135,23 @@ fn machine() -> String {
 async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
-    let figures = || async {
+    let (counted, checked) = (tasks.clone(), tasks.clone());
+    let figures = move || {
         let mut text = String::new();
         metrics().write(&mut text);
-        text
+        counted.panics().write_metrics(&mut text);
+        ready(text)
     };
-    let mut router = Router::new().route("/metrics", get(figures));
-    for path in ["/healthz", "/livez", "/readyz"] {
+    let readiness = move || {
+        ready(match checked.panics().check() {
+            Ok(()) => (StatusCode::OK, "ok".to_string()),
+            Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, failure),
+        })
+    };
+    let mut router = Router::new()
+        .route("/metrics", get(figures))
+        .route("/readyz", get(readiness));
+    for path in ["/healthz", "/livez"] {
         router = router.route(path, get(|| async { "ok" }));
     }
     let ends = tasks.token();
