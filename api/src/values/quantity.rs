@@ -173,7 +173,7 @@ impl Quantity {
             return self.clone();
         }
         Self {
-            nanos: round_up(self.nanos, step) * step,
+            nanos: round_up(self.nanos, step).saturating_mul(step),
             format: self.format,
             written: None,
         }
@@ -450,6 +450,12 @@ mod tests {
             Ok(quantity) => quantity.to_string(),
             Err(error) => error.to_string(),
         }
+    }
+
+    #[test]
+    fn rounding_the_largest_quantity_saturates() {
+        let huge = Quantity::parse("1e100").unwrap();
+        assert_eq!(huge.rounded_to_millis(), huge);
     }
 
     #[test]
