@@ -95,6 +95,9 @@ struct Progress {
     /// Makes it ask again from there: the answer begins with what it does not know, and with how far
     /// the server is.
     ask_again: Notify,
+    /// The server answered its last request with an internal error, as for a stored object that it
+    /// cannot decrypt.
+    has_server_error: AtomicBool,
     /// The objects whose current version the view cannot read.
     unreadable: Mutex<BTreeMap<Key, Arc<Unreadable>>>,
 }
@@ -244,6 +247,18 @@ impl Informers {
         });
     }
 
+    /// A resource that the server fails to list or watch with an internal error, if there is one. Its
+    /// informer may lack objects.
+    pub fn failing_resource(&self) -> Option<String> {
+        let known = lock(&self.inner.known);
+        let mut failing = known
+            .iter()
+            .filter(|(_, known)| known.progress.has_server_error.load(Ordering::Acquire));
+        failing
+            .next()
+            .map(|((_, source), _)| source.resource.clone())
+    }
+
     /// The objects that any informer cannot read, whichever handle asked for it.
     pub fn unreadable(&self) -> Vec<Arc<Unreadable>> {
         let known = lock(&self.inner.known);
@@ -313,6 +328,7 @@ impl<V: View> Informer<V> {
                 is_synced: watch::Sender::new(false),
                 version: watch::Sender::new(0),
                 ask_again: Notify::new(),
+                has_server_error: AtomicBool::new(false),
                 unreadable: Mutex::default(),
             }),
             tasks,

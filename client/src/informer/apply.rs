@@ -73,6 +73,11 @@ impl<V: View> Shared<V> {
 
     /// The objects are as they were at a version.
     pub(super) fn knows(&self, version: Option<&str>) {
+        if version.is_some() {
+            self.progress
+                .has_server_error
+                .store(false, Ordering::Release);
+        }
         // Versions of servers that do not count are compared with nothing.
         let version = version.and_then(|version| version.parse().ok());
         if let Some(version) = version {

@@ -1,6 +1,7 @@
 //! Asks the server what the reflector wants to know, and puts the answers into the store.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -152,7 +153,11 @@ pub(super) async fn follow<V: View>(
             Ok(Asked::Watch) => warn_at = None,
             Err(broken) => {
                 match &broken {
-                    Broken::Refused(status) => reflector.refused(status),
+                    Broken::Refused(status) => {
+                        let has_error = &shared.progress.has_server_error;
+                        has_error.fetch_or(status.code == 500, Ordering::AcqRel);
+                        reflector.refused(status);
+                    }
                     // The server was not reached, which says nothing of its features.
                     Broken::Client(_) | Broken::Cut(_) => {}
                     _ => reflector.fill_failed(),

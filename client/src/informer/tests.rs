@@ -311,12 +311,16 @@ async fn an_unreadable_object_costs_itself_alone_and_is_not_deleted() {
     create(&client, "b", "1").await;
     eventually("the watch goes on", || x("b")).await;
     // A relist by pages keeps the last readable version too.
-    switch.stall(true);
-    create(&client, "c", "1").await;
     switch.refuse_each(&[410, 500]);
-    switch.stall(false);
+    let lists = || {
+        switch
+            .asked()
+            .into_iter()
+            .find(|one| one.contains("limit=500"))
+    };
+    eventually("it lists", lists).await;
+    create(&client, "c", "1").await;
     eventually("the list is read", || x("c")).await;
-    assert!(switch.asked().iter().any(|one| one.contains("limit=500")));
     assert_eq!((x("a"), x("never")), (Some(2), None));
     assert!(informer.is_unreadable("default", "a") && informer.is_unreadable("default", "never"));
     assert_eq!(informers.unreadable().len(), 2);
@@ -372,5 +376,27 @@ async fn an_informer_ends_with_its_last_user() {
     assert!(Arc::ptr_eq(&kept.shared, &borrowed.shared) && !kept.shared.tasks.is_cancelled());
     drop(borrowed);
     assert!(kept.shared.tasks.is_cancelled());
+    tasks.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resource_is_failing_until_the_server_can_list_it() {
+    let server = Server::start().await;
+    let switch = Switch::new(vec![admin(&server)]);
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    switch.refuse_each(&[500; 100]);
+    let informers = Informers::new(switch.client(), &seams, &tasks);
+    let informer = informers.of::<ConfigMap>();
+    assert_eq!(
+        eventually("it fails", || informers.failing_resource()).await,
+        "configmaps"
+    );
+    switch.refuse_each(&[]);
+    informer.synced().await;
+    eventually("it has recovered", || {
+        informers.failing_resource().is_none().then_some(())
+    })
+    .await;
     tasks.shutdown().await;
 }
