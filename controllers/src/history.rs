@@ -12,7 +12,7 @@ use serde::{Deserialize, Deserializer};
 use serde_json::{Value, json};
 
 use crate::adoption::{Owned, controller_ref};
-use crate::template::{FNV_OFFSET, Template, fnv1, safe_encode};
+use crate::template::{FNV_OFFSET, Template, Text, fnv1, safe_encode};
 
 /// The label of a revision, and of the pods made from it, that tells it from its siblings.
 pub const REVISION_HASH: &str = "controller-revision-hash";
@@ -27,31 +27,36 @@ pub struct Revision {
     pub metadata: ObjectMeta,
     /// The template, as a patch of its owner.
     #[serde(deserialize_with = "canonical")]
-    pub data: Arc<str>,
+    pub data: Text,
     /// Its number; the highest is the latest.
     pub revision: i64,
 }
 
 client::view!(Revision, k8s_openapi::api::apps::v1::ControllerRevision);
 
-fn canonical<'de, D: Deserializer<'de>>(from: D) -> Result<Arc<str>, D::Error> {
+fn canonical<'de, D: Deserializer<'de>>(from: D) -> Result<Text, D::Error> {
     let data = Value::deserialize(from)?;
-    let template = data.pointer("/spec/template").cloned();
-    // What is no template of ours stays as it is: it equals nothing that is ours.
-    Ok(template.map_or_else(
-        || data.to_string().into(),
-        |template| snapshot(&Template::new(template)),
-    ))
+    // Operators keep their own data in revisions. It stays as it is, and equals no template.
+    Ok(match template_in(&data) {
+        Some(template) => snapshot(&Template::new(template.clone())),
+        None => Text::from(&data),
+    })
+}
+
+/// The pod template in a revision's data, if there is something of that shape.
+fn template_in(data: &Value) -> Option<&Value> {
+    data.pointer("/spec/template").filter(|template| {
+        let parts = ["/metadata", "/metadata/labels", "/spec"];
+        let mut parts = parts.into_iter().filter_map(|part| template.pointer(part));
+        template.is_object() && parts.all(|part| part.is_object() || part.is_null())
+    })
 }
 
 impl Revision {
     /// The template that it stands for.
     pub fn template(&self) -> Template {
-        let mut data: Value = serde_json::from_str(&self.data).unwrap_or_default();
-        let mut template = data
-            .pointer_mut("/spec/template")
-            .map(Value::take)
-            .unwrap_or_default();
+        let data: Value = serde_json::from_str(&self.data).unwrap_or_default();
+        let mut template = template_in(&data).cloned().unwrap_or_default();
         if let Some(template) = template.as_object_mut() {
             template.remove("$patch");
         }
@@ -60,10 +65,10 @@ impl Revision {
 }
 
 /// What a revision of a template holds: a patch that puts the template into its owner.
-pub fn snapshot(template: &Template) -> Arc<str> {
+pub fn snapshot(template: &Template) -> Text {
     let mut template = template.value();
     template["$patch"] = "replace".into();
-    json!({"spec": {"template": template}}).to_string().into()
+    Text::from(&json!({"spec": {"template": template}}))
 }
 
 /// The hash of a revision that collided `collisions` times.
@@ -104,11 +109,13 @@ pub enum Wanted {
 }
 
 /// Which of `revisions`, sorted, stands for a template.
-pub fn wanted(revisions: &[Arc<Revision>], data: &str) -> Wanted {
-    let next = revisions.last().map_or(1, |last| last.revision + 1);
-    let equal = revisions.iter().rev().find(|one| *one.data == *data);
+pub fn wanted(revisions: &[Arc<Revision>], data: &Text) -> Wanted {
+    let next = revisions
+        .last()
+        .map_or(1, |last| last.revision.saturating_add(1));
+    let equal = revisions.iter().rev().find(|one| one.data == *data);
     match (revisions.last(), equal) {
-        (Some(last), Some(_)) if *last.data == *data => Wanted::Latest(last.clone()),
+        (Some(last), Some(_)) if last.data == *data => Wanted::Latest(last.clone()),
         (_, Some(equal)) => Wanted::Older(equal.clone(), next),
         (_, None) => Wanted::New(next),
     }
@@ -256,5 +263,41 @@ mod tests {
         assert_eq!(name("web", "abc"), "web-abc");
         assert_eq!(name(&"w".repeat(300), "abc").len(), 227);
         assert_ne!(hash("data", 0), hash("data", 1));
+    }
+
+    #[test]
+    fn foreign_data_is_read_and_equals_no_template() {
+        for foreign in [
+            json!("small"),
+            json!([1]),
+            json!({"metadata": {"labels": 7}}),
+            json!({"spec": 1}),
+        ] {
+            let one = json!({"data": {"spec": {"template": foreign}}, "revision": i64::MAX});
+            let all: [Arc<Revision>; 1] = [serde_json::from_value(one).map(Arc::new).unwrap()];
+            assert_eq!(all[0].template().value(), Value::Null);
+            assert!(matches!(
+                wanted(&all, &snapshot(&template("x"))),
+                Wanted::New(i64::MAX)
+            ));
+        }
+    }
+
+    #[test]
+    fn another_notation_of_a_quantity_is_no_new_revision() {
+        let data = |memory| {
+            snapshot(&Template::new(
+                json!({"spec": {"overhead": {"memory": memory}}}),
+            ))
+        };
+        let all = [Arc::new(Revision {
+            data: data("1Gi"),
+            ..Revision::default()
+        })];
+        assert!(matches!(
+            wanted(&all, &data("1073741824")),
+            Wanted::Latest(_)
+        ));
+        assert!(matches!(wanted(&all, &data("1G")), Wanted::New(1)));
     }
 }

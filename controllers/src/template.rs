@@ -1,10 +1,11 @@
-//! Pod templates: kept as one canonical text, so that comparing two is comparing bytes.
+//! Pod templates: kept as one canonical text, and compared by value.
 
-use std::sync::Arc;
+mod text;
 
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value, json};
 
+pub use self::text::Text;
 use crate::selector::Labels;
 
 /// The label by which a Deployment tells its ReplicaSets apart: no part of what a template says.
@@ -16,7 +17,7 @@ pub const POD_TEMPLATE_HASH: &str = "pod-template-hash";
 #[derive(Debug, Clone, Default)]
 pub struct Template {
     /// Sorted keys, no nulls, without the label `pod-template-hash`.
-    text: Arc<str>,
+    text: Text,
     labels: Labels,
 }
 
@@ -44,8 +45,13 @@ impl Template {
                 value.as_object_mut().map(|all| all.remove("metadata"));
             }
         }
-        let text = value.to_string().into();
+        let text = Text::from(&value);
         Self { text, labels }
+    }
+
+    /// Whether it equals another in the notation of its quantities too.
+    pub fn is_identical(&self, other: &Self) -> bool {
+        *self.text == *other.text
     }
 
     /// The labels that its pods get.
@@ -164,5 +170,25 @@ mod tests {
         assert_eq!(fnv1a(FNV_OFFSET, b"abc"), 0x1a47_e90b);
         assert_eq!(fnv1(FNV_OFFSET, b"abc"), 0x439c_2f4b);
         assert_eq!(safe_encode("1234567890"), "56789bcdf4");
+    }
+
+    #[test]
+    fn quantities_are_compared_by_value_and_hashed_as_written() {
+        let template = |memory: &str, size: &str, env: &str| {
+            Template::new(json!({"spec": {
+                "containers": [{"resources": {"limits": {"memory": memory}}, "env": [{"value": env}]}],
+                "volumes": [{"emptyDir": {"sizeLimit": size}}]}}))
+        };
+        let (one, other) = (
+            template("1Gi", "1k", "1Gi"),
+            template("1073741824", "1e3", "1Gi"),
+        );
+        assert_eq!(one, other);
+        assert_ne!(one, template("1G", "1k", "1Gi"));
+        assert_ne!(one, template("1Gi", "1k", "1073741824"));
+        let written = one.value().to_string();
+        let hash = fnv1a(FNV_OFFSET, written.as_bytes()).to_string();
+        assert!(written.contains(r#""memory":"1Gi""#));
+        assert_eq!(one.hash(None), safe_encode(&hash));
     }
 }
