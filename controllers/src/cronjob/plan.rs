@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View as _;
+use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::batch::v1::CronJobStatus;
 use k8s_openapi::api::core::v1::ObjectReference;
@@ -22,7 +23,7 @@ const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
 /// Clocks differ a little: it is better to come late than too early.
 const MARGIN: Duration = Duration::from_millis(100);
 /// From so many missed times on, users are told.
-const MANY_MISSED: i64 = 100;
+const MANY_MISSED: usize = 100;
 
 /// What is to be done for its schedule.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -184,19 +185,14 @@ fn due_by(
 ) {
     let spec = &cron.spec;
     let earliest = earliest(cron, status, now, true);
-    let missed = match last_missed(timetable, earliest, now) {
-        Ok(missed) => missed,
-        Err(error) => {
-            let message = format!("invalid schedule: {} : {error}", spec.schedule);
-            due.notes.push(Note::warning("InvalidSchedule", message));
-            return;
-        }
-    };
     due.again = again(cron, status, timetable, now);
-    let Some(time) = missed.last else {
+    let Some(time) = missed(timetable, earliest, now)
+        .next()
+        .map(|first| timetable.last(first, now))
+    else {
         return;
     };
-    if missed.count > MANY_MISSED {
+    if missed(timetable, earliest, now).nth(MANY_MISSED).is_some() {
         let message = "too many missed start times. Set or decrease .spec.startingDeadlineSeconds or check clock skew";
         due.notes.push(Note::warning("TooManyMissedTimes", message));
     }
@@ -257,43 +253,14 @@ fn earliest(cron: &CronJob, status: &CronJobStatus, now: Timestamp, in_time: boo
     deadline.map_or(last, |deadline| deadline.max(last))
 }
 
-/// Times that have come.
-struct Missed {
-    last: Option<Timestamp>,
-    /// About how many they are.
-    count: i64,
-}
-
-fn last_missed(
+/// The times after `earliest` that have come. There may be billions.
+fn missed(
     timetable: &Timetable,
     earliest: Timestamp,
     now: Timestamp,
-) -> Result<Missed, &'static str> {
-    let first = timetable.next(earliest).filter(|first| *first <= now);
-    let Some(first) = first else {
-        return Ok(Missed {
-            last: None,
-            count: 0,
-        });
-    };
-    let second = timetable.next(first).filter(|second| *second <= now);
-    let Some(second) = second else {
-        return Ok(Missed {
-            last: Some(first),
-            count: 1,
-        });
-    };
-    let distance = second.as_second() - first.as_second();
-    if distance < 1 {
-        return Err("time difference between two schedules is less than 1 second");
-    }
-    let count = now.duration_since(first).as_secs() / distance + 1;
-    // A year of minutes need not be walked through: the last ones are near the end.
-    let near = SignedDuration::from_secs((count - 2) * distance);
-    let near = first.checked_add(near).unwrap_or(first);
-    let next = |time: &Timestamp| timetable.next(*time).filter(|next| *next <= now);
-    let last = std::iter::successors(next(&near), next).last();
-    Ok(Missed { last, count })
+) -> impl Iterator<Item = Timestamp> {
+    let times = std::iter::successors(timetable.next(earliest), |time| timetable.next(*time));
+    times.take_while(move |time| *time <= now)
 }
 
 /// How long until the next time after the last that has come.
@@ -304,13 +271,8 @@ fn again(
     now: Timestamp,
 ) -> Option<Duration> {
     let earliest = earliest(cron, status, now, false);
-    let from = match last_missed(timetable, earliest, now) {
-        Ok(Missed {
-            last: Some(last), ..
-        }) => last,
-        Ok(Missed { count: 0, .. }) => earliest,
-        _ => now,
-    };
+    let first = missed(timetable, earliest, now).next();
+    let from = first.map_or(earliest, |first| timetable.last(first, now));
     let wait = timetable.next(from)?.duration_since(now);
     Some(Duration::try_from(wait).unwrap_or_default() + MARGIN)
 }
@@ -341,7 +303,7 @@ pub(crate) fn job(cron: &CronJob, time: Timestamp) -> Value {
         found.cloned().unwrap_or_else(Map::new)
     };
     let mut annotations = map("annotations");
-    let zone = zone(cron.spec.time_zone.as_deref().unwrap_or_default()).unwrap_or_default();
+    let zone = zone(cron.spec.time_zone.as_deref().unwrap_or_default()).unwrap_or(TimeZone::UTC);
     annotations.insert(SCHEDULED.to_string(), rfc3339(time, zone).into());
     json!({
         "apiVersion": "batch/v1",

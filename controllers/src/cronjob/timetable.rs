@@ -1,23 +1,19 @@
 //! When a schedule is due, in its time zone.
 
-use std::str::FromStr;
-
 use api::values::schedule::{Clock, Schedule, Times};
-use chrono::{
-    DateTime, Datelike, Duration, LocalResult, NaiveDate, NaiveDateTime, Offset, TimeZone,
-    Timelike, Utc,
-};
-use chrono_tz::Tz;
-use jiff::Timestamp;
+use jiff::civil::{Date, DateTime};
+use jiff::tz::{AmbiguousOffset, TimeZone};
+use jiff::{SignedDuration, Timestamp};
 
 /// What has not come in so many years never comes.
-const YEARS_MAX: i32 = 5;
+const YEARS_MAX: i16 = 5;
+const SECOND: SignedDuration = SignedDuration::from_secs(1);
 
 /// A schedule in its time zone.
 #[derive(Debug, Clone)]
 pub(crate) struct Timetable {
     times: Times,
-    zone: Tz,
+    zone: TimeZone,
 }
 
 impl Timetable {
@@ -29,119 +25,117 @@ impl Timetable {
     pub(crate) fn parse(schedule: &str) -> Result<Self, String> {
         let schedule = Schedule::parse(schedule, |name| zone(name).is_some())?;
         Ok(Self {
-            zone: zone(&schedule.zone).unwrap_or(Tz::UTC),
+            zone: zone(&schedule.zone).unwrap_or(TimeZone::UTC),
             times: schedule.times,
         })
     }
 
     /// The first time after another; none if there is none for years.
     pub(crate) fn next(&self, after: Timestamp) -> Option<Timestamp> {
-        let second = after.as_second();
-        let found = match &self.times {
-            Times::Every(nanos) => second.checked_add((nanos / 1_000_000_000).max(1))?,
-            Times::Clock(clock) => self.next_on_clock(clock, second)?,
-        };
-        Timestamp::from_second(found).ok()
-    }
-
-    /// Field by field from the largest, as upstream's parser goes: whatever is no longer what was
-    /// looked at sends it back to the beginning.
-    fn next_on_clock(&self, clock: &Clock, after: i64) -> Option<i64> {
-        let mut time = self.local(DateTime::from_timestamp(after.checked_add(1)?, 0)?);
-        let last_year = time.year() + YEARS_MAX;
-        // Once a larger field was moved, the smaller ones start at their least.
-        let mut is_moved = false;
-        'again: while time.year() <= last_year {
-            while !has(clock.months, time.month()) {
-                let first = NaiveDate::from_ymd_opt(time.year(), time.month(), 1)?;
-                let next = first.checked_add_months(chrono::Months::new(1))?;
-                time = self.at(next.and_hms_opt(0, 0, 0)?);
-                is_moved = true;
-                if time.month() == 1 {
-                    continue 'again;
-                }
-            }
-            while !is_on_day(clock, &time) {
-                let next = time.date_naive().succ_opt()?;
-                time = self.at(next.and_hms_opt(0, 0, 0)?);
-                is_moved = true;
-                if time.day() == 1 {
-                    continue 'again;
-                }
-            }
-            while !has(clock.hours, time.hour()) {
-                if !is_moved {
-                    let into = i64::from(time.minute() * 60 + time.second());
-                    time = self.local(time.to_utc() - Duration::seconds(into));
-                    is_moved = true;
-                }
-                time = self.local(time.to_utc() + Duration::hours(1));
-                if time.hour() == 0 {
-                    continue 'again;
-                }
-            }
-            while !has(clock.minutes, time.minute()) || time.second() != 0 {
-                let rest = i64::from(60 - time.second());
-                time = self.local(time.to_utc() + Duration::seconds(rest));
-                is_moved = true;
-                if time.minute() == 0 {
-                    continue 'again;
-                }
-            }
-            return Some(time.timestamp());
+        let after = Timestamp::from_second(after.as_second()).ok()?;
+        match &self.times {
+            Times::Every(nanos) => after
+                .checked_add(SignedDuration::from_secs(seconds(*nanos)))
+                .ok(),
+            Times::Clock(clock) => self.next_on_clock(clock, after.checked_add(SECOND).ok()?),
         }
-        None
     }
 
-    fn local(&self, time: DateTime<Utc>) -> DateTime<Tz> {
-        time.with_timezone(&self.zone)
-    }
-
-    /// A time that clocks show: the first of two; where clocks skip it, as if they did not. Where they
-    /// skip midnight, the day begins with the next hour.
-    fn at(&self, clock: NaiveDateTime) -> DateTime<Tz> {
-        match self.zone.from_local_datetime(&clock) {
-            LocalResult::Single(time) | LocalResult::Ambiguous(time, _) => time,
-            LocalResult::None => {
-                let before = self
-                    .zone
-                    .offset_from_utc_datetime(&(clock - Duration::days(1)));
-                let offset = before.fix().local_minus_utc();
-                self.zone
-                    .from_utc_datetime(&(clock - Duration::seconds(offset.into())))
+    /// The last time up to `now`, given an earlier one. The work does not follow the times in between.
+    pub(crate) fn last(&self, known: Timestamp, now: Timestamp) -> Timestamp {
+        let at = |second| Timestamp::from_second(second).ok();
+        let (mut low, mut high) = (known.as_second(), now.as_second());
+        if let Times::Every(nanos) = self.times {
+            return at(high - (high - low) % seconds(nanos)).unwrap_or(known);
+        }
+        // Bisection: `low` is a time of the schedule, and none is after `high` and up to `now`.
+        while low < high {
+            let middle = low + (high - low) / 2;
+            match at(middle).and_then(|middle| self.next(middle)) {
+                Some(next) if next <= now => low = next.as_second(),
+                _ => high = middle,
             }
+        }
+        at(low).unwrap_or(known)
+    }
+
+    /// The first time from `from` on, searched from one change of the zone's offset to the next. A time
+    /// that the clocks skip does not come.
+    fn next_on_clock(&self, clock: &Clock, mut from: Timestamp) -> Option<Timestamp> {
+        let last_year = self.zone.to_datetime(from).year() + YEARS_MAX;
+        loop {
+            let offset = self.zone.to_offset(from);
+            let shown = next_shown(clock, offset.to_datetime(from), last_year)?;
+            let time = offset.to_timestamp(shown).ok()?;
+            let change = self.zone.following(from).next().map(|one| one.timestamp());
+            let is_repeated = matches!(
+                self.zone.to_ambiguous_timestamp(shown).offset(),
+                AmbiguousOffset::Fold { after, .. } if after == offset
+            );
+            from = match change {
+                Some(change) if change <= time => change,
+                _ if is_repeated && !is_interval(clock) => time.checked_add(SECOND).ok()?,
+                _ => return Some(time),
+            };
         }
     }
 }
 
-fn has(bits: u64, number: u32) -> bool {
+/// The interval of `@every`, in whole seconds.
+fn seconds(nanos: i64) -> i64 {
+    (nanos / 1_000_000_000).max(1)
+}
+
+/// Whether a schedule means an interval rather than a time of day: every hour, or at least every
+/// quarter of an hour. Only those run again in the hour that repeats when the clocks go back.
+fn is_interval(clock: &Clock) -> bool {
+    (0..24).all(|hour| has(clock.hours, hour))
+        || (0..60).filter(|minute| has(clock.minutes, *minute)).count() >= 4
+}
+
+/// The first reading of a wall clock, from `from` on, that a schedule matches.
+fn next_shown(clock: &Clock, from: DateTime, last_year: i16) -> Option<DateTime> {
+    let days = std::iter::successors(Some(from.date()), |day| day.tomorrow().ok());
+    let days = days.take_while(|day| day.year() <= last_year);
+    days.filter(|day| is_on_day(clock, *day)).find_map(|day| {
+        let first_hour = if day == from.date() { from.hour() } else { 0 };
+        let hours = (first_hour..24).filter(|hour| has(clock.hours, *hour));
+        let mut times = hours.flat_map(|hour| {
+            let minutes = (0..60).filter(|minute| has(clock.minutes, *minute));
+            minutes.map(move |minute| day.at(hour, minute, 0, 0))
+        });
+        times.find(|time| *time >= from)
+    })
+}
+
+fn has(bits: u64, number: i8) -> bool {
     bits >> number & 1 == 1
 }
 
-fn is_on_day(clock: &Clock, time: &DateTime<Tz>) -> bool {
-    let in_month = has(clock.days, time.day());
-    let in_week = has(clock.weekdays, time.weekday().num_days_from_sunday());
-    match clock.any_day || clock.any_weekday {
-        true => in_month && in_week,
-        false => in_month || in_week,
-    }
+fn is_on_day(clock: &Clock, day: Date) -> bool {
+    let in_month = has(clock.days, day.day());
+    let in_week = has(clock.weekdays, day.weekday().to_sunday_zero_offset());
+    has(clock.months, day.month())
+        && match clock.any_day || clock.any_weekday {
+            true => in_month && in_week,
+            false => in_month || in_week,
+        }
 }
 
 /// A time zone by its name; empty and `Local` are the cluster's own, which is UTC.
-pub(crate) fn zone(name: &str) -> Option<Tz> {
+pub(crate) fn zone(name: &str) -> Option<TimeZone> {
     match name {
-        "" | "Local" => Some(Tz::UTC),
-        name => Tz::from_str(name).ok(),
+        "" | "Local" => Some(TimeZone::UTC),
+        name => api::values::time_zone(name),
     }
 }
 
 /// A time as RFC 3339 in a time zone.
-pub(crate) fn rfc3339(time: Timestamp, zone: Tz) -> String {
-    let time = DateTime::from_timestamp(time.as_second(), 0).unwrap_or_default();
-    let text = time.with_timezone(&zone).to_rfc3339();
-    match text.strip_suffix("+00:00") {
-        Some(text) => format!("{text}Z"),
-        None => text,
+pub(crate) fn rfc3339(time: Timestamp, zone: TimeZone) -> String {
+    let time = time.to_zoned(zone);
+    match time.offset().is_zero() {
+        true => time.strftime("%FT%TZ").to_string(),
+        false => time.strftime("%FT%T%:z").to_string(),
     }
 }
 
@@ -210,6 +204,7 @@ mod tests {
     }
 
     /// Upstream's parser's cases of daylight saving in New York, and of a zone that skips midnight.
+    /// Unlike there, a time of day comes once when the clocks go back.
     #[test]
     fn clocks_that_change_skip_and_repeat() {
         for (schedule, time, want) in [
@@ -241,7 +236,27 @@ mod tests {
             (
                 "TZ=America/New_York 45 1 4 Nov ?",
                 "2012-11-04T01:45:00-04:00",
+                "2013-11-04T06:45:00Z",
+            ),
+            (
+                "TZ=America/New_York 45 1 * * *",
+                "2012-11-04T01:44:00-04:00",
+                "2012-11-04T05:45:00Z",
+            ),
+            (
+                "TZ=America/New_York 45 * * * *",
+                "2012-11-04T01:45:00-04:00",
                 "2012-11-04T06:45:00Z",
+            ),
+            (
+                "TZ=America/New_York */15 1 * * *",
+                "2012-11-04T01:45:00-04:00",
+                "2012-11-04T06:00:00Z",
+            ),
+            (
+                "TZ=America/Sao_Paulo 0 0,1 * * *",
+                "2018-11-03T12:00:00-03:00",
+                "2018-11-04T03:00:00Z",
             ),
             (
                 "TZ=America/New_York 0 0 * * ?",
@@ -266,11 +281,36 @@ mod tests {
     #[test]
     fn times_are_told_in_their_zone() {
         let time: Timestamp = "2026-07-01T10:00:00Z".parse().unwrap();
-        assert_eq!(rfc3339(time, Tz::UTC), "2026-07-01T10:00:00Z");
+        assert_eq!(rfc3339(time, TimeZone::UTC), "2026-07-01T10:00:00Z");
         assert_eq!(
             rfc3339(time, zone("Europe/Berlin").unwrap()),
             "2026-07-01T12:00:00+02:00"
         );
         assert!(zone("Mars/Base").is_none());
+    }
+
+    #[test]
+    fn the_last_time_is_found_however_uneven_and_far() {
+        let now: Timestamp = "2026-07-01T10:00:30Z".parse().unwrap();
+        for (schedule, since, want) in [
+            (
+                "0,10 7 * * *",
+                "2026-07-01T05:00:00Z",
+                "2026-07-01T07:10:00Z",
+            ),
+            ("* 9 1 1 *", "0001-01-01T00:00:00Z", "2026-01-01T09:59:00Z"),
+            ("* * * * *", "0001-01-01T00:00:00Z", "2026-07-01T10:00:00Z"),
+            (
+                "TZ=Europe/Berlin 30 2 26 10 *",
+                "2020-01-01T00:00:00Z",
+                "2025-10-26T00:30:00Z",
+            ),
+            ("@every 7m", "2026-07-01T00:00:00Z", "2026-07-01T09:55:00Z"),
+        ] {
+            let timetable = Timetable::parse(schedule).unwrap();
+            let first = timetable.next(since.parse().unwrap()).unwrap();
+            assert_eq!(timetable.last(first, now).to_string(), want, "{schedule}");
+        }
+        assert_eq!(after("@daily", "9999-12-30T22:00:00Z"), "never");
     }
 }
