@@ -16,9 +16,9 @@ use serde_json::{Value, json};
 use crate::adoption;
 use crate::apps::StatefulSet;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
-use crate::expectations::Expectations;
-use crate::history::{self, REVISION_HASH, Revision, Wanted};
+use crate::controller::{Again, Controller, Error, keys_of};
+use crate::expectations::{Expectations, UNSEEN};
+use crate::history::{self, Revision, Wanted};
 use crate::note::Note;
 use crate::pod::Pod;
 use crate::pod_control::{PodControl, slow_start};
@@ -40,7 +40,7 @@ pub struct StatefulSets {
     revisions: Index<Revision>,
     /// What was written of claims.
     claims_written: Arc<Expectations>,
-    _subscriptions: [Subscription; 3],
+    _subscriptions: [Subscription; 5],
 }
 
 #[async_trait]
@@ -57,16 +57,14 @@ impl Controller for StatefulSets {
         let (saw, forget) = (control.expectations.clone(), control.expectations.clone());
         let (saw_claim, forget_claims) = (claims_written.clone(), claims_written.clone());
         let subscriptions = [
+            control.watch_losses::<StatefulSet>(&pods, View::name),
             adoption::wake_changed(&sets, queue, move |set| {
                 forget.forget(set.uid());
                 forget_claims.forget(set.uid());
             }),
             adoption::wake_owners(&pods, &sets, queue, move |pod| saw.saw(pod)),
-            claims.on_change(move |old, new| {
-                if let Some(claim) = new.or(old) {
-                    saw_claim.saw(&**claim);
-                }
-            }),
+            adoption::wake_owners(&revisions, &sets, queue, |_| {}),
+            wake_by_claims(&claims, &sets, queue, saw_claim),
         ];
         Self {
             context: context.clone(),
@@ -86,7 +84,7 @@ impl Controller for StatefulSets {
             return Ok(Again::Done);
         };
         if !self.is_current(&set) {
-            return Ok(Again::After(REST));
+            return Ok(Again::After(UNSEEN));
         }
         let set = &*set;
         let revisions = self.claim_revisions(set).await?;
@@ -105,7 +103,18 @@ impl Controller for StatefulSets {
             pods: &pods,
             claim: &|name| self.claims.get(set.namespace(), name),
         };
-        let plan = plan::plan(&observed, self.context.now());
+        let mut plan = plan::plan(&observed, self.context.now());
+        let mut again = plan.again.map_or(Again::Done, Again::after);
+        for phase in &mut plan.phases {
+            phase.retain(|step| {
+                let Step::Create { pod, .. } = step else {
+                    return true;
+                };
+                let wait = self.control.backoff(set, pod);
+                again = again.or_after(wait);
+                wait.is_none()
+            });
+        }
         let mut applied = Ok(());
         for phase in &plan.phases {
             applied = self.apply(set, phase).await;
@@ -119,7 +128,7 @@ impl Controller for StatefulSets {
         let is_live = |one: &Revision| {
             let mut pods = pods.iter();
             [current.name(), update.name()].contains(&one.name())
-                || pods.any(|pod| pod.label(REVISION_HASH) == Some(one.name()))
+                || pods.any(|pod| plan::is_of_revision(pod, one))
         };
         let limit = set
             .spec
@@ -128,13 +137,53 @@ impl Controller for StatefulSets {
         for old in history::surplus(&revisions, is_live, limit.unwrap_or(usize::MAX)) {
             history::delete(client, old).await?;
         }
-        Ok(plan.again.map_or(Again::Done, Again::after))
+        Ok(again)
+    }
+
+    async fn background(&self, _: &Queue<Key>) {
+        self.control.prune_backoffs().await;
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.sets)
+    }
+
+    fn creates_in(key: &Key) -> Option<&str> {
+        Some(&key.namespace)
     }
 }
 
-/// When a set is looked at again whose claims were written and are not seen yet: nobody is woken for
-/// a claim.
-const REST: std::time::Duration = std::time::Duration::from_millis(50);
+/// Wakes the sets that a claim is named after when it comes, goes or changes its owners.
+fn wake_by_claims(
+    claims: &Informer<Claim>,
+    sets: &Informer<StatefulSet>,
+    queue: &Queue<Key>,
+    written: Arc<Expectations>,
+) -> Subscription {
+    let by_prefix = sets.index("claim prefix", |set| {
+        let templates = set
+            .spec
+            .volume_claim_templates
+            .iter()
+            .map(plan::claims::template_name);
+        templates
+            .map(|name| format!("{}/{name}-{}", set.namespace(), set.name()))
+            .collect()
+    });
+    claims.wake(queue, move |old, new| {
+        if let Some(claim) = new.or(old) {
+            written.saw(&**claim);
+        }
+        let read =
+            |claim: &Arc<Claim>| (claim.is_deleted(), claim.metadata.owner_references.clone());
+        let changed = new.or(old).filter(|_| old.map(read) != new.map(read));
+        let sets = changed.and_then(|claim| {
+            let (prefix, _ordinal) = claim.name().rsplit_once('-')?;
+            Some(by_prefix.get(&format!("{}/{prefix}", claim.namespace())))
+        });
+        sets.into_iter().flatten().map(|set| Key::of(&*set))
+    })
+}
 
 impl StatefulSets {
     /// Whether the caches show all that was done for the set.
@@ -189,7 +238,7 @@ impl StatefulSets {
             if let Some(revision) = history::create::<StatefulSet>(client, set, &body).await? {
                 return Ok((Arc::new(revision), collisions));
             }
-            collisions += 1;
+            collisions = collisions.wrapping_add(1);
         }
     }
 

@@ -8,6 +8,7 @@ mod status;
 mod stories;
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::View;
@@ -18,10 +19,13 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use serde_json::Value;
 
 use crate::apps::{StatefulSet, scaled};
-use crate::history::{REVISION_HASH, Revision};
+use crate::history::Revision;
 use crate::pod::{Phase, Pod};
 use crate::volumes::Claim;
-pub(super) use identity::{is_member, ordinal};
+pub(super) use identity::{is_member, is_of_revision, ordinal};
+
+/// The most missing pods that one sync looks at. Each pod that it creates causes another sync.
+const MISSING_MAX: usize = 100;
 
 /// What there is of a StatefulSet.
 pub(super) struct Observed<'o> {
@@ -131,7 +135,7 @@ struct Planner<'o> {
     observed: &'o Observed<'o>,
     set: &'o StatefulSet,
     now: Timestamp,
-    /// One for each number.
+    /// By ordinal: all wanted pods that exist, and the first [`MISSING_MAX`] that do not.
     replicas: Vec<Replica>,
     /// Pods whose numbers are not wanted, the highest first.
     condemned: Vec<Arc<Pod>>,
@@ -146,21 +150,27 @@ type MustWait = bool;
 impl<'o> Planner<'o> {
     fn new(observed: &'o Observed<'o>, now: Timestamp) -> Self {
         let set = observed.set;
-        let start = set.spec.ordinals.start;
-        let numbers = start..start + set.spec.replicas;
-        let mut condemned = Vec::new();
-        let new = |ordinal| Replica { ordinal, pod: None };
-        let mut replicas: Vec<_> = numbers.clone().map(new).collect();
+        let wanted = identity::ordinals(set);
+        let (mut present, mut condemned) = (BTreeMap::new(), Vec::new());
         for pod in observed.pods {
             match ordinal(pod.name()) {
-                Some(ordinal) if numbers.contains(&ordinal) => {
-                    let at = usize::try_from(ordinal - start).unwrap_or(0);
-                    replicas[at].pod = Some(pod.clone());
+                Some(ordinal) if wanted.contains(&ordinal) => {
+                    present.insert(ordinal, Some(pod.clone()));
                 }
                 Some(_) => condemned.push(pod.clone()),
                 None => {}
             }
         }
+        let missing = wanted.filter(|ordinal| !present.contains_key(ordinal));
+        let missing: Vec<_> = missing
+            .take(MISSING_MAX)
+            .map(|ordinal| (ordinal, None))
+            .collect();
+        present.extend(missing);
+        let replicas = present
+            .into_iter()
+            .map(|(ordinal, pod)| Replica { ordinal, pod })
+            .collect();
         condemned.sort_by_key(|pod| Reverse(ordinal(pod.name())));
         Self {
             observed,
@@ -254,7 +264,7 @@ impl<'o> Planner<'o> {
             }
             None => 0,
         };
-        match ordinal < self.set.spec.ordinals.start + kept {
+        match ordinal - self.set.spec.ordinals.start < kept {
             true => self.observed.current,
             false => self.observed.update,
         }
@@ -293,8 +303,8 @@ impl<'o> Planner<'o> {
         if pod.is_deleted() {
             return true;
         }
-        let is_first_unwell = self.first_unwell().is_some_and(|first| first == pod.uid());
-        if !is_parallel(self.set) && !self.is_available(pod) && !is_first_unwell {
+        let is_first_unwell = || self.first_unwell().is_some_and(|first| first == pod.uid());
+        if !is_parallel(self.set) && !self.is_available(pod) && !is_first_unwell() {
             return true;
         }
         steps.push(Step::Delete(pod.clone()));
@@ -323,9 +333,10 @@ impl<'o> Planner<'o> {
     fn renew(&mut self) {
         let rolling = self.set.spec.update_strategy.rolling_update.as_ref();
         let partition = rolling.and_then(|rolling| rolling.partition).unwrap_or(0);
-        let partition = usize::try_from(partition)
-            .unwrap_or(0)
-            .min(self.replicas.len());
+        let start = self.set.spec.ordinals.start;
+        let partition = self
+            .replicas
+            .partition_point(|one| one.ordinal - start < partition);
         let steps = match rolling.and_then(|rolling| rolling.max_unavailable.as_ref()) {
             Some(most) => self.renew_some(partition, most),
             None => self.renew_one(partition).into_iter().collect(),
@@ -337,7 +348,11 @@ impl<'o> Planner<'o> {
 
     /// The highest that is not renewed, if all above it are well.
     fn renew_one(&self, partition: usize) -> Option<Arc<Pod>> {
-        for replica in self.replicas[partition..].iter().rev() {
+        let from_top = identity::ordinals(self.set).rev();
+        for (replica, expected) in self.replicas[partition..].iter().rev().zip(from_top) {
+            if replica.ordinal != expected {
+                return None;
+            }
             if let Some(pod) = replica.pod.as_ref().filter(|pod| self.is_outdated(pod)) {
                 return Some(pod.clone());
             }
@@ -354,11 +369,12 @@ impl<'o> Planner<'o> {
             .unwrap_or(1)
             .max(1);
         let most = usize::try_from(most).unwrap_or(1);
-        let unwell = self
+        let well = self
             .replicas
             .iter()
-            .filter(|one| self.is_unwell(one.pod.as_ref()));
-        let room = most.saturating_sub(unwell.count());
+            .filter(|one| !self.is_unwell(one.pod.as_ref()));
+        let wanted = usize::try_from(self.set.spec.replicas).unwrap_or(0);
+        let room = most.saturating_sub(wanted.saturating_sub(well.count()));
         let pods = self.replicas[partition..].iter().rev();
         let pods = pods.filter_map(|replica| replica.pod.clone());
         pods.filter(|pod| self.is_outdated(pod))
@@ -367,7 +383,7 @@ impl<'o> Planner<'o> {
     }
 
     fn is_outdated(&self, pod: &Pod) -> bool {
-        pod.label(REVISION_HASH) != Some(self.observed.update.name()) && !pod.is_deleted()
+        !is_of_revision(pod, self.observed.update) && !pod.is_deleted()
     }
 
     fn finish(self) -> Plan {

@@ -94,3 +94,63 @@ async fn a_stateful_set_grows_renews_and_shrinks() {
         2
     );
 }
+
+fn set_of(name: &str, spec: Value) -> String {
+    let mut set = json!({"metadata": {"name": name}, "spec": spec});
+    set["spec"]["selector"] = json!({"matchLabels": {"app": "db"}});
+    set["spec"]["template"] = json!({"metadata": {"labels": {"app": "db"}},
+        "spec": {"containers": [{"name": "c", "image": "v1"}]}});
+    set.to_string()
+}
+
+const SETS: &str = "/apis/apps/v1/namespaces/ns/statefulsets";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_set_with_the_longest_name_gets_its_pod() {
+    let cluster = Cluster::start().await;
+    cluster.server.namespace("ns").await;
+    cluster.run(ROWS);
+    let name = "n".repeat(63);
+    cluster
+        .server
+        .create(SETS, &set_of(&name, json!({})))
+        .await
+        .ok();
+    let sets: Api<apps::StatefulSet> = Api::namespaced(cluster.admin.clone(), "ns");
+    eventually("the pod counts as updated", || async {
+        let status = sets.get(&name).await.unwrap().status?;
+        (status.updated_replicas == Some(1)).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pod_is_created_once_the_claim_of_its_predecessor_is_gone() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("ns").await;
+    let claims = "/api/v1/namespaces/ns/persistentvolumeclaims";
+    let spec =
+        json!({"accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}});
+    let former = json!({"apiVersion": "v1", "kind": "Pod", "name": "db-0", "uid": "former"});
+    let claim =
+        json!({"metadata": {"name": "data-db-0", "ownerReferences": [former]}, "spec": spec});
+    server.create(claims, &claim.to_string()).await.ok();
+    cluster.run(ROWS);
+    let set = json!({"persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"},
+        "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": spec}]});
+    server.create(SETS, &set_of("db", set)).await.ok();
+    let sets: Api<apps::StatefulSet> = Api::namespaced(cluster.admin.clone(), "ns");
+    eventually("the set was synced", || async {
+        sets.get("db").await.unwrap().status?.observed_generation
+    })
+    .await;
+    let claim = format!("{claims}/data-db-0");
+    server
+        .ask("PATCH", &claim, r#"{"metadata":{"finalizers":null}}"#)
+        .await
+        .ok();
+    server.ask("DELETE", &claim, "").await.ok();
+    let pods = Api::namespaced(cluster.admin.clone(), "ns");
+    crate::testing::pods_of(&pods, "app=db", 1).await;
+}

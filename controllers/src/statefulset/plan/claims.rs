@@ -7,7 +7,7 @@ use k8s_openapi::Resource;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use serde_json::{Value, json};
 
-use super::identity::{ordinal, pod_name};
+use super::identity::{ordinal, ordinals, pod_name};
 use super::{Missing, Owners};
 use crate::adoption::controller_ref;
 use crate::apps::{ClaimRetention, StatefulSet};
@@ -184,8 +184,7 @@ impl Belongs<'_> {
 
     /// Whether set and pod, as far as the policy says, own it.
     fn wanted(&self) -> (bool, bool) {
-        let start = self.set.spec.ordinals.start;
-        let is_condemned = !(start..start + self.set.spec.replicas).contains(&self.ordinal);
+        let is_condemned = !ordinals(self.set).contains(&self.ordinal);
         match policy(self.set) {
             (false, of_set) => (of_set, false),
             (true, of_set) => (of_set && !is_condemned, is_condemned),

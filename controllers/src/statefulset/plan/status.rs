@@ -6,8 +6,8 @@ use client::View;
 use jiff::SignedDuration;
 use k8s_openapi::api::apps::v1::StatefulSetStatus;
 
-use super::Planner;
-use crate::history::REVISION_HASH;
+use super::{Planner, is_of_revision};
+use crate::history::Revision;
 use crate::pod::{Phase, Pod};
 
 impl Planner<'_> {
@@ -31,16 +31,15 @@ impl Planner<'_> {
         };
         let is_there = |pod: &Pod| pod.status.phase != Phase::Unset;
         let is_ready = |pod: &Pod| pod.status.phase == Phase::Running && pod.is_ready();
-        let is_of = |pod: &Pod, revision: &str| {
-            is_there(pod) && !pod.is_deleted() && pod.label(REVISION_HASH) == Some(revision)
+        let is_of = |pod: &Pod, revision: &Revision| {
+            is_there(pod) && !pod.is_deleted() && is_of_revision(pod, revision)
         };
-        let (current, update) = (self.observed.current.name(), self.observed.update.name());
+        let (current, update) = (self.observed.current, self.observed.update);
         let replicas = count(&is_there);
         let ready = count(&is_ready);
         let updated = count(&|pod| is_of(pod, update));
-        let is_rolling = self.set.spec.update_strategy.type_ == "RollingUpdate";
         let wanted = self.set.spec.replicas;
-        let is_done = is_rolling && [replicas, ready, updated] == [wanted; 3];
+        let is_done = [replicas, ready, updated] == [wanted; 3];
         let (current, of_current) = match is_done {
             true => (update, updated),
             false => (current, count(&|pod| is_of(pod, current)) - self.renewed),
@@ -52,8 +51,8 @@ impl Planner<'_> {
             available_replicas: Some(count(&|pod| self.is_available(pod))),
             current_replicas: number(of_current),
             updated_replicas: number(updated),
-            current_revision: Some(current.into()),
-            update_revision: Some(update.into()),
+            current_revision: Some(current.name().into()),
+            update_revision: Some(update.name().into()),
             collision_count: Some(self.observed.collisions),
             conditions: self.set.status.conditions.clone(),
         }

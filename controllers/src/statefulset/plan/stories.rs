@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use serde_json::json;
 
 use super::*;
-use crate::history;
+use crate::history::{self, REVISION_HASH};
 use crate::template::Template;
 
 const NOW: &str = "2026-01-01T01:00:00Z";
@@ -442,4 +442,31 @@ fn a_set_that_goes_is_only_counted() {
     story.set.metadata.deletion_timestamp = serde_json::from_value(json!(NOW)).unwrap();
     assert!(story.told().is_empty());
     assert_eq!(story.plan().status.replicas, 1);
+}
+
+#[test]
+fn work_per_sync_does_not_follow_replicas_or_ordinals() {
+    let huge = || Story::new(2_000_000_000, &["0 old ready", "500 old ready"]);
+    assert_eq!(huge().told(), ["create db-1 new"]);
+    // Nothing is updated while two billion pods are unavailable.
+    for rolling in [json!({}), json!({"maxUnavailable": 1000})] {
+        let told = huge().parallel().rolling(rolling).told();
+        assert_eq!((told.len(), &*told[99]), (MISSING_MAX, "create db-100 new"));
+    }
+    let mut last = Story::new(i32::MAX, &[])
+        .parallel()
+        .rolling(json!({"partition": i32::MAX}));
+    last.set.spec.ordinals.start = i32::MAX;
+    assert_eq!(last.told(), ["create db-2147483647 old"]);
+}
+
+#[test]
+fn with_on_delete_the_update_is_current_once_every_pod_has_it() {
+    let current = |pods| {
+        let mut story = Story::new(2, pods);
+        story.set.spec.update_strategy.type_ = "OnDelete".into();
+        story.plan().status.current_revision.unwrap()
+    };
+    assert_eq!(current(&["0 old ready", "1 new ready"]), "db-old");
+    assert_eq!(current(&["0 new ready", "1 new ready"]), "db-new");
 }
