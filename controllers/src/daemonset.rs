@@ -19,7 +19,8 @@ use serde_json::json;
 use crate::adoption;
 use crate::apps::DaemonSet;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
+use crate::expectations::UNSEEN;
 use crate::history::{self, REVISION_HASH, Revision};
 use crate::node::Node;
 use crate::note::Note;
@@ -59,7 +60,7 @@ pub struct DaemonSets {
     failed: FailedPods,
     /// What templates ask of nodes, by the set's uid, with the set's generation.
     placements: Mutex<HashMap<String, Placed>>,
-    _subscriptions: [Subscription; 4],
+    _subscriptions: [Subscription; 5],
 }
 
 #[async_trait]
@@ -74,13 +75,14 @@ impl Controller for DaemonSets {
         let revisions = context.informers.of::<Revision>();
         let (saw, forget) = (control.expectations.clone(), control.expectations.clone());
         let subscriptions = [
+            control.watch_losses::<DaemonSet>(&pods, |pod| pod.target_node().unwrap_or_default()),
             adoption::wake_changed_as(&sets, queue, Wake::Set, move |set| forget.forget(set.uid())),
             adoption::wake_owners_as(&pods, &sets, queue, Wake::Set, move |pod| saw.saw(pod)),
             adoption::wake_owners_as(&revisions, &sets, queue, Wake::Set, |_| {}),
             nodes.wake(queue, |old, new| {
                 let placed =
                     |node: &Arc<Node>| (node.metadata.labels.clone(), node.spec.taints.clone());
-                let changed = new.filter(|new| old.map(placed) != Some(placed(new)));
+                let changed = new.or(old).filter(|_| old.map(placed) != new.map(placed));
                 changed.map(|node| Wake::Node(node.name().into()))
             }),
         ];
@@ -111,12 +113,30 @@ impl Controller for DaemonSets {
             }
         }
     }
+
+    async fn background(&self, _: &Queue<Wake>) {
+        self.control.prune_backoffs().await;
+    }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        keys_of(&self.sets).into_iter().map(Wake::Set).collect()
+    }
+
+    fn creates_in(key: &Wake) -> Option<&str> {
+        match key {
+            Wake::Set(key) => Some(&key.namespace),
+            Wake::Node(_) => None,
+        }
+    }
 }
 
 impl DaemonSets {
-    /// Wakes the sets that lack a pod on a node, or have one too many there.
+    /// Wakes the sets that lack a pod on a node, have one too many there, or count the node wrongly.
     fn look_at_node(&self, name: &str) {
         let Some(node) = self.nodes.get("", name) else {
+            for key in self.resync_keys() {
+                self.queue.add(key);
+            }
             return;
         };
         let there = self.by_node.get(name);
@@ -126,9 +146,13 @@ impl DaemonSets {
             .collect();
         for set in self.sets.list() {
             let fit = self.placement(&set).fit(&node);
+            let status = &set.status;
             let is_needed = match there.contains(set.uid()) {
-                false => fit == Fit::Run,
-                true => fit == Fit::Leave || set.status.number_misscheduled > 0,
+                false => {
+                    fit == Fit::Run
+                        || status.current_number_scheduled < status.desired_number_scheduled
+                }
+                true => fit != Fit::Run || status.number_misscheduled > 0,
             };
             if is_needed {
                 self.queue.add(Wake::Set(Key::of(&*set)));
@@ -156,6 +180,9 @@ impl DaemonSets {
 
     async fn sync_set(&self, key: &Key) -> Result<Again, Error> {
         let Some(set) = self.sets.get(&key.namespace, &key.name) else {
+            let sets = self.sets.list();
+            let live: HashSet<&str> = sets.iter().map(|set| set.uid()).collect();
+            lock(&self.placements).retain(|uid, _| live.contains(uid.as_str()));
             return Ok(Again::Done);
         };
         if set.is_deleted() {
@@ -183,10 +210,15 @@ impl DaemonSets {
             hash,
             backoff: &|node| self.failed.left(set.uid(), generation, node, now),
         };
-        let (mut applied, mut again) = (Ok(()), None);
+        let (mut applied, mut again) = (Ok(()), Again::After(UNSEEN));
         if is_current {
-            let plan = plan::plan(&observed, self.context.now());
-            again = plan.again;
+            let mut plan = plan::plan(&observed, self.context.now());
+            again = Again::Done.or_after(plan.again);
+            plan.create.retain(|node| {
+                let wait = self.control.backoff(&*set, node);
+                again = again.or_after(wait);
+                wait.is_none()
+            });
             applied = self.apply(&set, &plan, hash).await;
             if applied.is_ok() {
                 applied = self.clean_up(&set, &pods, old).await;
@@ -207,8 +239,7 @@ impl DaemonSets {
             .filter_map(|pod| pod.available_in(seconds, now))
             .min();
         let ripe = ripe.and_then(|wait| std::time::Duration::try_from(wait).ok());
-        let next = again.into_iter().chain(ripe).min();
-        Ok(next.map_or(Again::Done, Again::After))
+        Ok(again.or_after(ripe))
     }
 
     async fn claim_pods(&self, set: &DaemonSet) -> Result<Vec<Arc<Pod>>, Error> {
@@ -230,7 +261,7 @@ impl DaemonSets {
         history::sort(&mut own);
         let data = history::snapshot(&set.spec.template);
         let (mut equal, old): (Vec<_>, Vec<_>) = own.into_iter().partition(|one| one.data == data);
-        let number = old.last().map_or(1, |last| last.revision + 1);
+        let number = old.last().map_or(1, |last| last.revision.saturating_add(1));
         let Some(current) = equal.pop() else {
             return Ok((self.create_revision(set, number).await?, old));
         };
@@ -251,7 +282,7 @@ impl DaemonSets {
         }
         // The next name must differ.
         let mut status = set.status.clone();
-        status.collision_count = Some(status.collision_count.unwrap_or(0) + 1);
+        status.collision_count = Some(status.collision_count.unwrap_or(0).saturating_add(1));
         let version = json!({"resourceVersion": set.metadata.resource_version});
         status::write(client, set, &set.status, &status, version).await?;
         let name = history::name(set.name(), &hash);

@@ -61,13 +61,16 @@ impl Expectations {
         pending.deleted.push((name.into(), uid.into()));
     }
 
-    /// Whether an informer shows all that was done for an owner.
+    /// Whether an informer shows all that was done for an owner. It does not while it cannot read one of
+    /// the owner's objects, which would be replaced again and again.
     pub fn are_seen<O: View, V: View>(&self, owner: &O, by: &Informer<V>, now: Instant) -> bool {
         let is_live = |name: &str, uid: &str| {
             let object = by.get(owner.namespace(), name);
             object.is_some_and(|object| object.uid() == uid && !object.is_deleted())
         };
-        self.are_met(owner.uid(), now, is_live)
+        let unreadable = by.unreadable();
+        !unreadable.iter().any(|one| one.is_owned_by(owner.uid()))
+            && self.are_met(owner.uid(), now, is_live)
     }
 
     /// Whether this copy of an object shows what was written to the object itself. That the informer

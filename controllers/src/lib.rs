@@ -9,7 +9,7 @@
 //!   [`fresh`] and [`merge`]: how it changes objects; `testing`: a server for its tests
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
 //!   and [`raw`]; [`go`]: how messages show them
-//! - Owners and what they own: [`adoption`], [`expectations`], [`pod_control`], [`ranking`],
+//! - Owners and what they own: [`adoption`], [`expectations`], [`pod_control`], [`replacement`], [`ranking`],
 //!   [`history`], [`status`], [`scale`]
 //!
 //! The controllers:
@@ -70,6 +70,7 @@ pub mod pod_control;
 mod pod_gc;
 pub mod ranking;
 mod raw;
+mod replacement;
 pub mod replicaset;
 mod resource_quota;
 mod root_ca;

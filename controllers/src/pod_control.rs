@@ -2,8 +2,9 @@
 
 use std::borrow::Borrow;
 use std::sync::Arc;
+use std::time::Duration;
 
-use client::{Informer, Recorder, View, errors};
+use client::{Informer, Recorder, Subscription, View, errors};
 use futures::future::join_all;
 use k8s_openapi::Resource;
 use kube::api::{DeleteParams, PostParams};
@@ -18,10 +19,13 @@ use crate::controller::Error;
 use crate::expectations::Expectations;
 use crate::note::{self, Note};
 use crate::pod::Pod;
+use crate::replacement::{Replacements, Slot};
 use crate::template::Template;
 
 /// The most pods that are made or deleted at a time.
 const BATCH_MAX: usize = 500;
+/// Expired backoffs have no effect; this only frees their memory.
+const PRUNE_PERIOD: Duration = Duration::from_secs(60);
 
 /// Makes and deletes pods, and remembers that for their owner.
 #[derive(Clone)]
@@ -31,6 +35,8 @@ pub struct PodControl {
     clock: Arc<dyn Clock>,
     /// What was written and perhaps not yet seen.
     pub expectations: Arc<Expectations>,
+    /// The backoff of owners that lose their pods at once.
+    pub(crate) replacements: Arc<Replacements>,
 }
 
 impl PodControl {
@@ -41,6 +47,27 @@ impl PodControl {
             recorder: context.recorder(component),
             clock: context.seams.clock.clone(),
             expectations: Arc::default(),
+            replacements: Arc::default(),
+        }
+    }
+
+    /// Backs off owners of kind `O` that lose pods at once; see [`Self::backoff`]. Subscribe before the
+    /// handler that wakes them.
+    pub(crate) fn watch_losses<O: Owned>(&self, pods: &Informer<Pod>, slot: Slot) -> Subscription {
+        self.replacements
+            .watch(pods, (O::KIND, slot), self.clock.clone())
+    }
+
+    /// How long an owner must still wait before it creates a pod in a slot.
+    pub(crate) fn backoff<O: Owned>(&self, owner: &O, slot: &str) -> Option<Duration> {
+        self.replacements.remaining(owner, slot, self.clock.now())
+    }
+
+    /// Drops expired backoffs from time to time, for ever.
+    pub(crate) async fn prune_backoffs(&self) {
+        loop {
+            tokio::time::sleep(self.clock.until_tick(PRUNE_PERIOD)).await;
+            self.replacements.prune(self.clock.now());
         }
     }
 
@@ -110,6 +137,7 @@ impl PodControl {
     ) -> Result<bool, kube::Error> {
         let api = Api::<Pod>::namespaced(self.client.clone(), pod.namespace());
         let how = DeleteParams::default().preconditions(pod.only_this());
+        self.replacements.forgive(owner.uid(), pod.uid());
         let deleted = errors::if_unchanged(api.delete(pod.name(), &how).await)?;
         self.expectations
             .deleted(owner.uid(), pod.name(), pod.uid(), self.clock.now());

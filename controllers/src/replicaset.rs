@@ -14,7 +14,9 @@ use serde_json::json;
 use crate::adoption::{self, Owned, Selects};
 use crate::apps::{ReplicaSet, ReplicaSetSpec, ReplicationController};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
+use crate::expectations::UNSEEN;
+use crate::node::Node;
 use crate::pod::Pod;
 use crate::pod_control::{PodControl, pod_of, slow_start};
 use crate::status;
@@ -67,7 +69,9 @@ pub struct Replication<S> {
     siblings: Index<S>,
     pods: Informer<Pod>,
     by_controller: Index<Pod>,
-    _subscriptions: [Subscription; 2],
+    /// Read only when scaling down, so their changes wake nothing.
+    nodes: Informer<Node>,
+    _subscriptions: [Subscription; 3],
 }
 
 #[async_trait]
@@ -80,6 +84,7 @@ impl<S: Replicated> Controller for Replication<S> {
         let pods = context.informers.of::<Pod>();
         let (saw, forget) = (control.expectations.clone(), control.expectations.clone());
         let subscriptions = [
+            control.watch_losses::<S>(&pods, |_| ""),
             adoption::wake_changed(&sets, queue, move |set| forget.forget(set.uid())),
             adoption::wake_owners(&pods, &sets, queue, move |pod| saw.saw(pod)),
         ];
@@ -88,6 +93,7 @@ impl<S: Replicated> Controller for Replication<S> {
             control,
             siblings: adoption::index_by_controller(&sets),
             by_controller: adoption::index_by_controller(&pods),
+            nodes: context.informers.of(),
             sets,
             pods,
             _subscriptions: subscriptions,
@@ -108,7 +114,13 @@ impl<S: Replicated> Controller for Replication<S> {
         let active = candidates.into_iter().filter(|pod| pod.is_active());
         let active = adoption::claim_all(&self.context.client, &*set, active, is_match).await?;
         let mut managed = Ok(());
-        if is_current && !set.is_deleted() {
+        let is_short =
+            usize::try_from(set.spec().replicas).is_ok_and(|wanted| active.len() < wanted);
+        let wait = match is_current {
+            true => self.control.backoff(&*set, "").filter(|_| is_short),
+            false => Some(UNSEEN),
+        };
+        if wait.is_none() && !set.is_deleted() {
             managed = self.manage(&set, &active).await;
         }
         let now = self.context.now();
@@ -131,7 +143,19 @@ impl<S: Replicated> Controller for Replication<S> {
         .await?;
         managed?;
         let next = plan::next_check(set.spec(), &status, &active, now);
-        Ok(next.map_or(Again::Done, Again::after))
+        Ok(next.map_or(Again::Done, Again::after).or_after(wait))
+    }
+
+    async fn background(&self, _: &Queue<Key>) {
+        self.control.prune_backoffs().await;
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.sets)
+    }
+
+    fn creates_in(key: &Key) -> Option<&str> {
+        Some(&key.namespace)
     }
 }
 
@@ -139,7 +163,8 @@ impl<S: Replicated> Replication<S> {
     /// Puts the number of pods right.
     async fn manage(&self, set: &S, active: &[Arc<Pod>]) -> Result<(), Error> {
         let related = || self.related(set);
-        match plan::scale(set.spec(), active, related, self.context.now()) {
+        let node = |name: &str| self.nodes.get("", name);
+        match plan::scale(set.spec(), active, related, node, self.context.now()) {
             Scale::Keep => Ok(()),
             Scale::Create(count) => {
                 let body = pod_of(&set.spec().template, set).to_string();
