@@ -1,5 +1,7 @@
 //! Which pods go first when there are too many.
 
+mod spread;
+
 use std::cmp::{Ordering, Reverse};
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -8,31 +10,33 @@ use client::View;
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
+pub use self::spread::Spread;
 use crate::pod::{Phase, Pod};
 
-/// The `count` pods to delete among `pods`; `related` are all that do the same work, so that nodes
-/// with many of them lose theirs first.
+/// The `count` pods to delete among `pods`. Of pods that are equally useful, those in the fullest domains
+/// of `spread` go first; then those on nodes with many of `related`, which are all that do the same work.
 pub fn to_delete(
-    mut pods: Vec<Arc<Pod>>,
+    pods: &[Arc<Pod>],
     related: &[Arc<Pod>],
+    spread: &Spread,
     count: usize,
     now: Timestamp,
 ) -> Vec<Arc<Pod>> {
-    if count < pods.len() {
-        let mut on_node: HashMap<&str, usize> = HashMap::new();
-        for pod in related.iter().filter(|pod| pod.is_active()) {
-            *on_node.entry(&pod.spec.node_name).or_default() += 1;
-        }
-        let rank = |pod: &Pod| {
-            on_node
-                .get(pod.spec.node_name.as_str())
-                .copied()
-                .unwrap_or(0)
-        };
-        pods.sort_by_cached_key(|pod| Rank::new(pod, rank(pod), now));
+    if count >= pods.len() {
+        return pods.to_vec();
     }
-    pods.truncate(count);
-    pods
+    let mut on_node: HashMap<&str, usize> = HashMap::new();
+    for pod in related.iter().filter(|pod| pod.is_active()) {
+        *on_node.entry(&pod.spec.node_name).or_default() += 1;
+    }
+    let neighbours = |pod: &Pod| on_node.get(&*pod.spec.node_name).copied().unwrap_or(0);
+    let ranked = pods.iter().map(|pod| Rank::new(pod, neighbours(pod), now));
+    let mut ranked: Vec<(Rank, usize)> = ranked.zip(0..).collect();
+    ranked.sort();
+    let tiers = ranked.chunk_by(|(a, _), (b, _)| a.usefulness() == b.usefulness());
+    let tiers = tiers.map(|tier| tier.iter().map(|(_, at)| *at).collect());
+    let chosen = spread.choose(tiers, count);
+    chosen.into_iter().map(|at| pods[at].clone()).collect()
 }
 
 /// How soon a pod is to go; the least goes first.
@@ -54,6 +58,11 @@ struct Rank {
 }
 
 impl Rank {
+    /// The part of the rank that comes before the spread.
+    fn usefulness(&self) -> (bool, u8, bool, i32) {
+        (self.is_bound, self.phase, self.is_ready, self.deletion_cost)
+    }
+
     fn new(pod: &Pod, neighbours: usize, now: Timestamp) -> Self {
         let created = pod.metadata.creation_timestamp.as_ref();
         Self {
@@ -113,7 +122,7 @@ mod tests {
         let mut names = Vec::new();
         while !left.is_empty() {
             let count = if left.len() > 1 { 1 } else { left.len() };
-            let next = to_delete(left.clone(), related, count, now).remove(0);
+            let next = to_delete(&left, related, &Spread::default(), count, now).remove(0);
             left.retain(|pod| pod.uid() != next.uid());
             names.push(next.name().to_string());
         }

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 
 use super::plan::index;
 use crate::pod::Pod;
-use crate::ranking;
+use crate::ranking::{self, Spread};
 
 /// At least so many pods, if there are. Of an indexed job with so many indexes, those that have no
 /// index or one too many go in any case, and all but one of those that share one.
@@ -28,7 +28,7 @@ pub(crate) fn choose(
         going = by_index.remove(&None).unwrap_or_default();
         left.clear();
         for (_, same) in by_index {
-            let surplus = ranking::to_delete(same.clone(), &[], same.len() - 1, now);
+            let surplus = ranking::to_delete(&same, &[], &Spread::default(), same.len() - 1, now);
             left.extend(
                 same.into_iter()
                     .filter(|pod| surplus.iter().all(|gone| gone.uid() != pod.uid())),
@@ -37,7 +37,13 @@ pub(crate) fn choose(
         }
     }
     let more = at_least.saturating_sub(going.len());
-    going.extend(ranking::to_delete(left, &[], more, now));
+    going.extend(ranking::to_delete(
+        &left,
+        &[],
+        &Spread::default(),
+        more,
+        now,
+    ));
     going
 }
 

@@ -6,6 +6,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{ReplicaSetCondition, ReplicaSetStatus};
 
 use crate::apps::ReplicaSetSpec;
+use crate::node::Node;
 use crate::pod::Pod;
 use crate::ranking;
 use crate::status::time;
@@ -32,6 +33,7 @@ pub(super) fn scale(
     spec: &ReplicaSetSpec,
     active: &[Arc<Pod>],
     related: impl FnOnce() -> Vec<Arc<Pod>>,
+    node: impl Fn(&str) -> Option<Arc<Node>>,
     now: Timestamp,
 ) -> Scale {
     let wanted = usize::try_from(spec.replicas).unwrap_or(0);
@@ -40,9 +42,11 @@ pub(super) fn scale(
         Some(0) => Scale::Keep,
         Some(surplus) => {
             let surplus = surplus.min(BURST);
+            let spread = ranking::Spread::of(&spec.template, active, node);
             Scale::Delete(ranking::to_delete(
-                active.to_vec(),
+                active,
                 &related(),
+                &spread,
                 surplus,
                 now,
             ))
@@ -166,7 +170,7 @@ mod tests {
     fn too_few_are_made_and_too_many_deleted_in_bursts() {
         let plan = |wanted, there| {
             let pods = pods(there, json!({"a": "b"}), "True");
-            scale(&spec(wanted), &pods, Vec::new, now())
+            scale(&spec(wanted), &pods, Vec::new, |_| None, now())
         };
         assert!(matches!(plan(2, 2), Scale::Keep));
         assert!(matches!(plan(3, 1), Scale::Create(2)));
