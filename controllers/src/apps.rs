@@ -256,20 +256,25 @@ fn by_labels<'de, D: Deserializer<'de>>(from: D) -> Result<ReplicaSetSpec, D::Er
     })
 }
 
-/// How many of `total` a number or a percentage is; `None` if it is neither.
+/// How many of `total` a number or a percentage is; `None` if it is neither. It saturates.
 pub fn scaled(value: &IntOrString, total: i32, round_up: bool) -> Option<i32> {
     let text = match value {
         IntOrString::Int(number) => return Some(*number),
         IntOrString::String(text) => text,
     };
     let percent: i64 = text.strip_suffix('%')?.parse().ok()?;
-    let product = percent * i64::from(total);
+    let product = percent.saturating_mul(total.into());
     let rounded = if round_up {
-        (product + 99).div_euclid(100)
+        product.saturating_add(99).div_euclid(100)
     } else {
         product.div_euclid(100)
     };
-    i32::try_from(rounded).ok()
+    Some(i32::try_from(rounded.max(0)).unwrap_or(i32::MAX))
+}
+
+/// The sum of counts from specs and statuses, each of which may be `i32::MAX`. It saturates.
+pub fn total(counts: impl IntoIterator<Item = i32>) -> i32 {
+    counts.into_iter().fold(0, i32::saturating_add)
 }
 
 #[cfg(test)]

@@ -17,8 +17,8 @@ use serde_json::{Value, json};
 use crate::adoption;
 use crate::apps::{Deployment, ReplicaSet};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
-use crate::expectations::Expectations;
+use crate::controller::{Again, Controller, Error, keys_of};
+use crate::expectations::{Expectations, UNSEEN};
 use crate::note::{self, Note};
 use crate::pod::Pod;
 use crate::status;
@@ -26,8 +26,6 @@ use plan::{Plan, Step};
 
 /// The source of its events.
 const COMPONENT: &str = "deployment-controller";
-/// After so many failures a Deployment waits for its next change.
-const FAILURES_MAX: u32 = 15;
 
 /// Rolls out all Deployments.
 pub struct Deployments {
@@ -69,17 +67,13 @@ impl Controller for Deployments {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(FAILURES_MAX)
-    }
-
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         let Some(deployment) = self.deployments.get(&key.namespace, &key.name) else {
             return Ok(Again::Done);
         };
         let now = self.context.seams.clock.now();
         if !self.expectations.are_seen(&*deployment, &self.sets, now) {
-            return Ok(Again::Done);
+            return Ok(Again::After(UNSEEN));
         }
         let candidates = adoption::candidates(&self.by_controller, &*deployment);
         let is_match = |set: &ReplicaSet| {
@@ -103,6 +97,14 @@ impl Controller for Deployments {
             Err(error) => Err(error),
             Ok(()) => Ok(plan.again.map_or(Again::Done, Again::after)),
         }
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.deployments)
+    }
+
+    fn creates_in(key: &Key) -> Option<&str> {
+        Some(&key.namespace)
     }
 }
 
@@ -251,7 +253,7 @@ impl Deployments {
             return Ok(());
         }
         let mut status = deployment.status.clone();
-        status.collision_count = Some(status.collision_count.unwrap_or(0) + 1);
+        status.collision_count = Some(status.collision_count.unwrap_or(0).saturating_add(1));
         let version = json!({"resourceVersion": deployment.metadata.resource_version});
         self.write_status(deployment, &status, version).await?;
         Err(error.into())

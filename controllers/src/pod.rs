@@ -12,6 +12,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
 
 pub use self::volumes::{ClaimVolume, Volumes};
+use crate::status::later;
 
 /// How costly it is to delete this pod rather than its siblings.
 const DELETION_COST_ANNOTATION: &str = "controller.kubernetes.io/pod-deletion-cost";
@@ -353,7 +354,7 @@ impl Pod {
     pub fn is_available(&self, min_ready_seconds: i32, now: Timestamp) -> bool {
         let is_ripe = || {
             let since = self.ready_since()?;
-            Some(since + SignedDuration::from_secs(min_ready_seconds.into()) <= now)
+            Some(later(since, SignedDuration::from_secs(min_ready_seconds.into())) <= now)
         };
         self.is_ready() && (min_ready_seconds == 0 || is_ripe() == Some(true))
     }
@@ -363,7 +364,10 @@ impl Pod {
         if min_ready_seconds <= 0 {
             return None;
         }
-        let ripe = self.ready_since()? + SignedDuration::from_secs(min_ready_seconds.into());
+        let ripe = later(
+            self.ready_since()?,
+            SignedDuration::from_secs(min_ready_seconds.into()),
+        );
         let wait = ripe.duration_since(now);
         wait.is_positive().then_some(wait)
     }
@@ -443,7 +447,7 @@ impl Pod {
             })
         };
         match container {
-            None => all.map(amount).sum(),
+            None => all.try_fold(0_i64, |sum, one| Ok(sum.saturating_add(amount(one)?))),
             Some(wanted) => {
                 let found = all.find(|one| *one.name == *wanted);
                 found

@@ -1,7 +1,7 @@
 //! Writing a status: what differs and nothing else.
 
 use client::errors;
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::api::{Patch, PatchParams};
 use kube::{Api, Client};
@@ -51,6 +51,11 @@ fn difference(old: &Value, new: &Value) -> Map<String, Value> {
         .filter(|(key, value)| old.get(*key) != Some(value));
     let changed = changed.map(|(key, value)| (key.clone(), value.clone()));
     gone.chain(changed).collect()
+}
+
+/// A time from an object plus a duration. Both may be huge, so it saturates.
+pub fn later(time: Timestamp, by: SignedDuration) -> Timestamp {
+    time.saturating_add(by).unwrap_or(Timestamp::MAX)
 }
 
 /// A time as objects have it: in whole seconds.

@@ -19,7 +19,7 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::DeploymentStatus;
 use serde_json::Value;
 
-use crate::apps::{Deployment, ReplicaSet, scaled};
+use crate::apps::{Deployment, ReplicaSet, scaled, total};
 use crate::note::Note;
 
 pub(super) use revisions::REVISION;
@@ -106,8 +106,18 @@ impl<'d> Planner<'d> {
     fn new(deployment: &'d Deployment, sets: &[Arc<ReplicaSet>], now: Timestamp) -> Self {
         let mut sets = sets.to_vec();
         sets.sort_by(|a, b| by_age(a, b));
-        let is_new = |set: &Arc<ReplicaSet>| set.spec.template == deployment.spec.template;
-        let new = sets.iter().position(is_new);
+        // Sets from before quantities were compared by value may differ in notation alone. The one that
+        // was rolled out last has the pods, so it stays the new one.
+        let equal = sets
+            .iter()
+            .filter(|set| set.spec.template == deployment.spec.template);
+        let new = equal
+            .max_by_key(|set| revisions::revision(set))
+            .and_then(|latest| {
+                let template = &latest.spec.template;
+                sets.iter()
+                    .position(|set| set.spec.template.is_identical(template))
+            });
         let working = |observed: Arc<ReplicaSet>| Set {
             set: ReplicaSet::clone(&observed),
             replicas: observed.spec.replicas,
@@ -183,12 +193,12 @@ impl<'d> Planner<'d> {
 
     /// How many pods all sets want, as planned.
     fn planned(&self) -> i32 {
-        self.sets.iter().map(|set| set.set.spec.replicas).sum()
+        total(self.sets.iter().map(|set| set.set.spec.replicas))
     }
 
     /// How many pods of all sets are available.
     fn available(&self) -> i32 {
-        self.sets.iter().map(|set| available(&set.set)).sum()
+        total(self.sets.iter().map(|set| available(&set.set)))
     }
 }
 
@@ -228,10 +238,12 @@ fn limits(deployment: &Deployment) -> (i32, i32) {
     }
 }
 
-/// How many pods may be there beyond what is wanted.
+/// How many pods may be there beyond what is wanted. Both together fit an `i32`.
 fn max_surge(deployment: &Deployment) -> i32 {
     if is_rolling(deployment) {
-        limits(deployment).0
+        limits(deployment)
+            .0
+            .min(i32::MAX - deployment.spec.replicas.max(0))
     } else {
         0
     }

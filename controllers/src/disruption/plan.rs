@@ -10,8 +10,10 @@ use k8s_openapi::api::policy::v1::{PodDisruptionBudget, PodDisruptionBudgetStatu
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, OwnerReference, Time};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 
+use crate::apps;
 use crate::note::Note;
 use crate::pod::{ConditionStatus, ConditionType, Pod};
+use crate::status::later;
 
 /// How long a pod that was evicted may take to be seen as deleted.
 const DELETION_TIMEOUT: SignedDuration = SignedDuration::from_secs(120);
@@ -38,7 +40,7 @@ impl Scales {
             .wanted
             .iter()
             .filter(|(uid, _)| seen.insert(self.shared.get(*uid).unwrap_or(*uid).as_str()));
-        wishes.map(|(_, wanted)| wanted).sum()
+        apps::total(wishes.map(|(_, wanted)| *wanted))
     }
 }
 
@@ -62,16 +64,11 @@ pub fn needs_scales(budget: &PodDisruptionBudget) -> bool {
 fn scaled(limit: &IntOrString, of: i32) -> Result<i32, String> {
     match limit {
         IntOrString::Int(number) => Ok(*number),
-        IntOrString::String(text) => {
-            let percent = text
-                .strip_suffix('%')
-                .and_then(|text| text.parse::<i64>().ok());
-            let percent = percent.ok_or_else(|| {
-                format!("invalid value for IntOrString: invalid type: string is not a percentage: {text:?}")
-            })?;
-            let scaled = (i64::from(of) * percent + 99).div_euclid(100);
-            Ok(scaled.try_into().unwrap_or(i32::MAX))
-        }
+        IntOrString::String(text) => apps::scaled(limit, of, true).ok_or_else(|| {
+            format!(
+                "invalid value for IntOrString: invalid type: string is not a percentage: {text:?}"
+            )
+        }),
     }
 }
 
@@ -197,7 +194,7 @@ fn disrupted(
         let Some(since) = known.and_then(|known| known.get(pod.name())) else {
             continue;
         };
-        let deadline = since.0 + DELETION_TIMEOUT;
+        let deadline = later(since.0, DELETION_TIMEOUT);
         if deadline < now {
             // Upstream names the namespace twice.
             let namespace = budget.metadata.namespace.as_deref().unwrap_or_default();

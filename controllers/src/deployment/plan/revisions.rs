@@ -45,7 +45,7 @@ impl Planner<'_> {
             .old()
             .into_iter()
             .map(|at| revision(&self.sets[at].set));
-        let next = last.flatten().max().unwrap_or(0) + 1;
+        let next = last.flatten().max().unwrap_or(0).saturating_add(1);
         match self.new {
             Some(at) => self.sync_new(at, next),
             None if create => self.create_new(next),
@@ -144,10 +144,7 @@ impl Planner<'_> {
         if !is_rolling(self.deployment) {
             return wanted;
         }
-        let rolling = self.deployment.spec.strategy.rolling_update.as_ref();
-        let surge = rolling.and_then(|limits| limits.max_surge.as_ref());
-        let surge = surge.and_then(|surge| crate::apps::scaled(surge, wanted, true));
-        let room = wanted + surge.unwrap_or(0) - self.planned();
+        let room = wanted + max_surge(self.deployment) - self.planned();
         if room <= 0 {
             current
         } else {

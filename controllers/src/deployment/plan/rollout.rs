@@ -65,14 +65,14 @@ impl Planner<'_> {
         let least = self.wanted() - max_unavailable(self.deployment);
         let new = self.new.map(|at| &self.sets[at].set);
         let new_unavailable = new.map_or(0, |new| new.spec.replicas - available(new));
-        let surplus = self.planned() - least - new_unavailable;
+        let surplus = (self.planned() - least).saturating_sub(new_unavailable);
         if surplus <= 0 {
             return false;
         }
         let unhealthy = self.take(&old, surplus, |set| set.spec.replicas - available(set));
         let surplus = self.available() - least;
         let healthy = self.take(&old, surplus, |set| set.spec.replicas);
-        unhealthy + healthy > 0
+        unhealthy > 0 || healthy > 0
     }
 
     /// Takes up to `most` pods from sets, the oldest first; how many. `spare` tells how many of a set

@@ -3,16 +3,20 @@
 
 use super::revisions::{DESIRED_REPLICAS, MAX_REPLICAS, annotate_replicas, revision};
 use super::{Planner, Step, available, by_age, is_rolling, max_surge};
-use crate::apps::ReplicaSet;
+use crate::apps::{ReplicaSet, total};
 use client::View;
 
 impl Planner<'_> {
     /// Whether the Deployment changed its size since its sets were last scaled.
     pub(super) fn is_scaling(&mut self) -> bool {
         self.sync_revision(false);
-        let active = self.active(0..self.sets.len()).into_iter();
-        let mut desired = active.filter_map(|at| number(&self.sets[at].set, DESIRED_REPLICAS));
-        desired.any(|desired| desired != self.wanted())
+        let mut active = self.active(0..self.sets.len()).into_iter();
+        active.any(|at| self.is_sized(at) == Some(false))
+    }
+
+    /// Whether a set was last scaled for the Deployment's current size; none if it does not say.
+    fn is_sized(&self, at: usize) -> Option<bool> {
+        number(&self.sets[at].set, DESIRED_REPLICAS).map(|desired| desired == self.wanted())
     }
 
     /// Brings the sets to the Deployment's size without going on with a rollout.
@@ -27,7 +31,9 @@ impl Planner<'_> {
 
     fn spread(&mut self) {
         if let Some(only) = self.active_or_latest() {
-            self.scale_set(only, self.wanted(), false);
+            // A stale annotation would make every sync a scaling, and stop all rollouts.
+            let is_stale = self.is_sized(only) == Some(false);
+            self.scale_set(only, self.wanted(), is_stale);
             return;
         }
         if self.is_saturated() {
@@ -36,8 +42,16 @@ impl Planner<'_> {
             }
             return;
         }
+        let active = self.active(0..self.sets.len());
+        if active.iter().all(|at| self.is_sized(*at) == Some(true)) {
+            // The rollout is paused and its size is the same: a new surge is for when it resumes.
+            return;
+        }
         if is_rolling(self.deployment) {
-            self.spread_by_proportion();
+            return self.spread_by_proportion();
+        }
+        for at in active {
+            self.scale_set(at, self.sets[at].set.spec.replicas, true);
         }
     }
 
@@ -71,11 +85,7 @@ impl Planner<'_> {
             0
         };
         let mut active = self.active(0..self.sets.len());
-        let to_add = allowed
-            - active
-                .iter()
-                .map(|at| self.sets[*at].set.spec.replicas)
-                .sum::<i32>();
+        let to_add = allowed - total(active.iter().map(|at| self.sets[*at].set.spec.replicas));
         // The largest first; of equally large ones the younger grows and the older shrinks.
         active.sort_by(|a, b| {
             let (a, b) = (&self.sets[*a].set, &self.sets[*b].set);
@@ -91,16 +101,16 @@ impl Planner<'_> {
                 by_age
             })
         });
-        let mut added = 0;
+        let mut added = 0_i32;
         let mut sizes = Vec::new();
         for at in &active {
             let set = &self.sets[*at].set;
             let share = self.share(set, to_add, added);
-            sizes.push(set.spec.replicas + share);
-            added += share;
+            sizes.push(set.spec.replicas.saturating_add(share));
+            added = added.saturating_add(share);
         }
         if let Some(first) = sizes.first_mut().filter(|_| to_add != 0) {
-            *first = (*first + to_add - added).max(0);
+            *first = first.saturating_add(to_add.saturating_sub(added)).max(0);
         }
         for (at, size) in active.into_iter().zip(sizes) {
             self.scale_set(at, size, true);
@@ -112,7 +122,7 @@ impl Planner<'_> {
         if set.spec.replicas == 0 || to_add == 0 || to_add == added {
             return 0;
         }
-        let left = to_add - added;
+        let left = to_add.saturating_sub(added);
         let share = self.fraction(set);
         if to_add > 0 {
             share.min(left)
@@ -133,9 +143,9 @@ impl Planner<'_> {
             return 0;
         }
         let most = wanted + max_surge(self.deployment);
-        let size = f64::from(current.saturating_mul(most)) / f64::from(before);
-        // Halves are rounded away from zero, as upstream does; sizes fit an i32.
-        size.round() as i32 - current
+        let size = f64::from(current) * f64::from(most) / f64::from(before);
+        // Halves are rounded away from zero, as upstream does; the cast saturates.
+        (size.round() as i32).saturating_sub(current)
     }
 
     /// Plans a new size for a set; whether it differs from the old one. `force` brings its

@@ -5,8 +5,8 @@ use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus, ReplicaSetCondition};
 
 use super::{Planner, max_unavailable};
-use crate::apps::{Deployment, ReplicaSet};
-use crate::status::time;
+use crate::apps::{Deployment, ReplicaSet, total};
+use crate::status::{later, time};
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
@@ -121,10 +121,10 @@ impl Planner<'_> {
 
     fn counts(&self) -> DeploymentStatus {
         let sum = |count: &dyn Fn(&ReplicaSet) -> i32| -> i32 {
-            self.sets.iter().map(|set| count(&set.set)).sum()
+            total(self.sets.iter().map(|set| count(&set.set)))
         };
         let available = self.available();
-        let replicas: i32 = self.sets.iter().map(|set| set.replicas).sum();
+        let replicas = total(self.sets.iter().map(|set| set.replicas));
         let updated = self.new.map_or(0, |new| self.sets[new].set.status.replicas);
         let last = &self.plan.status;
         let mut status = DeploymentStatus {
@@ -164,7 +164,8 @@ impl Planner<'_> {
             None if set.status.observed_generation.unwrap_or(0) == 0 => Some(0),
             count => count,
         };
-        self.sets.iter().map(|set| count(&set.set)).sum()
+        let counts: Option<Vec<i32>> = self.sets.iter().map(|set| count(&set.set)).collect();
+        counts.map(total)
     }
 
     /// Counts, and how the rollout goes.
@@ -255,7 +256,7 @@ impl Planner<'_> {
     fn deadline(&self, progressing: &DeploymentCondition) -> Option<Timestamp> {
         let seconds = self.deployment.spec.progress_deadline_seconds?;
         let since = progressing.last_update_time.as_ref()?;
-        Some(since.0 + SignedDuration::from_secs(seconds.into()))
+        Some(later(since.0, SignedDuration::from_secs(seconds.into())))
     }
 
     /// When a rollout that makes no progress is to be looked at again.

@@ -435,3 +435,81 @@ fn terminating_pods_are_counted_where_all_sets_tell() {
         None
     );
 }
+
+#[test]
+fn more_surge_for_a_paused_rollout_scales_nothing() {
+    let mut web = deployment_of(4, "v2", "4", "0");
+    web.spec.paused = true;
+    let sets = [
+        sized(set("v1", 1, 4, 4), 4, 5),
+        sized(set("v2", 2, 1, 0), 4, 5),
+    ];
+    assert_eq!(told(&plan_of(&web, &sets)), [""; 0]);
+}
+
+#[test]
+fn a_stale_size_annotation_is_corrected() {
+    let mut web = deployment(2, "v3");
+    let sets = [
+        sized(set("v1", 1, 2, 2), 3, 4),
+        sized(set("v2", 2, 1, 1), 3, 4),
+    ];
+    assert_eq!(told(&plan_of(&web, &sets[..1])), ["annotate web-v1"]);
+    web.spec.strategy.type_ = "Recreate".into();
+    assert_eq!(
+        told(&plan_of(&web, &sets)),
+        ["annotate web-v1", "annotate web-v2"]
+    );
+}
+
+#[test]
+fn another_notation_of_a_quantity_restarts_no_pod() {
+    let template =
+        |memory| crate::template::Template::new(json!({"spec": {"overhead": {"memory": memory}}}));
+    let of = |set: Arc<ReplicaSet>, memory| {
+        let mut set = ReplicaSet::clone(&sized(set, 2, 3));
+        set.spec.template = template(memory);
+        Arc::new(set)
+    };
+    let sets = [
+        of(set("a", 1, 0, 0), "1Gi"),
+        of(set("b", 2, 2, 2), "1073741824"),
+    ];
+    for memory in ["1Gi", "1073741824"] {
+        let mut web = deployment(2, "");
+        web.spec.template = template(memory);
+        assert_eq!(told(&plan_of(&web, &sets)), [""; 0]);
+        assert_eq!(told(&plan_of(&web, &sets[1..])), [""; 0]);
+    }
+}
+
+#[test]
+fn huge_sizes_and_surges_never_give_a_negative_size() {
+    let huge = [0, 1, 2_000_000_000, i32::MAX];
+    let sizes = huge.into_iter().flat_map(|a| huge.map(|b| (a, b)));
+    for ((wanted, old), (new, before)) in sizes
+        .clone()
+        .flat_map(|a| sizes.clone().map(move |b| (a, b)))
+    {
+        for surge in ["1", "25%", "2147483647", "9000000000000000000%"] {
+            let web = deployment_of(wanted, "v2", surge, "100%");
+            let sets = [set("v1", 1, old, old), set("v2", 2, new, 0)];
+            for step in plan_of(&web, &sets.map(|set| sized(set, before, before))).steps {
+                if let Step::Update {
+                    replicas: Some((_, size)),
+                    ..
+                } = step
+                {
+                    assert!(size >= 0, "{wanted} {old} {new} {before} {surge}");
+                }
+            }
+        }
+    }
+    assert_eq!(
+        told(&plan_of(
+            &deployment_of(2_000_000_000, "v1", "25%", "0"),
+            &[]
+        )),
+        ["create 2000000000"]
+    );
+}

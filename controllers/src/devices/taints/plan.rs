@@ -10,6 +10,7 @@ use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
 use super::Slice;
 use crate::devices::{AllocatedDevice, Claim, Named, named};
 use crate::pod::Pod;
+use crate::status::later;
 
 /// The effect that makes pods leave.
 pub(super) const NO_EXECUTE: &str = "NoExecute";
@@ -86,7 +87,10 @@ fn taint_eviction(tolerations: &[DeviceToleration], taint: &DeviceTaint) -> Opti
             seconds = Some(seconds.map_or(bearable, |other| other.min(bearable)));
         }
     }
-    Some(added + SignedDuration::from_secs(seconds.unwrap_or(0)))
+    Some(later(
+        added,
+        SignedDuration::from_secs(seconds.unwrap_or(0)),
+    ))
 }
 
 fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {

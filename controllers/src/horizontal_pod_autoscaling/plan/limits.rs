@@ -132,14 +132,11 @@ impl<'a> Rules<'a> {
         }
         let proposals = self.policies.iter().map(|(kind, value, period)| {
             let cutoff = before(now, (*period).into());
-            let sum = |changes: &[(Timestamp, i32)]| -> i32 {
-                changes
-                    .iter()
-                    .filter(|(at, _)| *at > cutoff)
-                    .map(|(_, change)| change)
-                    .sum()
+            let sum = |changes: &[(Timestamp, i32)]| {
+                let recent = changes.iter().filter(|(at, _)| *at > cutoff);
+                crate::apps::total(recent.map(|(_, change)| *change))
             };
-            let start = current - sum(&history.ups) + sum(&history.downs);
+            let start = (current - sum(&history.ups)).saturating_add(sum(&history.downs));
             let share = f64::from(*value) / 100.0;
             match (*kind, is_up) {
                 ("Pods", true) => start.saturating_add(*value),

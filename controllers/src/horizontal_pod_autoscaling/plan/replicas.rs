@@ -113,7 +113,8 @@ impl<'a> Target<'a> {
             if requested == 0 {
                 return Err("no metrics returned matched known pods".to_owned());
             }
-            let utilization = (i128::from(used) * 100 / i128::from(requested)) as i32;
+            let utilization = i128::from(used) * 100 / i128::from(requested);
+            let utilization = i32::try_from(utilization).unwrap_or(i32::MAX);
             Ok((
                 f64::from(utilization) / f64::from(percent),
                 utilization,
