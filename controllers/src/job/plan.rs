@@ -163,12 +163,11 @@ impl<'a> Sync<'a> {
         let counted = failed
             .iter()
             .filter(|pod| policy::judge(job, pod) != Verdict::Ignored);
-        sync.failed = job.status.failed.unwrap_or(0)
-            + count(counted.count())
-            + count(sync.noted.failed.len());
-        sync.succeeded = job.status.succeeded.unwrap_or(0)
-            + count(succeeded.len())
-            + count(sync.noted.succeeded.len());
+        let before = |counter: Option<i32>| counter.unwrap_or(0);
+        sync.failed = before(job.status.failed)
+            .saturating_add(count(counted.count() + sync.noted.failed.len()));
+        sync.succeeded = before(job.status.succeeded)
+            .saturating_add(count(succeeded.len() + sync.noted.succeeded.len()));
         sync.backoff = observed.backoff.after(&succeeded, &failed);
         if sync.status.start_time.is_none() && !job.spec.suspend {
             sync.status.start_time = Some(Time(now));

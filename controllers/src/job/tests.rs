@@ -135,3 +135,25 @@ async fn a_job_fails_and_its_pods_are_let_go_of_when_it_is_gone() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_job_whose_work_is_done_completes_while_suspended() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("ns").await;
+    let job = json!({"metadata": {"name": "j"}, "spec": {"completions": 1, "suspend": true,
+        "template": {"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}}}});
+    let path = "/apis/batch/v1/namespaces/ns/jobs";
+    server.create(path, &job.to_string()).await.ok();
+    let status = r#"{"status":{"succeeded":1}}"#;
+    server
+        .ask("PATCH", &format!("{path}/j/status"), status)
+        .await
+        .ok();
+    cluster.run(&[Row::of::<Jobs>("job-controller", "job-controller")]);
+    let jobs = Api::<Job>::namespaced(cluster.admin.clone(), "ns");
+    eventually("it is complete", || async {
+        jobs.get("j").await.unwrap().status.completion_time
+    })
+    .await;
+}

@@ -182,7 +182,7 @@ impl Sync<'_> {
             uids.take_if(|uids| uids.is_empty());
             let released = before - uids.as_ref().map_or(0, Vec::len);
             if released > 0 {
-                *counter = Some(counter.unwrap_or(0) + count(released));
+                *counter = Some(counter.unwrap_or(0).saturating_add(count(released)));
                 is_changed = true;
             }
         }
@@ -204,6 +204,10 @@ impl Sync<'_> {
             end.reason.clone().unwrap_or_default(),
             end.message.clone().unwrap_or_default(),
         );
+        // A suspended job has no start time, and the API demands one of a finished job that had work.
+        if self.status.start_time.is_none() && self.observed.job.spec.completions != Some(0) {
+            self.status.start_time = end.last_transition_time.clone();
+        }
         if end.type_ == "Complete" {
             self.status.completion_time = end.last_transition_time.clone();
             let completions = self.observed.job.spec.completions;
