@@ -25,7 +25,7 @@ use tokio::time::{MissedTickBehavior, interval};
 use self::plan::health::{self, Grace, Health, Look, Ready};
 use self::plan::zones::{Count, Rates, Verdict, Zones};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
 use crate::note::{self, Note};
 use crate::pod::{ConditionStatus, ConditionType, Pod};
@@ -158,6 +158,10 @@ impl Controller for NodeLifecycle {
         };
         tokio::join!(monitor, taint);
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        names_of(&self.nodes).into_iter().map(Wake::Node).collect()
+    }
 }
 
 impl NodeLifecycle {
@@ -208,12 +212,21 @@ impl NodeLifecycle {
         let nodes = self.nodes.list();
         let now = self.context.now();
         self.register(&nodes, now);
+        let leases = self.leases.in_namespace(LEASES);
+        let renewals = leases
+            .iter()
+            .filter_map(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0));
+        let usual = health::usual_renewal(renewals.collect(), now);
         let looks = stream::iter(nodes.clone())
-            .map(|node| self.look(node))
+            .map(|node| {
+                self.context
+                    .tasks
+                    .isolate(self.context.name, self.look(node, usual))
+            })
             .buffer_unordered(PARALLEL);
         let mut counts = BTreeMap::<String, Count>::new();
         let looked: Vec<_> = looks.collect().await;
-        for (node, ready) in looked.into_iter().flatten() {
+        for (node, ready) in looked.into_iter().flatten().flatten() {
             if !node.has_label(EXCLUDED) {
                 let count = counts.entry(plan::zone_of(&node)).or_default();
                 match ready {
@@ -292,7 +305,11 @@ impl NodeLifecycle {
     }
 
     /// Looks at a node; none if its health could not be written, so that it does not count.
-    async fn look(&self, node: Arc<Node>) -> Option<(Arc<Node>, Option<Ready>)> {
+    async fn look(
+        &self,
+        node: Arc<Node>,
+        usual_renewal: Timestamp,
+    ) -> Option<(Arc<Node>, Option<Ready>)> {
         let name = node.name();
         let lease = self.leases.get(LEASES, name);
         let renewed = lease
@@ -301,13 +318,16 @@ impl NodeLifecycle {
         let now = self.context.now();
         let look = {
             let mut state = self.state();
-            let look = health::look(
+            let mut look = health::look(
                 &node,
                 renewed,
                 state.health.get(name),
                 Grace::default(),
                 now,
             );
+            if !state.health.contains_key(name) {
+                look.health.inherit_silence(usual_renewal, Grace::default());
+            }
             state.health.insert(name.to_owned(), look.health.clone());
             look
         };
@@ -340,7 +360,12 @@ impl NodeLifecycle {
         };
         if node.has_taint(other, NO_EXECUTE) {
             // Its pods are leaving already: only the reason changes.
-            let add = [taint_since(wanted, NO_EXECUTE, now)];
+            let mut taints = node.spec.taints.iter();
+            let old = taints.find(|one| one.key == other && one.effect == NO_EXECUTE);
+            let since = old
+                .and_then(|old| old.time_added.as_ref())
+                .map_or(now, |time| time.0);
+            let add = [taint_since(wanted, NO_EXECUTE, since)];
             self.swap(node, &add, &[bare(other, NO_EXECUTE)]).await;
         } else if !node.has_taint(wanted, NO_EXECUTE) {
             self.state().zones.queue(&plan::zone_of(node), name, now);

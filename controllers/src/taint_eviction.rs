@@ -19,9 +19,11 @@ use serde_json::json;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
-use crate::pod::Pod;
+use crate::pod::{ConditionType, Pod};
 
 const NAME: &str = "taint-eviction-controller";
+/// The delay before a taint's time is written again.
+const DATE_RETRY: std::time::Duration = std::time::Duration::from_secs(2);
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +35,9 @@ pub enum Wake {
 }
 
 /// When a pod was first seen to have to leave, and when it has to.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 struct Scheduled {
+    uid: String,
     seen: Timestamp,
     at: Option<Timestamp>,
 }
@@ -111,6 +114,15 @@ impl Controller for TaintEviction {
             Wake::Pod(key) => self.sync_pod(key).await,
         }
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        let mut nodes = self.nodes.list();
+        nodes.retain(|node| plan::evicting(&node.spec.taints).next().is_some());
+        nodes
+            .iter()
+            .map(|node| Wake::Node(node.name().to_owned()))
+            .collect()
+    }
 }
 
 /// An index of pods by their node.
@@ -143,19 +155,35 @@ impl TaintEviction {
         let seen = self
             .scheduled()
             .get(key)
+            .filter(|scheduled| scheduled.uid == pod.uid())
             .map_or(now, |scheduled| scheduled.seen);
-        let arrived = pod.status.start_time.as_ref().map(|time| time.0);
+        let bound = pod.condition(&ConditionType::PodScheduled);
+        let bound = bound.and_then(|bound| bound.last_transition_time.as_ref());
+        let arrived = pod
+            .status
+            .start_time
+            .as_ref()
+            .or(bound)
+            .or(pod.metadata.creation_timestamp.as_ref());
+        let arrived = arrived.map(|time| time.0);
         let tolerations = &pod.spec.tolerations;
         let Some(at) = plan::leaves_at(tolerations, &node.spec.taints, arrived, seen) else {
             self.cancel(key);
             return Ok(Again::Done);
         };
-        self.scheduled()
-            .insert(key.clone(), Scheduled { seen, at: Some(at) });
+        self.scheduled().insert(
+            key.clone(),
+            Scheduled {
+                uid: pod.uid().into(),
+                seen,
+                at: Some(at),
+            },
+        );
         let wait = at.duration_since(now);
         if let Ok(wait) = std::time::Duration::try_from(wait)
             && !wait.is_zero()
         {
+            self.date_taints(&node, now).await;
             return Ok(Again::After(wait));
         }
         if !pod.is_deleted() {
@@ -165,6 +193,29 @@ impl TaintEviction {
         }
         self.scheduled().remove(key);
         Ok(Again::Done)
+    }
+
+    /// Gives the evicting taints of a node that lack a `timeAdded` one, as `kubectl taint` does not, so
+    /// that the next leader goes on with the same clock. Eviction does not depend on it.
+    async fn date_taints(&self, node: &Node, now: Timestamp) {
+        let Some(taints) = plan::dated(&node.spec.taints, now) else {
+            return;
+        };
+        let metadata = json!({"resourceVersion": node.metadata.resource_version});
+        let patch = Patch::Merge(json!({"metadata": metadata, "spec": {"taints": taints}}));
+        let (api, params) = (
+            Api::<Node>::all(self.context.client.clone()),
+            PatchParams::default(),
+        );
+        match api.patch(node.name(), &params, &patch).await {
+            Ok(_) => {}
+            // Another pod's sync was first, or the node has changed: the next sync sees which.
+            Err(error) => {
+                tracing::debug!(node = node.name(), %error, "cannot record when a taint was added");
+                self.queue
+                    .add_after(Wake::Node(node.name().to_owned()), DATE_RETRY);
+            }
+        }
     }
 
     /// A pod need not leave after all.

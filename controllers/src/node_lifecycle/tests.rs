@@ -137,3 +137,30 @@ async fn a_node_that_is_not_ready_is_tainted_and_left() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_clock_of_a_toleration_is_stored_for_the_next_leader() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("default").await;
+    let node = json!({"metadata": {"name": "n"}, "spec": {"taints": [{"key": "k", "effect": NO_EXECUTE}]}});
+    server.create("/api/v1/nodes", &node.to_string()).await.ok();
+    let toleration =
+        json!({"key": "k", "operator": "Exists", "effect": NO_EXECUTE, "tolerationSeconds": 3600});
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"nodeName": "n", "tolerations": [toleration],
+        "containers": [{"name": "c", "image": "i"}]}});
+    server
+        .create("/api/v1/namespaces/default/pods", &pod.to_string())
+        .await
+        .ok();
+    cluster.run(&ROWS[1..2]);
+    let nodes: Api<Node> = Api::all(cluster.admin.clone());
+    eventually("the taint has a time", || async {
+        let taints = nodes.get("n").await.unwrap().spec.taints;
+        taints
+            .into_iter()
+            .find(|taint| taint.key == "k")?
+            .time_added
+    })
+    .await;
+}

@@ -3,11 +3,24 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{Taint, Toleration};
 
+use crate::status;
 use crate::taint::{NO_EXECUTE, tolerates};
 
 /// The taints that evict.
 pub fn evicting(taints: &[Taint]) -> impl Iterator<Item = &Taint> {
     taints.iter().filter(|taint| taint.effect == NO_EXECUTE)
+}
+
+/// The taints with a time added to each evicting one that lacks it; none if none does.
+pub fn dated(taints: &[Taint], now: Timestamp) -> Option<Vec<Taint>> {
+    let lacks_time = |taint: &Taint| taint.effect == NO_EXECUTE && taint.time_added.is_none();
+    taints.iter().any(lacks_time).then(|| {
+        let mut taints = taints.to_vec();
+        for taint in taints.iter_mut().filter(|taint| lacks_time(taint)) {
+            taint.time_added = Some(status::time(now));
+        }
+        taints
+    })
 }
 
 /// When a pod has to leave; none if it may stay for ever.

@@ -1,5 +1,6 @@
 //! Whether a node is alive: it has to renew its lease or post its status within a grace period,
-//! both measured by when news arrived here, never by the node's own clock.
+//! both measured by when news arrived here, never by the node's own clock. The exception is the first
+//! look of a new leader, which takes over part of a silence that has begun.
 
 use std::time::Duration;
 
@@ -11,6 +12,12 @@ use crate::node::Node;
 
 /// The conditions that are unknown once nothing is heard of a node.
 const CONDITIONS: [&str; 4] = ["Ready", "MemoryPressure", "DiskPressure", "PIDPressure"];
+
+/// The least that a new leader waits for a node: two renewals of its Lease. It covers a node whose clock
+/// is behind.
+const TAKEOVER_GRACE_MIN: Duration = Duration::from_secs(20);
+/// A healthy node's Lease may be so much older than the others.
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// How long nodes may be silent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,7 +48,27 @@ pub struct Health {
     renewed: Option<MicroTime>,
 }
 
+/// When most nodes last renewed their Leases: the median, and no later than now. It stands still while
+/// the API is down, so that an outage is not held against any node.
+pub fn usual_renewal(mut renewals: Vec<Timestamp>, now: Timestamp) -> Timestamp {
+    renewals.sort_unstable();
+    renewals
+        .get(renewals.len() / 2)
+        .map_or(now, |median| now.min(*median))
+}
+
 impl Health {
+    /// At a leader's first look: counts the time for which other nodes renewed their Leases and this one
+    /// did not, so that a change of leader does not start the grace period anew.
+    pub fn inherit_silence(&mut self, usual_renewal: Timestamp, grace: Grace) {
+        let Some(renewed) = &self.renewed else { return };
+        let behind =
+            Duration::try_from(usual_renewal.duration_since(renewed.0)).unwrap_or_default();
+        let most = grace.running.saturating_sub(TAKEOVER_GRACE_MIN);
+        let silence = behind.saturating_sub(RENEWAL_INTERVAL).min(most);
+        self.heard = self.heard.checked_sub(silence).unwrap_or(self.heard);
+    }
+
     /// Starts the grace period anew.
     pub fn forgive(&mut self, now: Timestamp) {
         self.heard = now;
@@ -117,7 +144,7 @@ pub fn look(
         && health
             .renewed
             .as_ref()
-            .is_none_or(|before| before.0 < renewed.0)
+            .is_none_or(|before| before.0 != renewed.0)
     {
         health.renewed = Some(renewed.clone());
         health.heard = now;

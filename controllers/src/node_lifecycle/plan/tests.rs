@@ -321,3 +321,37 @@ fn a_node_that_is_not_yet_seen_silent_costs_its_zone_no_time() {
     assert_eq!(all_due(&mut zones, at(9)), Vec::<String>::new());
     assert_eq!(all_due(&mut zones, at(11)), ["a0"]);
 }
+
+#[test]
+fn a_new_leader_takes_over_a_silence_but_not_an_outage() {
+    let node = node(vec![condition("Ready", "True", 0)]);
+    // The second at which a leader that began at 1000 gives the node up.
+    let given_up = |own: i64, others: [i64; 2]| {
+        let renewals = [own, others[0], others[1]].map(at).to_vec();
+        let mut health = look_at(&node, Some(own), None, 1000).health;
+        health.inherit_silence(
+            super::health::usual_renewal(renewals, at(1000)),
+            Grace::default(),
+        );
+        (1000..1100).find(|now| {
+            look_at(&node, Some(own), Some(&health), *now)
+                .write
+                .is_some()
+        })
+    };
+    assert_eq!(given_up(992, [995, 999]), Some(1051));
+    assert_eq!(given_up(965, [995, 999]), Some(1031));
+    assert_eq!(given_up(100, [995, 999]), Some(1021));
+    assert_eq!(given_up(100, [101, 105]), Some(1051));
+    assert_eq!(given_up(100, [101, 9_000_000]), Some(1051));
+}
+
+#[test]
+fn a_renewal_after_one_from_the_future_is_heard() {
+    let node = node(vec![condition("Ready", "True", 0)]);
+    let health = look_at(&node, Some(9_000_000), None, 0).health;
+    assert_eq!(
+        look_at(&node, Some(60), Some(&health), 60).current,
+        Some(Ready::True)
+    );
+}
