@@ -1,8 +1,12 @@
 //! What the cluster serves: the kinds of discovery, for controllers that work on all of them.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod changes;
+
+use std::collections::{BTreeSet, HashMap};
 
 use kube::core::discovery::v2::APIGroupDiscovery;
+
+pub(crate) use self::changes::{Changes, ResourceWatch};
 
 /// A resource of one version of its group.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -53,6 +57,9 @@ pub(crate) struct Catalog {
     by_kind: HashMap<(String, String), Resource>,
     /// Versions of groups whose servers do not answer.
     pub(crate) stale: BTreeSet<String>,
+    /// Those of `stale` that may hold objects of a namespace: their last known resources include one that
+    /// is namespaced and can be deleted, or none is known.
+    pub(crate) may_hold_objects: BTreeSet<String>,
 }
 
 impl Catalog {
@@ -101,6 +108,15 @@ impl Catalog {
                 let number = version.version.unwrap_or_default();
                 if version.freshness.as_deref() == Some("Stale") {
                     catalog.stale.insert(group_version(&name, &number));
+                    let holds_objects = version.resources.iter().any(|one| {
+                        let is_deletable = one.verbs.iter().any(|verb| verb.starts_with("delete"));
+                        is_deletable && one.scope.as_deref() != Some("Cluster")
+                    });
+                    if holds_objects || version.resources.is_empty() {
+                        catalog
+                            .may_hold_objects
+                            .insert(group_version(&name, &number));
+                    }
                 }
                 for found in version.resources {
                     let kind = found.response_kind.unwrap_or_default();
@@ -143,19 +159,11 @@ impl Catalog {
             .filter(move |found| found.allows(verbs))
     }
 
-    /// What is wrong with the groups that do not answer, in upstream's words.
+    /// What is wrong with the groups that do not answer and may hold objects, in upstream's words.
     pub(crate) fn failure(&self) -> Option<String> {
-        let failures: BTreeMap<&String, String> = self
-            .stale
-            .iter()
-            .map(|name| {
-                (
-                    name,
-                    format!("{name}: stale GroupVersion discovery: {name}"),
-                )
-            })
-            .collect();
-        let texts: Vec<&str> = failures.values().map(String::as_str).collect();
+        let failures = self.may_hold_objects.iter();
+        let failures = failures.map(|name| format!("{name}: stale GroupVersion discovery: {name}"));
+        let texts: Vec<String> = failures.collect();
         (!texts.is_empty()).then(|| {
             let texts = texts.join(", ");
             format!("unable to retrieve the complete list of server APIs: {texts}")
@@ -258,5 +266,26 @@ pub(crate) mod tests {
             "unable to retrieve the complete list of server APIs: metrics.k8s.io/v1beta1: stale \
              GroupVersion discovery: metrics.k8s.io/v1beta1"
         );
+    }
+
+    #[test]
+    fn a_stale_group_fails_only_if_it_may_hold_objects_of_a_namespace() {
+        for (resources, fails) in [
+            (
+                &[
+                    "pods PodMetrics Namespaced get,list",
+                    "nodes Node Cluster delete",
+                ][..],
+                false,
+            ),
+            (&["things Thing Namespaced list,delete"], true),
+            (&[], true),
+        ] {
+            let catalog = catalog(&[("example.com", &[("v1", "Stale", resources)])]);
+            assert_eq!(
+                (catalog.stale.len(), catalog.failure().is_some()),
+                (1, fails)
+            );
+        }
     }
 }

@@ -10,40 +10,33 @@ mod plan;
 mod remote;
 mod watch;
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{EventType, Queue, Recorder, Subscription};
+use client::{EventType, Informers, Queue, Recorder};
 use futures::StreamExt;
 use futures::stream;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use seams::lock;
-use tokio::sync::Notify;
 use tokio::sync::watch::Sender;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use self::graph::Item;
 use self::identity::{Identity, Uid};
 use self::plan::{Action, ORPHAN, OwnerState};
 use self::remote::{Found, Remote};
 use self::watch::{Shared, Watches};
-use crate::catalog::Catalog;
+use crate::catalog::{Catalog, Changes};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
-use crate::metadata::Meta;
 
-/// Kinds come and go; changes of definitions are looked at sooner.
-const REFRESH: Duration = Duration::from_secs(30);
-/// The same where it could not be asked.
-const RETRY: Duration = Duration::from_secs(1);
-/// A definition takes a moment to be served.
-const SETTLE: Duration = Duration::from_millis(500);
 /// So long a new leader waits until it knows who depends on whom: a kind that cannot be read must not
 /// keep all garbage for ever.
 const COMPLETE_MAX: Duration = Duration::from_secs(30);
-/// The same for kinds that come later: everybody else's garbage waits with them.
+/// The same for kinds that come later, for which only foreground and orphan deletions wait.
 const NEW_KINDS_MAX: Duration = Duration::from_secs(5);
 const WORKERS: usize = 20;
 /// Requests at a time for the dependents of one owner.
@@ -71,12 +64,14 @@ pub(crate) struct GarbageCollector {
     shared: Shared,
     watches: Mutex<Watches>,
     catalog: RwLock<Arc<Catalog>>,
-    /// The graph knows all that is served. Until then nothing is done: who seems to have no dependents
-    /// may have some.
-    is_complete: Sender<bool>,
-    /// Definitions have changed.
-    stir: Arc<Notify>,
-    _subscriptions: [Subscription; 2],
+    /// The graph has been filled for the first time. Until then nothing is done.
+    is_started: Sender<bool>,
+    /// Set while new kinds are read, with the tasks that wait for them: an owner that seems to have no
+    /// dependents may have some.
+    deferred: Mutex<Option<BTreeSet<Task>>>,
+    queue: Queue<Task>,
+    informers: Informers,
+    changes: Changes,
 }
 
 /// How long to leave an object alone that was looked at so often.
@@ -97,16 +92,6 @@ impl Controller for GarbageCollector {
         // What every cluster serves is watched before it is asked, so that a new leader's graph is
         // complete soon.
         watches.follow(Catalog::built_in().allowing(&VERBS), |_| false);
-        let stir = Arc::new(Notify::new());
-        let on_change = |group, version, name| {
-            let stir = stir.clone();
-            let informer = informers.of_resource::<Meta>(group, version, name);
-            informer.on_change(move |_, _| stir.notify_one())
-        };
-        let subscriptions = [
-            on_change("apiextensions.k8s.io", "v1", "customresourcedefinitions"),
-            on_change("apiregistration.k8s.io", "v1", "apiservices"),
-        ];
         Self {
             client: context.client.clone(),
             recorder: context.recorder("garbage-collector-controller"),
@@ -114,9 +99,11 @@ impl Controller for GarbageCollector {
             shared,
             watches: Mutex::new(watches),
             catalog: RwLock::new(Arc::new(Catalog::built_in())),
-            is_complete: Sender::new(false),
-            stir,
-            _subscriptions: subscriptions,
+            is_started: Sender::new(false),
+            deferred: Mutex::default(),
+            queue: queue.clone(),
+            changes: Changes::watch(&informers),
+            informers,
         }
     }
 
@@ -126,23 +113,19 @@ impl Controller for GarbageCollector {
 
     async fn background(&self, _: &Queue<Task>) {
         loop {
-            let wait = match self.refresh().await {
-                Ok(()) => REFRESH,
-                Err(error) => {
-                    tracing::warn!(%error, "API discovery failed in the garbage collector");
-                    RETRY
-                }
-            };
-            let _ = timeout(wait, self.stir.notified()).await;
-            sleep(SETTLE).await;
+            let refreshed = self.refresh().await;
+            self.changes
+                .next("garbage-collector-controller", refreshed)
+                .await;
         }
     }
 
     async fn sync(&self, task: &Task) -> Result<Again, Error> {
         // The sender lives as long as this does.
-        let _ = self.is_complete.subscribe().wait_for(|is| *is).await;
+        let _ = self.is_started.subscribe().wait_for(|is| *is).await;
         match task {
             Task::Delete(uid) => self.attempt(uid).await,
+            Task::Orphan(_) if self.defer(task) => Ok(Again::Done),
             Task::Orphan(uid) => self.orphan(uid).await,
             Task::Report(both) => {
                 self.report(&both.0, &both.1);
@@ -150,19 +133,28 @@ impl Controller for GarbageCollector {
             }
         }
     }
+
+    fn resync_keys(&self) -> Vec<Task> {
+        let (delete, orphan) = self.shared.graph().unsettled();
+        let delete = delete.into_iter().map(Task::Delete);
+        delete.chain(orphan.into_iter().map(Task::Orphan)).collect()
+    }
 }
 
 impl GarbageCollector {
-    /// Takes in what the cluster serves now, and lets nothing be done until that is in the graph.
+    /// Takes in what the cluster serves now, and defers what needs all dependents until that is in the graph.
     async fn refresh(&self) -> kube::Result<()> {
         let catalog = Arc::new(Catalog::fetch(&self.client).await?);
-        if *self.is_complete.borrow() && *self.catalog() == *catalog {
+        let is_started = *self.is_started.borrow();
+        if is_started && *self.catalog() == *catalog {
             return Ok(());
         }
-        let most = match self.is_complete.send_replace(false) {
-            true => NEW_KINDS_MAX,
-            false => COMPLETE_MAX,
+        let most = if is_started {
+            NEW_KINDS_MAX
+        } else {
+            COMPLETE_MAX
         };
+        *lock(&self.deferred) = Some(BTreeSet::new());
         let new = {
             let mut watches = lock(&self.watches);
             watches.follow(catalog.allowing(&VERBS), |version| {
@@ -176,8 +168,34 @@ impl GarbageCollector {
                 "some informers have not synced; starting garbage collection without them"
             );
         }
-        self.is_complete.send_replace(true);
+        let deferred = lock(&self.deferred).take();
+        deferred
+            .into_iter()
+            .flatten()
+            .for_each(|task| self.queue.add(task));
+        self.is_started.send_replace(true);
         Ok(())
+    }
+
+    /// Puts a task aside if new kinds are being read.
+    fn defer(&self, task: &Task) -> bool {
+        let mut deferred = lock(&self.deferred);
+        deferred
+            .as_mut()
+            .map(|all| all.insert(task.clone()))
+            .is_some()
+    }
+
+    /// Fails if an owner has a dependent that the graph may lack, because its informer cannot read it.
+    fn require_readable_dependents(&self, owner: &Uid) -> Result<(), Error> {
+        let (owner, unreadable) = (owner.to_string(), self.informers.unreadable());
+        match unreadable.iter().find(|one| one.is_owned_by(&owner)) {
+            Some(one) => Err(Error::other(format!(
+                "cannot decode a dependent: {}",
+                one.error
+            ))),
+            None => Ok(()),
+        }
     }
 
     fn catalog(&self) -> Arc<Catalog> {
@@ -196,6 +214,8 @@ impl GarbageCollector {
 
     /// Deletes an object if none of its owners holds it.
     async fn attempt(&self, uid: &Uid) -> Result<Again, Error> {
+        // Noted before the graph is read: new kinds may come into it while the server is asked.
+        let was_complete = lock(&self.deferred).is_none();
         let Some(item) = self.shared.graph().item(uid) else {
             return Ok(Again::Done);
         };
@@ -225,6 +245,18 @@ impl GarbageCollector {
                 Some(None) => return Ok(Again::Done),
                 None => return Ok(self.later(uid)),
             }
+        }
+        let is_waited_for = owners
+            .iter()
+            .any(|(_, state)| *state == OwnerState::Waiting);
+        if item.deleting_dependents || is_waited_for {
+            if self.defer(&Task::Delete(uid.clone())) {
+                return Ok(Again::Done);
+            }
+            if !was_complete {
+                return Ok(Again::After(Duration::ZERO));
+            }
+            self.require_readable_dependents(uid)?;
         }
         let action = plan::decide(&item, &live, &owners);
         let again = self.apply(&remote, &item, &live, action).await?;
@@ -326,6 +358,13 @@ impl GarbageCollector {
 
     /// Takes an owner from its dependents, and then its finalizer.
     async fn orphan(&self, uid: &Uid) -> Result<Again, Error> {
+        // A dependent that is overlooked now would be deleted once it is seen.
+        self.require_readable_dependents(uid)?;
+        if let Some(resource) = self.informers.failing_resource() {
+            return Err(Error::other(format!(
+                "cannot orphan dependents while {resource} cannot be listed"
+            )));
+        }
         let (owner, dependents) = {
             let graph = self.shared.graph();
             let Some(item) = graph.item(uid) else {

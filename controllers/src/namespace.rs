@@ -5,6 +5,8 @@
 
 mod plan;
 
+use std::collections::HashMap;
+use std::sync::Mutex;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -16,12 +18,14 @@ use k8s_openapi::api::core::v1::{Namespace, NamespaceCondition};
 use kube::Api;
 use kube::api::{DeleteParams, ListParams, Patch, PatchParams, PropagationPolicy};
 use kube::core::{DynamicObject, ObjectList, PartialObjectMeta, Request};
+use seams::lock;
 use serde_json::{Value, json};
 
 use self::plan::{FINALIZER, Left, Report};
-use crate::catalog::{Catalog, Resource};
+use crate::catalog::{Catalog, Resource, ResourceWatch};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
+use crate::metadata::Meta;
 use crate::pod::Pod;
 
 /// Resources of one namespace that are looked at a time.
@@ -29,13 +33,20 @@ const REQUESTS: usize = 10;
 /// Everything in a namespace may be much.
 const DEADLINE: Duration = Duration::from_secs(600);
 const WORKERS: usize = 10;
+/// Deletions that follow each other within this time cause one sync.
+const GATHER: Duration = Duration::from_millis(250);
+/// The longest wait for what is left, whatever its grace period. Its deletion wakes the namespace before.
+const WAIT_MAX_SECONDS: u64 = 60;
 
 /// Empties and ends namespaces.
 pub(crate) struct Namespaces {
     context: Context,
     namespaces: Informer<Namespace>,
     pods: Informer<Pod>,
-    _subscription: Subscription,
+    queue: Queue<Key>,
+    /// By namespace, watches of the resources other than pods that still have objects in it.
+    watches: Mutex<HashMap<Key, HashMap<Resource, ResourceWatch>>>,
+    _subscriptions: [Subscription; 3],
 }
 
 #[async_trait]
@@ -47,15 +58,42 @@ impl Controller for Namespaces {
     fn start(context: &Context, queue: &Queue<Key>) -> Self {
         let namespaces = context.informers.of::<Namespace>();
         let pods = context.informers.of::<Pod>();
-        let subscription = namespaces.wake(queue, |_, new| {
-            let going = new.filter(|namespace| namespace.is_deleted());
-            going.map(|namespace| Key::of(&**namespace))
-        });
+        let (all, remaining) = (namespaces.clone(), pods.clone());
+        let services = context.informers.handle().of_resource::<Meta>(
+            "apiregistration.k8s.io",
+            "v1",
+            "apiservices",
+        );
+        let subscriptions = [
+            namespaces.wake(queue, |old, new| {
+                let going = new.or(old).filter(|namespace| namespace.is_deleted());
+                going.map(|namespace| Key::of(&**namespace))
+            }),
+            pods.wake(queue, move |old, new| {
+                let last =
+                    old.filter(|pod| new.is_none() && !remaining.has_any_in(pod.namespace()));
+                let going = all
+                    .get("", last?.namespace())
+                    .filter(|one| one.is_deleted());
+                going.map(|namespace| Key::of(&*namespace))
+            }),
+            // A group that was stale may have come back or been removed.
+            services.on_change({
+                let (namespaces, queue) = (namespaces.clone(), queue.clone());
+                move |old, _| {
+                    for key in old.map_or_else(Vec::new, |_| terminating(&namespaces)) {
+                        queue.add_after(key, GATHER);
+                    }
+                }
+            }),
+        ];
         Self {
             context: context.clone(),
             namespaces,
             pods,
-            _subscription: subscription,
+            queue: queue.clone(),
+            watches: Mutex::default(),
+            _subscriptions: subscriptions,
         }
     }
 
@@ -69,6 +107,7 @@ impl Controller for Namespaces {
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         if self.namespaces.get("", &key.name).is_none() {
+            lock(&self.watches).remove(key);
             return Ok(Again::Done);
         }
         let api = Api::<Namespace>::all(self.context.client.clone());
@@ -91,7 +130,9 @@ impl Controller for Namespaces {
             }
             seconds => {
                 let seconds = u64::try_from(seconds.unwrap_or(0) / 2 + 1).unwrap_or(1);
-                return Ok(Again::After(Duration::from_secs(seconds)));
+                return Ok(Again::After(Duration::from_secs(
+                    seconds.min(WAIT_MAX_SECONDS),
+                )));
             }
         }
         let rest: Vec<&String> = finalizers
@@ -102,6 +143,10 @@ impl Controller for Namespaces {
             self.finalize(&live, &rest).await?;
         }
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        terminating(&self.namespaces)
     }
 }
 
@@ -116,7 +161,9 @@ impl Namespaces {
                 return report;
             }
         };
-        report.discovery = catalog.failure().map(|why| (why, catalog.stale.len()));
+        report.discovery = catalog
+            .failure()
+            .map(|why| (why, catalog.may_hold_objects.len()));
         let deletable = catalog
             .allowing(&["delete"])
             .filter(|resource| resource.namespaced);
@@ -136,10 +183,36 @@ impl Namespaces {
             (resource, outcome)
         });
         let outcomes: Vec<_> = outcomes.buffer_unordered(REQUESTS).collect().await;
+        let is_left =
+            |outcome: &Result<Left, String>| outcome.as_ref().is_ok_and(|left| left.count > 0);
+        let left = outcomes.iter().filter(|(_, outcome)| is_left(outcome));
+        self.watch(Key::of(namespace), left.map(|(resource, _)| resource));
         for (resource, outcome) in outcomes {
             report.add(&resource, name, outcome);
         }
         report
+    }
+
+    /// Makes deletions of these resources, and of no others, wake a namespace.
+    fn watch<'r>(&self, namespace: Key, resources: impl Iterator<Item = &'r Resource>) {
+        let mut before = lock(&self.watches).remove(&namespace).unwrap_or_default();
+        let start = |resource| {
+            let (queue, namespace) = (self.queue.clone(), namespace.clone());
+            ResourceWatch::new(&self.context.informers, resource, move |old, new| {
+                if new.is_none() && old.is_some_and(|old| old.namespace() == &*namespace.name) {
+                    queue.add_after(namespace.clone(), GATHER);
+                }
+            })
+        };
+        let watchable = resources.filter(|resource| resource.allows(&["watch"]));
+        let watches = watchable.map(|one| {
+            (
+                one.clone(),
+                before.remove(one).unwrap_or_else(|| start(one)),
+            )
+        });
+        let watches = watches.collect();
+        lock(&self.watches).insert(namespace, watches);
     }
 
     /// So many seconds the pods of a namespace may still take.
@@ -272,6 +345,12 @@ impl Namespaces {
             .collect();
         all.join(", ")
     }
+}
+
+fn terminating(namespaces: &Informer<Namespace>) -> Vec<Key> {
+    let mut all = namespaces.list();
+    all.retain(|namespace| namespace.is_deleted());
+    all.iter().map(|namespace| Key::of(&**namespace)).collect()
 }
 
 type Partial = PartialObjectMeta<DynamicObject>;

@@ -8,8 +8,7 @@
 
 mod plan;
 
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,29 +17,26 @@ use api::doc::Doc;
 use api::quota::Kind;
 use api::values::time::Moment;
 use async_trait::async_trait;
-use client::{Informer, Informers, Key, Queue, Subscription, View, errors};
+use client::{Informer, Key, Queue, Subscription, View, errors};
 use k8s_openapi::api::core::v1::ResourceQuota;
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
 use kube::core::{DynamicObject, ObjectList, PartialObjectMeta, Request};
 use seams::lock;
 use serde_json::json;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use self::plan::Sum;
-use crate::catalog::{Catalog, Resource};
+use crate::catalog::{Catalog, Changes, Resource, ResourceWatch};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::merge;
-use crate::metadata::Meta;
 use crate::pod::Pod;
 
 /// What is gone is counted together for so long.
 const GATHER: Duration = Duration::from_millis(500);
-/// Everything is counted again after so long.
-const RESYNC: Duration = Duration::from_secs(5 * 60);
-/// Kinds come and go.
-const REFRESH: Duration = Duration::from_secs(30);
+/// A recount waits so long for a new informer; a resource that cannot be watched is left to the resync.
+const WATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// How often a recount is tried when something comes in between.
 const TRIES: usize = 5;
 /// Objects of a page.
@@ -55,8 +51,11 @@ pub(crate) struct ResourceQuotas {
     context: Context,
     quotas: Informer<ResourceQuota>,
     catalog: Mutex<Arc<Catalog>>,
-    watches: Mutex<HashMap<Resource, Subscription>>,
-    _subscription: Subscription,
+    changes: Changes,
+    queue: Queue<Key>,
+    /// Of the resources that some quota names, besides pods.
+    watches: Mutex<HashMap<Resource, ResourceWatch>>,
+    _subscriptions: [Subscription; 2],
 }
 
 #[async_trait]
@@ -71,34 +70,29 @@ impl Controller for ResourceQuotas {
             // What admission waits for comes first: nothing else delays it.
             (!plan::is_complete(new) || is_other).then(|| Key::of(&**new))
         });
-        let controller = Self {
+        let recount = Kind::of("", "pods").map(|kind| recounter(&quotas, kind, queue));
+        let of_pods = context.informers.of::<Pod>().on_change(move |old, new| {
+            let freed = old.filter(|old| plan::frees(old, new.map(|new| &**new)));
+            if let (Some(pod), Some(recount)) = (freed, &recount) {
+                recount(pod.namespace());
+            }
+        });
+        Self {
             context: context.clone(),
             quotas,
-            catalog: Mutex::default(),
+            catalog: Mutex::new(Arc::new(Catalog::built_in())),
+            changes: Changes::watch(&context.informers),
+            queue: queue.clone(),
             watches: Mutex::default(),
-            _subscription: subscription,
-        };
-        controller.follow(Catalog::built_in(), queue);
-        controller
+            _subscriptions: [subscription, of_pods],
+        }
     }
 
-    async fn background(&self, queue: &Queue<Key>) {
-        let mut since_resync = Duration::ZERO;
+    async fn background(&self, _: &Queue<Key>) {
         loop {
-            match Catalog::fetch(&self.context.client).await {
-                Ok(catalog) => self.follow(catalog, queue),
-                Err(error) => {
-                    tracing::warn!(%error, "API discovery failed in the resource quota controller")
-                }
-            }
-            sleep(REFRESH).await;
-            since_resync += REFRESH;
-            if since_resync >= RESYNC {
-                since_resync = Duration::ZERO;
-                for quota in self.quotas.list() {
-                    queue.add(Key::of(&*quota));
-                }
-            }
+            let catalog = Catalog::fetch(&self.context.client).await;
+            let followed = catalog.map(|catalog| self.follow(catalog));
+            self.changes.next(self.context.name, followed).await;
         }
     }
 
@@ -131,55 +125,81 @@ impl Controller for ResourceQuotas {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.quotas)
+    }
 }
 
-impl ResourceQuotas {
-    /// Watches what the cluster serves: what is gone there is counted again here.
-    fn follow(&self, catalog: Catalog, queue: &Queue<Key>) {
-        let resources = catalog
-            .allowing(&VERBS)
-            .filter(|resource| resource.namespaced);
-        let resources: Vec<Resource> = resources.cloned().collect();
-        *lock(&self.catalog) = Arc::new(catalog);
-        let mut watches = lock(&self.watches);
-        watches.retain(|resource, _| resources.contains(resource));
-        for resource in resources {
-            let Some(kind) = Kind::of(&resource.group, &resource.name) else {
-                continue;
-            };
-            if let Entry::Vacant(free) = watches.entry(resource) {
-                let subscription = self.watch(free.key(), kind, queue);
-                free.insert(subscription);
+/// The resources that quotas can count.
+fn countable(catalog: &Catalog) -> impl Iterator<Item = (&Resource, Kind)> {
+    let resources = catalog.allowing(&VERBS).filter(|one| one.namespaced);
+    resources.filter_map(|one| Some((one, Kind::of(&one.group, &one.name)?)))
+}
+
+/// Wakes the quotas of a namespace that count a kind.
+fn recounter(
+    quotas: &Informer<ResourceQuota>,
+    kind: Kind,
+    queue: &Queue<Key>,
+) -> impl Fn(&str) + use<> {
+    let (quotas, queue) = (quotas.clone(), queue.clone());
+    move |namespace| {
+        for quota in quotas.in_namespace(namespace) {
+            if plan::concerns(&quota, &kind) {
+                queue.add_after(Key::of(&*quota), GATHER);
             }
         }
     }
+}
 
-    fn watch(&self, resource: &Resource, kind: Kind, queue: &Queue<Key>) -> Subscription {
-        // Own handle: a group whose server does not answer must hold nothing up.
-        let informers: Informers = self.context.informers.handle();
-        let (quotas, queue) = (self.quotas.clone(), queue.clone());
-        let wake = move |namespace: &str| {
-            for quota in quotas.in_namespace(namespace) {
-                if plan::concerns(&quota, &kind) {
-                    queue.add_after(Key::of(&*quota), GATHER);
+impl ResourceQuotas {
+    /// Takes in what the cluster serves: quotas that name a new resource are counted, and resources that
+    /// are gone, or that no quota names, are no longer watched.
+    fn follow(&self, catalog: Catalog) {
+        let catalog = Arc::new(catalog);
+        let before = std::mem::replace(&mut *lock(&self.catalog), catalog.clone());
+        let known: HashSet<&Resource> = before.preferred.iter().collect();
+        // Locked before the quotas are listed, so that no watch is dropped that a newer quota needs.
+        let mut watches = lock(&self.watches);
+        let quotas = self.quotas.list();
+        let mut named = HashSet::new();
+        for (resource, kind) in countable(&catalog) {
+            let is_new = !known.contains(resource);
+            if !is_new && !watches.contains_key(resource) {
+                continue;
+            }
+            for quota in quotas.iter().filter(|quota| plan::concerns(quota, &kind)) {
+                named.insert(resource);
+                if is_new {
+                    self.queue.add(Key::of(&**quota));
                 }
             }
-        };
-        if (&*resource.group, &*resource.name) == ("", "pods") {
-            return informers.of::<Pod>().on_change(move |old, new| {
-                if let Some(old) = old.filter(|old| plan::frees(old, new.map(|new| &**new))) {
-                    wake(old.namespace());
-                }
-            });
         }
-        let varies = VARYING.contains(&&*resource.name);
-        let informer =
-            informers.of_resource::<Meta>(&resource.group, &resource.version, &resource.name);
-        informer.on_change(move |old, new| {
-            if let Some(old) = old.filter(|_| new.is_none() || varies) {
-                wake(old.namespace());
-            }
-        })
+        watches.retain(|resource, _| named.contains(resource));
+    }
+
+    /// Watches a resource before it is counted, so that no deletion after the count is missed.
+    async fn watch(&self, resource: &Resource) {
+        let kind = Kind::of(&resource.group, &resource.name);
+        let is_pods = (&*resource.group, &*resource.name) == ("", "pods");
+        let Some(kind) = kind.filter(|_| !is_pods) else {
+            return;
+        };
+        let start = || {
+            let recount = recounter(&self.quotas, kind, &self.queue);
+            let varies = VARYING.contains(&&*resource.name);
+            ResourceWatch::new(&self.context.informers, resource, move |old, new| {
+                if let Some(old) = old.filter(|_| new.is_none() || varies) {
+                    recount(old.namespace());
+                }
+            })
+        };
+        let synced = lock(&self.watches)
+            .entry(resource.clone())
+            .or_insert_with(start)
+            .synced();
+        let _ = timeout(WATCH_TIMEOUT, synced).await;
     }
 
     /// Counts what a quota limits. Gives the status that it is to have, unless it has it.
@@ -188,9 +208,8 @@ impl ResourceQuotas {
         quota: &ResourceQuota,
     ) -> Result<Option<k8s_openapi::api::core::v1::ResourceQuotaStatus>, Error> {
         let catalog = lock(&self.catalog).clone();
-        let resources = catalog
-            .allowing(&VERBS)
-            .filter(|resource| resource.namespaced);
+        let mut resources: Vec<_> = countable(&catalog).collect();
+        resources.retain(|(_, kind)| plan::concerns(quota, kind));
         let doc = document(json!(quota).to_string().into_bytes())?;
         let now = self.context.now();
         let moment = Moment {
@@ -198,13 +217,8 @@ impl ResourceQuotas {
             nanos: 0,
         };
         let mut sum = Sum::default();
-        for resource in resources {
-            let Some(kind) = Kind::of(&resource.group, &resource.name) else {
-                continue;
-            };
-            if !plan::concerns(quota, &kind) {
-                continue;
-            }
+        for (resource, kind) in resources {
+            self.watch(resource).await;
             sum.begin(&kind, quota);
             if kind.is_plain() {
                 let count = self.count(resource, quota.namespace()).await?;

@@ -2,6 +2,7 @@
 
 use std::collections::HashMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use client::errors;
 use k8s_openapi::api::autoscaling::v1::Scale;
@@ -9,8 +10,12 @@ use kube::Client;
 use kube::core::GroupVersionKind;
 use kube::discovery::pinned_kind;
 use seams::lock;
+use tokio::time::Instant;
 
-/// Asks for scales and sets them. Knows how kinds are served, once it has asked.
+/// How long discovery's answer is used. A CRD may gain or lose its scale subresource at any time.
+const KIND_TTL: Duration = Duration::from_secs(60);
+
+/// Asks for scales and sets them. Remembers for a while how kinds are served.
 pub struct Scales {
     client: Client,
     kinds: Mutex<HashMap<(String, String), Kind>>,
@@ -21,6 +26,7 @@ pub struct Scales {
 struct Kind {
     plural: String,
     has_scale: bool,
+    expires: Instant,
 }
 
 /// An object that has a scale.
@@ -61,7 +67,7 @@ impl Scales {
     async fn kind(&self, target: &Target<'_>) -> Result<Kind, kube::Error> {
         let key = Self::key(target);
         let known = lock(&self.kinds).get(&key).cloned();
-        if let Some(known) = known {
+        if let Some(known) = known.filter(|known| Instant::now() < known.expires) {
             return Ok(known);
         }
         let (group, version) = target.group_version();
@@ -71,8 +77,10 @@ impl Scales {
         let kind = Kind {
             plural: resource.plural,
             has_scale: parts.any(|(part, _)| part.plural == "scale"),
+            expires: Instant::now() + KIND_TTL,
         };
         let mut kinds = lock(&self.kinds);
+        kinds.retain(|_, known| Instant::now() < known.expires);
         kinds.insert(key, kind.clone());
         Ok(kind)
     }
@@ -96,7 +104,9 @@ impl Scales {
 
     /// What objects of the target's kind are called, as `jobs.batch`, if they have no scale.
     pub async fn scaleless(&self, target: &Target<'_>) -> Result<Option<String>, kube::Error> {
-        let Kind { plural, has_scale } = self.kind(target).await?;
+        let Kind {
+            plural, has_scale, ..
+        } = self.kind(target).await?;
         let name = match target.group_version() {
             ("", _) => plural,
             (group, _) => format!("{plural}.{group}"),
@@ -127,5 +137,33 @@ impl Scales {
         self.client
             .request(request.map_err(kube::Error::HttpError)?)
             .await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::Cluster;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn expired_kinds_are_discovered_again_or_dropped() {
+        let cluster = Cluster::start().await;
+        let scales = Scales::new(cluster.admin.clone());
+        let target = |kind| Target {
+            api_version: "apps/v1",
+            kind,
+            namespace: "a",
+            name: "b",
+        };
+        let expired = Kind {
+            plural: "old".into(),
+            has_scale: false,
+            expires: Instant::now(),
+        };
+        for kind in ["Deployment", "Gone"] {
+            lock(&scales.kinds).insert(Scales::key(&target(kind)), expired.clone());
+        }
+        assert_eq!(scales.scaleless(&target("Deployment")).await.unwrap(), None);
+        assert_eq!(lock(&scales.kinds).len(), 1);
     }
 }

@@ -133,6 +133,29 @@ impl Graph {
         self.absent.add(identity);
     }
 
+    /// An object that [`Self::gone`] removed exists under another version of its kind.
+    pub(crate) fn note_moved(&mut self, identity: &Identity) {
+        self.absent.entries.remove(identity);
+    }
+
+    /// The objects that may need work: those that wait for their dependents or lack an owner, and those
+    /// that are to orphan their dependents. Each costs requests, so the others are left out.
+    pub(crate) fn unsettled(&self) -> (Vec<Uid>, Vec<Uid>) {
+        let is_missing = |owner: &Owner| {
+            self.nodes
+                .get(&owner.uid)
+                .is_none_or(|node| node.is_virtual)
+        };
+        let those = |is: &dyn Fn(&Node) -> bool| {
+            let nodes = self.nodes.iter().filter(|(_, node)| is(node));
+            nodes.map(|(uid, _)| uid.clone()).collect()
+        };
+        (
+            those(&|node| node.deleting_dependents || node.owners.iter().any(is_missing)),
+            those(&|node| node.being_deleted && node.orphan),
+        )
+    }
+
     /// What is known of a node.
     pub(crate) fn item(&self, uid: &Uid) -> Option<Item> {
         let node = self.nodes.get(uid)?;

@@ -179,3 +179,45 @@ async fn nothing_is_done_before_it_is_known_who_depends_on_whom() {
     let child = secrets.get("child").await.unwrap();
     assert!(child.metadata.owner_references.is_none());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_foreground_and_orphan_deletions_wait_for_new_kinds() {
+    let cluster = Cluster::start().await;
+    cluster.server.namespace("a").await;
+    let maps: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "a");
+    let mut uids = Vec::new();
+    for (name, how) in [
+        ("background", DeleteParams::background()),
+        ("foreground", DeleteParams::foreground()),
+        ("orphan", DeleteParams::orphan()),
+    ] {
+        let owner = make(&maps, name, &[]).await;
+        let child = make(&maps, &format!("of-{name}"), &[&owner]).await;
+        maps.delete(name, &how).await.unwrap();
+        uids.push([owner, child].map(|one| Uid::new(&one.metadata.uid.unwrap())));
+    }
+    let context = cluster.context(&ROW);
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let collector = GarbageCollector::start(&context, &queue);
+    collector.refresh().await.unwrap();
+    *lock(&collector.deferred) = Some(BTreeSet::new());
+    let waiting = [
+        Task::Delete(uids[1][1].clone()),
+        Task::Orphan(uids[2][0].clone()),
+    ];
+    for task in waiting.iter().chain([&Task::Delete(uids[0][1].clone())]) {
+        collector.sync(task).await.unwrap();
+    }
+    assert_eq!(*lock(&collector.deferred), Some(waiting.into()));
+    for (name, exists) in [
+        ("of-background", false),
+        ("of-foreground", true),
+        ("orphan", true),
+    ] {
+        assert_eq!(
+            maps.get_opt(name).await.unwrap().is_some(),
+            exists,
+            "{name}"
+        );
+    }
+}

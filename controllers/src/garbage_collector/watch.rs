@@ -159,7 +159,10 @@ impl Watches {
             .keys()
             .filter(|key| !wanted.contains_key(key) && !is_stale(&group_version(key)));
         for key in gone.cloned().collect::<Vec<_>>() {
-            self.forget(&key);
+            let is_moved = wanted
+                .keys()
+                .any(|(group, _, name)| (group, name) == (&key.0, &key.2));
+            self.forget(&key, is_moved);
         }
         wanted.retain(|key, _| !self.by_resource.contains_key(key));
         for (key, resource) in wanted {
@@ -223,8 +226,9 @@ impl Watches {
         })
     }
 
-    /// The objects of a resource that is served no more are gone, for all that is known.
-    fn forget(&mut self, key: &(String, String, String)) {
+    /// The objects of a resource that is served no more are gone, for all that is known; unless it
+    /// `is_moved` to another version, in which case their dependents must ask the server.
+    fn forget(&mut self, key: &(String, String, String), is_moved: bool) {
         let Some(watch) = self.by_resource.remove(key) else {
             return;
         };
@@ -237,6 +241,9 @@ impl Watches {
             .iter()
             .flat_map(|identity| graph.gone(identity))
             .collect();
+        if is_moved {
+            gone.iter().for_each(|identity| graph.note_moved(identity));
+        }
         drop(graph);
         self.shared.wake(wakes);
     }

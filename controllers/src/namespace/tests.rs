@@ -67,3 +67,50 @@ async fn pods_go_before_everything_else() {
     gone(&namespaces, "a").await;
     assert!(maps.get_opt("m").await.unwrap().is_none());
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_deletion_of_what_is_left_wakes_its_namespace() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("a").await;
+    let mut held = json!({"metadata": {"name": "held", "finalizers": ["example.com/held"]}});
+    server
+        .create("/api/v1/namespaces/a/configmaps", &held.to_string())
+        .await
+        .ok();
+    held["spec"] = json!({"containers": [{"name": "c", "image": "i"}]});
+    server
+        .create("/api/v1/namespaces/a/pods", &held.to_string())
+        .await
+        .ok();
+    server.ask("DELETE", "/api/v1/namespaces/a", "").await.ok();
+    // No runner, and so no timer: only a handler can add the key.
+    let context = cluster.context(&ROW);
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let controller = Namespaces::start(&context, &queue);
+    context.informers.synced().await;
+    let key = Key::new("", "a");
+    let take = async || {
+        let next = tokio::time::timeout(apiserver::testing::PATIENCE, queue.next()).await;
+        queue.done(&next.unwrap().unwrap());
+    };
+    take().await;
+    for resource in ["pods", "configmaps"] {
+        assert_ne!(controller.sync(&key).await.unwrap(), Again::Done);
+        // Its own status wakes it once.
+        take().await;
+        let synced: Vec<_> = lock(&controller.watches)
+            .values()
+            .flatten()
+            .map(|(_, watch)| watch.synced())
+            .collect();
+        futures::future::join_all(synced).await;
+        let path = format!("/api/v1/namespaces/a/{resource}/held");
+        server
+            .ask("PATCH", &path, r#"{"metadata":{"finalizers":null}}"#)
+            .await
+            .ok();
+        take().await;
+    }
+    assert_eq!(controller.sync(&key).await.unwrap(), Again::Done);
+}

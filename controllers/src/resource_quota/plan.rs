@@ -13,7 +13,11 @@ use crate::pod::{ConditionType, Pod};
 
 /// Whether objects of a kind count towards a quota.
 pub(crate) fn concerns(quota: &ResourceQuota, kind: &Kind) -> bool {
-    hard(quota).keys().any(|name| kind.counts(name))
+    let mut hard = quota
+        .spec
+        .iter()
+        .flat_map(|spec| spec.hard.iter().flatten());
+    hard.any(|(name, _)| kind.counts(name))
 }
 
 /// What a quota limits.
@@ -40,7 +44,11 @@ pub(crate) fn frees(old: &Pod, new: Option<&Pod>) -> bool {
     let resizing = ConditionType::Other("PodResizeInProgress".into());
     let shrinks = |pod: &Pod| pod.condition(&resizing).is_some();
     let terminates = |pod: &Pod| pod.spec.active_deadline_seconds.is_some();
-    new.is_terminal() && !old.is_terminal()
+    // The view has neither limits nor the status's resources, so any change of a pod whose spec has
+    // ever changed may be a resize.
+    let may_be_resized = new.metadata.generation > Some(1);
+    may_be_resized
+        || new.is_terminal() && !old.is_terminal()
         || shrinks(old) && !shrinks(new)
         || terminates(old) != terminates(new)
 }

@@ -48,3 +48,76 @@ async fn a_quota_learns_what_is_used_and_what_is_gone() {
         .unwrap();
     until_used(json!({"configmaps": "1", "count/configmaps": "1", "pods": "0", "requests.cpu": "0", "services": "0"})).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_resize_frees_quota() {
+    let cluster = Cluster::start().await;
+    let server = &cluster.server;
+    server.namespace("a").await;
+    let containers =
+        |cpu: &str| json!([{"name": "c", "image": "i", "resources": {"requests": {"cpu": cpu}}}]);
+    let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": containers("3")}});
+    server
+        .create("/api/v1/namespaces/a/pods", &pod.to_string())
+        .await
+        .ok();
+    let pods = Api::<core::Pod>::namespaced(cluster.admin.clone(), "a");
+    let report = async |cpu| {
+        let status = json!({"status": {"phase": "Running", "containerStatuses": containers(cpu)}});
+        pods.patch_status("p", &PatchParams::default(), &Patch::Merge(status))
+            .await
+            .unwrap();
+    };
+    report("3").await;
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"requests.cpu": "4"}}});
+    server
+        .create("/api/v1/namespaces/a/resourcequotas", &quota.to_string())
+        .await
+        .ok();
+    cluster.run(&[ROW]);
+    let quotas = Api::<ResourceQuota>::namespaced(cluster.admin.clone(), "a");
+    let until_used = |cpu: &'static str| {
+        eventually(cpu, move || {
+            let quotas = quotas.clone();
+            async move {
+                let used = quotas.get("q").await.unwrap().status?.used?;
+                (used["requests.cpu"].0 == cpu).then_some(())
+            }
+        })
+    };
+    until_used("3").await;
+    let resize = Patch::Strategic(json!({"spec": {"containers": containers("1")}}));
+    pods.patch_subresource("resize", "p", &PatchParams::default(), &resize)
+        .await
+        .unwrap();
+    report("1").await;
+    until_used("1").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_what_a_quota_names_is_watched() {
+    let cluster = Cluster::start().await;
+    cluster.server.namespace("a").await;
+    let path = "/api/v1/namespaces/a/resourcequotas";
+    let quota = json!({"metadata": {"name": "q"}, "spec": {"hard": {"count/jobs.batch": "1"}}});
+    cluster.server.create(path, &quota.to_string()).await.ok();
+    let context = cluster.context(&ROW);
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let controller = ResourceQuotas::start(&context, &queue);
+    context.informers.synced().await;
+    let watched = || -> Vec<String> {
+        lock(&controller.watches)
+            .keys()
+            .map(|one| one.name.clone())
+            .collect()
+    };
+    let key = queue.next().await.unwrap();
+    controller.sync(&key).await.unwrap();
+    queue.done(&key);
+    assert_eq!(watched(), ["jobs"]);
+    // The resource goes and comes back, as a CRD may.
+    controller.follow(Catalog::default());
+    assert!(watched().is_empty());
+    controller.follow(Catalog::built_in());
+    assert_eq!(queue.len(), 1);
+}
