@@ -10,7 +10,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::selector::Selector;
 
 /// Who owns the rules of aggregated roles.
@@ -65,6 +65,10 @@ impl Controller for ClusterRoleAggregation {
         api.patch(role.name(), &params, &Patch::Apply(apply))
             .await?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.roles)
     }
 }
 

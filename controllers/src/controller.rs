@@ -1,15 +1,17 @@
 //! A controller: what it watches wakes keys, workers bring what a key names to what it should be.
 
+mod admission_wait;
+mod run;
+
 use std::fmt::Debug;
-use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Queue, errors, queue};
+use client::{Informer, Key, Queue, View, errors, queue};
 use futures::future::BoxFuture;
 use jiff::SignedDuration;
-use tokio::time::timeout;
 
+pub use self::run::run;
 use crate::context::Context;
 
 /// How long one sync may take.
@@ -27,6 +29,16 @@ pub enum Again {
 }
 
 impl Again {
+    /// The same, but no later than after `delay`, if there is one.
+    #[must_use]
+    pub fn or_after(self, delay: Option<Duration>) -> Self {
+        match (self, delay) {
+            (_, None) => self,
+            (Self::Done, Some(delay)) => Self::After(delay),
+            (Self::After(own), Some(delay)) => Self::After(own.min(delay)),
+        }
+    }
+
     /// It is synced again after a while; at once if that has passed.
     pub fn after(delay: SignedDuration) -> Self {
         Self::After(delay.try_into().unwrap_or_default())
@@ -96,8 +108,14 @@ pub trait Controller: Sized + Send + Sync + 'static {
         DEADLINE
     }
 
-    /// After so many failures in a row a key waits for its next change; none: it is tried for ever.
-    fn failures_max(&self) -> Option<u32> {
+    /// The keys of the slow periodic resync, the net under a missed wake-up: those of all objects that
+    /// no timer of this controller syncs anyway.
+    fn resync_keys(&self) -> Vec<Self::Key>;
+
+    /// The namespace in which a key's sync creates objects. After a failure the key is retried as soon
+    /// as admission may decide differently there, such as when a quota has room again.
+    fn creates_in(key: &Self::Key) -> Option<&str> {
+        let _ = key;
         None
     }
 
@@ -105,7 +123,8 @@ pub trait Controller: Sized + Send + Sync + 'static {
     ///
     /// # Errors
     ///
-    /// Whatever kept it from that; the key is tried again after a wait that grows.
+    /// Whatever kept it from that; the key is retried with backoff, without limit. So it is after a
+    /// panic.
     async fn sync(&self, key: &Self::Key) -> Result<Again, Error>;
 
     /// What it does besides syncing keys, such as adding keys by the clock. Informers have their objects by
@@ -113,6 +132,32 @@ pub trait Controller: Sized + Send + Sync + 'static {
     async fn background(&self, queue: &Queue<Self::Key>) {
         let _ = queue;
     }
+}
+
+/// For a sync that deletes something when an object is missing.
+///
+/// # Errors
+///
+/// If the object exists, but the informer cannot read it.
+pub fn require_readable<V: View>(informer: &Informer<V>, key: &Key) -> Result<(), Error> {
+    match informer.is_unreadable(&key.namespace, &key.name) {
+        true => Err(Error::other(format!("cannot decode {key}"))),
+        false => Ok(()),
+    }
+}
+
+/// The keys of all objects of an informer.
+pub fn keys_of<V: View>(informer: &Informer<V>) -> Vec<Key> {
+    informer.list().iter().map(|one| Key::of(&**one)).collect()
+}
+
+/// The names of all objects of an informer.
+pub fn names_of<V: View, N: for<'n> From<&'n str>>(informer: &Informer<V>) -> Vec<N> {
+    informer
+        .list()
+        .iter()
+        .map(|one| one.name().into())
+        .collect()
 }
 
 /// A row of the table of controllers.
@@ -130,6 +175,8 @@ pub struct Row {
     pub is_on_in_masters: bool,
     pub(crate) warm: fn(&Context),
     pub(crate) run: fn(Context) -> BoxFuture<'static, ()>,
+    #[cfg(test)]
+    pub(crate) sync_once: fn(Context) -> BoxFuture<'static, ()>,
 }
 
 impl Row {
@@ -143,6 +190,8 @@ impl Row {
             is_on_in_masters: false,
             warm: warm::<C>,
             run: |context| Box::pin(run::<C>(context)),
+            #[cfg(test)]
+            sync_once: |context| Box::pin(run::sync_once::<C>(context)),
         }
     }
 
@@ -173,73 +222,6 @@ impl Row {
 fn warm<C: Controller>(context: &Context) {
     let queue = Queue::new(context.name, context.seams.rng.clone());
     drop(C::start(context, &queue));
-}
-
-/// Runs a controller until the context's tasks end.
-pub async fn run<C: Controller>(context: Context) {
-    let rng = context.seams.rng.clone();
-    let queue = Queue::<C::Key>::with_wait(context.name, rng, C::FAILURE_WAIT);
-    let controller = Arc::new(C::start(&context, &queue));
-    context.informers.caught_up(context.since).await;
-    for _ in 0..controller.workers().max(1) {
-        let (controller, queue) = (controller.clone(), queue.clone());
-        let name = context.name;
-        context.tasks.spawn(name, async move {
-            while let Some(key) = queue.next().await {
-                work(name, &*controller, &queue, key).await;
-            }
-        });
-    }
-    tokio::select! {
-        () = async {
-            controller.background(&queue).await;
-            std::future::pending::<()>().await;
-        } => {}
-        () = context.tasks.cancelled() => {}
-    }
-    queue.close();
-}
-
-/// Syncs one key, and says when it is synced again.
-async fn work<C: Controller>(
-    name: &'static str,
-    controller: &C,
-    queue: &Queue<C::Key>,
-    key: C::Key,
-) {
-    let synced = timeout(controller.deadline(), controller.sync(&key)).await;
-    let synced = synced.unwrap_or_else(|_| Err(Error::other("the sync timed out")));
-    match synced {
-        Ok(again) => {
-            queue.forget(&key);
-            if let Again::After(delay) = again {
-                queue.add_after(key.clone(), delay);
-            }
-        }
-        Err(error) if error.is_stale_fence() => {
-            tracing::debug!(
-                controller = name,
-                ?key,
-                "sync stopped: no longer the leader"
-            );
-        }
-        Err(error) => {
-            let message = error.message();
-            let most = controller.failures_max();
-            let is_given_up = most.is_some_and(|most| queue.failures(&key) >= most);
-            // Conflicts are how two writers of one object learn of each other.
-            if error.api().is_some_and(errors::is_conflict) {
-                tracing::debug!(controller = name, ?key, message, "requeued");
-            } else {
-                tracing::warn!(controller = name, ?key, message, is_given_up, "sync failed");
-            }
-            match is_given_up {
-                true => queue.forget(&key),
-                false => queue.retry(key.clone()),
-            }
-        }
-    }
-    queue.done(&key);
 }
 
 /// Which controllers run, as upstream's `--controllers` says it: names, `-name` for not, `*` for all that

@@ -78,6 +78,17 @@ impl Controller for CronJobs {
         self.write(&cron, &status).await?;
         synced
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        // The others have a timer, and would make up for a schedule that was just changed.
+        let mut crons = self.crons.list();
+        crons.retain(|cron| cron.status.active.is_some());
+        crons.iter().map(|cron| Key::of(&**cron)).collect()
+    }
+
+    fn creates_in(key: &Key) -> Option<&str> {
+        Some(&key.namespace)
+    }
 }
 
 fn watch_crons(

@@ -4,6 +4,7 @@
 pub mod plan;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Informer, Key, Queue, Recorder, Subscription, View, clock, conditions, errors};
@@ -17,11 +18,14 @@ use serde_json::json;
 use self::plan::Scales;
 use crate::apps::{Deployment, ReplicaSet, ReplicationController, StatefulSet};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::note::{self, Note};
 use crate::pod::Pod;
 use crate::scale;
 use crate::selector::Selector;
+
+/// The retry of a budget whose scales are unknown: those of custom resources are not watched.
+const SCALE_RETRY: Duration = Duration::from_secs(30);
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -43,7 +47,7 @@ pub struct Disruption {
     replica_sets: Informer<ReplicaSet>,
     replication_controllers: Informer<ReplicationController>,
     stateful_sets: Informer<StatefulSet>,
-    _subscriptions: [Subscription; 2],
+    _subscriptions: [Subscription; 6],
 }
 
 fn selector(budget: &PodDisruptionBudget) -> Selector {
@@ -58,7 +62,34 @@ impl Controller for Disruption {
         let budgets = context.informers.of::<PodDisruptionBudget>();
         let pods = context.informers.of::<Pod>();
         let recorder = context.recorder("controllermanager");
+        let (deployments, replica_sets) = (context.informers.of(), context.informers.of());
+        let (replication_controllers, stateful_sets) =
+            (context.informers.of(), context.informers.of());
         let subscriptions = [
+            wake_by_scale(
+                &deployments,
+                |one: &Deployment| one.spec.replicas,
+                &budgets,
+                queue,
+            ),
+            wake_by_scale(
+                &replica_sets,
+                |one: &ReplicaSet| one.spec.replicas,
+                &budgets,
+                queue,
+            ),
+            wake_by_scale(
+                &replication_controllers,
+                |one: &ReplicationController| one.spec.replicas,
+                &budgets,
+                queue,
+            ),
+            wake_by_scale(
+                &stateful_sets,
+                |one: &StatefulSet| one.spec.replicas,
+                &budgets,
+                queue,
+            ),
             budgets.wake(queue, |_, new| {
                 new.map(|budget| Wake::Budget(Key::of(&**budget)))
             }),
@@ -84,10 +115,10 @@ impl Controller for Disruption {
             context: context.clone(),
             budgets,
             pods,
-            deployments: context.informers.of(),
-            replica_sets: context.informers.of(),
-            replication_controllers: context.informers.of(),
-            stateful_sets: context.informers.of(),
+            deployments,
+            replica_sets,
+            replication_controllers,
+            stateful_sets,
             _subscriptions: subscriptions,
         }
     }
@@ -98,6 +129,37 @@ impl Controller for Disruption {
             Wake::Pod(key) => self.sync_pod(key).await,
         }
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        keys_of(&self.budgets)
+            .into_iter()
+            .map(Wake::Budget)
+            .collect()
+    }
+}
+
+/// Wakes the budgets of a namespace that count what controllers want, when that changes.
+fn wake_by_scale<V: View>(
+    owners: &Informer<V>,
+    replicas: fn(&V) -> i32,
+    budgets: &Informer<PodDisruptionBudget>,
+    queue: &Queue<Wake>,
+) -> Subscription {
+    let budgets = budgets.clone();
+    owners.wake(queue, move |old, new| {
+        let read = |owner: &Arc<V>| {
+            (
+                replicas(owner),
+                owner.controller().map(|above| above.uid.clone()),
+            )
+        };
+        let scaled = new.or(old).filter(|_| old.map(read) != new.map(read));
+        let budgets = scaled.map_or_else(Vec::new, |owner| budgets.in_namespace(owner.namespace()));
+        let counting = budgets
+            .into_iter()
+            .filter(|budget| plan::needs_scales(budget));
+        counting.map(|budget| Wake::Budget(Key::of(&*budget)))
+    })
 }
 
 fn wake_budgets(
@@ -147,10 +209,11 @@ impl Disruption {
             let params = PostParams::default();
             errors::if_found(api.replace_status(&key.name, &params, &budget).await)?;
         }
+        let retry = plan.failure.as_ref().map(|_| SCALE_RETRY);
         if let Some(why) = plan.failure {
             tracing::debug!(%key, why, "cannot compute the PodDisruptionBudget's status");
         }
-        Ok(plan.again.map_or(Again::Done, Again::After))
+        Ok(Again::Done.or_after(plan.again).or_after(retry))
     }
 
     async fn scales(&self, pods: &[Arc<Pod>]) -> Result<Scales, String> {

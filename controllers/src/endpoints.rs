@@ -4,6 +4,7 @@ pub mod plan;
 
 use std::collections::HashMap;
 use std::sync::Mutex;
+use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Informer, Key, Queue, Recorder, Subscription, View, errors};
@@ -13,7 +14,7 @@ use kube::api::{DeleteParams, PostParams};
 use seams::lock;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::services_of_pod;
 use crate::note::{self, Note};
 use crate::pod::Pod;
@@ -23,8 +24,8 @@ use crate::service_endpoints::{LEADER_ANNOTATION, is_selecting, selects, strings
 /// The name of this controller in labels.
 pub const NAME: &str = "endpoint-controller";
 
-/// After so many failures a Service waits for its next change.
-const FAILURES_MAX: u32 = 15;
+/// The delay before changed Endpoints are checked, which keeps a fight with another writer slow.
+const CHANGE_DELAY: Duration = Duration::from_secs(1);
 
 /// The controller.
 pub struct EndpointsController {
@@ -55,8 +56,19 @@ impl Controller for EndpointsController {
                 let services = services.clone();
                 move |old, new| services_of_pod(&services, old, new)
             }),
-            endpoints.wake(queue, |old, new| {
-                old.filter(|_| new.is_none()).map(|gone| Key::of(&**gone))
+            endpoints.on_change({
+                let (queue, services) = (queue.clone(), services.clone());
+                move |old, new| {
+                    let Some(key) = old.map(|old| Key::of(&**old)) else {
+                        return;
+                    };
+                    let service = services.get(&key.namespace, &key.name);
+                    if new.is_none() {
+                        queue.add(key);
+                    } else if service.is_some_and(|service| is_selecting(&service)) {
+                        queue.add_after(key, CHANGE_DELAY);
+                    }
+                }
             }),
         ];
         Self {
@@ -71,10 +83,6 @@ impl Controller for EndpointsController {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(FAILURES_MAX)
-    }
-
     /// The Services of those that are there at first may be gone. Later ones without a Service are
     /// somebody else's.
     async fn background(&self, queue: &Queue<Key>) {
@@ -86,6 +94,7 @@ impl Controller for EndpointsController {
     }
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        require_readable(&self.services, key)?;
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let Some(service) = self.services.get(&key.namespace, &key.name) else {
             self.trigger_times.forget(key);
@@ -114,6 +123,10 @@ impl Controller for EndpointsController {
             self.write(&api, key, current.as_deref(), &wanted).await?;
         }
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.services)
     }
 }
 

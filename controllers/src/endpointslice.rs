@@ -21,7 +21,7 @@ use seams::lock;
 use self::plan::{Hinted, Observed, Plan};
 use self::topology::Zones;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::node::{Node, ZONE_LABEL};
 use crate::note::{self, Note};
 use crate::pod::Pod;
@@ -30,6 +30,7 @@ use crate::service_endpoints::trigger_time::TriggerTimes;
 use crate::service_endpoints::{
     PodChange, is_managed_by, is_selecting, selects, service_of, strings,
 };
+use crate::taint_eviction::pods_on_nodes;
 
 /// The name of this controller in labels.
 pub const NAME: &str = "endpointslice-controller.k8s.io";
@@ -38,8 +39,6 @@ pub const NAME: &str = "endpointslice-controller.k8s.io";
 const ENDPOINTS_MAX: usize = 100;
 /// How long to wait after someone else changed a slice: more changes may follow.
 const SLICE_CHANGE_DELAY: Duration = Duration::from_secs(1);
-/// After so many failures a Service waits for its next change.
-const FAILURES_MAX: u32 = 15;
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -64,7 +63,7 @@ pub struct EndpointSlices {
     hinted: Mutex<HashMap<Key, Hinted>>,
     /// None before they were looked at.
     zones: Mutex<Option<Option<Arc<Zones>>>>,
-    _subscriptions: [Subscription; 4],
+    _subscriptions: [Subscription; 5],
 }
 
 #[async_trait]
@@ -94,6 +93,19 @@ impl Controller for EndpointSlices {
                     |node: &Arc<Node>| (node.is_ready(), node.label(ZONE_LABEL).map(str::to_owned));
                 (old.map(tells) != new.map(tells)).then_some(Wake::Zones)
             }),
+            // Endpoints carry their node's zone.
+            nodes.wake(queue, {
+                let (services, on_node) = (services.clone(), pods_on_nodes(&pods));
+                move |old, new| {
+                    let zone = |node: &Arc<Node>| node.label(ZONE_LABEL).map(str::to_owned);
+                    let moved = new.or(old).filter(|_| old.map(zone) != new.map(zone));
+                    let pods = moved.map_or_else(Vec::new, |node| on_node.get(node.name()));
+                    let concerned = pods
+                        .iter()
+                        .flat_map(|pod| services_of_pod(&services, None, Some(pod)));
+                    concerned.map(Wake::Service).collect::<Vec<_>>()
+                }
+            }),
             slices.on_change({
                 let (queue, tracker) = (queue.clone(), tracker.clone());
                 move |old, new| {
@@ -119,16 +131,19 @@ impl Controller for EndpointSlices {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(FAILURES_MAX)
-    }
-
     async fn sync(&self, wake: &Wake) -> Result<Again, Error> {
         match wake {
             Wake::Zones => self.sync_zones(),
             Wake::Service(key) => self.sync_service(key).await?,
         }
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        keys_of(&self.services)
+            .into_iter()
+            .map(Wake::Service)
+            .collect()
     }
 }
 

@@ -12,7 +12,7 @@ use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::{services_of_slice, slices_of, write_slices};
 use crate::note;
 use crate::service_endpoints::slice_tracker::SliceTracker;
@@ -23,8 +23,6 @@ pub const NAME: &str = "endpointslicemirroring-controller.k8s.io";
 
 /// The most addresses of one subset that are mirrored.
 const ADDRESSES_MAX: usize = 1000;
-/// After so many failures Endpoints wait for their next change.
-const FAILURES_MAX: u32 = 15;
 
 /// The controller.
 pub struct Mirroring {
@@ -76,11 +74,9 @@ impl Controller for Mirroring {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(FAILURES_MAX)
-    }
-
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        require_readable(&self.services, key)?;
+        require_readable(&self.endpoints, key)?;
         let api = Api::namespaced(self.context.client.clone(), &key.namespace);
         let endpoints = self.endpoints.get(&key.namespace, &key.name);
         let service = self.services.get(&key.namespace, &key.name);
@@ -115,5 +111,9 @@ impl Controller for Mirroring {
         }
         written?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.endpoints)
     }
 }

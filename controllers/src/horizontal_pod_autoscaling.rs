@@ -82,6 +82,11 @@ impl Controller for Autoscaling {
         }
         Ok(Again::After(self.context.settings.autoscaling.period))
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }
 
 fn of_scale(scale: &Scale) -> plan::Scale {

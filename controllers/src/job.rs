@@ -34,7 +34,7 @@ use self::backoff::Backoff;
 use self::plan::{Changes, FINALIZER, Observed, Outcome, Sync};
 use crate::adoption;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::expectations::{Expectations, UNSEEN};
 use crate::merge;
 use crate::note::Note;
@@ -109,6 +109,24 @@ impl Controller for Jobs {
                 self.let_go(pod.as_slice()).await
             }
             Wake::PodsOf(uid) => self.let_go(&self.by_controller.get(uid)).await,
+        }
+    }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        let mut held = self.pods.list();
+        held.retain(|pod| plan::has_finalizer(pod) && !is_counted(&self.jobs, pod));
+        let held = held.iter().map(|pod| Wake::Pod(Key::of(&**pod)));
+        keys_of(&self.jobs)
+            .into_iter()
+            .map(Wake::Job)
+            .chain(held)
+            .collect()
+    }
+
+    fn creates_in(key: &Wake) -> Option<&str> {
+        match key {
+            Wake::Job(key) => Some(&key.namespace),
+            _ => None,
         }
     }
 }

@@ -84,6 +84,10 @@ impl Controller for KubeDnsService {
             _ => Ok(Again::Done),
         }
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        vec![()]
+    }
 }
 
 impl KubeDnsService {

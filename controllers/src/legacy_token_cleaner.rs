@@ -94,6 +94,11 @@ impl Controller for LegacyTokenCleaner {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }
 
 impl LegacyTokenCleaner {
@@ -103,7 +108,7 @@ impl LegacyTokenCleaner {
         let mut names = BTreeSet::new();
         let mut params = ListParams::default().limit(PAGE);
         loop {
-            let page = pods.list(&params).await?;
+            let page = client::lenient::list(&pods, &params).await?;
             for pod in &page.items {
                 plan::mounted(&json!(pod.spec), &mut names);
             }

@@ -220,10 +220,15 @@ impl Manager {
     /// Makes the informers of all controllers fetch their objects, where nobody leads yet.
     pub fn warm(&self) {
         for row in &self.rows {
-            let client = self.access.client(&identity(row), None);
-            let events = Recorder::silent(&self.seams);
-            (row.warm)(&self.context(row, None, client, events, &self.tasks.child()));
+            (row.warm)(&self.silent_context(row));
         }
+    }
+
+    /// A context outside any term, whose events nobody reads.
+    pub(crate) fn silent_context(&self, row: &Row) -> Context {
+        let client = self.access.client(&identity(row), None);
+        let events = Recorder::silent(&self.seams);
+        self.context(row, None, client, events, &self.tasks.child())
     }
 
     /// Runs the controllers for a term, until it ends.
@@ -231,13 +236,20 @@ impl Manager {
         self.run(Some(&term.fence), &term.tasks).await;
     }
 
-    /// Runs the controllers until the tasks end; with a fence, as long as that holds.
+    /// Runs the controllers until the tasks end; with a fence, as long as that holds. A controller that
+    /// panics is restarted alone.
     pub async fn run(&self, fence: Option<&Fence>, tasks: &Tasks) {
         for row in &self.rows {
             let client = self.access.client(&identity(row), fence);
             let events = Recorder::start(&client, row.name, "", &self.seams, tasks);
-            let context = self.context(row, fence, client, events, tasks);
-            tasks.spawn(row.name, (row.run)(context));
+            let (context, run) = (self.context(row, fence, client, events, tasks), row.run);
+            tasks.supervise(row.name, move |tasks| {
+                run(Context {
+                    informers: context.informers.handle(),
+                    tasks,
+                    ..context.clone()
+                })
+            });
         }
         tasks.cancelled().await;
     }
@@ -267,5 +279,7 @@ fn identity(row: &Row) -> Identity {
     Identity::system(row.identity)
 }
 
+#[cfg(test)]
+mod extremes;
 #[cfg(test)]
 mod tests;

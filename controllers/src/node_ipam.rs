@@ -16,7 +16,7 @@ use tokio::sync::OnceCell;
 
 use self::plan::{Pool, PoolError};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
 use crate::note::{self, Note};
 
@@ -133,6 +133,10 @@ impl Controller for NodeIpam {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<String> {
+        names_of(&self.nodes)
+    }
 }
 
 impl NodeIpam {
@@ -147,7 +151,7 @@ impl NodeIpam {
     /// Takes what nodes have, as the store knows it: the last leader may have given blocks that a cache
     /// does not show yet.
     async fn fill(&self) -> Result<(), Error> {
-        let nodes = self.api().list(&ListParams::default()).await?;
+        let nodes = client::lenient::list(&self.api(), &ListParams::default()).await?;
         for node in &nodes.items {
             if let Err(error) = plan::occupy(&mut self.pools(), node.name(), &node.pod_cidrs()) {
                 tracing::warn!(

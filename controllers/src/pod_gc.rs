@@ -84,6 +84,11 @@ impl Controller for PodGc {
             .await;
         failures.into_iter().next().map_or(Ok(Again::Done), Err)
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }
 
 impl PodGc {

@@ -12,7 +12,7 @@ use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::service_account::{is_active, is_going};
 
 /// The ConfigMap's name.
@@ -109,6 +109,10 @@ impl Controller for RootCaPublisher {
         // If it is gone, that wakes the key again.
         errors::if_found(api.patch(NAME, &PatchParams::default(), &patch).await)?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Arc<str>> {
+        names_of(&self.namespaces)
     }
 }
 

@@ -9,7 +9,7 @@ use kube::Api;
 use kube::api::{ObjectMeta, PostParams};
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 
 /// What every namespace has.
 const DEFAULT: &str = "default";
@@ -66,6 +66,10 @@ impl Controller for ServiceAccounts {
             Err(error) if errors::is_already_exists(&error) || is_going(&error) => Ok(Again::Done),
             result => result.map(|_| Again::Done).map_err(Into::into),
         }
+    }
+
+    fn resync_keys(&self) -> Vec<Arc<str>> {
+        names_of(&self.namespaces)
     }
 }
 

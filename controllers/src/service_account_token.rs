@@ -12,10 +12,7 @@ use kube::api::{DeleteParams, Patch, PatchParams};
 pub(crate) use self::plan::{TYPE, account, is_for};
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
-
-/// What fails so often waits for its next change.
-const TRIES: u32 = 10;
+use crate::controller::{Again, Controller, Error, keys_of};
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -83,10 +80,6 @@ impl Controller for ServiceAccountTokens {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(TRIES)
-    }
-
     async fn sync(&self, wake: &Wake) -> Result<Again, Error> {
         match wake {
             Wake::Secret(key) => {
@@ -108,6 +101,13 @@ impl Controller for ServiceAccountTokens {
             }
         }
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        keys_of(&self.secrets)
+            .into_iter()
+            .map(Wake::Secret)
+            .collect()
     }
 }
 

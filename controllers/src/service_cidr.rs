@@ -13,12 +13,10 @@ use serde_json::json;
 
 use self::plan::{FINALIZER, Ready, Step};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::note::{self, Note};
 
 const NAME: &str = "service-cidr-controller";
-/// After so many failures a block waits for its next change.
-const FAILURES_MAX: u32 = 15;
 
 /// The controller. Keys are names of ServiceCIDRs.
 pub struct ServiceCidrs {
@@ -72,10 +70,6 @@ impl Controller for ServiceCidrs {
         }
     }
 
-    fn failures_max(&self) -> Option<u32> {
-        Some(FAILURES_MAX)
-    }
-
     async fn sync(&self, name: &String) -> Result<Again, Error> {
         let Some(cidr) = self.cidrs.get("", name) else {
             return Ok(Again::Done);
@@ -94,6 +88,10 @@ impl Controller for ServiceCidrs {
             }
         }
         Ok(again)
+    }
+
+    fn resync_keys(&self) -> Vec<String> {
+        names_of(&self.cidrs)
     }
 }
 

@@ -22,6 +22,8 @@ pub struct Settings {
     pub token_signer: Option<TokenSigner>,
     /// So long a token in a secret may go unused before it is marked, and then before it goes.
     pub legacy_token_period: Duration,
+    /// The interval at which every object is synced although nothing woke it.
+    pub resync_period: Duration,
     /// From which blocks nodes get their pods' addresses.
     pub node_ipam: crate::node_ipam::Settings,
     /// The networks of pods, to whose parts a cloud keeps routes.
@@ -96,6 +98,7 @@ impl Default for Settings {
             terminated_pod_threshold: 12_500,
             token_signer: None,
             legacy_token_period: Duration::from_secs(365 * 24 * 60 * 60),
+            resync_period: Duration::from_secs(10 * 60),
             node_ipam: crate::node_ipam::Settings::default(),
             pod_networks: Vec::new(),
             cloud: crate::cloud::Config::None,

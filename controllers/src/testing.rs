@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tower::Service as _;
 
+use crate::context::Context;
 use crate::controller::Row;
 use crate::manager::Manager;
 use crate::settings::Settings;
@@ -82,6 +83,12 @@ impl Cluster {
             }))
         });
         sender
+    }
+
+    /// The context of a controller that a test drives itself.
+    pub(crate) fn context(&self, row: &Row) -> Context {
+        let access = self.access.clone();
+        Manager::new(&[], access, Settings::default(), &self.seams, &self.tasks).silent_context(row)
     }
 
     /// Runs controllers until the cluster is dropped.

@@ -12,7 +12,7 @@ use seams::lock;
 use serde_json::json;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
 
 /// The controller. Keys are names of nodes.
@@ -53,5 +53,9 @@ impl Controller for Ttl {
             errors::if_found(api.patch(name, &PatchParams::default(), &patch).await)?;
         }
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<String> {
+        names_of(&self.nodes)
     }
 }

@@ -8,7 +8,7 @@ use kube::Api;
 use kube::api::DeleteParams;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::job::Job;
 
 /// Removes jobs whose time is over.
@@ -58,5 +58,9 @@ impl Controller for TtlAfterFinished {
         let params = DeleteParams::foreground().preconditions(live.only_this());
         errors::if_found(api.delete(&key.name, &params).await)?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.jobs)
     }
 }

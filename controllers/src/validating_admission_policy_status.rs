@@ -12,7 +12,7 @@ use kube::api::{Patch, PatchParams};
 use serde_json::json;
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 
 /// Who owns the status.
 const MANAGER: &str = "validatingadmissionpolicy-status";
@@ -62,6 +62,10 @@ impl Controller for PolicyStatus {
         let params = PatchParams::apply(MANAGER).force();
         errors::if_found(api.patch_status(name, &params, &apply).await)?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<String> {
+        names_of(&self.policies)
     }
 }
 

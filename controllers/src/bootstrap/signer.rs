@@ -60,4 +60,8 @@ impl Controller for Signer {
             .await?;
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        vec![()]
+    }
 }

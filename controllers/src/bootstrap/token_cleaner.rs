@@ -7,7 +7,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::api::{Api, DeleteParams};
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 
 /// The controller.
 pub struct TokenCleaner {
@@ -46,5 +46,9 @@ impl Controller for TokenCleaner {
         let params = DeleteParams::default().preconditions(secret.only_this());
         errors::if_unchanged(secrets.delete(&key.name, &params).await)?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.tokens)
     }
 }

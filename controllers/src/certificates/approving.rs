@@ -10,7 +10,7 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::api::{Api, PostParams};
 
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 
 /// The controller.
 pub struct Approving {
@@ -57,6 +57,10 @@ impl Controller for Approving {
             // Whoever grants the permission does not change the request.
             tried => Err(Error::other(plan::refused(&key.name, tried))),
         }
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.requests)
     }
 }
 

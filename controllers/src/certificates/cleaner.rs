@@ -65,4 +65,9 @@ impl Controller for Cleaner {
         errors::if_found(requests.delete(&key.name, &params).await)?;
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }

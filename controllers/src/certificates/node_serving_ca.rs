@@ -109,6 +109,10 @@ impl Controller for Publisher {
         }
         Ok(Again::After(RESYNC))
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        vec![()]
+    }
 }
 
 #[cfg(test)]

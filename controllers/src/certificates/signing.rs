@@ -13,7 +13,7 @@ use super::authority::{Authority, Terms};
 use super::node_serving_ca;
 use super::request::Request;
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::settings::Signer;
 
 /// The controller.
@@ -55,6 +55,10 @@ impl Controller for Signing {
             .replace_status(&key.name, &PostParams::default(), &changed)
             .await?;
         Ok(Again::Done)
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.requests)
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::sleep;
 
 use super::provider::{CloudProvider, Instance, Instances};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
 use crate::note::{self, Note};
 
@@ -91,6 +91,10 @@ impl Controller for CloudNodes {
             }
             sleep(REFRESH).await;
         }
+    }
+
+    fn resync_keys(&self) -> Vec<String> {
+        names_of(&self.nodes)
     }
 }
 

@@ -116,6 +116,11 @@ impl Controller for CloudNodeLifecycle {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<String> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }
 
 impl CloudNodeLifecycle {

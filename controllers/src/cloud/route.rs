@@ -66,6 +66,11 @@ impl Controller for RouteController {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<()> {
+        // A timer syncs every key.
+        Vec::new()
+    }
 }
 
 impl RouteController {

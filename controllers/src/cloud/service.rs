@@ -136,6 +136,11 @@ impl Controller for ServiceController {
             }
         }
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        // Catches missed changes of nodes; each sync of a Service is a call to the provider.
+        vec![Wake::Nodes]
+    }
 }
 
 /// Wakes Services whose load balancer has to change, and tells users what changed.

@@ -18,7 +18,7 @@ use serde_json::json;
 use self::plan::{ConsumerState, FINALIZER, PodPlan, PodWorld};
 use super::{Claim, Named, claim_keys, named};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::expectations::Expectations;
 use crate::fresh;
 use crate::note::{self, Note};
@@ -85,6 +85,24 @@ impl Controller for Claims {
         match wake {
             Wake::Pod(name) => self.sync_pod(name).await,
             Wake::Claim(name) => self.sync_claim(name).await,
+        }
+    }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        let mut pods = self.pods.list();
+        pods.retain(|pod| !pod.spec.resource_claims.is_empty());
+        let pods = pods.iter().map(|pod| Wake::Pod(Key::of(&**pod)));
+        keys_of(&self.claims)
+            .into_iter()
+            .map(Wake::Claim)
+            .chain(pods)
+            .collect()
+    }
+
+    fn creates_in(key: &Wake) -> Option<&str> {
+        match key {
+            Wake::Pod(key) => Some(&key.namespace),
+            Wake::Claim(_) => None,
         }
     }
 }

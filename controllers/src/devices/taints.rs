@@ -83,6 +83,12 @@ impl Controller for Taints {
         lock(&self.planned).remove(pod.uid());
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        let mut pods = self.pods.list();
+        pods.retain(|pod| !pod.spec.resource_claims.is_empty());
+        pods.iter().map(|pod| Key::of(&**pod)).collect()
+    }
 }
 
 impl Taints {

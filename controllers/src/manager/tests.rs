@@ -13,7 +13,7 @@ use super::*;
 use crate::controller::{Again, Controller, Error};
 use crate::testing::{Cluster, eventually};
 
-/// Copies `in` of every config map to `out`.
+/// Copies `in` of every config map to `out`. It has bugs: `poison` panics, and `unheard` wakes nothing.
 struct Copier {
     maps: Informer<ConfigMap>,
     context: Context,
@@ -28,7 +28,7 @@ impl Controller for Copier {
         let maps = context.informers.of::<ConfigMap>();
         let queue = queue.clone();
         let subscription = maps.on_change(move |_, new| {
-            if let Some(new) = new {
+            if let Some(new) = new.filter(|new| new.name() != "unheard") {
                 queue.add(Key::of(&**new));
             }
         });
@@ -44,6 +44,7 @@ impl Controller for Copier {
             return Ok(Again::Done);
         };
         let data = map.data.clone().unwrap_or_default();
+        assert!(!data.contains_key("poison"), "a bug in the sync");
         let wanted = data
             .get("in")
             .filter(|wanted| data.get("out") != Some(wanted));
@@ -63,6 +64,19 @@ impl Controller for Copier {
         let recorder = self.context.recorder("copier");
         recorder.event(&object, EventType::Normal, "Copied", "It was copied");
         Ok(Again::Done)
+    }
+
+    /// Panics when it finds the config map `crash`, which it deletes first.
+    async fn background(&self, _: &Queue<Key>) {
+        let maps: Api<ConfigMap> = Api::namespaced(self.context.client.clone(), "default");
+        let deleted = maps
+            .delete("crash", &kube::api::DeleteParams::default())
+            .await;
+        assert!(deleted.is_err(), "a bug in the background task");
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        crate::controller::keys_of(&self.maps)
     }
 }
 
@@ -103,6 +117,72 @@ async fn a_controller_brings_objects_to_what_they_should_be() {
     .await;
     assert_eq!(event.source.unwrap().component.as_deref(), Some("copier"));
     assert_eq!(event.count, Some(1));
+}
+
+/// Starts the copier on config maps with one key each, and waits until the last one is copied.
+async fn until_last_is_copied(maps: &[(&str, &str)], settings: Settings) -> Cluster {
+    let cluster = Cluster::start().await;
+    allow_everything(&cluster).await;
+    let api: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "default");
+    for (name, key) in maps {
+        let map = json!({"metadata": {"name": name}, "data": {*key: "1"}});
+        api.create(
+            &PostParams::default(),
+            &serde_json::from_value(map).unwrap(),
+        )
+        .await
+        .unwrap();
+    }
+    cluster.run_with(ROWS, settings);
+    let (last, _) = maps.last().unwrap();
+    eventually("it is copied", || async {
+        api.get(last).await.unwrap().data?.remove("out")
+    })
+    .await;
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_panic_in_a_sync_costs_that_key_and_is_retried() {
+    // More than there are workers.
+    let mut maps = ["a", "b", "c", "d", "e", "f"]
+        .map(|name| (name, "poison"))
+        .to_vec();
+    maps.push(("good", "in"));
+    let cluster = until_last_is_copied(&maps, Settings::default()).await;
+    let panics = cluster.tasks.panics();
+    eventually("they are retried", || async {
+        (panics.report().first()?.count > 12).then_some(())
+    })
+    .await;
+    assert_eq!(panics.check(), Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_other_panic_restarts_the_controller() {
+    let cluster =
+        until_last_is_copied(&[("crash", "x"), ("first", "in")], Settings::default()).await;
+    let panics = cluster.tasks.panics();
+    let crash = eventually("it has crashed", || async { panics.report().pop() }).await;
+    assert_eq!((&*crash.task, crash.count), ("copier", 1));
+    let maps: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "default");
+    let patch = Patch::Merge(json!({"data": {"in": "2"}}));
+    maps.patch("first", &PatchParams::default(), &patch)
+        .await
+        .unwrap();
+    eventually("it works again", || async {
+        (maps.get("first").await.unwrap().data?["out"] == "2").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_resync_makes_up_for_a_missed_wake_up() {
+    let settings = Settings {
+        resync_period: std::time::Duration::from_millis(50),
+        ..Settings::default()
+    };
+    until_last_is_copied(&[("unheard", "in")], settings).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

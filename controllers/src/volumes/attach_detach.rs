@@ -90,6 +90,10 @@ impl Controller for AttachDetach {
             Wake::Node(name) => self.sync_node(name).await,
         }
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        self.informed.resync_keys()
+    }
 }
 
 impl AttachDetach {

@@ -25,7 +25,7 @@ use self::plugins::Deleter;
 use self::recycler::Recycler;
 use super::{Claim, Class, Volume, claim_keys, is_pod_terminated};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::fresh;
 use crate::note;
 use crate::pod::Pod;
@@ -73,9 +73,9 @@ impl Controller for Binder {
             queue: queue.clone(),
             _subscriptions: [
                 wake_by_claims(&claims, &volumes, queue),
-                wake_by_volumes(&volumes, queue),
+                wake_by_volumes(&volumes, &claims, queue),
                 wake_by_classes(&classes, &claims, queue),
-                wake_by_pods(&pods, queue),
+                wake_by_pods(&pods, &volumes, queue),
             ],
             users: pods.index("claim", claim_keys),
             pods,
@@ -92,6 +92,15 @@ impl Controller for Binder {
             Wake::Volume(name) => self.sync_volume(name).await,
         }
     }
+
+    fn resync_keys(&self) -> Vec<Wake> {
+        // Volumes, and claims that are not bound, have a timer too.
+        keys_of(&self.claims).into_iter().map(Wake::Claim).collect()
+    }
+}
+
+fn volumes_by_claim(volumes: &Informer<Volume>) -> Index<Volume> {
+    volumes.index("claim", |volume| Vec::from_iter(volume.claim_key()))
 }
 
 /// A binding begins at the volume: it may refer to a claim that does not name it yet, and never will.
@@ -100,7 +109,7 @@ fn wake_by_claims(
     volumes: &Informer<Volume>,
     queue: &Queue<Wake>,
 ) -> Subscription {
-    let referring = volumes.index("claim", |volume| Vec::from_iter(volume.claim_key()));
+    let referring = volumes_by_claim(volumes);
     let queue = queue.clone();
     claims.on_change(move |old, new| {
         if let Some(claim) = new {
@@ -112,11 +121,36 @@ fn wake_by_claims(
     })
 }
 
-fn wake_by_volumes(volumes: &Informer<Volume>, queue: &Queue<Wake>) -> Subscription {
+fn wake_by_volumes(
+    volumes: &Informer<Volume>,
+    claims: &Informer<Claim>,
+    queue: &Queue<Wake>,
+) -> Subscription {
+    let by_volume = claims.index("volume", |claim| {
+        let name = Some(&claim.spec.volume_name).filter(|name| !name.is_empty());
+        name.cloned().into_iter().collect()
+    });
+    let unbound = claims.index("unbound class", |claim| {
+        let is_unbound = claim.spec.volume_name.is_empty();
+        is_unbound
+            .then(|| claim.class().to_string())
+            .into_iter()
+            .collect()
+    });
     let queue = queue.clone();
     volumes.on_change(move |old, new| {
         if let Some(volume) = new {
             queue.add(Wake::Volume(volume.name().into()));
+        }
+        let is_free = |volume: &&Arc<Volume>| {
+            volume.spec.claim_ref.is_none() && volume.status.phase == "Available"
+        };
+        let naming = new.or(old).map(|volume| by_volume.get(volume.name()));
+        let waiting = new
+            .filter(is_free)
+            .map(|volume| unbound.get(volume.class()));
+        for claim in naming.into_iter().chain(waiting).flatten() {
+            queue.add(Wake::Claim(Key::of(&*claim)));
         }
         // A claim learns at once that its volume is there, has changed or is gone.
         for volume in old.into_iter().chain(new) {
@@ -150,12 +184,24 @@ fn wake_by_classes(
     })
 }
 
-/// What a claim says of the pods it waits for follows the pods, and a volume is free once one has emptied it.
-fn wake_by_pods(pods: &Informer<Pod>, queue: &Queue<Wake>) -> Subscription {
+/// What a claim says of the pods it waits for follows the pods, and a volume is free once one has emptied it,
+/// or once the last one that used it has ended.
+fn wake_by_pods(
+    pods: &Informer<Pod>,
+    volumes: &Informer<Volume>,
+    queue: &Queue<Wake>,
+) -> Subscription {
+    let referring = volumes_by_claim(volumes);
     let queue = queue.clone();
     pods.on_change(move |old, new| {
         if let Some(volume) = new.and_then(|pod| recycler::ended_for(pod)) {
             queue.add(Wake::Volume(volume.into()));
+        }
+        let ended = old.filter(|_| new.is_none_or(|new| is_pod_terminated(new)));
+        for claim in ended.into_iter().flat_map(|pod| claim_keys(pod)) {
+            for volume in referring.get(&claim) {
+                queue.add(Wake::Volume(volume.name().into()));
+            }
         }
         let Some(pod) = new.filter(|_| old.is_none()) else {
             return;
@@ -262,7 +308,6 @@ impl Binder {
             volume: Some(volume),
         };
         self.apply(plan::volume(&world), &judged).await?;
-        // Not all that a volume waits for wakes it, such as the end of the pods that still use it.
         Ok(Again::After(INTERVAL))
     }
 

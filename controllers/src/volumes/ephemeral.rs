@@ -80,6 +80,16 @@ impl Controller for Ephemeral {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        let mut pods = self.pods.list();
+        pods.retain(|pod| has_ephemeral_volumes(pod));
+        pods.iter().map(|pod| Key::of(&**pod)).collect()
+    }
+
+    fn creates_in(key: &Key) -> Option<&str> {
+        Some(&key.namespace)
+    }
 }
 
 fn has_ephemeral_volumes(pod: &Pod) -> bool {

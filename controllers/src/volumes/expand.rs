@@ -65,6 +65,12 @@ impl Controller for Expand {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        let mut claims = self.claims.list();
+        claims.retain(|claim| plan::is_interesting(None, claim));
+        claims.iter().map(|claim| Key::of(&**claim)).collect()
+    }
 }
 
 impl Expand {

@@ -46,6 +46,7 @@ pub(crate) struct Provisioner {
     recorder: Recorder,
     /// Unbound claims of this provisioner, by the name of their future volume.
     claims: Index<Claim>,
+    claims_by_name: Informer<Claim>,
     volumes: Informer<Volume>,
     classes: Informer<Class>,
     nodes: Informer<Node>,
@@ -84,6 +85,7 @@ impl Controller for Provisioner {
             claims: claims.index("local-path", |claim| {
                 plan::pending_volume(claim).into_iter().collect()
             }),
+            claims_by_name: claims,
             volumes,
             classes: context.informers.of::<Class>(),
             requested: nodes.index("local-path", |node| {
@@ -105,6 +107,17 @@ impl Controller for Provisioner {
                 Ok(Again::Done)
             }
         }
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        let claims = self.claims_by_name.list();
+        let pending = claims
+            .iter()
+            .filter_map(|claim| plan::pending_volume(claim));
+        let volumes = self.volumes.list();
+        let ours = volumes.iter().filter(|volume| plan::is_ours(volume));
+        let ours = ours.map(|volume| volume.name().to_string());
+        pending.chain(ours).map(Key::Volume).collect()
     }
 }
 

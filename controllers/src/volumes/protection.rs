@@ -13,7 +13,7 @@ use kube::api::{Api, ListParams, PostParams};
 use self::plan::{ATTRIBUTES_FINALIZER, CLAIM_FINALIZER, VOLUME_FINALIZER};
 use super::{Claim, Volume, claim_keys, claim_name, is_pod_terminated};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, keys_of};
 use crate::fresh;
 use crate::pod::Pod;
 
@@ -84,6 +84,10 @@ impl Controller for Volumes {
             }
         }
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.volumes)
+    }
 }
 
 /// Protects claims while pods on nodes use them.
@@ -140,6 +144,10 @@ impl Controller for Claims {
             }
         }
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.claims)
+    }
 }
 
 /// Whether a pod may have stopped using its claims.
@@ -155,7 +163,7 @@ impl Claims {
             return Ok(true);
         }
         let pods: Api<Pod> = Api::namespaced(self.client.clone(), claim.namespace());
-        let pods = pods.list(&ListParams::default()).await?;
+        let pods = client::lenient::list(&pods, &ListParams::default()).await?;
         Ok(pods.items.iter().any(|pod| plan::uses_claim(pod, claim)))
     }
 }
@@ -209,6 +217,10 @@ impl Controller for Attributes {
                 change(&api, &*class, ATTRIBUTES_FINALIZER, what).await
             }
         }
+    }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        keys_of(&self.classes)
     }
 }
 

@@ -211,6 +211,11 @@ impl Controller for Warning {
         }
         Ok(Again::Done)
     }
+
+    fn resync_keys(&self) -> Vec<Key> {
+        // It only emits events, which a resync would repeat.
+        Vec::new()
+    }
 }
 
 impl Warning {

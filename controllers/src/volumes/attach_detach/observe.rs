@@ -12,6 +12,7 @@ use super::plan::{self, Attachment, World};
 use super::{Wake, attachment_name, keeps_volumes, split, unique_name};
 use crate::node::Node;
 use crate::pod::Pod;
+use crate::taint_eviction::pods_on_nodes;
 use crate::volumes::{Claim, Volume, claim_keys, claim_name};
 
 /// Only nodes with this have their volumes attached from here.
@@ -85,7 +86,7 @@ impl Informed {
         Self {
             pods_by_claim: pods.index("claim", claim_keys),
             pods_by_volume: pods.index("in-tree-volume", |pod| inline_names(pod).collect()),
-            pods_by_node: pods.index("node", |pod| vec![pod.spec.node_name.clone()]),
+            pods_by_node: pods_on_nodes(&pods),
             volumes_by_name: volumes.index("unique-name", |volume| {
                 csi_name(volume).into_iter().collect()
             }),
@@ -103,6 +104,20 @@ impl Informed {
             volumes,
             attachments,
         }
+    }
+
+    /// The keys of all volumes that can be attached, and of all nodes that have some.
+    pub(super) fn resync_keys(&self) -> Vec<Wake> {
+        let (volumes, attachments) = (self.volumes.list(), self.attachments.list());
+        let names = volumes.iter().filter_map(|volume| csi_name(volume));
+        let names = names.chain(attachments.iter().filter_map(|one| inline_name(one)));
+        let mut nodes = self.nodes.list();
+        nodes.retain(|node| node.volumes().next().is_some());
+        let nodes = nodes.iter().map(|node| Wake::Node(node.name().into()));
+        names
+            .map(|name| Wake::Volume(name.into()))
+            .chain(nodes)
+            .collect()
     }
 
     /// What is known of a volume.

@@ -1,0 +1,138 @@
+//! Runs one controller: its workers, its retries and its periodic resync.
+//!
+//! A panic in a sync fails that key. Any other ends the context's tasks; restarting them is left to
+//! [`crate::manager`].
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::{Queue, errors};
+use tokio::time::{sleep, timeout};
+
+use super::admission_wait::AdmissionWait;
+use super::{Again, Controller, Error};
+use crate::context::Context;
+
+/// A resync adds so many keys, then pauses, so that real changes do not queue behind all objects.
+const RESYNC_PACE: (usize, Duration) = (50, Duration::from_millis(100));
+
+struct Runner<C: Controller> {
+    context: Context,
+    controller: C,
+    queue: Queue<C::Key>,
+    admission: AdmissionWait<C::Key>,
+}
+
+/// Runs a controller until the context's tasks end.
+pub async fn run<C: Controller>(context: Context) {
+    let runner = Arc::new(Runner::<C>::start(context));
+    let (context, queue) = (&runner.context, &runner.queue);
+    let running = async {
+        context.informers.caught_up(context.since).await;
+        for _ in 0..runner.controller.workers().max(1) {
+            let runner = runner.clone();
+            let working = async move {
+                while let Some(key) = runner.queue.next().await {
+                    runner.work(key).await;
+                }
+            };
+            let working = context
+                .tasks
+                .token()
+                .run_until_cancelled_owned(Box::pin(working));
+            context.tasks.spawn(context.name, working);
+        }
+        tokio::join!(runner.controller.background(queue), runner.resync());
+    };
+    context.tasks.token().run_until_cancelled(running).await;
+    queue.close();
+}
+
+/// Syncs each key that a new controller has, once.
+#[cfg(test)]
+pub(super) async fn sync_once<C: Controller>(context: Context) {
+    let runner = Runner::<C>::start(context);
+    let (context, queue) = (&runner.context, &runner.queue);
+    context.informers.caught_up(context.since).await;
+    let syncing = async {
+        for key in runner.controller.resync_keys() {
+            queue.add(key);
+        }
+        for _ in 0..queue.len() {
+            runner.work(queue.next().await.unwrap()).await;
+        }
+    };
+    tokio::select! {
+        biased;
+        _ = async { tokio::join!(runner.controller.background(queue), std::future::pending::<()>()) } => {}
+        () = syncing => {}
+    }
+}
+
+impl<C: Controller> Runner<C> {
+    fn start(context: Context) -> Self {
+        let queue = Queue::with_wait(context.name, context.seams.rng.clone(), C::FAILURE_WAIT);
+        Self {
+            controller: C::start(&context, &queue),
+            admission: AdmissionWait::new(&context.informers, &queue),
+            context,
+            queue,
+        }
+    }
+
+    async fn resync(&self) {
+        loop {
+            let period = self.context.settings.resync_period;
+            sleep(self.context.seams.rng.jitter(period)).await;
+            for (at, key) in self.controller.resync_keys().into_iter().enumerate() {
+                self.queue.add(key);
+                if (at + 1) % RESYNC_PACE.0 == 0 {
+                    sleep(RESYNC_PACE.1).await;
+                }
+            }
+        }
+    }
+
+    /// Syncs one key, and says when it is synced again.
+    async fn work(&self, key: C::Key) {
+        let (name, queue) = (self.context.name, &self.queue);
+        if let Some(namespace) = C::creates_in(&key) {
+            self.admission.remove(namespace, &key);
+        }
+        let syncing = timeout(self.controller.deadline(), self.controller.sync(&key));
+        let synced = match self.context.tasks.isolate(name, syncing).await {
+            Ok(Ok(synced)) => synced,
+            Ok(Err(_)) => Err(Error::other("the sync timed out")),
+            Err(panic) => Err(Error::other(format!("the sync {panic}"))),
+        };
+        match synced {
+            Ok(again) => {
+                queue.forget(&key);
+                if let Again::After(delay) = again {
+                    queue.add_after(key.clone(), delay);
+                }
+            }
+            Err(error) if error.is_stale_fence() => {
+                tracing::debug!(
+                    controller = name,
+                    ?key,
+                    "sync stopped: no longer the leader"
+                );
+            }
+            Err(error) => {
+                let message = error.message();
+                // Conflicts are how two writers of one object learn of each other.
+                if error.api().is_some_and(errors::is_conflict) {
+                    tracing::debug!(controller = name, ?key, message, "requeued");
+                } else {
+                    tracing::warn!(controller = name, ?key, message, "sync failed");
+                    if let Some(namespace) = C::creates_in(&key) {
+                        self.admission.insert(namespace, key.clone());
+                    }
+                }
+                queue.retry(key.clone());
+            }
+        }
+        queue.done(&key);
+    }
+}
