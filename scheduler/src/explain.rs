@@ -255,7 +255,7 @@ async fn fill(
     macro_rules! list {
         ($view:ty, $fields:expr) => {{
             let all: Api<$view> = Api::all(client.clone());
-            match all.list(&ListParams::default().fields($fields)).await {
+            match client::lenient::list(&all, &ListParams::default().fields($fields)).await {
                 Ok(list) => list.items,
                 Err(error) if errors::status(&error).is_some_and(|status| status.code == 404) => {
                     Vec::new()

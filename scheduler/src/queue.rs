@@ -194,10 +194,12 @@ impl Queue {
                     old: Some(old),
                     new: Some(&**new),
                 };
-                let helps = pod_actions(old, new).into_iter().any(|action| {
-                    let object = Object::Pod(change);
-                    helps(&queued, &Event { action, object })
-                });
+                // A changed spec may help with any plugin.
+                let helps = old.metadata.generation != new.metadata.generation
+                    || pod_actions(old, new).into_iter().any(|action| {
+                        let object = Object::Pod(change);
+                        helps(&queued, &Event { action, object })
+                    });
                 match helps {
                     true => self.retry(queued, now, gate),
                     false => self.insert(queued, place),
@@ -439,10 +441,7 @@ pub fn pod_actions(old: &Pod, new: &Pod) -> Vec<Action> {
             !old.gates.is_empty() && new.gates.is_empty(),
             Action::POD_GATES,
         ),
-        (
-            old.tolerations.len() != new.tolerations.len(),
-            Action::POD_TOLERATION,
-        ),
+        (old.tolerations != new.tolerations, Action::POD_TOLERATION),
         (old.claims != new.claims, Action::POD_CLAIMS),
     ];
     let changed = known.into_iter().filter(|(changed, _)| *changed);

@@ -418,7 +418,20 @@ impl Term {
             return true;
         }
         if !self.cache.is_assumed(pod.uid()) {
-            self.place(queued, profile, slot).await;
+            let (tasks, began) = (self.writer.tasks.clone(), self.seams.clock.now());
+            let placing = self.place(queued.clone(), profile, slot);
+            if let Err(panic) = tasks.isolate("scheduling cycle", placing).await
+                && !self.in_flight.contains_key(pod.uid())
+            {
+                // It costs this pod. Ending the term would hand the same pod to every other master.
+                self.vacate(&pod);
+                self.failed(
+                    queued,
+                    format!("the scheduling cycle {panic}"),
+                    profile,
+                    began,
+                );
+            }
         }
         true
     }

@@ -75,6 +75,12 @@ fn millis(text: &Text) -> i64 {
     api::values::quantity::Quantity::parse(&text.0).map_or(0, |quantity| quantity.millis())
 }
 
+/// The most that a node is taken to have of a resource: 1 PiB, or as many millicores. Sums over a node's pods,
+/// and their percentages, then fit an `i64`.
+pub(crate) const ALLOCATABLE_MAX: i64 = 1 << 50;
+/// Larger amounts are cut to this, which fits on no node.
+const AMOUNT_MAX: i64 = ALLOCATABLE_MAX + 1;
+
 /// Amounts of resources: millis of cpu, bytes, counts.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Requests {
@@ -151,7 +157,7 @@ impl Requests {
                 units(quantity)
             };
             if let Some(slot) = requests.slot(name) {
-                *slot = amount;
+                *slot = amount.clamp(0, AMOUNT_MAX);
             }
         }
         requests
@@ -170,7 +176,7 @@ impl Requests {
     fn add(&mut self, other: &Requests) {
         for (name, amount) in other.each() {
             if let Some(slot) = self.slot(name) {
-                *slot = slot.saturating_add(amount);
+                *slot = slot.saturating_add(amount).min(AMOUNT_MAX);
             }
         }
     }

@@ -139,11 +139,13 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
         Object::Node(change) if event.action.is_in(Action::ADD.or(Action::NODE_LABEL)) => {
             node_hint(pod, change)
         }
+        // The pods of a deleted node leave its domains.
+        Object::Node(_) => event.action.is_in(Action::DELETE),
         // Terms may choose namespaces by their labels.
         Object::Namespace(Change {
-            old: Some(old),
+            old,
             new: Some(new),
-        }) => old.metadata.labels != new.metadata.labels,
+        }) => old.is_none_or(|old| old.metadata.labels != new.metadata.labels),
         _ => false,
     }
 }
@@ -158,14 +160,17 @@ fn pod_hint(pod: &Pod, change: Change<'_, Pod>) -> bool {
     if change.old.is_some_and(is_nowhere) || change.new.is_some_and(is_nowhere) {
         return false;
     }
+    // The first pod of a group that needs itself may go anywhere, so the loss of company may help.
+    let leaves_it_first = |old: &Pod| is_company(pod, old) && is_company(pod, pod);
     match (change.old, change.new) {
         (Some(old), Some(new)) => {
             let mut avoids = pod.required_anti_affinity().iter();
             (!is_company(pod, old) && is_company(pod, new))
+                || (leaves_it_first(old) && !is_company(pod, new))
                 || avoids.any(|term| matches(term, pod, old) && !matches(term, pod, new))
         }
         (None, Some(new)) => is_company(pod, new),
-        (Some(old), None) => repels(pod, old) || repels(old, pod),
+        (Some(old), None) => repels(pod, old) || repels(old, pod) || leaves_it_first(old),
         (None, None) => false,
     }
 }
@@ -175,19 +180,10 @@ fn node_hint(pod: &Pod, change: Change<'_, Node>) -> bool {
         return false;
     };
     let needs = pod.required_affinity();
-    let Some(old) = change.old else {
-        // Nobody is there yet who repels the pod, by its own terms or theirs; only company may lack.
-        let has_label = |term: &PodAffinityTerm| new.label(&term.topology_key).is_some();
-        return needs.is_empty() || needs.iter().any(has_label);
-    };
-    let changes =
-        |term: &PodAffinityTerm| old.label(&term.topology_key) != new.label(&term.topology_key);
-    let mut needs = needs
-        .iter()
-        .filter(|term| new.label(&term.topology_key).is_some());
-    let avoids = pod.required_anti_affinity().iter();
-    let mut avoids = avoids.filter(|term| old.label(&term.topology_key).is_some());
-    needs.any(changes) || avoids.any(changes)
+    // A changed label may be the topology of another pod's term, which is not known here. On a new node
+    // nobody repels the pod yet, by its own terms or theirs; only company may lack.
+    let has_label = |term: &PodAffinityTerm| new.label(&term.topology_key).is_some();
+    change.old.is_some() || needs.is_empty() || needs.iter().any(has_label)
 }
 
 #[cfg(test)]
@@ -249,5 +245,25 @@ mod tests {
         let avoiding = pod("q", on("n", avoids));
         assert!(is_woken(&b, &avoiding, None, Action::DELETE));
         assert!(!is_woken(&c, &avoiding, None, Action::DELETE));
+    }
+
+    #[test]
+    fn a_pod_that_needs_its_own_kind_is_woken_when_that_leaves() {
+        let of = |app| {
+            json!({"metadata": {"labels": {"app": app}}, "spec": {"affinity": {"podAffinity":
+            {"requiredDuringSchedulingIgnoredDuringExecution": [term("a", "zone")]}}}})
+        };
+        let (old, relabelled) = (pod("old", on("n", of("a"))), pod("old", on("n", of("b"))));
+        for (new, action) in [
+            (None, Action::DELETE),
+            (Some(&*relabelled), Action::POD_LABEL),
+        ] {
+            let object = Object::Pod(Change {
+                old: Some(&*old),
+                new,
+            });
+            assert!(wakes(&pod("p", of("a")), action, object));
+            assert!(!wakes(&pod("p", of("b")), action, object));
+        }
     }
 }

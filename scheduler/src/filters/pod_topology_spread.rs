@@ -256,6 +256,19 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
         .or(Action::NODE_LABEL)
         .or(Action::NODE_TAINT);
     match event.object {
+        // A terminating pod is no longer counted.
+        Object::Pod(Change {
+            old: Some(old),
+            new: Some(new),
+        }) if new.is_terminating() && !old.is_terminating() => {
+            !own || pod_hint(
+                pod,
+                Change {
+                    old: Some(old),
+                    new: None,
+                },
+            )
+        }
         Object::Pod(change) => event.action.is_in(of_pods) && (!own || pod_hint(pod, change)),
         Object::Node(change) => event.action.is_in(of_nodes) && (!own || node_hint(pod, change)),
         _ => false,
@@ -291,11 +304,9 @@ fn node_hint(pod: &Pod, change: Change<'_, Node>) -> bool {
         change.new.is_some_and(matches),
     );
     match (change.old, change.new) {
+        // Any label may decide whether the pod's node affinity counts the node.
         (Some(old), Some(new)) => {
-            let moved = || {
-                hard(pod).any(|one| old.label(&one.topology_key) != new.label(&one.topology_key))
-            };
-            was != is || (is && (moved() || old.taints != new.taints))
+            was != is || (is && (old.labels != new.labels || old.taints != new.taints))
         }
         _ => was || is,
     }

@@ -22,10 +22,19 @@ impl Term {
         self.observe_storage();
         self.observe_devices();
         for (old, new) in self.inboxes.nodes.take() {
-            self.node(old, new);
+            self.isolated(|term| term.node(old, new));
         }
         for (old, new) in self.inboxes.pods.take() {
-            self.pod(old, new);
+            self.isolated(|term| term.pod(old, new));
+        }
+    }
+
+    /// Applies one change. A panic costs that object: ending the term would hand the same object to every
+    /// other master.
+    fn isolated(&mut self, apply: impl FnOnce(&mut Self)) {
+        let tasks = self.writer.tasks.clone();
+        if let Err(panic) = tasks.isolate_call("scheduler cache", || apply(self)) {
+            tracing::error!(%panic, "the scheduler skipped a change");
         }
     }
 
@@ -191,7 +200,7 @@ impl Term {
             let Some(any) = new.as_ref().or(old.as_ref()) else {
                 continue;
             };
-            apply(self.cache.snapshot_mut(), any, new.as_ref());
+            self.isolated(|term| apply(term.cache.snapshot_mut(), any, new.as_ref()));
             let action = match (&old, &new) {
                 (None, _) => Action::ADD,
                 (Some(_), Some(_)) => Action::UPDATE,
@@ -201,7 +210,7 @@ impl Term {
                 old: old.as_deref(),
                 new: new.as_deref(),
             });
-            self.happened(&Event { action, object }, |_| true);
+            self.isolated(|term| term.happened(&Event { action, object }, |_| true));
         }
     }
 

@@ -29,7 +29,7 @@ pub(crate) fn score(rated: &Rated<'_>) -> Option<Vec<i64>> {
             let size = *node.images.get(image)?;
             Some((size as f64 * spread) as i64)
         });
-        let sum: i64 = sizes.sum();
+        let sum = sizes.fold(0, i64::saturating_add);
         MAX_SCORE * (sum.clamp(LEAST, most) - LEAST) / (most - LEAST)
     };
     Some(rated.nodes.iter().map(of).collect())

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use crate::intern::{FxMap, Interner, Labels, Symbol};
-use crate::views::Node;
 use crate::views::pod::HostPort;
+use crate::views::{ALLOCATABLE_MAX, Node};
 
 use super::{NONE, Placed};
 
@@ -93,16 +93,16 @@ impl NodeInfo {
             .any(|taint| taint.effect == "PreferNoSchedule");
         self.pods_max = node.pods;
         self.allocatable = Amounts {
-            cpu: node.allocatable.cpu,
-            memory: node.allocatable.memory,
-            ephemeral: node.allocatable.ephemeral,
+            cpu: node.allocatable.cpu.min(ALLOCATABLE_MAX),
+            memory: node.allocatable.memory.min(ALLOCATABLE_MAX),
+            ephemeral: node.allocatable.ephemeral.min(ALLOCATABLE_MAX),
         };
         for scalar in &mut self.scalars {
             (scalar.allocatable, scalar.is_offered) = (0, false);
         }
         for (name, amount) in &node.allocatable.scalars {
             let scalar = self.scalar(interner.intern(name));
-            (scalar.allocatable, scalar.is_offered) = (*amount, true);
+            (scalar.allocatable, scalar.is_offered) = (ALLOCATABLE_MAX.min(*amount), true);
         }
         let images = node.images.iter();
         self.images = images
