@@ -6,6 +6,7 @@
     reason = "for tests, of this crate and of those that take the feature `testing`"
 )]
 
+pub mod extremes;
 mod lossy;
 
 use std::any::Any;

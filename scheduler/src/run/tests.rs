@@ -12,6 +12,7 @@ use super::*;
 
 mod devices;
 mod extenders;
+mod extremes;
 mod mishaps;
 mod volumes;
 
