@@ -322,7 +322,7 @@ fn dead(member: &Member, tasks: &Tasks) -> Dead {
 
 async fn look_while_leading(member: &Member, sender: &watch::Sender<BTreeSet<String>>) {
     // Who has just begun to lead has not heard of anybody yet.
-    sleep(FIRST_SILENCE).await;
+    sleep(FIRST_SILENCE + member.round_trip() * 2).await;
     while member.is_leader() {
         let silent = member.silent(SILENCE).into_iter().collect();
         sender.send_if_modified(|known| {
