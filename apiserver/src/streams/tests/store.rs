@@ -69,8 +69,15 @@ impl Store for Still {
         Err(Error::Stopped)
     }
 
-    async fn txn(&self, _: TxnRequest, _: Bytes) -> Result<TxnResponse> {
-        Err(Error::Stopped)
+    /// Nothing changes, so what the cache has is current.
+    async fn txn(&self, request: TxnRequest, _: Bytes) -> Result<TxnResponse> {
+        if !request.success.is_empty() {
+            return Err(Error::Stopped);
+        }
+        Ok(TxnResponse {
+            succeeded: true,
+            ..TxnResponse::default()
+        })
     }
 
     async fn compact(&self, _: CompactionRequest) -> Result<CompactionResponse> {
