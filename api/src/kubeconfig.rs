@@ -140,6 +140,26 @@ impl Kubeconfig {
         connect(cluster).map_err(ConfigError::new)
     }
 
+    /// The credentials of every user, by name. The connections have no server.
+    ///
+    /// # Errors
+    ///
+    /// If a user's fields contradict each other or are unsupported.
+    pub fn users(&self) -> Result<Vec<(String, Connection)>, ConfigError> {
+        let of_user = |(name, user): &(String, User)| {
+            let mut connection = Connection::default();
+            authenticate(&mut connection, user, &Cluster::default())
+                .map_err(|why| ConfigError::new(format!("user {name:?}: {why}")))?;
+            Ok((name.clone(), connection))
+        };
+        self.users.iter().map(of_user).collect()
+    }
+
+    /// The user of the current context; empty if there is none.
+    pub fn current_user(&self) -> &str {
+        find(&self.contexts, &self.current_context).map_or("", |context| &context.user)
+    }
+
     fn merge(&mut self, other: Self) {
         fn add<T>(known: &mut Vec<(String, T)>, mut more: Vec<(String, T)>) {
             more.retain(|(name, _)| find(known, name).is_none());
