@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use apiserver::admission::WebhookCredentials;
 use apiserver::aggregation::ProxyCertificate;
 use apiserver::allocation;
 use apiserver::audit;
@@ -178,6 +179,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         },
         backends: backends(config, seams)?,
         proxy_certificate: proxy_certificate(config, seams)?,
+        webhook_credentials: webhook_credentials(config, seams)?,
         services: allocation::Settings::of_blocks(&config.service_cluster_ip_range)
             .map_err(|why| anyhow!("service-cluster-ip-range: {why}"))?,
         build: build(),
@@ -190,6 +192,14 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
     })
+}
+
+/// The credentials for admission webhooks.
+fn webhook_credentials(config: &ApiConfig, seams: &Seams) -> Result<WebhookCredentials> {
+    let Some(path) = &config.admission_control_config_file else {
+        return Ok(WebhookCredentials::default());
+    };
+    WebhookCredentials::load(path, &*seams.disk).map_err(|why| wrong(path, why))
 }
 
 /// Who issues tokens of service accounts, if there is a key.

@@ -1,17 +1,28 @@
-//! Admission: what judges and completes a write after authorization and before validation.
+//! Admission: mutating plugins (`admit`) run before validation, validating plugins (`validate`) after it.
 //!
-//! Every plugin is a file. The order is upstream's: all of them may change the object first, then all
-//! may refuse it.
+//! Each built-in plugin is a file, and the order is upstream's. Webhooks and policies add:
+//!
+//! - `configuration`: their snapshot; `exemptions`: the writes that skip them
+//! - `matching`, `subject`, `evaluation`, `mutation`: rules and selectors, their input, CEL, their changes
+//! - `webhook` and `policy`: the four plugins
+//! - `memo`: what a request keeps across its attempts
 
 mod attempt;
 mod certificates;
 mod claim_resize;
+mod configuration;
+mod credentials;
 mod default_ingress_class;
 mod default_storage_class;
 mod escalation;
+mod evaluation;
+mod exemptions;
+mod lazy;
 mod limit_ranger;
 mod lookups;
+mod matching;
 mod memo;
+mod mutation;
 mod namespace_lifecycle;
 mod network_policy_warning;
 mod node_declared_features;
@@ -19,16 +30,21 @@ mod node_restriction;
 mod pod_resize;
 mod pod_security;
 mod pod_topology_labels;
+mod policy;
 mod priority;
 mod resource_quota;
 mod runtime_class;
 mod service_account;
 mod storage_protection;
+mod subject;
 mod taint_nodes;
+#[cfg(test)]
+pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
 mod timing;
 mod tolerations;
+mod webhook;
 
 use std::sync::Arc;
 
@@ -40,7 +56,10 @@ use crate::authorization::rbac::Rbac;
 use crate::error::Outcome;
 use crate::storage::{Along, keys};
 use crate::{failure, trace};
-pub use attempt::{Attempt, Dependencies, Host, Operation, Request};
+pub use attempt::{Attempt, Dependencies, Host, Operation, Options, Request, ServedKind};
+use configuration::{Configuration, Configurations};
+pub use credentials::WebhookCredentials;
+use escalation::Escalation;
 pub use memo::Memo;
 use timing::{Step, Stopwatch, Times};
 
@@ -48,14 +67,19 @@ use timing::{Step, Stopwatch, Times};
 /// its own, of that kind.
 #[async_trait]
 pub trait Plugin: Send + Sync {
-    /// Whether connections are its business too: of upstream's own plugins it is none's.
-    fn judges_connections(&self) -> bool {
-        false
+    /// Whether it runs for an attempt at one of its resources.
+    fn applies(&self, attempt: &Attempt<'_>) -> bool {
+        attempt.operation != Operation::Connect && !attempt.is_review()
     }
 
     /// The resources that it has business with, by group and name; none means all.
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[]
+    }
+
+    /// Whether it tells the attempt of its changes to the object, as webhooks and policies do.
+    fn reports_changes(&self) -> bool {
+        false
     }
 
     /// Its name in metrics: that of the type, which is upstream's where it is one of theirs.
@@ -90,7 +114,12 @@ pub trait Plugin: Send + Sync {
 pub struct Admission {
     server: Dependencies,
     plugins: Vec<(Box<dyn Plugin>, Times)>,
+    /// Runs when the object can change no more.
+    escalation: Escalation,
     times: Times,
+    configurations: Configurations,
+    /// The configuration of requests that skip webhooks and policies.
+    empty: Arc<Configuration>,
 }
 
 impl Admission {
@@ -117,13 +146,20 @@ impl Admission {
             Box::new(node_declared_features::NodeDeclaredFeatureValidator),
             Box::new(pod_resize::PodResize),
             Box::new(network_policy_warning::NetworkPolicyWarning),
-            Box::new(escalation::Escalation::new(server.authorizer.clone(), rbac)),
-            // Webhooks and policies belong here; quotas count what is left as it is in the end.
+            Box::new(policy::PolicyParameterAccess),
+            Box::new(policy::MutatingAdmissionPolicy),
+            Box::new(webhook::MutatingAdmissionWebhook),
+            Box::new(policy::ValidatingAdmissionPolicy),
+            Box::new(webhook::ValidatingAdmissionWebhook),
+            // Last, because it holds the namespace's turn until the write is committed.
             Box::new(resource_quota::ResourceQuota::default()),
         ];
         let plugins = plugins.into_iter();
         Self {
+            escalation: Escalation::new(server.authorizer.clone(), rbac),
             server,
+            configurations: Configurations::default(),
+            empty: Arc::default(),
             plugins: plugins.map(|plugin| (plugin, Times::default())).collect(),
             times: Times::default(),
         }
@@ -133,7 +169,7 @@ impl Admission {
     ///
     /// # Errors
     ///
-    /// If the cache is not filled in time.
+    /// If the cache is not filled in time, or admission configuration is unreadable.
     pub async fn begin<'a>(
         &'a self,
         request: Request<'a>,
@@ -144,29 +180,34 @@ impl Admission {
             let filled = cache.catch_up(request.deadline).await;
             filled.map_err(|error| failure::of_read(&error))?;
         }
-        if !request.skips_extensions {
+        let configuration = if request.skips_extensions || exemptions::is_exempt(&request) {
+            self.empty.clone()
+        } else {
+            // The epoch first: the snapshot is then at least as new.
             request.reads.add(keys::POLICIES, cache.policies());
-        }
-        Ok(Attempt::new(&self.server, request, operation))
+            self.configurations.current(&*self.server.storage)?
+        };
+        Ok(Attempt::new(
+            &self.server,
+            request,
+            operation,
+            configuration,
+        ))
     }
 
-    /// The plugins whose business an attempt is.
-    fn asked<'s, 'a>(
-        &'s self,
-        attempt: &Attempt<'a>,
-    ) -> impl Iterator<Item = (&'s dyn Plugin, &'s Times)> + use<'s, 'a> {
-        let (operation, resource) = (attempt.operation, attempt.resource());
-        let plugins = self.plugins.iter();
-        plugins
-            .map(|(plugin, times)| (&**plugin, times))
-            .filter(move |(plugin, _)| {
-                let resources = plugin.resources();
-                (resources.is_empty() || resources.iter().any(|known| *known == resource))
-                    && (operation != Operation::Connect || plugin.judges_connections())
-            })
+    /// A sentence for each admission webhook that is down or matches its own pods.
+    pub fn webhook_problems(&self) -> Vec<String> {
+        let storage = &*self.server.storage;
+        let configuration = match self.configurations.current(storage) {
+            Ok(configuration) => configuration,
+            Err(status) => return vec![format!("admission rejects writes: {}", status.message)],
+        };
+        let phases = [&configuration.mutating, &configuration.validating];
+        let webhooks = phases.into_iter().flat_map(|phase| phase.webhooks.all());
+        webhooks.flat_map(|one| one.problems(storage)).collect()
     }
 
-    /// Lets all complete an object.
+    /// Runs the mutating plugins, and once more if a webhook or policy changed the object.
     ///
     /// # Errors
     ///
@@ -174,10 +215,20 @@ impl Admission {
     pub async fn admit(
         &self,
         attempt: &mut Attempt<'_>,
-        new: Option<&mut Doc>,
+        mut new: Option<&mut Doc>,
         old: Option<&Doc>,
     ) -> Outcome<()> {
-        let admitted = self.admit_each(attempt, new, old);
+        let admitted = async {
+            self.admit_each(attempt, new.as_deref_mut(), old).await?;
+            if attempt.reinvocation.has_changes() {
+                attempt.reinvocation.is_second_round = true;
+                self.admit_each(attempt, new.as_deref_mut(), old).await?;
+            }
+            match runs(&self.escalation, attempt) {
+                true => self.escalation.admit(attempt, new, old).await,
+                false => Ok(()),
+            }
+        };
         admitted.instrument(trace::admission("admit")).await
     }
 
@@ -189,8 +240,17 @@ impl Admission {
     ) -> Outcome<()> {
         let mut watch = Stopwatch::start(attempt, Step::Admit);
         let mut done = Ok(());
-        for (plugin, times) in self.asked(attempt) {
+        for (plugin, times) in &self.plugins {
+            let plugin = &**plugin;
+            if !runs(plugin, attempt) {
+                continue;
+            }
+            let is_tracked = attempt.reinvocation.has_candidates() && !plugin.reports_changes();
+            let before = new.as_deref().filter(|_| is_tracked).cloned();
             done = plugin.admit(attempt, new.as_deref_mut(), old).await;
+            if is_tracked && before.as_ref() != new.as_deref() {
+                attempt.reinvocation.note_change();
+            }
             watch.lap(attempt, plugin, times, done.is_err());
             if done.is_err() {
                 break;
@@ -225,7 +285,11 @@ impl Admission {
     ) -> Outcome<()> {
         let mut watch = Stopwatch::start(attempt, Step::Validate);
         let mut done = Ok(());
-        for (plugin, times) in self.asked(attempt) {
+        for (plugin, times) in &self.plugins {
+            let plugin = &**plugin;
+            if !runs(plugin, attempt) {
+                continue;
+            }
             done = plugin.validate(attempt, new, old, along).await;
             watch.lap(attempt, plugin, times, done.is_err());
             if done.is_err() {
@@ -235,4 +299,10 @@ impl Admission {
         watch.stop(attempt, &self.times, done.is_err());
         done
     }
+}
+
+fn runs(plugin: &dyn Plugin, attempt: &Attempt<'_>) -> bool {
+    let (resources, resource) = (plugin.resources(), attempt.resource());
+    let is_listed = |known: &(&str, &str)| *known == resource;
+    (resources.is_empty() || resources.iter().any(is_listed)) && plugin.applies(attempt)
 }

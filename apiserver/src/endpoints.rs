@@ -28,6 +28,7 @@ pub mod table;
 mod views;
 pub mod virtual_kinds;
 pub mod watch;
+mod webhook_problems;
 pub mod write;
 mod zpages;
 

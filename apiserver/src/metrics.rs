@@ -36,6 +36,13 @@ pub(crate) const OBJECTS: &[&str] = &["group", "resource"];
 const KIND: &[&str] = &["request_kind"];
 const ADMISSION: &[&str] = &["name", "type", "operation", "rejected"];
 const ADMISSION_STEP: &[&str] = &["type", "operation", "rejected"];
+const CONDITION: &[&str] = &["name", "kind", "type", "operation"];
+const VALIDATION: &[&str] = &[
+    "policy",
+    "policy_binding",
+    "error_type",
+    "enforcement_action",
+];
 const LEVEL: &[&str] = &["priority_level"];
 const FLOW: &[&str] = &["priority_level", "flow_schema"];
 
@@ -52,6 +59,8 @@ const EVENT_BYTES: &[f64] = &[
     1024.0, 2048.0, 4096.0, 8192.0, 16384.0, 32768.0, 65536.0, 131_072.0,
 ];
 const ADMISSION_SECONDS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5];
+const WEBHOOK_SECONDS: &[f64] = &[0.005, 0.025, 0.1, 0.5, 1.0, 2.5, 10.0, 25.0];
+const POLICY_SECONDS: &[f64] = &[0.000_000_5, 0.001, 0.01, 0.1, 1.0];
 const FLOW_SECONDS: &[f64] = &[
     0.0, 0.005, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 2.0, 5.0, 10.0, 15.0, 30.0,
 ];
@@ -137,6 +146,27 @@ metrics! {
         ADMISSION_STEP, ADMISSION_SECONDS, "How long a step of admission took.";
     admission_plugins: Histogram = "apiserver_admission_controller_admission_duration_seconds",
         ADMISSION, ADMISSION_SECONDS, "How long an admission plugin took.";
+    webhook_durations: Histogram = "apiserver_admission_webhook_admission_duration_seconds",
+        ADMISSION, WEBHOOK_SECONDS, "Latency of admission webhook calls.";
+    webhook_requests: Counter = "apiserver_admission_webhook_request_total",
+        &["name", "type", "operation", "code", "rejected"], (), "Admission webhook calls.";
+    webhook_rejections: Counter = "apiserver_admission_webhook_rejection_count",
+        &["name", "type", "operation", "error_type", "rejection_code"], (),
+        "Requests that a webhook denied or that failed because of it.";
+    webhook_fail_open: Counter = "apiserver_admission_webhook_fail_open_count", &["name", "type"], (),
+        "Failed webhook calls that were ignored.";
+    condition_errors: Counter = "apiserver_admission_match_condition_evaluation_errors_total",
+        CONDITION, (), "Errors in the match conditions of webhooks.";
+    condition_exclusions: Counter = "apiserver_admission_match_condition_exclusions_total",
+        CONDITION, (), "Requests that the match conditions of a webhook excluded.";
+    validation_checks: Counter = "apiserver_validating_admission_policy_check_total",
+        VALIDATION, (), "Validations of admission policies that failed.";
+    validation_durations: Histogram = "apiserver_validating_admission_policy_check_duration_seconds",
+        VALIDATION, POLICY_SECONDS, "Evaluation time of admission policies with a failed validation.";
+    mutation_checks: Counter = "apiserver_mutating_admission_policy_check_total",
+        without_last(VALIDATION), (), "Mutations of admission policies.";
+    mutation_durations: Histogram = "apiserver_mutating_admission_policy_check_duration_seconds",
+        without_last(VALIDATION), POLICY_SECONDS, "Evaluation time of the mutations of admission policies.";
     audit_events: Counter = "apiserver_audit_event_total", &[], (),
         "Audit events handed to the backends.";
     audit_errors: Counter = "apiserver_audit_error_total", &["plugin"], (),

@@ -8,7 +8,7 @@ use api::resources::Resource;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-use crate::admission::{Admission, Dependencies};
+use crate::admission::{Admission, Dependencies, WebhookCredentials};
 use crate::aggregation::{Aggregator, ProxyCertificate};
 use crate::allocation::{self, Allocator, KubeDnsTakeover};
 use crate::audit::{self, Auditor};
@@ -49,6 +49,8 @@ pub struct Parts {
     pub backends: Arc<Backends>,
     /// The client certificate for aggregated API servers.
     pub proxy_certificate: ProxyCertificate,
+    /// What is presented to admission webhooks.
+    pub webhook_credentials: WebhookCredentials,
     /// What services may get.
     pub services: allocation::Settings,
     /// What was built.
@@ -137,6 +139,8 @@ impl Api {
             metrics: metrics.clone(),
             seams: seams.clone(),
             tasks: requests.clone(),
+            mutating_webhooks: webhooks.with_credentials(parts.webhook_credentials.mutating),
+            validating_webhooks: webhooks.with_credentials(parts.webhook_credentials.validating),
         };
         let flow = Flow::new(
             parts.seats,

@@ -398,6 +398,7 @@ fn parts(name: &str, address: &str, key: &str) -> Parts {
         },
         backends: Backends::load(KubeletFiles::default(), Vec::new(), &Seams::real()).unwrap(),
         proxy_certificate: ProxyCertificate::default(),
+        webhook_credentials: crate::admission::WebhookCredentials::default(),
         services: crate::allocation::Settings::default(),
         build: Build::default(),
         settings: Vec::new(),

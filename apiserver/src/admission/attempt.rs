@@ -1,21 +1,32 @@
 //! The input of admission plugins: one attempt at a write.
 
 use std::fmt;
-use std::sync::Arc;
+use std::pin::pin;
+use std::sync::{Arc, OnceLock};
 
 use api::doc::Doc;
 use api::metadata;
+use api::schema::{Link, Type};
 use api::status::{Qualified, Status};
 use api::values::time::Moment;
+use async_trait::async_trait;
 use seams::{Seams, Tasks};
 use tokio::time::Instant;
 
+use super::configuration::Configuration;
 use super::memo::Memo;
+use super::mutation::Reinvocation;
 use crate::authorization::Authorizer;
+use crate::error::Outcome;
+use crate::failure;
 use crate::metrics::Metrics;
+use crate::outbound::webhook::Webhooks;
 use crate::request::RequestInfo;
-use crate::storage::{Object, Objects, ReadSet, Storage, Unreadable};
+use crate::storage::{Object, Objects, ReadSet, Storage, Unreadable, keys};
 use crate::user::User;
+
+/// Work on more bytes than this leaves the runtime's threads.
+const INLINE_BYTES_MAX: usize = 32 * 1024;
 
 /// What a request does to an object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -54,15 +65,53 @@ pub struct Dependencies {
     pub seams: Seams,
     /// The owner of work that leaves the runtime's threads.
     pub tasks: Tasks,
+    /// Builds the clients of mutating webhooks.
+    pub mutating_webhooks: Webhooks,
+    /// Builds the clients of validating webhooks.
+    pub validating_webhooks: Webhooks,
+}
+
+/// The resource that serves a kind.
+pub struct ServedKind {
+    /// Its group.
+    pub group: String,
+    /// Its version.
+    pub version: String,
+    /// Its plural name.
+    pub resource: String,
+    /// Whether it is namespaced.
+    pub is_namespaced: bool,
+}
+
+/// The source of an AdmissionRequest's `options`.
+pub trait Options: Send + Sync {
+    /// The CreateOptions, UpdateOptions or DeleteOptions; connections have none.
+    fn document(&self, operation: Operation) -> Option<Doc>;
 }
 
 /// The registry's side of admission.
+#[async_trait]
 pub trait Host: Send + Sync {
     /// Adds a warning to the response.
     fn warn(&self, text: String);
 
     /// Adds an annotation to the audit event.
     fn annotate(&self, key: String, text: String);
+
+    /// The other groups and versions that serve the request's objects and subresource.
+    fn equivalents(&self) -> Vec<(String, String)>;
+
+    /// The type of the request's object in a version.
+    async fn schema(&self, api_version: &str, kind: &str) -> Outcome<Link<Type>>;
+
+    /// Converts an object of the request's resource.
+    async fn convert(&self, doc: Doc, api_version: &str) -> Outcome<Doc>;
+
+    /// Finds the resource that stores a kind.
+    fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<ServedKind>;
+
+    /// Cached objects as that resource serves them.
+    async fn serve(&self, of: &ServedKind, objects: Vec<Arc<Object>>) -> Outcome<Vec<Arc<Object>>>;
 }
 
 /// The attributes of a request.
@@ -73,6 +122,12 @@ pub struct Request<'a> {
     pub info: &'a RequestInfo,
     /// The resource as errors name it.
     pub of: Qualified<'a>,
+    /// The kind of the resource.
+    pub kind: &'a str,
+    /// Group, version and kind of the subresource, if it has its own.
+    pub subresource_kind: Option<[&'a str; 3]>,
+    /// The request's options.
+    pub options: &'a dyn Options,
     /// Whether the resource is namespaced.
     pub is_namespaced: bool,
     /// Nothing is written.
@@ -100,6 +155,11 @@ pub struct Attempt<'a> {
     /// The object's name. Mutating plugins see none if it is generated.
     pub name: String,
     pub(super) server: &'a Dependencies,
+    /// Empty if the request skips webhooks and policies.
+    pub(super) configuration: Arc<Configuration>,
+    pub(super) reinvocation: Reinvocation,
+    equivalents: OnceLock<Vec<(String, String)>>,
+    namespace_object: OnceLock<Arc<Object>>,
     generate_name: String,
     after: Vec<Box<dyn FnOnce(u64) + Send + Sync>>,
 }
@@ -109,12 +169,17 @@ impl<'a> Attempt<'a> {
         server: &'a Dependencies,
         request: Request<'a>,
         operation: Operation,
+        configuration: Arc<Configuration>,
     ) -> Self {
         Self {
             name: request.info.name.clone(),
             request,
             operation,
             server,
+            configuration,
+            reinvocation: Reinvocation::default(),
+            equivalents: OnceLock::new(),
+            namespace_object: OnceLock::new(),
             generate_name: String::new(),
             after: Vec::new(),
         }
@@ -159,6 +224,63 @@ impl<'a> Attempt<'a> {
             true => &self.request.info.namespace,
             false => "",
         }
+    }
+
+    /// The namespace in an AdmissionRequest: that of a Namespace is its own name.
+    pub(super) fn request_namespace(&self) -> &str {
+        match self.resource() {
+            ("", "namespaces") => &self.name,
+            _ => self.namespace(),
+        }
+    }
+
+    /// Whether the request is a token or access review. Only webhooks see those.
+    pub(super) fn is_review(&self) -> bool {
+        matches!(
+            self.resource().0,
+            "authentication.k8s.io" | "authorization.k8s.io"
+        )
+    }
+
+    /// See [`Host::equivalents`].
+    pub(super) fn equivalents(&self) -> &[(String, String)] {
+        self.equivalents
+            .get_or_init(|| self.request.host.equivalents())
+    }
+
+    /// The Namespace of a namespaced object. The attempt depends on its revision from now on.
+    pub(super) async fn namespace_object(&self) -> Outcome<Option<&Doc>> {
+        let name = self.namespace();
+        if !name.is_empty() && self.namespace_object.get().is_none() {
+            let find = || self.objects().try_get("", "namespaces", "", name);
+            if find()?.is_none() {
+                self.barrier().await?;
+            }
+            let of = Qualified {
+                group: "",
+                name: "namespaces",
+            };
+            let found = find()?.ok_or_else(|| Status::not_found(of, name))?;
+            let key = keys::prefix("", "namespaces", false) + name;
+            let found = self.namespace_object.get_or_init(|| found);
+            self.request.reads.add(key, found.revision);
+        }
+        Ok(self.namespace_object.get().map(|found| found.kept_doc()))
+    }
+
+    /// Waits until the cache has every write that was acknowledged before the request arrived.
+    pub(super) async fn barrier(&self) -> Outcome<()> {
+        let catch_up = || self.server.storage.cache.catch_up(self.request.deadline);
+        let passed = self.request.memo.barrier.get_or_try_init(catch_up).await;
+        passed.map_err(|error| failure::of_read(&error))?;
+        Ok(())
+    }
+
+    /// Runs `work` on so many bytes, off the runtime's threads if they are many.
+    pub(super) async fn computing<T>(&self, bytes: usize, work: impl FnOnce() -> T) -> T {
+        let work = pin!(async { work() });
+        let is_long = bytes > INLINE_BYTES_MAX;
+        self.server.tasks.computing(is_long, work).await
     }
 
     /// The watch cache, as fresh as it is.

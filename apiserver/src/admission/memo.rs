@@ -3,17 +3,39 @@
 //! Responses are kept by the webhook's input. The input repeats only if the request's random
 //! values (UID, generated names, addresses) do, so these are derived from one seed.
 
+use std::collections::HashMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 
-use seams::Rng;
+use seams::{Rng, lock};
+use tokio::sync::OnceCell;
+
+use super::webhook::Response;
+use crate::outbound::webhook::CallError;
+
+/// The memory of the responses that are kept. A deletecollection gets some for every object.
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The least that an entry counts for.
+const ENTRY_BYTES: usize = 1024;
+
+/// The result of a webhook call.
+type Called = Result<Arc<Response>, CallError>;
+
+#[derive(Default)]
+struct Responses {
+    by_digest: HashMap<[u8; 32], Called>,
+    bytes: usize,
+}
 
 /// What one request remembers.
 #[derive(Default)]
 pub struct Memo {
     seed: OnceLock<[u64; 2]>,
     retries: AtomicU32,
+    responses: Mutex<Responses>,
+    /// Set once the request has waited for the cache.
+    pub(super) barrier: OnceCell<u64>,
 }
 
 impl Memo {
@@ -33,5 +55,18 @@ impl Memo {
     /// Counts a failed attempt.
     pub fn count_retry(&self) {
         self.retries.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(super) fn response(&self, digest: &[u8; 32]) -> Option<Called> {
+        lock(&self.responses).by_digest.get(digest).cloned()
+    }
+
+    pub(super) fn keep_response(&self, digest: [u8; 32], called: Called) {
+        let mut responses = lock(&self.responses);
+        if responses.bytes > RESPONSE_BYTES_MAX {
+            *responses = Responses::default();
+        }
+        responses.bytes += ENTRY_BYTES + called.as_ref().map_or(0, |response| response.bytes);
+        responses.by_digest.insert(digest, called);
     }
 }

@@ -1,5 +1,11 @@
 //! The small plugins for storage, ingresses, nodes and resizes, as clients of a server meet them.
 
+mod calls;
+mod consistency;
+mod kubescape_needs_shared;
+mod policies;
+mod webhooks;
+
 use api::doc::Doc;
 
 use crate::testing::{Server, until};

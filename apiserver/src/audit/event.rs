@@ -32,6 +32,9 @@ const AGENT_BYTES_MAX: usize = 1024;
 /// Longer responses are left out.
 pub const RESPONSE_BYTES_MAX: usize = 10 << 20;
 
+/// The annotations with the patches of webhooks. They show the object, so they need level Request.
+pub const PATCH_ANNOTATION_PREFIX: &str = "patch.webhook.admission.k8s.io/";
+
 /// What the endpoint of a request has to say of it: comes with the reply.
 #[derive(Debug, Clone)]
 pub struct Annotations(pub Vec<(String, String)>);
@@ -109,7 +112,9 @@ impl Event {
 
     /// Adds an annotation.
     pub fn annotate(&mut self, key: &str, value: &str) {
-        self.annotations.insert(key.to_string(), value.to_string());
+        if self.verdict.level >= Level::Request || !key.starts_with(PATCH_ANNOTATION_PREFIX) {
+            self.annotations.insert(key.to_string(), value.to_string());
+        }
     }
 
     /// Somebody decided whether the request may go on.

@@ -9,7 +9,7 @@ use http::{HeaderValue, Method, Response};
 use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
-use super::zpages;
+use super::{webhook_problems, zpages};
 use crate::body::Body;
 use crate::catalog::{Catalog, External};
 use crate::discovery;
@@ -98,6 +98,9 @@ async fn find(
     let table = path.strip_prefix("/debug/api_priority_and_fairness/");
     if let Some(table) = table.and_then(|name| api.flow.dump(name, &api.metrics)) {
         return text_reply(200, table);
+    }
+    if path == webhook_problems::PATH {
+        return webhook_problems::answer(api).await;
     }
     if let Some(reply) = zpages::answer(api, parts, query, path) {
         return reply;

@@ -5,6 +5,7 @@ use api::status::Status;
 
 use super::shape::Shape;
 use super::{actions, component_statuses};
+use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::negotiate::body_encoding;
@@ -37,6 +38,7 @@ pub async fn answer(
     let encoding = body_encoding(call.headers)?;
     let mut review = call.decode(body, encoding, &call.expected())?;
     call.check_namespace(&mut review)?;
+    let (review, _) = call.admit_unverified(Operation::Create, &review).await?;
     let mut answer = ask(api, call, review).await?;
     crate::validation::canonical(&mut answer, &call.row.schema)?;
     Ok(respond::object(201, &answer, &call.row.schema, form))

@@ -1,12 +1,13 @@
-//! admissionregistration.k8s.io: webhooks and policies. Expressions are only judged for being there:
-//! they are compiled elsewhere.
+//! admissionregistration.k8s.io: webhooks and policies.
 
+mod expressions;
 mod policies;
 
 use std::collections::HashSet;
 
 use api::name;
 
+use expressions::Compiler;
 pub use policies::{MUTATING_BINDING, MUTATING_POLICY, VALIDATING_BINDING, VALIDATING_POLICY};
 
 use super::facts::{Facts, Generation};
@@ -101,9 +102,10 @@ impl Leave {
 
 fn webhooks(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let leave = old.map_or_else(Leave::default, |old| Leave::of_old(new, old));
+    let compiler = Compiler::new(old.map(|old| old.get("webhooks")), false);
     let mut names = HashSet::new();
     for hook in new.get("webhooks").items() {
-        one_webhook(errors, hook, leave);
+        one_webhook(errors, &compiler, hook, leave);
         let versions = hook.get("admissionReviewVersions");
         if errors.need(versions, "must specify one of v1, v1beta1") {
             webhook::review_versions(errors, versions, !leave.versions);
@@ -115,7 +117,7 @@ fn webhooks(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     }
 }
 
-fn one_webhook(errors: &mut Errors, hook: At<'_>, leave: Leave) {
+fn one_webhook(errors: &mut Errors, compiler: &Compiler<'_>, hook: At<'_>, leave: Leave) {
     qualified_name(errors, hook.get("name"));
     for rule in hook.get("rules").items() {
         rule_with_operations(errors, rule);
@@ -158,7 +160,7 @@ fn one_webhook(errors: &mut Errors, hook: At<'_>, leave: Leave) {
     }
     webhook::client_config(errors, hook.get("clientConfig"));
     if !leave.conditions {
-        match_conditions(errors, hook.get("matchConditions"));
+        match_conditions(errors, compiler, hook.get("matchConditions"));
     }
 }
 
@@ -243,7 +245,7 @@ fn resources(errors: &mut Errors, list: At<'_>) {
     }
 }
 
-pub(crate) fn match_conditions(errors: &mut Errors, list: At<'_>) {
+fn match_conditions(errors: &mut Errors, compiler: &Compiler<'_>, list: At<'_>) {
     if list.len() > CONDITIONS_MAX {
         errors.too_many(list, CONDITIONS_MAX);
     }
@@ -251,6 +253,8 @@ pub(crate) fn match_conditions(errors: &mut Errors, list: At<'_>) {
     for condition in list.items() {
         if condition.get("expression").str().trim().is_empty() {
             errors.required(condition.get("expression"), "");
+        } else {
+            compiler.condition(errors, condition.get("expression"));
         }
         let condition_name = condition.get("name");
         if errors.need(condition_name, "") {

@@ -6,12 +6,14 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::at::At;
 use rustls_pki_types::ServerName;
 use seams::net::BoxedStream;
 use seams::{Net, Rng, Seams};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 
+pub(super) const HTTPS_PORT: u16 = 443;
 /// How long one endpoint may take to connect while there are others to try.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,6 +29,16 @@ pub struct ServicePort {
 }
 
 impl ServicePort {
+    /// The Service of a ServiceReference, if that is set.
+    pub fn of(reference: At<'_>) -> Option<Self> {
+        let port = reference.get("port").opt_int().map(u16::try_from);
+        reference.is_set().then(|| Self {
+            namespace: reference.get("namespace").str().to_string(),
+            name: reference.get("name").str().to_string(),
+            port: port.map_or(HTTPS_PORT, Result::unwrap_or_default),
+        })
+    }
+
     /// The name that the server's certificate must have.
     pub fn server_name(&self) -> String {
         format!("{}.{}.svc", self.name, self.namespace)

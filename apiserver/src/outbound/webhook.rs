@@ -20,7 +20,7 @@ use http_body_util::Full;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
-use super::service::{Dialer, ServicePort};
+use super::service::{Dialer, HTTPS_PORT, ServicePort};
 use super::{Identity, Servers, connector};
 pub use credentials::{Credential, Credentials};
 use pool::{Connection, Failure, Pool};
@@ -31,7 +31,6 @@ const CALLS_MAX: usize = 256;
 const RESPONSE_BYTES: usize = 4 << 20;
 /// How much of an error page is quoted.
 const QUOTED_BYTES_MAX: usize = 2048;
-const HTTPS_PORT: u16 = 443;
 const USER_AGENT: &str = "kube-apiserver-admission";
 
 /// Builds clients of webhooks.
@@ -133,15 +132,8 @@ impl Webhooks {
 impl Target {
     fn of(config: At<'_>) -> Result<Self, String> {
         let reference = config.get("service");
-        if !reference.is_set() {
+        let Some(service) = ServicePort::of(reference) else {
             return Self::of_url(config.get("url").str());
-        }
-        let port = reference.get("port").opt_int();
-        let port = port.map_or(Ok(HTTPS_PORT), u16::try_from);
-        let service = ServicePort {
-            namespace: reference.get("namespace").str().to_string(),
-            name: reference.get("name").str().to_string(),
-            port: port.map_err(|error| format!("service.port: {error}"))?,
         };
         let (host, path) = (service.server_name(), reference.get("path").str());
         let url = format!("https://{host}:{}{path}", service.port);

@@ -1,10 +1,12 @@
 //! The registry's calls into admission, also for bodies that are not stored.
 
+mod host;
+
 use api::doc::Doc;
 
 use super::Call;
 use super::retry::Backoff;
-use crate::admission::{Attempt, Host, Operation, Request};
+use crate::admission::{Attempt, Operation, Request};
 use crate::error::Outcome;
 use crate::storage::{Along, ReadSet};
 
@@ -18,11 +20,19 @@ impl Call<'_> {
         // Admission has seen the Binding or the Eviction; the write to the pod is part of that.
         let carries_out_action = self.info.verb == "create"
             && matches!(operation, Operation::Update | Operation::Delete);
+        let kind = self.row.resource().kind;
+        let subresource = self.row.subresource(&self.info.subresource);
+        let subresource_kind = subresource
+            .filter(|sub| !sub.kind.is_empty() && (sub.group, sub.kind) != (&self.info.group, kind))
+            .map(|sub| [sub.group, sub.version, sub.kind]);
         let request = Request {
             user: self.user,
             info: self.info,
             of: self.of(),
             is_namespaced: self.row.resource().namespaced,
+            kind,
+            subresource_kind,
+            options: self.query,
             dry_run: self.dry_run,
             skips_extensions: self.skips_extensions || carries_out_action,
             deadline: self.deadline,
@@ -89,15 +99,5 @@ impl Call<'_> {
         admission
             .validate(&mut attempt, Some(doc), None, along)
             .await
-    }
-}
-
-impl Host for Call<'_> {
-    fn warn(&self, text: String) {
-        Call::warn(self, text);
-    }
-
-    fn annotate(&self, key: String, text: String) {
-        Call::annotate(self, key, text);
     }
 }

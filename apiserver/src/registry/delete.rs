@@ -245,6 +245,7 @@ impl Call<'_> {
         let mut attempt = self.attempt(Operation::Delete, reads).await?;
         attempt.name_from(&old);
         attempt.request.dry_run = options.dry_run;
+        attempt.request.options = options;
         admission.admit(&mut attempt, None, Some(&old)).await?;
         admission
             .validate(&mut attempt, None, Some(&old), &mut along)

@@ -121,6 +121,7 @@ impl World {
             },
             backends: Backends::load(files, types, &seams).unwrap(),
             proxy_certificate: ProxyCertificate::default(),
+            webhook_credentials: crate::admission::WebhookCredentials::default(),
             services: crate::allocation::Settings::default(),
             build: Build::default(),
             settings: Vec::new(),

@@ -9,7 +9,7 @@ use raft_store::pb::etcdserverpb::request_op::Request as Op;
 use raft_store::pb::etcdserverpb::*;
 use raft_store::{Error, Result, Store, WatchItem, WatchStream};
 use seams::lock;
-use tokio::sync::{Barrier, watch};
+use tokio::sync::{Barrier, Notify, watch};
 use tokio::time::{sleep, timeout};
 
 /// How long a member that is cut off waits for a leader.
@@ -27,6 +27,7 @@ pub struct Lossy {
     is_cut_off: watch::Sender<bool>,
     /// The key of a read that is to be held, and where.
     held: Mutex<Option<(String, Arc<Barrier>)>>,
+    progress_requests: Notify,
     lie: Option<Lie>,
 }
 
@@ -78,6 +79,7 @@ impl Lossy {
             store,
             plan: Mutex::default(),
             held: Mutex::default(),
+            progress_requests: Notify::new(),
             silence: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
             lie,
@@ -116,6 +118,11 @@ impl Lossy {
         let barrier = Arc::new(Barrier::new(2));
         *lock(&self.held) = Some((key.to_string(), barrier.clone()));
         barrier
+    }
+
+    /// Waits until the server next asks for the store's revision, as it does to catch up.
+    pub async fn progress_requested(&self) {
+        self.progress_requests.notified().await;
     }
 
     /// Waits for a leader, as a member does.
@@ -309,6 +316,7 @@ impl Store for Lossy {
     }
 
     async fn progress(&self) -> Result<i64> {
+        self.progress_requests.notify_waiters();
         self.reach().await?;
         match self.lie {
             Some(Lie::Lags) => Ok(1),

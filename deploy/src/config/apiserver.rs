@@ -142,6 +142,8 @@ pub struct ApiConfig {
     pub memory_limit: MemoryLimit,
     /// What is encrypted at rest, and how. Default: nothing.
     pub encryption_provider_config: Option<PathBuf>,
+    /// The credentials for admission webhooks. Default: none.
+    pub admission_control_config_file: Option<PathBuf>,
     /// What of requests is recorded. Default: nothing.
     pub audit_policy_file: Option<PathBuf>,
     /// Where it is recorded; `-` means standard output. Default: nowhere.
@@ -222,6 +224,7 @@ impl Default for ApiConfig {
             max_mutating_requests_inflight: 200,
             memory_limit: MemoryLimit::Auto,
             encryption_provider_config: None,
+            admission_control_config_file: None,
             audit_policy_file: None,
             audit_log_path: None,
             audit_log_maxsize: 0,

@@ -58,7 +58,7 @@ pub(super) async fn judge(write: &Write<'_, '_>) -> Outcome<()> {
 }
 
 async fn is_allowed(write: &Write<'_, '_>, audience: &str) -> bool {
-    let attempt = &*write.attempt;
+    let attempt = write.attempt;
     let wanted = Attributes {
         version: "v1",
         namespace: write.attempt.namespace(),

@@ -4,7 +4,9 @@ use std::collections::HashSet;
 
 use api::field::FieldError;
 use api::name;
+use expression::{Type, is_identifier};
 
+use super::expressions::Compiler;
 use super::{match_conditions, rule_with_operations, warn_static};
 use crate::kinds::conditions;
 use crate::kinds::facts::{Facts, Generation, Status, subdomain};
@@ -14,29 +16,6 @@ const ANNOTATIONS_MAX: usize = 20;
 const ANNOTATION_BYTES_MAX: usize = 5 * 1024;
 const FAILURE_POLICIES: [&str; 2] = ["Fail", "Ignore"];
 const MUTATING_OPERATIONS: [&str; 4] = ["*", "CONNECT", "CREATE", "UPDATE"];
-const RESERVED: [&str; 21] = [
-    "true",
-    "false",
-    "null",
-    "in",
-    "as",
-    "break",
-    "const",
-    "continue",
-    "else",
-    "for",
-    "function",
-    "if",
-    "import",
-    "let",
-    "loop",
-    "package",
-    "namespace",
-    "return",
-    "var",
-    "void",
-    "while",
-];
 
 const POLICY: Facts = Facts {
     unconditional: false,
@@ -49,8 +28,8 @@ const POLICY: Facts = Facts {
 pub const VALIDATING_POLICY: Facts = Facts {
     status: Status::Own("{}"),
     status_keeps_metadata: true,
-    create: |_, new, errors| validating(errors, new, false),
-    update: |_, new, old, errors| validating(errors, new, keeps_conditions(new, old)),
+    create: |_, new, errors| validating(errors, new, None),
+    update: |_, new, old, errors| validating(errors, new, Some(old)),
     sub_update: |_, new, _, errors| {
         let status = new.get("status");
         let warnings = status.path(&["typeChecking", "expressionWarnings"]);
@@ -67,8 +46,8 @@ pub const VALIDATING_POLICY: Facts = Facts {
 
 /// What is particular about policies that mutate.
 pub const MUTATING_POLICY: Facts = Facts {
-    create: |_, new, errors| mutating(errors, new, false),
-    update: |_, new, old, errors| mutating(errors, new, keeps_conditions(new, old)),
+    create: |_, new, errors| mutating(errors, new, None),
+    update: |_, new, old, errors| mutating(errors, new, Some(old)),
     ..POLICY
 };
 
@@ -93,8 +72,15 @@ fn keeps_conditions(new: At<'_>, old: At<'_>) -> bool {
         && same(now.get("matchConditions"), before.get("matchConditions"))
 }
 
-/// What policies of both kinds have in common.
-fn common(errors: &mut Errors, spec: At<'_>, is_mutating: bool, keeps_conditions: bool) {
+/// What policies of both kinds have in common. The compiler knows the policy's variables.
+fn common<'d>(
+    errors: &mut Errors,
+    new: At<'_>,
+    old: Option<At<'d>>,
+    is_mutating: bool,
+) -> Compiler<'d> {
+    let spec = new.get("spec");
+    let mut compiler = Compiler::new(old.map(|old| old.get("spec")), spec.has("paramKind"));
     need_set(errors, spec.get("failurePolicy"), &FAILURE_POLICIES);
     if spec.has("paramKind") {
         param_kind(errors, spec.get("paramKind"));
@@ -109,8 +95,8 @@ fn common(errors: &mut Errors, spec: At<'_>, is_mutating: bool, keeps_conditions
     } else {
         errors.required(constraints, "");
     }
-    if !keeps_conditions {
-        match_conditions(errors, spec.get("matchConditions"));
+    if !old.is_some_and(|old| keeps_conditions(new, old)) {
+        match_conditions(errors, &compiler, spec.get("matchConditions"));
     }
     for variable in spec.get("variables").items() {
         let (variable_name, expression) = (variable.get("name"), variable.get("expression"));
@@ -121,8 +107,11 @@ fn common(errors: &mut Errors, spec: At<'_>, is_mutating: bool, keeps_conditions
         }
         if expression.str().trim().is_empty() {
             errors.required(expression, "expression is not specified");
+        } else {
+            compiler.variable(errors, variable_name.str(), expression);
         }
     }
+    compiler
 }
 
 /// A pointer that must be set, to one of some texts.
@@ -133,16 +122,9 @@ fn need_set(errors: &mut Errors, at: At<'_>, known: &[&str]) {
     }
 }
 
-fn is_identifier(text: &str) -> bool {
-    let is_inner = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-    text.bytes().all(is_inner)
-        && !text.starts_with(|first: char| first.is_ascii_digit())
-        && !RESERVED.contains(&text)
-}
-
-fn validating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
+fn validating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let spec = new.get("spec");
-    common(errors, spec, false, keeps_conditions);
+    let compiler = common(errors, new, old, false);
     let (validations, annotations) = (spec.get("validations"), spec.get("auditAnnotations"));
     if validations.is_empty() && annotations.is_empty() {
         let detail = "validations or auditAnnotations must contain at least one item";
@@ -151,7 +133,7 @@ fn validating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
         return;
     }
     for validation in validations.items() {
-        one_validation(errors, validation);
+        one_validation(errors, &compiler, validation);
     }
     if annotations.len() > ANNOTATIONS_MAX {
         let detail = format!("must not have more than {ANNOTATIONS_MAX} auditAnnotations");
@@ -175,7 +157,7 @@ fn validating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
                 let detail = format!("must not exceed {ANNOTATION_BYTES_MAX} bytes in length");
                 errors.required(value, detail);
             }
-            _ => {}
+            _ => compiler.annotation(errors, value),
         }
         if !keys.insert(key.str()) {
             errors.duplicate(key);
@@ -183,10 +165,15 @@ fn validating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
     }
 }
 
-fn one_validation(errors: &mut Errors, at: At<'_>) {
+fn one_validation(errors: &mut Errors, compiler: &Compiler<'_>, at: At<'_>) {
     const EMPTY: &str = "must be non-empty if specified";
     if at.get("expression").str().trim().is_empty() {
         errors.required(at.get("expression"), "expression is not specified");
+    } else {
+        compiler.condition(errors, at.get("expression"));
+    }
+    if !at.get("messageExpression").str().trim().is_empty() {
+        compiler.message(errors, at.get("messageExpression"));
     }
     for field in ["messageExpression", "message"] {
         let text = at.get(field);
@@ -204,20 +191,20 @@ fn one_validation(errors: &mut Errors, at: At<'_>) {
     }
 }
 
-fn mutating(errors: &mut Errors, new: At<'_>, keeps_conditions: bool) {
+fn mutating(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let spec = new.get("spec");
-    common(errors, spec, true, keeps_conditions);
+    let compiler = common(errors, new, old, true);
     errors.need(
         spec.get("mutations"),
         "mutations must contain at least one item",
     );
     for mutation in spec.get("mutations").items() {
-        one_mutation(errors, mutation);
+        one_mutation(errors, &compiler, mutation);
     }
     errors.need_one_of(spec.get("reinvocationPolicy"), &["IfNeeded", "Never"]);
 }
 
-fn one_mutation(errors: &mut Errors, at: At<'_>) {
+fn one_mutation(errors: &mut Errors, compiler: &Compiler<'_>, at: At<'_>) {
     const TYPES: [(&str, &str); 2] = [
         ("ApplyConfiguration", "applyConfiguration"),
         ("JSONPatch", "jsonPatch"),
@@ -238,6 +225,13 @@ fn one_mutation(errors: &mut Errors, at: At<'_>) {
             }
             (true, true) if patch.get("expression").str().trim().is_empty() => {
                 errors.required(patch.get("expression"), "");
+            }
+            (true, true) => {
+                let output = match field {
+                    "jsonPatch" => Type::json_patch(),
+                    _ => Type::apply_configuration(),
+                };
+                compiler.mutation(errors, patch.get("expression"), output);
             }
             (false, true) => {
                 let shown = format!("{{{field}}}");
@@ -457,7 +451,7 @@ mod tests {
                 ),
                 Case::create(
                     "spec auditAnnotations 1",
-                    r#"{"key":"k","valueExpression":"1"}"#,
+                    r#"{"key":"k","valueExpression":"null"}"#,
                     &[r#"spec.auditAnnotations[1].key: Duplicate value: "k""#],
                 ),
             ],
@@ -465,7 +459,7 @@ mod tests {
         let good = format!(
             r#"{{"apiVersion":"admissionregistration.k8s.io/v1","kind":"MutatingAdmissionPolicy","metadata":{{"name":"a"}},"spec":{{
             "failurePolicy":"Fail","matchConstraints":{CONSTRAINTS},"reinvocationPolicy":"Never",
-            "mutations":[{{"patchType":"JSONPatch","jsonPatch":{{"expression":"[]"}}}}]}}}}"#
+            "mutations":[{{"patchType":"JSONPatch","jsonPatch":{{"expression":"[JSONPatch{{op: 'test', path: '/kind', value: 'Pod'}}]"}}}}]}}}}"#
         );
         cases(
             &MUTATING_POLICY,

@@ -1,0 +1,29 @@
+//! The writes that no webhook or policy sees, so that a broken one cannot lock a cluster out.
+
+use super::Request;
+use super::configuration::GROUP;
+
+/// The API server's own user.
+const API_SERVER: &str = "system:apiserver";
+/// The components that hold a Lease in `kube-system`.
+const LEASE_HOLDERS: [&str; 5] = [
+    API_SERVER,
+    "system:kube-controller-manager",
+    "system:kube-scheduler",
+    "system:cloud-controller-manager",
+    "trireme-manifests",
+];
+
+/// Admission configuration is exempt so that it can always be repaired, as upstream. The control
+/// plane's Leases and the endpoints of the API are exempt so that failover never waits for a pod.
+pub(super) fn is_exempt(request: &Request<'_>) -> bool {
+    let (info, user) = (request.info, &*request.user.name);
+    match (&*info.group, &*info.resource, &*info.namespace) {
+        (GROUP, ..) => true,
+        ("coordination.k8s.io", "leases", "kube-system") => LEASE_HOLDERS.contains(&user),
+        ("", "endpoints", "default") | ("discovery.k8s.io", "endpointslices", "default") => {
+            user == API_SERVER && info.name == "kubernetes"
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,163 @@
+//! What admission asks of the registry: versions, types, conversion and the request's options.
+
+use std::sync::Arc;
+
+use api::convert::convert;
+use api::doc::Doc;
+use api::schema::{self, Link, Type};
+use api::status::Status;
+use async_trait::async_trait;
+
+use crate::admission::{Host, Operation, Options, ServedKind};
+use crate::catalog::split_group_version;
+use crate::error::Outcome;
+use crate::registry::delete::DeleteOptions;
+use crate::registry::{Call, Row};
+use crate::request::Query;
+use crate::storage::Object;
+
+/// Events are the one resource that two groups serve.
+const EVENT_GROUPS: [&str; 2] = ["", "events.k8s.io"];
+
+impl Call<'_> {
+    fn served_row(&self, group: &str, version: &str, resource: &str) -> Outcome<Arc<Row>> {
+        let row = self.api.registry.try_get(group, version, resource)?;
+        let unserved = || Status::internal(format!("{group}/{version} does not serve {resource}"));
+        Ok(row.ok_or_else(unserved)?)
+    }
+}
+
+#[async_trait]
+impl Host for Call<'_> {
+    fn warn(&self, text: String) {
+        Call::warn(self, text);
+    }
+
+    fn annotate(&self, key: String, text: String) {
+        Call::annotate(self, key, text);
+    }
+
+    fn equivalents(&self) -> Vec<(String, String)> {
+        let (info, catalog) = (self.info, self.api.registry.catalog());
+        let groups = match info.resource == "events" && EVENT_GROUPS.contains(&&*info.group) {
+            true => EVENT_GROUPS.to_vec(),
+            false => vec![&*info.group],
+        };
+        let mut found = Vec::new();
+        for group in groups.into_iter().filter_map(|name| catalog.group(name)) {
+            for version in &group.versions {
+                let row = self
+                    .api
+                    .registry
+                    .get(&group.name, &version.name, &info.resource);
+                let is_whole = info.subresource.is_empty();
+                if row.is_some_and(|row| is_whole || row.subresource(&info.subresource).is_some()) {
+                    found.push((group.name.to_string(), version.name.to_string()));
+                }
+            }
+        }
+        found
+    }
+
+    async fn schema(&self, api_version: &str, kind: &str) -> Outcome<Link<Type>> {
+        if (api_version, kind) == (&self.row.api_version, self.row.resource().kind) {
+            return Ok(self.row.schema.clone());
+        }
+        let (group, version) = split_group_version(api_version);
+        if let Some(built_in) = schema::kind(group, version, kind) {
+            return Ok(Link::Static(built_in));
+        }
+        let row = self.served_row(group, version, &self.info.resource)?;
+        Ok(self.api.compiled(row).await?.schema.clone())
+    }
+
+    async fn convert(&self, mut doc: Doc, api_version: &str) -> Outcome<Doc> {
+        if let Some(converter) = &self.row.converter {
+            return converter.convert(self, doc, api_version).await;
+        }
+        let from = doc.root().text(&["apiVersion"]).to_string();
+        let converted = convert(&mut doc, self.row.resource().kind, &from, api_version);
+        converted.map_err(Status::internal)?;
+        Ok(doc)
+    }
+
+    fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<ServedKind> {
+        let catalog = self.api.registry.catalog();
+        let mut resources = catalog.version(group, version)?.resources.iter();
+        let found = resources.find(|one| one.kind == kind && !one.storage_version.is_empty())?;
+        Some(ServedKind {
+            group: group.to_string(),
+            version: version.to_string(),
+            resource: found.name.to_string(),
+            is_namespaced: found.namespaced,
+        })
+    }
+
+    async fn serve(&self, of: &ServedKind, objects: Vec<Arc<Object>>) -> Outcome<Vec<Arc<Object>>> {
+        let row = self.served_row(&of.group, &of.version, &of.resource)?;
+        let Some(stored) = row.stored.as_ref().filter(|_| !row.is_stored_version()) else {
+            return self.views(&row, objects).await;
+        };
+        let converted = objects.iter().map(|object| {
+            let (mut doc, kind) = (object.doc(), row.resource().kind);
+            let converted = convert(&mut doc, kind, &stored.api_version, &row.api_version);
+            converted.map_err(Status::internal)?;
+            Ok(Arc::new(Object::new(object.revision, doc.to_string())))
+        });
+        converted.collect()
+    }
+}
+
+fn options(kind: &str, is_dry_run: bool) -> Doc {
+    let mut doc = Doc::new();
+    let top = doc.top();
+    doc.set(top, "kind", kind);
+    doc.set(top, "apiVersion", "meta.k8s.io/v1");
+    if is_dry_run {
+        let list = doc.list(top, "dryRun");
+        doc.push(list, "All");
+    }
+    doc
+}
+
+impl Options for Query {
+    fn document(&self, operation: Operation) -> Option<Doc> {
+        let kind = match operation {
+            Operation::Create => "CreateOptions",
+            Operation::Update => "UpdateOptions",
+            Operation::Delete | Operation::Connect => return None,
+        };
+        let mut doc = options(kind, self.get("dryRun").is_some());
+        for key in ["fieldManager", "fieldValidation"] {
+            if !self.text(key).is_empty() {
+                doc.set_path(&[key], self.text(key));
+            }
+        }
+        Some(doc)
+    }
+}
+
+impl Options for DeleteOptions {
+    fn document(&self, _operation: Operation) -> Option<Doc> {
+        let mut doc = options("DeleteOptions", self.dry_run);
+        if let Some(seconds) = self.grace_seconds {
+            doc.set_path(&["gracePeriodSeconds"], seconds);
+        }
+        if let Some(orphans) = self.orphan_dependents {
+            doc.set_path(&["orphanDependents"], orphans);
+        }
+        for (path, value) in [
+            (&["propagationPolicy"][..], &self.propagation),
+            (&["preconditions", "uid"], &self.uid),
+            (
+                &["preconditions", "resourceVersion"],
+                &self.resource_version,
+            ),
+        ] {
+            if let Some(value) = value {
+                doc.set_path(path, value);
+            }
+        }
+        Some(doc)
+    }
+}
