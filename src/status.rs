@@ -1,7 +1,7 @@
 //! `trireme status`: how a cluster is, on one screen.
 //!
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
-//! - [`certificates`]: how long they are good
+//! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -10,6 +10,7 @@ mod certificates;
 mod leaders;
 mod masters;
 mod members;
+mod webhooks;
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
@@ -71,6 +72,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             say(&report.tables().join("\n\n"));
             let warnings = report.masters.iter().flat_map(masters::warnings);
             warnings.for_each(|warning| complain(&warning));
+            for problem in &report.webhooks {
+                complain(&format!("warning: {problem}"));
+            }
             troubles.iter().for_each(|trouble| complain(trouble));
         }
         Format::Json => say(&report.document(&troubles).to_string()),
@@ -149,6 +153,8 @@ struct Report {
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
     certificates: Vec<Certificate>,
+    /// Problems of webhooks, which do not make the control plane unhealthy.
+    webhooks: Vec<String>,
     /// Why the API was not asked at all.
     unopened: Option<String>,
     now: SystemTime,
@@ -160,10 +166,11 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         let shown = join_all(members.iter().map(|member| shown(client, member))).await;
         anyhow::Ok((members, shown))
     }));
-    let (members, masters, leaders) = tokio::join!(
+    let (members, masters, leaders, webhooks) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
+        OptionFuture::from(cluster.map(webhooks::ask)),
     );
     let (members, shown) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
@@ -176,6 +183,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         masters,
         leaders: leaders.unwrap_or_default(),
         certificates,
+        webhooks: webhooks.unwrap_or_default(),
         unopened: None,
         now: SystemTime::now(),
     })
@@ -222,7 +230,7 @@ impl Report {
             .map(|one| members::document(one, leader));
         let certificates = self.certificates.iter();
         let certificates = certificates.map(|one| certificates::document(one, self.now));
-        let parts: [(&str, Value); 5] = [
+        let parts: [(&str, Value); 6] = [
             ("members", members.collect()),
             (
                 "apiServers",
@@ -233,6 +241,7 @@ impl Report {
                 self.leaders.iter().map(leaders::document).collect(),
             ),
             ("certificates", certificates.collect()),
+            ("webhookWarnings", self.webhooks.clone().into()),
             ("troubles", troubles.to_vec().into()),
         ];
         let parts = parts
