@@ -4,6 +4,7 @@ mod life_cycle;
 mod serving;
 mod stale_server;
 mod versions;
+mod webhooks;
 
 use api::doc::Doc;
 use http_body_util::BodyExt;
