@@ -3,6 +3,7 @@
 //! services for streaming requests; `node_identity` verifies the certificates of nodes.
 
 pub mod backend;
+mod lenient_close;
 pub(crate) mod node_identity;
 mod redirect;
 mod review;
@@ -28,6 +29,7 @@ pub mod kubeconfig;
 pub mod service;
 pub mod webhook;
 
+use lenient_close::LenientClose;
 pub use review::ReviewVersion;
 
 const ANSWER_MAX: usize = 4 * 1024 * 1024;
@@ -269,7 +271,8 @@ impl Client {
             .to_string();
         let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
         let stream = self.tls.connect(name, stream).await;
-        Ok(Box::new(stream.map_err(|error| error.to_string())?))
+        let stream = stream.map_err(|error| error.to_string())?;
+        Ok(Box::new(LenientClose(stream)))
     }
 }
 

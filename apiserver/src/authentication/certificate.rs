@@ -169,7 +169,10 @@ async move {
             .authorities
             .load()
             .verify_client(leaf, intermediates, now);
-        verified.map_err(|error| error.to_string())
+        verified.map_err(|error| match error {
+            rustls::Error::General(reason) => reason,
+            error => error.to_string(),
+        })
     }
 }
 

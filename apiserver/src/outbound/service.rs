@@ -159,6 +159,7 @@ impl Dialer {
         let stream = self.net.connect(address).await;
         let stream = stream.map_err(|error| format!("dial tcp {address}: {error}"))?;
         let stream = tls.connect(name, stream).await;
-        Ok(Box::new(stream.map_err(|error| format!("tls: {error}"))?))
+        let stream = stream.map_err(|error| format!("tls: {error}"))?;
+        Ok(Box::new(super::LenientClose(stream)))
     }
 }
