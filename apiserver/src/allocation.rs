@@ -126,7 +126,7 @@ impl WriteHook for Allocator {
             return Ok(());
         }
         // What seems to be taken may have been given back a moment ago.
-        let caught_up = call.api.storage.cache.catch_up(call.deadline).await;
+        let caught_up = call.context.storage.cache.catch_up(call.deadline).await;
         caught_up.map_err(|error| failure::of_read(&error))?;
         self.give(call, new, old, along)
     }

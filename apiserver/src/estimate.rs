@@ -85,7 +85,7 @@ fn of_watchers(watchers: usize, seats_max: u32) -> Work {
 
 #[cfg(test)]
 mod tests {
-    use crate::estimate::*;
+    use super::*;
 
     #[test]
     fn watchers_cost_seats_for_a_while() {

@@ -142,7 +142,7 @@ async fn require_create(call: &Call<'_>) -> Outcome<()> {
     if info.verb == "create" {
         return Ok(());
     }
-    let decision = call.api.authorizer.authorize(&call.as_create()).await;
+    let decision = call.context.authorizer.authorize(&call.as_create()).await;
     match decision.is_allowed() {
         true => Ok(()),
         false => Err(Status::forbidden(call.of(), &info.name, decision.reason()).into()),
@@ -151,10 +151,13 @@ async fn require_create(call: &Call<'_>) -> Outcome<()> {
 
 /// An object that a request depends on, not older than the request.
 async fn object(call: &Call<'_>, resource: &str, namespace: &str, name: &str) -> Outcome<Doc> {
-    let cache = &call.api.storage.cache;
+    let cache = &call.context.storage.cache;
     let caught_up = cache.catch_up(call.deadline).await;
     caught_up.map_err(|error| failure::of_read(&error))?;
-    let found = call.api.objects().try_get("", resource, namespace, name)?;
+    let found = call
+        .context
+        .objects()
+        .try_get("", resource, namespace, name)?;
     let of = api::status::Qualified {
         group: "",
         name: resource,

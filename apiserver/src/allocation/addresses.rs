@@ -86,7 +86,11 @@ pub(crate) fn give(
 /// Takes back addresses that a service holds.
 pub(crate) fn take_back(call: &Call<'_>, service: &Doc, addresses: &[String], along: &mut Along) {
     for address in addresses {
-        let Some(held) = call.api.objects().get(GROUP, "ipaddresses", "", address) else {
+        let Some(held) = call
+            .context
+            .objects()
+            .get(GROUP, "ipaddresses", "", address)
+        else {
             continue;
         };
         let held = held.doc();
@@ -126,7 +130,7 @@ fn set(new: &mut Doc, at: usize, address: &str) {
 fn hold(call: &Call<'_>, service: &Doc, address: &str, along: &mut Along) -> Outcome<()> {
     let text = |key| metadata::text(service, key);
     let holder = (text("namespace"), text("name"));
-    let holding = holding(call.api, &call.now, holder, address)?;
+    let holding = holding(call.context, &call.now, holder, address)?;
     along.needs(key(address), 0);
     along.puts(key(address), holding);
     Ok(())
@@ -164,7 +168,7 @@ pub(crate) fn holding(
 
 fn is_held(call: &Call<'_>, address: &str) -> bool {
     let held = call
-        .api
+        .context
         .objects()
         .try_get(GROUP, "ipaddresses", "", address);
     !matches!(held, Ok(None))
@@ -173,7 +177,7 @@ fn is_held(call: &Call<'_>, address: &str) -> bool {
 /// Whether an address can be had that a service asks for.
 fn judge(call: &Call<'_>, settings: &Settings, service: &Doc, asked: &str) -> Outcome<()> {
     let why = match ip::parse(asked).map(|address| address.to_canonical()) {
-        Some(address) if !is_in(&blocks(call.api, settings, true), address) => {
+        Some(address) if !is_in(&blocks(call.context, settings, true), address) => {
             "the provided network does not match the current range"
         }
         Some(_) if is_held(call, asked) => "provided IP is already allocated",
@@ -195,7 +199,7 @@ fn judge(call: &Call<'_>, settings: &Settings, service: &Doc, asked: &str) -> Ou
 
 /// An address that nobody holds.
 fn free(call: &Call<'_>, settings: &Settings, service: &Doc, family: &str) -> Outcome<String> {
-    for block in blocks(call.api, settings, true) {
+    for block in blocks(call.context, settings, true) {
         if block.is_v6() != (family == "IPv6") {
             continue;
         }

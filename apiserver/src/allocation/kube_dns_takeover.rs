@@ -34,7 +34,7 @@ impl WriteHook for KubeDnsTakeover {
         if old.is_some() || call.namespace() != NAMESPACE || call.dry_run || is_built_in(new) {
             return Ok(());
         }
-        let api = call.api;
+        let api = call.context;
         let catch_up = async || {
             let caught_up = api.storage.cache.catch_up(call.deadline).await;
             caught_up.map_err(|error| failure::of_read(&error))

@@ -51,7 +51,7 @@ impl Ports {
 
     /// Ports that services have, as far as the cache knows.
     fn taken(&self, call: &Call<'_>) -> HashSet<i64> {
-        let services = call.api.objects().list("", "services", "");
+        let services = call.context.objects().list("", "services", "");
         let mut known = lock(&self.known);
         let mut old = std::mem::take(&mut *known);
         for service in services {
@@ -119,7 +119,7 @@ pub(crate) fn give(
         return Ok(());
     }
     // Before the services are read: they are at least as recent.
-    let revision = call.api.storage.cache.applied();
+    let revision = call.context.storage.cache.applied();
     let mut giving = Giving {
         call,
         range: &ports.range,
@@ -142,7 +142,7 @@ pub(crate) fn give(
     let added: Vec<i64> = added.copied().collect();
     // The ports of an unreadable Service are known only by their keys.
     if added.len() > COMPARED_MAX {
-        call.api.objects().try_list("", "services", "")?;
+        call.context.objects().try_list("", "services", "")?;
         along.needs_unchanged(ROOT, revision);
     } else {
         added.iter().for_each(|port| along.needs(key(*port), 0));

@@ -32,7 +32,7 @@ impl WriteHook for AcceptNames {
         along: &mut Along,
     ) -> Outcome<()> {
         if call.info.subresource.is_empty() {
-            return accept(call.api, new, &call.now, along, call.deadline).await;
+            return accept(call.context, new, &call.now, along, call.deadline).await;
         }
         // The status is written as it was sent, and the loop corrects it afterwards.
         let accepted = |crd: &Doc| Names::requested_and_accepted(crd).1;

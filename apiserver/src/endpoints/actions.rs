@@ -66,7 +66,7 @@ fn check_binding(call: &Call<'_>, binding: &Doc) -> Outcome<()> {
 
 /// Writes a binding into its pod, whichever of the two endpoints it came to.
 async fn bind_pod(call: &Call<'_>, binding: Doc, admitted: ReadSet) -> Outcome<()> {
-    let row = call.api.registry.get("", "v1", "pods");
+    let row = call.context.registry.get("", "v1", "pods");
     let row = &row.ok_or_else(Status::no_such_resource)?;
     let mut info = call.info.clone();
     if info.resource != "pods" {
@@ -75,7 +75,7 @@ async fn bind_pod(call: &Call<'_>, binding: Doc, admitted: ReadSet) -> Outcome<(
         info.name = binding.root().text(&["metadata", "name"]).to_string();
     }
     let mut inner = Call::new(
-        call.api,
+        call.context,
         row,
         &info,
         call.query,

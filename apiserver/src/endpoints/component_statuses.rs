@@ -79,7 +79,7 @@ async fn look(call: &Call<'_>, (name, lease): (&str, &str)) -> Outcome<Object> {
 async fn health(call: &Call<'_>, lease: &str) -> Result<(), String> {
     if lease.is_empty() {
         let caught_up = call
-            .api
+            .context
             .storage
             .cache
             .catch_up(Instant::now() + PATIENCE)
@@ -87,7 +87,7 @@ async fn health(call: &Call<'_>, lease: &str) -> Result<(), String> {
         return caught_up.map(drop).map_err(|error| format!("{error:?}"));
     }
     let found = call
-        .api
+        .context
         .objects()
         .get("coordination.k8s.io", "leases", "kube-system", lease);
     let found = found.ok_or("nobody leads")?.doc();

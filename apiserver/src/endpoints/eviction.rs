@@ -98,9 +98,14 @@ async fn judge(call: &Call<'_>, pod: &Doc, dry_run: bool) -> Outcome<Leave> {
 async fn remove(call: &Call<'_>, mut options: DeleteOptions) -> Outcome<()> {
     if !options.dry_run {
         let (namespace, name) = (&*call.info.namespace, &*call.info.name);
-        let own = Own::new(call.api, "update", ("", "v1", "pods"), (namespace, name))?;
+        let own = Own::new(
+            call.context,
+            "update",
+            ("", "v1", "pods"),
+            (namespace, name),
+        )?;
         let own = own.part("status").within(call).without_extensions();
-        let mut inner = own.call(call.api)?;
+        let mut inner = own.call(call.context)?;
         inner.deadline = call.deadline;
         let written = inner.update(&Target(&options)).await?;
         if let Some(revision) = &mut options.resource_version {
@@ -144,10 +149,10 @@ impl Change for Target<'_> {
 async fn charge(call: &Call<'_>, pod: &Doc, dry_run: bool) -> Outcome<Leave> {
     let namespace = text(pod, "namespace");
     let labels = pod.root().path(&["metadata", "labels"]);
-    let caught_up = call.api.storage.cache.catch_up(call.deadline).await;
+    let caught_up = call.context.storage.cache.catch_up(call.deadline).await;
     caught_up.map_err(|error| failure::of_read(&error))?;
     let budgets = call
-        .api
+        .context
         .objects()
         .try_list("policy", BUDGETS.name, namespace)?;
     let budgets = budgets.iter().map(|budget| budget.doc());
@@ -169,9 +174,9 @@ async fn charge(call: &Call<'_>, pod: &Doc, dry_run: bool) -> Outcome<Leave> {
         return Ok(Leave::Unready(name));
     }
     let of = ("policy", "v1", BUDGETS.name);
-    let own = Own::new(call.api, "update", of, (namespace, &name))?;
+    let own = Own::new(call.context, "update", of, (namespace, &name))?;
     let own = own.part("status").within(call);
-    let mut inner = own.call(call.api)?;
+    let mut inner = own.call(call.context)?;
     inner.deadline = call.deadline;
     inner.dry_run |= dry_run;
     let pod = text(pod, "name").to_string();

@@ -47,7 +47,7 @@ pub fn answer(call: &Call<'_>, object: &Object, shape: Shape, form: Form) -> Rep
 /// If there is none, or it cannot be read as fresh as is asked.
 pub async fn find(call: &Call<'_>) -> Outcome<Arc<Object>> {
     let collection = &call.stored()?.collection;
-    let cache = &call.api.storage.cache;
+    let cache = &call.context.storage.cache;
     match call.query.text("resourceVersion") {
         "" => {
             let caught_up = cache.catch_up(call.deadline).await;

@@ -101,7 +101,7 @@ pub async fn page(call: &Call<'_>, shape: Shape) -> Outcome<Page> {
         page.objects = reader.objects(page.objects).await?;
     }
     let of = [call.row.resource().group, call.row.resource().name];
-    let metrics = &call.api.metrics;
+    let metrics = &call.context.metrics;
     let by_index = [of[0], of[1], ""];
     metrics.lists.of(&by_index).inc();
     metrics.listed.of(&by_index).add(looked_at);
@@ -202,7 +202,7 @@ impl Options {
     /// The state that is asked for.
     async fn state(&self, call: &Call<'_>) -> Outcome<(Tree, u64)> {
         let collection = &call.stored()?.collection;
-        let cache = &call.api.storage.cache;
+        let cache = &call.context.storage.cache;
         match &self.token {
             Some(Continue {
                 resource_version: Some(revision),
@@ -255,7 +255,7 @@ impl Options {
 /// The present state and its revision, which no later watch may miss anything after.
 fn latest(call: &Call<'_>) -> Outcome<(Tree, u64)> {
     // In this order: what is applied meanwhile is in the state.
-    let applied = call.api.storage.cache.applied();
+    let applied = call.context.storage.cache.applied();
     let (tree, latest, _) = call.stored()?.collection.state();
     Ok((tree, latest.max(applied)))
 }
@@ -266,7 +266,7 @@ fn latest(call: &Call<'_>) -> Outcome<(Tree, u64)> {
 ///
 /// If the deadline passes first.
 pub async fn wait_filled(call: &Call<'_>) -> Outcome<()> {
-    let filled = call.api.storage.cache.wait_for(1, call.deadline).await;
+    let filled = call.context.storage.cache.wait_for(1, call.deadline).await;
     filled.map_err(|error| failure::of_read(&error))
 }
 
@@ -276,7 +276,7 @@ pub async fn wait_filled(call: &Call<'_>) -> Outcome<()> {
 ///
 /// If it stays in the future.
 pub async fn wait_for(call: &Call<'_>, revision: u64) -> Outcome<()> {
-    let cache = &call.api.storage.cache;
+    let cache = &call.context.storage.cache;
     let deadline = call.deadline.min(Instant::now() + FUTURE_WAIT);
     match cache.wait_for(revision, deadline).await {
         Ok(()) => Ok(()),

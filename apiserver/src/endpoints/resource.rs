@@ -146,14 +146,14 @@ async fn must_restart(call: &Call<'_>, error: Option<&Status>) -> Outcome<bool> 
         Some(status) if is_restart(status) => return Ok(true),
         // Such rejections may come before the request has compared or waited for anything.
         Some(status) if matches!(status.code, 400 | 422) => {
-            let caught_up = Box::pin(call.api.storage.cache.catch_up(call.deadline)).await;
+            let caught_up = Box::pin(call.context.storage.cache.catch_up(call.deadline)).await;
             caught_up.map_err(|error| failure::of_read(&error))?;
         }
         _ if matches!(&*call.info.verb, "get" | "list" | "watch") => {}
         _ => return Ok(false),
     }
     Ok(call
-        .api
+        .context
         .registry
         .definitions()
         .is_outdated(&custom.definition))

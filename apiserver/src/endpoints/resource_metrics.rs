@@ -117,10 +117,10 @@ pub(super) async fn answer(api: &Api, incoming: &Incoming<'_>) -> Outcome<Reply>
 /// The pods or nodes that a request selects.
 async fn select(call: &Call<'_>) -> Outcome<Vec<Doc>> {
     let selection = Selection::read(call)?;
-    let filled = call.api.storage.cache.wait_for(1, call.deadline).await;
+    let filled = call.context.storage.cache.wait_for(1, call.deadline).await;
     filled.map_err(|error| failure::of_read(&error))?;
     let objects = call
-        .api
+        .context
         .objects()
         .try_list("", &call.info.resource, call.namespace())?;
     let selected = objects.iter().filter(|object| selection.matches(object));

@@ -35,7 +35,7 @@ impl<'a> Reader<'a> {
     /// That of a request.
     pub(super) fn of(call: &Call<'a>, shape: Shape) -> Self {
         Self {
-            context: call.api,
+            context: call.context,
             row: call.row,
             is_metadata: shape == Shape::Metadata,
             is_watch: false,

@@ -174,7 +174,7 @@ fn lifetime(call: &Call<'_>) -> Outcome<Duration> {
     Ok(match u64::try_from(seconds) {
         Ok(seconds) if seconds > 0 => Duration::from_secs(seconds).min(TIMEOUT_MAX),
         _ => {
-            let jitter = call.api.seams.rng.next_u64() % TIMEOUT_MIN.as_secs();
+            let jitter = call.context.seams.rng.next_u64() % TIMEOUT_MIN.as_secs();
             TIMEOUT_MIN + Duration::from_secs(jitter)
         }
     })
@@ -202,7 +202,7 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
     let starts_anew = wanted == 0 && query.text("resourceVersionMatch").is_empty();
     let sends_initial = query.maybe_flag("sendInitialEvents");
     let sends_initial = sends_initial.or_else(|| starts_anew.then_some(true));
-    let cache: &Cache = &call.api.storage.cache;
+    let cache: &Cache = &call.context.storage.cache;
     match (sends_initial, wanted) {
         (Some(true), 0) if text.is_empty() => {
             let caught_up = cache.catch_up(call.deadline).await;
@@ -224,14 +224,15 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
         });
     }
     let cursor = collection.cursor_after(wanted);
-    let (cursor, refusal) = match cursor.filter(|_| views::can_resume(call.api, call.row, wanted)) {
-        Some(cursor) => (cursor, None),
-        None => {
-            let message = format!("too old resource version: {wanted} ({applied})");
-            let (_, _, cursor) = collection.state();
-            (cursor, Some(Box::new(Status::expired(message))))
-        }
-    };
+    let (cursor, refusal) =
+        match cursor.filter(|_| views::can_resume(call.context, call.row, wanted)) {
+            Some(cursor) => (cursor, None),
+            None => {
+                let message = format!("too old resource version: {wanted} ({applied})");
+                let (_, _, cursor) = collection.state();
+                (cursor, Some(Box::new(Status::expired(message))))
+            }
+        };
     Ok(Start {
         cursor,
         after: wanted,

@@ -87,7 +87,7 @@ impl NodeIdentity {
 
 #[cfg(test)]
 mod tests {
-    use crate::outbound::node_identity::*;
+    use super::*;
 
     #[test]
     fn a_node_is_not_trusted_while_no_authority_is_published() {

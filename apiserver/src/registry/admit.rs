@@ -41,7 +41,7 @@ impl Call<'_> {
             reads,
             host: self,
         };
-        self.api.admission.begin(request, operation).await
+        self.context.admission.begin(request, operation).await
     }
 
     /// Admits a body that is not stored, such as an Eviction or the options of a connection, and
@@ -89,7 +89,7 @@ impl Call<'_> {
         doc: &mut Doc,
         reads: &ReadSet,
     ) -> Outcome<()> {
-        let admission = &self.api.admission;
+        let admission = &self.context.admission;
         let mut attempt = self.attempt(operation, reads).await?;
         if attempt.name.is_empty() {
             attempt.name_from(doc);

@@ -40,8 +40,8 @@ pub enum FieldValidation {
 
 /// A request to a resource.
 pub struct Call<'a> {
-    /// The server.
-    pub api: &'a Context,
+    /// The state that calls share.
+    pub context: &'a Context,
     /// The resource.
     pub row: &'a Row,
     /// What is asked for.
@@ -93,7 +93,7 @@ impl<'a> Call<'a> {
     ///
     /// If a parameter has no meaning.
     pub fn new(
-        api: &'a Context,
+        context: &'a Context,
         row: &'a Row,
         info: &'a RequestInfo,
         query: &'a Query,
@@ -101,9 +101,9 @@ impl<'a> Call<'a> {
         user: &'a User,
         deadline: Instant,
     ) -> Outcome<Self> {
-        let moment = api.moment();
+        let moment = context.moment();
         let mut call = Self {
-            api,
+            context,
             row,
             info,
             query,
@@ -190,7 +190,7 @@ impl<'a> Call<'a> {
             user: self.user,
             subresource: &self.info.subresource,
             now: &self.now,
-            objects: &*self.api.storage,
+            objects: &*self.context.storage,
             warnings: self,
         }
     }
@@ -215,7 +215,7 @@ impl<'a> Call<'a> {
 
     /// A random value that is the same for the same `purpose` in every attempt.
     pub fn random(&self, purpose: impl Hash) -> u64 {
-        self.memo.random(&*self.api.seams.rng, purpose)
+        self.memo.random(&*self.context.seams.rng, purpose)
     }
 
     /// The scope of the resource's metadata.

@@ -56,7 +56,7 @@ impl Call<'_> {
             let reads = self.read_set();
             let created = {
                 let once = pin!(self.create_once(doc.clone(), tracks_itself, &mut naming, &reads));
-                self.api.tasks.computing(self.is_long(&doc), once).await
+                self.context.tasks.computing(self.is_long(&doc), once).await
             };
             match created {
                 Ok(object) => return Ok(object),
@@ -95,7 +95,7 @@ impl Call<'_> {
         naming: &mut Naming,
         reads: &ReadSet,
     ) -> Result<Object, Refusal> {
-        let admission = &self.api.admission;
+        let admission = &self.context.admission;
         let mut along = self.begin(Operation::Create).await?;
         let mut attempt = self.attempt(Operation::Create, reads).await?;
         attempt.name_from(&doc);
@@ -120,7 +120,7 @@ impl Call<'_> {
         self.accompany(Some(&doc), None, reads, &mut along);
         let key = self.key(&naming.name)?;
         let mut value = self.encode(doc).await?;
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let revision = if self.dry_run {
             let verified = writer.verify(&key, 0, reads, self.deadline);
             verified.await.map(|()| 0)

@@ -240,7 +240,7 @@ impl Call<'_> {
     ) -> Result<Deleted, Refusal> {
         let old = self.decode_stored(live).await?;
         self.check_delete(&old, name, options)?;
-        let admission = &self.api.admission;
+        let admission = &self.context.admission;
         let mut along = self.begin(Operation::Delete).await?;
         let mut attempt = self.attempt(Operation::Delete, reads).await?;
         attempt.name_from(&old);
@@ -250,7 +250,7 @@ impl Call<'_> {
         admission
             .validate(&mut attempt, None, Some(&old), &mut along)
             .await?;
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let step = self.step(&old, options)?;
         let done = match &step {
             Step::End(_) if !options.dry_run => {

@@ -16,7 +16,7 @@ pub(crate) struct EventTtl;
 impl WriteHook for EventTtl {
     async fn begin(&self, call: &Call<'_>, operation: Operation, along: &mut Along) -> Outcome<()> {
         if operation != Operation::Delete && !call.dry_run {
-            along.lease = call.api.leases.lease(TTL_SECONDS).await?;
+            along.lease = call.context.leases.lease(TTL_SECONDS).await?;
         }
         Ok(())
     }

@@ -61,7 +61,7 @@ impl Call<'_> {
 
     /// An object of the resource as the store has it under a key.
     pub(super) async fn read(&self, key: &str) -> Outcome<Option<Arc<Object>>> {
-        let found = self.api.storage.writer.read(key, self.deadline).await;
+        let found = self.context.storage.writer.read(key, self.deadline).await;
         let found = found.map_err(|error| failure::of_store(&error))?;
         found.map(|pair| self.object_of(&pair)).transpose()
     }

@@ -43,12 +43,12 @@ impl Own {
     ///
     /// If there is no such resource.
     pub fn new(
-        api: &Context,
+        context: &Context,
         verb: &str,
         (group, version, resource): (&str, &str, &str),
         (namespace, name): (&str, &str),
     ) -> Outcome<Self> {
-        let row = api.registry.get(group, version, resource);
+        let row = context.registry.get(group, version, resource);
         let row = row.ok_or_else(Status::no_such_resource)?;
         Ok(Self::of(row, verb, (namespace, name)))
     }
@@ -108,9 +108,9 @@ impl Own {
     /// # Errors
     ///
     /// If a parameter has no meaning.
-    pub fn call<'a>(&'a self, api: &'a Context) -> Outcome<Call<'a>> {
+    pub fn call<'a>(&'a self, context: &'a Context) -> Outcome<Call<'a>> {
         let mut call = Call::new(
-            api,
+            context,
             &self.row,
             &self.info,
             &self.query,

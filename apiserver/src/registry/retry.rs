@@ -66,7 +66,7 @@ impl Call<'_> {
 
     /// Whether no key of `reads` has changed in the store.
     pub(super) async fn is_current(&self, reads: &ReadSet) -> Outcome<bool> {
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let is_current = writer.is_current(reads, self.deadline).await;
         is_current.map_err(|error| failure::of_store(&error))
     }
@@ -96,7 +96,7 @@ impl Call<'_> {
     }
 
     async fn await_cache(&self) -> Outcome<()> {
-        let caught_up = self.api.storage.cache.catch_up(self.deadline).await;
+        let caught_up = self.context.storage.cache.catch_up(self.deadline).await;
         caught_up.map_err(|error| failure::of_read(&error))?;
         Ok(())
     }
@@ -120,7 +120,7 @@ impl Call<'_> {
         self.check_fence(name).await?;
         self.check_row().await?;
         self.await_cache().await?;
-        let jitter = u32::try_from(self.api.seams.rng.next_u64() % 1000).unwrap_or_default();
+        let jitter = u32::try_from(self.context.seams.rng.next_u64() % 1000).unwrap_or_default();
         let next = Instant::now() + backoff.0 * jitter / 1000;
         if next >= self.deadline {
             return Err(failure::of_deadline());
@@ -132,10 +132,10 @@ impl Call<'_> {
 
     /// Rejects a request whose fencing token is stale.
     async fn check_fence(&self, name: &str) -> Outcome<()> {
-        let Some(fence) = self.api.fence_of(self.headers)? else {
+        let Some(fence) = self.context.fence_of(self.headers)? else {
             return Ok(());
         };
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let found = writer.read(&fence.key, self.deadline).await;
         let found = found.map_err(|error| failure::of_store(&error))?;
         if found.map_or(0, |pair| pair.mod_revision) == fence.revision {

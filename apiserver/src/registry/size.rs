@@ -30,7 +30,7 @@ impl Call<'_> {
         along: &Along,
         is_applied: bool,
     ) -> Result<u64, WriteError> {
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let put = |value| writer.put(key, expected, value, along, self.deadline);
         let error = match put(value.clone()).await {
             Err(WriteError::Store(error)) if is_too_large(&error) && !is_applied => error,

@@ -143,7 +143,7 @@ impl Call<'_> {
             return Err(Status::not_found(self.of(), &self.info.name).into());
         }
         // Whoever came to change what is there may not be allowed to make something new.
-        self.api.authorizer.require(&self.as_create()).await?;
+        self.context.authorizer.require(&self.as_create()).await?;
         let mut doc = match change.next(self, None) {
             Ok(doc) => doc,
             Err(status) => return Err(self.confirm_refusal(status).await),
@@ -200,7 +200,7 @@ impl Call<'_> {
         // A small patch may be about a large object, or make one.
         let is_long = self.is_long(&new);
         let replaced = pin!(self.replace(change, new, old, live, reads));
-        self.api.tasks.computing(is_long, replaced).await
+        self.context.tasks.computing(is_long, replaced).await
     }
 
     /// Admits and validates a changed object, and writes it.
@@ -212,7 +212,7 @@ impl Call<'_> {
         live: &Live,
         reads: &ReadSet,
     ) -> Result<Object, Refusal> {
-        let admission = &self.api.admission;
+        let admission = &self.context.admission;
         let mut along = self.begin(Operation::Update).await?;
         let mut attempt = self.attempt(Operation::Update, reads).await?;
         let old_shown = self.show(change, &old)?;
@@ -287,7 +287,7 @@ impl Call<'_> {
     ) -> Result<Object, Refusal> {
         let name = &self.info.name;
         let key = self.key(name)?;
-        let writer = &self.api.storage.writer;
+        let writer = &self.context.storage.writer;
         let expected = live.object.revision;
         let is_ending = self.ends_by_update(&new, &old);
         match is_ending {
@@ -297,7 +297,7 @@ impl Call<'_> {
         drop(old);
         let mut value = self.encode(new).await?;
         let mut is_same = !is_ending && live.object.is_stored_as(&value);
-        if is_same && let Some(encrypted) = &self.api.encrypted {
+        if is_same && let Some(encrypted) = &self.context.encrypted {
             // Whoever writes what is there already has it encrypted anew.
             is_same = !encrypted.is_stale(&key).await;
         }
@@ -339,10 +339,10 @@ impl Call<'_> {
     /// Starts the transaction of an attempt.
     pub(super) async fn begin(&self, operation: Operation) -> Outcome<Along> {
         let mut along = Along {
-            stamp: self.api.stamp(self.user),
+            stamp: self.context.stamp(self.user),
             ..Along::default()
         };
-        self.api.fence(self.headers, &mut along)?;
+        self.context.fence(self.headers, &mut along)?;
         for hook in &self.row.hooks {
             hook.begin(self, operation, &mut along).await?;
         }

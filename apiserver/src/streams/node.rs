@@ -34,7 +34,7 @@ impl Kubelet {
     /// If there is no such node, or it has no address that may be used.
     pub async fn find(call: &Call<'_>, node: &str) -> Outcome<Self> {
         let node = object(call, "nodes", "", node).await?;
-        Self::of_node(call.api, &node).map_err(unknown)
+        Self::of_node(call.context, &node).map_err(unknown)
     }
 
     /// The kubelet of a Node object.

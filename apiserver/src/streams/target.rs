@@ -71,7 +71,7 @@ pub async fn find(call: &Call<'_>) -> Outcome<Location> {
 
 async fn of_node(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
     let kubelet = Kubelet::find(call, id.name).await?;
-    let addresses = call.api.backends.net().resolve(&kubelet.host).await;
+    let addresses = call.context.backends.net().resolve(&kubelet.host).await;
     let addresses = addresses
         .map_err(|error| Status::bad_request(format!("lookup {}: {error}", kubelet.host)))?;
     if addresses.is_empty() {
@@ -153,7 +153,7 @@ async fn of_service(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
         return Err(unavailable(message));
     }
     let count = u64::try_from(places.len()).unwrap_or(1);
-    let chosen = usize::try_from(call.api.seams.rng.next_u64() % count).unwrap_or_default();
+    let chosen = usize::try_from(call.context.seams.rng.next_u64() % count).unwrap_or_default();
     let (address, port) = &places[chosen];
     Ok(id.location(address, &port.to_string()))
 }
@@ -162,7 +162,7 @@ async fn of_service(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
 /// else, whatever its slices say.
 fn places(call: &Call<'_>, service: &str, port: &str) -> Vec<(String, i64)> {
     let namespace = &*call.info.namespace;
-    let objects = call.api.objects();
+    let objects = call.context.objects();
     let mut places = Vec::new();
     for slice in objects.list("discovery.k8s.io", "endpointslices", namespace) {
         let slice = slice.doc();
@@ -194,7 +194,7 @@ fn is_pod(call: &Call<'_>, endpoint: Node<'_>, address: &str) -> bool {
     if namespace != call.info.namespace || name.is_empty() {
         return false;
     }
-    let pod = call.api.objects().get("", "pods", namespace, name);
+    let pod = call.context.objects().get("", "pods", namespace, name);
     pod.is_some_and(|pod| addresses(&pod.doc()).any(|known| known == address))
 }
 

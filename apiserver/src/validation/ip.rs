@@ -196,7 +196,7 @@ fn is_local_multicast(address: Ipv6Addr) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::validation::ip::*;
+    use super::*;
 
     #[test]
     fn addresses_are_judged_as_upstream_does() {

@@ -95,7 +95,7 @@ pub fn key_pair_complaint(certificate: &[u8], key: &[u8]) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use crate::validation::pem::*;
+    use super::*;
 
     #[test]
     fn blocks_are_found_among_other_text() {

@@ -137,10 +137,10 @@ mod tests {
     use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
     use seams::Seams;
 
+    use super::*;
     use crate::authentication::Config;
     use crate::authentication::certificate::Trust;
     use crate::authentication::front_proxy::FrontProxy;
-    use crate::controllers::bootstrap::trust::*;
     use crate::storage::Lookup;
     use crate::storage::fake::Fake;
 

@@ -303,7 +303,7 @@ pub(super) fn ports<'o>(
 
 #[cfg(test)]
 mod tests {
-    use crate::controllers::service_repair::plan::*;
+    use super::*;
 
     const NOW: i64 = 1_000_000;
 

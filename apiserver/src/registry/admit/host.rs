@@ -21,7 +21,7 @@ const EVENT_GROUPS: [&str; 2] = ["", "events.k8s.io"];
 
 impl Call<'_> {
     fn served_row(&self, group: &str, version: &str, resource: &str) -> Outcome<Arc<Row>> {
-        let row = self.api.registry.try_get(group, version, resource)?;
+        let row = self.context.registry.try_get(group, version, resource)?;
         let unserved = || Status::internal(format!("{group}/{version} does not serve {resource}"));
         Ok(row.ok_or_else(unserved)?)
     }
@@ -38,7 +38,7 @@ impl Host for Call<'_> {
     }
 
     fn equivalents(&self) -> Vec<(String, String)> {
-        let (info, catalog) = (self.info, self.api.registry.catalog());
+        let (info, catalog) = (self.info, self.context.registry.catalog());
         let groups = match info.resource == "events" && EVENT_GROUPS.contains(&&*info.group) {
             true => EVENT_GROUPS.to_vec(),
             false => vec![&*info.group],
@@ -47,7 +47,7 @@ impl Host for Call<'_> {
         for group in groups.into_iter().filter_map(|name| catalog.group(name)) {
             for version in &group.versions {
                 let row = self
-                    .api
+                    .context
                     .registry
                     .get(&group.name, &version.name, &info.resource);
                 let is_whole = info.subresource.is_empty();
@@ -68,7 +68,7 @@ impl Host for Call<'_> {
             return Ok(Link::Static(built_in));
         }
         let row = self.served_row(group, version, &self.info.resource)?;
-        Ok(self.api.compiled(row).await?.schema.clone())
+        Ok(self.context.compiled(row).await?.schema.clone())
     }
 
     async fn convert(&self, mut doc: Doc, api_version: &str) -> Outcome<Doc> {
@@ -82,7 +82,7 @@ impl Host for Call<'_> {
     }
 
     fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<ServedKind> {
-        let catalog = self.api.registry.catalog();
+        let catalog = self.context.registry.catalog();
         let mut resources = catalog.version(group, version)?.resources.iter();
         let found = resources.find(|one| one.kind == kind && !one.storage_version.is_empty())?;
         Some(ServedKind {

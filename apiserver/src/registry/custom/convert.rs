@@ -34,7 +34,7 @@ impl Call<'_> {
     /// If one cannot be converted.
     pub async fn views(&self, row: &Row, objects: Vec<Arc<Object>>) -> Outcome<Vec<Arc<Object>>> {
         match row.custom() {
-            Some(custom) => custom.views(self.api, objects, self.deadline).await,
+            Some(custom) => custom.views(self.context, objects, self.deadline).await,
             None => Ok(objects),
         }
     }
@@ -204,7 +204,7 @@ impl Definition {
     }
 
     async fn converted(&self, call: &Call<'_>, mut doc: Doc, to: usize) -> Outcome<Doc> {
-        self.convert(call.api, slice::from_mut(&mut doc), to, call.deadline)
+        self.convert(call.context, slice::from_mut(&mut doc), to, call.deadline)
             .await?;
         Ok(doc)
     }
@@ -213,7 +213,7 @@ impl Definition {
 #[async_trait]
 impl Converter for Custom {
     async fn read(&self, call: &Call<'_>, mut stored: Doc) -> Outcome<Doc> {
-        self.load(call.api, slice::from_mut(&mut stored), call.deadline)
+        self.load(call.context, slice::from_mut(&mut stored), call.deadline)
             .await?;
         Ok(stored)
     }

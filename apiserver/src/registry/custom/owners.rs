@@ -113,7 +113,10 @@ impl Call<'_> {
                 break;
             };
             let docs = slice::from_mut(&mut doc);
-            match definition.convert(self.api, docs, input.0, deadline).await {
+            match definition
+                .convert(self.context, docs, input.0, deadline)
+                .await
+            {
                 Ok(()) => lock(&self.conversions.0).known.insert(input, doc),
                 Err(status) if change.tracks_itself() => return Err(status),
                 Err(_) => break,
