@@ -72,19 +72,22 @@ pub(crate) fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
     let Some(dir) = pki.and_then(Path::parent).map(Path::to_path_buf) else {
         return;
     };
-    let (clock, owner) = (seams.clock.clone(), tasks.clone());
-    tasks.spawn("certificates", async move {
-        loop {
-            let (dir, now) = (dir.clone(), clock.wall());
-            let renewed = owner.blocking(move || master::renew(&dir, now)).await;
-            match renewed {
-                Ok(names) if names.is_empty() => {}
-                Ok(names) => tracing::info!(?names, "renewed certificates"),
-                Err(error) => tracing::warn!(%error, "cannot renew certificates"),
-            }
-            tokio::select! {
-                () = sleep(INTERVAL) => {}
-                () = owner.cancelled() => return,
+    let clock = seams.clock.clone();
+    tasks.supervise("certificates", move |owner| {
+        let (dir, clock) = (dir.clone(), clock.clone());
+        async move {
+            loop {
+                let (dir, now) = (dir.clone(), clock.wall());
+                let renewed = owner.blocking(move || master::renew(&dir, now)).await;
+                match renewed {
+                    Ok(names) if names.is_empty() => {}
+                    Ok(names) => tracing::info!(?names, "renewed certificates"),
+                    Err(error) => tracing::warn!(%error, "cannot renew certificates"),
+                }
+                tokio::select! {
+                    () = sleep(INTERVAL) => {}
+                    () = owner.cancelled() => return,
+                }
             }
         }
     });

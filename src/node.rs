@@ -39,7 +39,7 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         if let Some(node) = config.announce_as.clone() {
             let announcer = Announcer::new(node, client.clone(), seams, tasks);
             let ends = tasks.clone();
-            tasks.spawn("announcer", async move { announcer.run(&ends).await });
+            tasks.core("announcer", async move { announcer.run(&ends).await });
         }
         if let (Some(mut real), Some(kubeconfig)) = (real, &config.process.kubeconfig) {
             let file = config.agent.client_ca_file.as_deref();
@@ -52,7 +52,7 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
             };
             let agent = Agent::new(hollow, voices, seams, tasks);
             let ends = tasks.clone();
-            tasks.spawn("hollow nodes", async move { agent.run(&ends).await });
+            tasks.core("hollow nodes", async move { agent.run(&ends).await });
         }
         // The kubeconfig is the node's own.
         if let (Some(name), Some(path)) = (&config.hostname_override, &config.process.kubeconfig) {
@@ -67,7 +67,7 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
 fn remember_masters(path: &Path, process: &Process) {
     let (path, mut masters) = (path.to_path_buf(), process.masters.clone());
     let tasks = process.tasks.clone();
-    process.tasks.spawn("kubeconfig", async move {
+    process.tasks.core("kubeconfig", async move {
         loop {
             tokio::select! {
                 changed = masters.changed() => if changed.is_err() { return },

@@ -98,7 +98,7 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         seams,
     };
     let owner = process.tasks.clone();
-    process.tasks.spawn("certificate", async move {
+    process.tasks.core("certificate", async move {
         tokio::select! {
             () = renewal.run() => {}
             () = owner.cancelled() => {}
