@@ -142,6 +142,14 @@ struct Trail {
 }
 
 impl Trail {
+    fn annotate(&mut self, annotations: &[(String, String)]) {
+        if let Some(event) = &mut self.audit {
+            for (key, text) in annotations {
+                event.annotate(key, text);
+            }
+        }
+    }
+
     fn of(api: &Api, parts: &Parts) -> Self {
         let id = parts.headers.get(AUDIT_ID).and_then(|id| id.to_str().ok());
         let id = id.filter(|id| !id.is_empty()).map(str::to_string);
@@ -300,7 +308,12 @@ impl Asked<'_> {
             .await;
         }
         if info.is_handed_on() {
-            return Box::pin(streams::answer(api, arrival, query, info, user, deadline)).await;
+            let mut notes = streams::Notes::default();
+            let answer = streams::answer(api, arrival, query, info, user, deadline, &mut notes);
+            let answered = Box::pin(answer).await;
+            trail.warnings.extend(notes.warnings);
+            trail.annotate(&notes.annotations);
+            return answered;
         }
         if info.is_resource && parts.method == Method::HEAD {
             return Err(Status::method_not_allowed().into());
@@ -325,10 +338,8 @@ impl Asked<'_> {
         };
         let mut reply = resource::answer(api, incoming).await;
         let annotations = reply.extensions_mut().remove::<Annotations>();
-        if let (Some(Annotations(all)), Some(event)) = (annotations, &mut trail.audit) {
-            for (key, text) in &all {
-                event.annotate(key, text);
-            }
+        if let Some(Annotations(all)) = annotations {
+            trail.annotate(&all);
         }
         Ok(match &*info.verb {
             "watch" => streams::watch::answer(api, &parts.headers, arrival.upgrade, reply),

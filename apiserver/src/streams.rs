@@ -39,6 +39,7 @@ use api::status::Status;
 use http::request::Parts;
 use http::{HeaderMap, Method};
 use hyper::upgrade::OnUpgrade;
+use seams::lock;
 use tokio::time::Instant;
 
 use crate::admission::Operation;
@@ -90,6 +91,7 @@ pub async fn answer(
     info: &RequestInfo,
     user: &User,
     deadline: Instant,
+    notes: &mut Notes,
 ) -> Outcome<Reply> {
     let row = api.registry.route(info)?;
     let known = row.subresource(&info.subresource);
@@ -113,11 +115,23 @@ pub async fn answer(
         upgrade,
         peer,
     };
-    match &*info.subresource {
+    let answered = match &*info.subresource {
         "log" => log::answer(api, &call, inbound).await,
         "proxy" => proxy::answer(api, &call, inbound).await,
         _ => remote::answer(api, &call, inbound).await,
-    }
+    };
+    notes.warnings = std::mem::take(&mut *lock(&call.warnings));
+    notes.annotations = std::mem::take(&mut *lock(&call.annotations));
+    answered
+}
+
+/// The warnings and audit annotations that admission added, whether or not it allowed the request.
+#[derive(Default)]
+pub struct Notes {
+    /// For the response.
+    pub warnings: Vec<String>,
+    /// For the audit event.
+    pub annotations: Vec<(String, String)>,
 }
 
 /// The headers without what says who asks.

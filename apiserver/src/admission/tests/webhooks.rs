@@ -272,7 +272,8 @@ async fn subresources_and_reviews_are_shown_in_their_own_kinds() {
 #[tokio::test]
 async fn a_connection_can_be_denied() {
     let server = Server::start().await;
-    let backend = Backend::start(|_, _| deny("no attaching")).await;
+    let backend =
+        Backend::start(|_, _| Reply::Response(json!({"warnings": ["no attaching"]}))).await;
     configure(
         &server,
         VALIDATING,
@@ -283,7 +284,9 @@ async fn a_connection_can_be_denied() {
     let request = request.body(http_body_util::Empty::<bytes::Bytes>::new());
     let mut service = server.service(crate::registry::myself());
     let response = tower::Service::call(&mut service, request.unwrap()).await;
-    assert_eq!(response.unwrap().status(), 400);
+    let response = response.unwrap();
+    assert_eq!(response.status(), 400);
+    assert_eq!(response.headers()["warning"], "299 - \"no attaching\"");
     let request = &backend.received()[0].request;
     assert_eq!(request["operation"], "CONNECT");
     assert_eq!(request["kind"]["kind"], "PodAttachOptions");
