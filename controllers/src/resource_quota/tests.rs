@@ -77,6 +77,7 @@ async fn a_resize_frees_quota() {
     cluster.run(&[ROW]);
     let quotas = Api::<ResourceQuota>::namespaced(cluster.admin.clone(), "a");
     let until_used = |cpu: &'static str| {
+        let quotas = &quotas;
         eventually(cpu, move || {
             let quotas = quotas.clone();
             async move {
