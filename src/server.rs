@@ -1,7 +1,6 @@
 //! `trireme server`: a master, which is a member of the store, an API server, controllers and scheduler
 //! in one process.
 
-use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
@@ -26,7 +25,7 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
         flags: arguments.flags(),
     })?;
     let settings = telemetry::Settings::for_store(&config.store);
-    let member = member(&config, arguments.config.as_deref());
+    let record = store::record(&config.store, arguments.config.as_deref());
     run::serving(run::serving_runtime()?, &settings, async {
         // A master serves everything else without it.
         if let Err(error) = front_proxy::complete(&mut config.api) {
@@ -36,23 +35,24 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
                 "cannot create the front proxy's certificate; aggregated APIs will reject requests"
             );
         }
-        serve(&config, member).await
+        serve(&config, record).await
     })
 }
 
 /// The API server keeps the history that clients ask for, and reads that of the store as it is made: half as much
 /// will do there.
-fn member(config: &ServerConfig, file: Option<&Path>) -> member::Config {
-    let mut member = store::member_config(&config.store, file);
+fn member(config: &ServerConfig) -> member::Config {
+    let mut member = store::member_config(&config.store);
     member.limits.ring_bytes /= 2;
     member.limits.log_cache_bytes /= 2;
     member
 }
 
-async fn serve(config: &ServerConfig, member: member::Config) -> Result<()> {
+async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = Seams::real();
-    let Some(member) = store::start(member, seams.clone(), &mut signals).await? else {
+    let Some(member) = store::start(member(config), record, seams.clone(), &mut signals).await?
+    else {
         return Ok(());
     };
     let tasks = seams.tasks();

@@ -44,7 +44,8 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
         tracing::info!("join is set: ignoring initial-cluster");
     }
-    let Some(member) = start(member_config(config, file), Seams::real(), &mut signals).await?
+    let record = record(config, file);
+    let Some(member) = start(member_config(config), record, Seams::real(), &mut signals).await?
     else {
         return Ok(());
     };
@@ -57,6 +58,7 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
 /// Starts a member; none if the process was told to stop before it had started.
 pub(crate) async fn start(
     config: member::Config,
+    record: member::RecordConfig,
     seams: Seams,
     signals: &mut Signals,
 ) -> Result<Option<Member>> {
@@ -66,7 +68,7 @@ pub(crate) async fn start(
         "starting"
     );
     tokio::select! {
-        started = Member::start(config, seams) => {
+        started = Member::start_recorded(config, record, seams) => {
             Ok(Some(started.context("the store member did not start")?))
         }
         signal = signals.next() => {
@@ -104,8 +106,8 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
     Ok(())
 }
 
-/// The member's own configuration; `file` is the configuration file.
-pub(crate) fn member_config(config: &StoreConfig, file: Option<&Path>) -> member::Config {
+/// The member's own configuration.
+pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
     let shares = config.memory_shares();
     member::Config {
         listen_peer: config.listen_peer_urls.iter().map(Url::authority).collect(),
@@ -127,7 +129,6 @@ pub(crate) fn member_config(config: &StoreConfig, file: Option<&Path>) -> member
             election_max: config.election_timeout.0,
             ..Timings::default()
         },
-        record: record(config, file),
         client_tls: client_tls(config),
         peer_tls: peer_tls(config),
         limits: member::Limits {
@@ -152,9 +153,9 @@ pub(crate) fn member_config(config: &StoreConfig, file: Option<&Path>) -> member
     }
 }
 
-/// The member record lies with the configuration, which outlives the data's disk. If that is read-only, or there
+/// The member record lies with the configuration `file`, which outlives the data's disk. If that is read-only, or there
 /// is no file, it lies beside the data directory.
-fn record(config: &StoreConfig, file: Option<&Path>) -> member::RecordConfig {
+pub(crate) fn record(config: &StoreConfig, file: Option<&Path>) -> member::RecordConfig {
     if let Some(named) = &config.member_file {
         return member::RecordConfig {
             files: vec![named.clone()],
@@ -275,7 +276,7 @@ mod tests {
 
     #[test]
     fn settings_reach_the_member() {
-        let member = member_config(&founding(), None);
+        let member = member_config(&founding());
         assert_eq!(member.listen_client, ["127.0.0.1:2379"]);
         assert_eq!(member.advertise_peer, ["https://127.0.0.1:2380"]);
         let member::Start::New { members, token } = &member.start else {
@@ -295,7 +296,7 @@ mod tests {
 
     #[test]
     fn the_defaults_are_those_of_the_member() {
-        let ours = member_config(&founding(), None);
+        let ours = member_config(&founding());
         let start = member::Start::Join {
             peers: Vec::new(),
             learner: false,
@@ -351,7 +352,7 @@ mod tests {
             insecure: true,
             ..founding()
         };
-        let member = member_config(&config, None);
+        let member = member_config(&config);
         assert!(member.client_tls.is_none() && member.peer_tls.is_none());
         let member::Start::Join { peers, learner } = member.start else {
             panic!("{:?}", member.start);

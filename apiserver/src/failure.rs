@@ -50,9 +50,7 @@ pub fn of_store(error: &Error) -> Box<Status> {
             status.details.retry_after_seconds = 1;
             status
         }
-        Error::Stopped | Error::DiskFull | Error::Quarantined => {
-            Status::unavailable(error.to_string())
-        }
+        Error::Stopped | Error::Quarantined => Status::unavailable(error.to_string()),
         Error::TooManyRequests => Status::too_many_requests(error.to_string(), 1),
         Error::RequestTooLarge => Status::too_large(&error.to_string()),
         Error::Compacted { .. } => Status::expired(error.to_string()),

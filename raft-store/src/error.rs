@@ -142,9 +142,6 @@ pub enum Error {
     /// theirs; another member does.
     #[error("etcdserver: this member's data is wrong, ask another one")]
     Quarantined,
-    /// This member's disk is full, and the others serve without it. The request had no effect.
-    #[error("etcdserver: this member's disk is full, ask another one")]
-    DiskFull,
     /// The data of the members differs, and nobody can tell who is right (DataLoss).
     #[error("etcdserver: corrupt cluster")]
     Corrupt,

@@ -75,6 +75,7 @@ struct Inner {
     lineage: Lineage,
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
+    record: config::RecordConfig,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.
@@ -407,7 +408,8 @@ impl Member {
     fn check_replicating(&self) -> Result<()> {
         self.check_serving()?;
         if self.is_paused() {
-            return Err(Error::DiskFull);
+            // Not `NoLeader`, which callers retry at the same member.
+            return Err(Error::Stopped);
         }
         Ok(())
     }

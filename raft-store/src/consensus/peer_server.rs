@@ -131,7 +131,7 @@ impl PeerService {
     #[allow(clippy::result_large_err, reason = "tonic's error type")]
     fn check_not_paused(&self) -> Result<(), Status> {
         match self.consensus.is_paused() {
-            true => Err(status(&Error::DiskFull)),
+            true => Err(Status::unavailable("its disk is full")),
             false => Ok(()),
         }
     }

@@ -27,8 +27,6 @@ pub struct Config {
     pub advertise_client: Vec<String>,
     /// How the member comes into being. Ignored once its data directory has an identity.
     pub start: Start,
-    /// The file outside the data directory that keeps a member whose disk was lost from founding a cluster.
-    pub record: RecordConfig,
     /// How often Raft acts.
     pub timings: Timings,
     /// TLS between members; `None` is plain text, for loopback and tests.
@@ -72,7 +70,8 @@ pub enum Start {
     },
 }
 
-/// Where and how the member record is kept; the default keeps none.
+/// Where and how the member record is kept: a file outside the data directory that keeps a member whose disk was
+/// lost from founding a cluster. The default keeps none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct RecordConfig {
     /// Its possible paths. All are read; the first writable one is written.
@@ -162,7 +161,6 @@ impl Config {
             advertise_peer: Vec::new(),
             advertise_client: Vec::new(),
             start,
-            record: RecordConfig::default(),
             timings: Timings::default(),
             peer_tls: None,
             client_tls: None,

@@ -81,7 +81,7 @@ impl Member {
             return;
         }
         tracing::error!("the disk is full: this member is paused, and the others serve without it");
-        self.0.hub.suspend_with(Error::DiskFull);
+        self.0.hub.suspend_with(Error::NoLeader);
         // Requests under way still need their entries to be applied here.
         sleep(self.config().timings.election_max).await;
         self.consensus().set_paused(true);

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use seams::Disk;
 use serde::{Deserialize, Serialize};
 
-use super::config::{Config, Start};
+use super::config::{Config, RecordConfig, Start};
 use super::{Member, StartError};
 
 const FORMAT: u32 = 1;
@@ -31,18 +31,22 @@ pub(super) enum Founding {
 }
 
 /// Checks the record of a member that has no data.
-pub(super) fn check(config: &Config, disk: &dyn Disk) -> Result<Founding, StartError> {
+pub(super) fn check(
+    config: &Config,
+    kept: &RecordConfig,
+    disk: &dyn Disk,
+) -> Result<Founding, StartError> {
     let Start::New { members, .. } = &config.start else {
         return Ok(Founding::Allowed);
     };
-    let Some(path) = config.record.files.iter().find(|path| disk.exists(path)) else {
+    let Some(path) = kept.files.iter().find(|path| disk.exists(path)) else {
         return Ok(Founding::Allowed);
     };
     // A record that cannot be read still proves that the member has run.
     let record = read(disk, path);
     let is_initial = |url: &String| members.iter().any(|(_, urls)| urls.contains(url));
     let names_all = |record: &Record| record.peer_urls.iter().all(is_initial);
-    if config.record.is_trial && record.as_ref().is_some_and(names_all) {
+    if kept.is_trial && record.as_ref().is_some_and(names_all) {
         return Ok(Founding::IfUnanimous);
     }
     let rejoin = match record.filter(|record| !record.peer_urls.is_empty()) {
@@ -97,11 +101,11 @@ pub(super) async fn update(member: &Member, written: Option<Record>) -> Record {
         member_id: member.id(),
         peer_urls: others.flat_map(|other| other.peer_ur_ls).collect(),
     };
-    if written.as_ref() != Some(&record) && !member.config().record.files.is_empty() {
+    if written.as_ref() != Some(&record) && !member.0.record.files.is_empty() {
         let (member, record) = (member.clone(), record.clone());
         let tasks = member.tasks().clone();
         let write = move || {
-            let (config, disk) = (&member.config().record, member.seams().disk.as_ref());
+            let (config, disk) = (&member.0.record, member.seams().disk.as_ref());
             // A trial without peers may always begin again, so it leaves no file behind.
             let is_needed = !config.is_trial || !record.peer_urls.is_empty();
             if is_needed || config.files.iter().any(|path| disk.exists(path)) {

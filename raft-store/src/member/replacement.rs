@@ -15,7 +15,6 @@ use tokio::time::sleep;
 
 use super::identity::Identity;
 use super::{Member, StartError, monitor};
-use crate::error::Error;
 use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
 use crate::pb::peer::DescribeReply;
 
@@ -87,7 +86,9 @@ impl Member {
     /// The problems that `Status` reports beside alarms.
     pub(crate) fn problems(&self) -> Vec<String> {
         let splits = lock(&self.0.splits);
-        let paused = self.is_paused().then(|| Error::DiskFull.to_string());
+        let paused = self
+            .is_paused()
+            .then(|| "paused: the disk is full".to_owned());
         let splits = splits.at_members.iter().chain(&splits.at_former_peers);
         paused.into_iter().chain(splits.cloned()).collect()
     }

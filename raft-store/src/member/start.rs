@@ -10,7 +10,7 @@ use seams::{Seams, Tasks};
 use tokio::sync::{Mutex, RwLock, Semaphore, watch};
 use tower_service::Service;
 
-use super::config::{Config, Start};
+use super::config::{Config, RecordConfig, Start};
 use super::first_revision::Agreement;
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::lessor::Lessor;
@@ -51,12 +51,21 @@ const PEER_MESSAGE_MAX: usize = 64 << 20;
 impl Member {
     /// Starts a member on RocksDB.
     pub async fn start(config: Config, seams: Seams) -> Result<Self, StartError> {
+        Self::start_recorded(config, RecordConfig::default(), seams).await
+    }
+
+    /// As [`start`](Self::start), with a member record: the member refuses to found a cluster a second time.
+    pub async fn start_recorded(
+        config: Config,
+        record: RecordConfig,
+        seams: Seams,
+    ) -> Result<Self, StartError> {
         let rocks = RocksConfig {
             memory_bytes: config.limits.engine_bytes,
             ..RocksConfig::default()
         };
         let engine: OpenEngine = Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)));
-        Self::start_with(config, seams, engine).await
+        Self::start_or_clean_up(config, record, seams, engine).await
     }
 
     /// Starts a member on an engine of the caller's choice.
@@ -65,8 +74,26 @@ impl Member {
         seams: Seams,
         open_engine: OpenEngine,
     ) -> Result<Self, StartError> {
+        Self::start_or_clean_up(config, RecordConfig::default(), seams, open_engine).await
+    }
+
+    async fn start_or_clean_up(
+        config: Config,
+        record: RecordConfig,
+        seams: Seams,
+        open_engine: OpenEngine,
+    ) -> Result<Self, StartError> {
         let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
-        match start(config, seams, open_engine, tasks.clone(), log_tasks.clone()).await {
+        match start(
+            config,
+            record,
+            seams,
+            open_engine,
+            tasks.clone(),
+            log_tasks.clone(),
+        )
+        .await
+        {
             Ok(member) => Ok(member),
             Err(error) => {
                 tasks.shutdown().await;
@@ -79,6 +106,7 @@ impl Member {
 
 async fn start(
     config: Config,
+    record: RecordConfig,
     seams: Seams,
     open_engine: OpenEngine,
     tasks: Tasks,
@@ -88,7 +116,7 @@ async fn start(
     let disk = seams.disk.clone();
     if !disk.exists(&data_dir.join(IDENTITY_FILE)) {
         // Before anything is written: the directory may be the mount point of a disk that is missing.
-        record::check(&config, disk.as_ref())?;
+        record::check(&config, &record, disk.as_ref())?;
     }
     disk.create_dir_all(&data_dir)
         .map_err(|error| StartError::io("create", &data_dir, error))?;
@@ -249,6 +277,7 @@ async fn start(
         lineage,
         splits: Default::default(),
         config,
+        record,
         seams,
         serving: tasks.child(),
         tasks,

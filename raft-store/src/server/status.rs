@@ -47,7 +47,6 @@ const FIXED: &[Error] = &[
     Error::TimeoutWaitAppliedIndex,
     Error::Unhealthy,
     Error::Quarantined,
-    Error::DiskFull,
     Error::Corrupt,
 ];
 
@@ -93,7 +92,6 @@ pub fn code(error: &Error) -> Code {
         | E::TimeoutConnectionLost
         | E::TimeoutWaitAppliedIndex
         | E::Unhealthy
-        | E::DiskFull
         | E::Quarantined => Code::Unavailable,
         E::Corrupt => Code::DataLoss,
         E::Unimplemented(_) => Code::Unimplemented,

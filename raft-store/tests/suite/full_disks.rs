@@ -106,11 +106,14 @@ async fn the_others_write_while_a_leader_or_a_follower_is_full() {
                 break error;
             }
         };
-        assert_eq!(cut, Error::DiskFull);
-        assert_eq!(get(&full.member, "k").await, Err(Error::DiskFull));
-        assert_eq!(put(&full.member, "k", "lost").await, Err(Error::DiskFull));
+        assert_eq!(cut, Error::NoLeader);
+        assert_eq!(get(&full.member, "k").await, Err(Error::Stopped));
+        assert_eq!(put(&full.member, "k", "lost").await, Err(Error::Stopped));
         let errors = full.member.status().await.unwrap().errors;
-        assert!(errors.contains(&Error::DiskFull.to_string()), "{errors:?}");
+        assert!(
+            errors.iter().any(|error| error.contains("disk is full")),
+            "{errors:?}"
+        );
 
         // More than its disk could hold.
         eventually("replication to it to stop", || async {
