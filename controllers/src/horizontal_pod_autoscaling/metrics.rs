@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn apis_that_nobody_serves_are_named() {
+    async fn apis_without_metrics_are_named() {
         let cluster = Cluster::start().await;
         let metrics = Metrics::new(cluster.admin.clone());
         let target = json!({"type": "AverageValue", "averageValue": "1"});
@@ -339,8 +339,7 @@ mod tests {
         for (spec, why) in [
             (
                 json!({"type": "Resource", "resource": {"name": "cpu", "target": target}}),
-                "unable to fetch metrics from resource metrics API: the server could not find the \
-                 requested resource (get pods.metrics.k8s.io)",
+                "no metrics returned from resource metrics API",
             ),
             (
                 json!({"type": "Pods", "pods": {"metric": of, "target": target}}),
