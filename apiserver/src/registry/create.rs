@@ -103,10 +103,12 @@ impl Call<'_> {
         self.check_mutated(&mut doc)?;
         self.set_system_fields(&mut doc);
         self.set_name(&mut doc, naming);
-        attempt.name_from(&doc);
         let (strategy, cx) = (&self.row.strategy, self.cx());
         strategy.prepare_create(&cx, &mut doc);
         self.prepare(&mut doc, None, &mut along).await?;
+        // A strategy may name the object, as that of LimitRanges does.
+        text(&doc, "name").clone_into(&mut naming.name);
+        attempt.name_from(&doc);
         let name_errors = |name: &str, is_prefix| strategy.name_errors(name, is_prefix);
         let mut errors = meta::validate_create(&doc, self.scope(), name_errors);
         errors.extend(strategy.validate_create(&cx, &doc));
@@ -140,7 +142,6 @@ impl Call<'_> {
             let name = generate_name(prefix, self.random(("name", naming.collisions)));
             doc.set_path(&["metadata", "name"], &name);
         }
-        text(doc, "name").clone_into(&mut naming.name);
     }
 }
 
