@@ -17,7 +17,7 @@ use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, IsCa, KeyPair}
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig};
 use rustls_pki_types::PrivateKeyDer;
-use seams::{RealDisk, Seams, Tasks};
+use seams::{Disk, RealDisk, Seams, Tasks};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::io::AsyncWriteExt;
@@ -50,8 +50,12 @@ impl TestBackend {
         };
         let dir = tempfile::tempdir().unwrap();
         let (certificate, key) = issue("front-proxy-client");
-        std::fs::write(dir.path().join("crt"), certificate.pem()).unwrap();
-        std::fs::write(dir.path().join("key"), key.serialize_pem()).unwrap();
+        RealDisk
+            .write_atomic(&dir.path().join("crt"), certificate.pem().as_bytes())
+            .unwrap();
+        RealDisk
+            .write_atomic(&dir.path().join("key"), key.serialize_pem().as_bytes())
+            .unwrap();
         let mut roots = RootCertStore::empty();
         roots.add(authority.der().clone()).unwrap();
         let (certificate, key) = issue("things.default.svc");

@@ -24,9 +24,12 @@ async fn kubelet(server: &Server, summary: Value) -> (u16, Arc<AtomicUsize>) {
     let dir = tempfile::tempdir().unwrap();
     let pair = rcgen::generate_simple_self_signed(["kubelet".to_string()]).unwrap();
     let (certificate, key) = (dir.path().join("crt"), dir.path().join("key"));
-    std::fs::write(&certificate, pair.cert.pem()).unwrap();
-    std::fs::write(&key, pair.signing_key.serialize_pem()).unwrap();
-    let tls = Tls::load(&certificate, &key, &*server.api.seams.disk).unwrap();
+    let disk = &*server.api.seams.disk;
+    disk.write_atomic(&certificate, pair.cert.pem().as_bytes())
+        .unwrap();
+    disk.write_atomic(&key, pair.signing_key.serialize_pem().as_bytes())
+        .unwrap();
+    let tls = Tls::load(&certificate, &key, disk).unwrap();
     let mut listener = server.api.seams.net.listen("127.0.0.1:0").await.unwrap();
     let port = listener.local_addr().unwrap().port();
     let requests = Arc::new(AtomicUsize::new(0));
