@@ -39,6 +39,11 @@ impl Link {
             Search::Found(position) => position.answer(probe),
             Search::Pending | Search::Over => None,
         };
+        // A snapshot, sent on another link, may have moved the follower past the position. An entry that it has
+        // acknowledged must never be denied.
+        let (acknowledged, prev) = (&self.network.acknowledged, probe.prev_log_id.as_ref());
+        let is_held = acknowledged.has(self.target, probe.vote, prev);
+        let answer = answer.filter(|answer| answer.is_ok() || !is_held);
         if answer.is_none() {
             self.search = Search::Over;
         }
