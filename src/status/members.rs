@@ -36,10 +36,10 @@ pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
 }
 
 async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
-    let asked = endpoints.iter().cloned().map(async |endpoint| {
-        let answer = client.of_one(&endpoint)?.store.status().await;
+    let asked = endpoints.iter().map(async |endpoint| {
+        let answer = client.of_one(endpoint)?.store.status().await;
         anyhow::Ok(Report {
-            endpoint,
+            endpoint: endpoint.clone(),
             answer,
             conflict: None,
         })

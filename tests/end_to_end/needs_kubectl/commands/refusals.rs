@@ -187,7 +187,7 @@ const REFUSED: &[(&str, &str)] = &[
         "cp -c a waiting:/a /tmp/a",
         "pod waiting does not have a host assigned",
     ),
-    ("top nodes", "error: Metrics API not available"),
+    ("top nodes", "error: metrics not available yet"),
 ];
 
 /// The same for commands that read a manifest.
