@@ -93,7 +93,8 @@ fn a_first_member_without_a_record_hears_from_its_peers_and_rejoins() {
     refusal(home, port, &config);
     assert!(home.join("etc/a.member").exists());
 
-    serves(&other.endpoint());
+    let left = Etcdctl::plain(&format!("127.0.0.1:{}", other.port));
+    until("the others write", || left.succeeds(&["put", "k", "v"]));
     must(&["member", "remove", "a", "--endpoints", &other.endpoint()]);
     let peer = format!("http://127.0.0.1:{}", other.port + 1);
     let again = Member::start(home, "a", port, &[config[0], config[1], "--join", &peer]);
