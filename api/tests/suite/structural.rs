@@ -99,7 +99,10 @@ fn schema() -> impl Strategy<Value = Value> {
 
 fn kind_with(spec: &Value) -> Type {
     let schema = Doc::literal(&json!({"type": "object", "properties": {"spec": spec}}).to_string());
-    Type::custom("Foo", Schema::compile(schema.root()).unwrap())
+    Type::custom(
+        "Foo",
+        Schema::compile(schema.root()).expect("the schema is structural"),
+    )
 }
 
 fn resource(spec: &Value) -> Doc {
@@ -108,7 +111,7 @@ fn resource(spec: &Value) -> Doc {
 
 fn stored(kind: &Type, spec: &Value) -> Doc {
     let mut doc = resource(spec);
-    conform_stored(&mut doc, kind).unwrap();
+    conform_stored(&mut doc, kind).expect("the document conforms");
     api::defaults::apply(&mut doc, kind, "");
     doc
 }

@@ -176,7 +176,7 @@ fn what_was_acknowledged_survives_the_death_of_all() {
             written
         });
         until("some writes", || {
-            etcdctl.succeeds(&["get", "k20"]) && !etcdctl.get("k20").is_empty()
+            etcdctl.succeeds(&["get", "k21"]) && !etcdctl.get("k21").is_empty()
         });
         for pid in &pids {
             signal(*pid, Signal::SIGKILL);
