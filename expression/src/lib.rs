@@ -13,6 +13,7 @@
 //! - `meter`: bounds on the time and memory that cost does not see
 //! - `value`: values, which borrow documents
 //! - `library`: all functions; `device`: the variable of device selectors
+//! - `tests`: language cases, costs, bounds and fuzzing
 
 #![allow(
     clippy::mutable_key_type,
