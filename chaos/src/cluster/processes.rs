@@ -101,7 +101,15 @@ impl Cluster {
             self.plan.disks.freeze(dir)?;
         }
         members.iter().try_for_each(|member| self.kill(*member))?;
-        data.iter().try_for_each(|dir| self.plan.disks.revive(dir))
+        for dir in &data {
+            self.plan.disks.revive(dir)?;
+            // The member's record lies beside the disk. Where nothing is synced, it is lost too.
+            let record = dir.with_extension("member");
+            if self.plan.preload.is_some() && record.exists() {
+                std::fs::remove_file(record)?;
+            }
+        }
+        Ok(())
     }
 
     /// `kill -9`s a member and reaps it.
