@@ -2,5 +2,5 @@
 
 use api::status::Status;
 
-/// What comes of a request, or the error that the client gets.
+/// The result of a request, or the error that the client gets.
 pub type Outcome<T> = Result<T, Box<Status>>;

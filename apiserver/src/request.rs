@@ -223,7 +223,7 @@ pub struct Peer {
     /// The certificate that it showed and what it sent along; nothing of it is verified but that it
     /// holds the key.
     pub certificates: Vec<CertificateDer<'static>>,
-    /// Who it is, where that needs no proof: a component in this process.
+    /// The user, where no authentication is needed: a component in this process.
     pub user: Option<User>,
     /// Makes the connection take no more requests; those under way go on.
     pub leave: Notify,

@@ -33,13 +33,13 @@ use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Lookup, Storage};
 
-/// What an API server is made of.
+/// The configuration of an API server.
 pub struct Parts {
     /// The name of this server, for audits.
     pub name: String,
     /// Which credentials count.
     pub authentication: authentication::Config,
-    /// Who says what users may do, in order.
+    /// The authorizers, in order.
     pub authorization: Vec<Wanted>,
     /// Issues tokens of service accounts.
     pub issuer: Option<Arc<Issuer>>,
@@ -49,11 +49,11 @@ pub struct Parts {
     pub backends: Arc<Backends>,
     /// The client certificate for aggregated API servers.
     pub proxy_certificate: ProxyCertificate,
-    /// What is presented to admission webhooks.
+    /// The credentials for admission webhooks.
     pub webhook_credentials: WebhookCredentials,
-    /// What services may get.
+    /// The ranges of cluster IPs and node ports.
     pub services: allocation::Settings,
-    /// What was built.
+    /// Version and build information.
     pub build: Build,
     /// How the server was set up, by the names of its settings, for people.
     pub settings: Vec<(String, String)>,
@@ -61,13 +61,13 @@ pub struct Parts {
     pub goaway_chance: f64,
     /// How far the past reaches; 0 leaves forgetting to others.
     pub compaction_interval: Duration,
-    /// What is encrypted at rest.
+    /// Encryption at rest.
     pub encryption: Option<Arc<Encryption>>,
     /// How much may run at once, in seats of priority levels.
     pub seats: u32,
     /// Bytes that the process may need before it refuses what needs most of them; 0 is no limit.
     pub memory_limit: u64,
-    /// What is recorded of requests.
+    /// The audit configuration.
     pub audit: Option<audit::Config>,
     /// Appends what other parts of the process count, as Prometheus reads it.
     pub more_metrics: fn(&mut String),

@@ -50,7 +50,7 @@ pub use unreadable::Unreadable;
 pub use verify::ReadSet;
 pub use views::ViewKey;
 
-/// What authorization, admission and strategies read: the watch cache, as fresh as it is. Custom
+/// The objects for authorization, admission and strategies: the watch cache, as fresh as it is. Custom
 /// objects are as they are stored, in any version and without newer defaults.
 ///
 /// `get`, `list` and `since` skip unreadable objects. Use the `try_` forms unless absence is the safe answer.

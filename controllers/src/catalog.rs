@@ -159,7 +159,7 @@ impl Catalog {
             .filter(move |found| found.allows(verbs))
     }
 
-    /// What is wrong with the groups that do not answer and may hold objects, in upstream's words.
+    /// The error about the groups that do not answer and may hold objects, in upstream's words.
     pub(crate) fn failure(&self) -> Option<String> {
         let failures = self.may_hold_objects.iter();
         let failures = failures.map(|name| format!("{name}: stale GroupVersion discovery: {name}"));

@@ -1,4 +1,4 @@
-//! What the tests share: upstream's fixtures in `../shared`.
+//! Shared test data: upstream's fixtures in `../shared`.
 
 #![allow(
     clippy::disallowed_methods,

@@ -28,7 +28,7 @@ use crate::user::User;
 /// Work on more bytes than this leaves the runtime's threads.
 const INLINE_BYTES_MAX: usize = 32 * 1024;
 
-/// What a request does to an object.
+/// The operation of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Operation {
     /// It is new.
@@ -150,7 +150,7 @@ pub struct Request<'a> {
 pub struct Attempt<'a> {
     /// The request.
     pub request: Request<'a>,
-    /// What it does.
+    /// The operation.
     pub operation: Operation,
     /// The object's name. Mutating plugins see none if it is generated.
     pub name: String,

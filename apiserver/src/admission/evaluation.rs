@@ -71,7 +71,7 @@ impl Failure {
     }
 }
 
-/// What ends a whole evaluation.
+/// A failure that ends the whole evaluation.
 pub(super) enum Interrupt {
     Failed(Failure),
     Pending(Box<AccessCheck>),

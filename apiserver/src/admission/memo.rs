@@ -28,7 +28,7 @@ struct Responses {
     bytes: usize,
 }
 
-/// What one request remembers.
+/// The state that one request keeps across retries.
 #[derive(Default)]
 pub struct Memo {
     seed: OnceLock<[u64; 2]>,

@@ -1,4 +1,4 @@
-//! What webhooks and expressions see: the objects in the matched version, and the AdmissionRequest.
+//! The input of webhooks and expressions: the objects in the matched version, and the AdmissionRequest.
 
 use std::borrow::Cow;
 

@@ -40,7 +40,7 @@ pub(crate) struct Observed {
     pub(crate) openapi: OpenApiDocuments,
 }
 
-/// What a backend publishes under `/openapi`.
+/// The documents that a backend publishes under `/openapi`.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct OpenApiDocuments {
     /// The hash of the group version's v3 document; empty if there is none.

@@ -37,7 +37,7 @@ pub(super) async fn page(api: &Api) -> String {
     (api.more_metrics)(&mut out);
     out
 }
-/// What indicators of service levels are made of, on a page of their own.
+/// The `/metrics/slis` page: the results of health checks.
 pub(super) fn indicators(api: &Api) -> String {
     let mut out = String::new();
     api.metrics.health.write(&mut out);
@@ -56,7 +56,7 @@ fn built(api: &Api, out: &mut String) {
     samples(out, name, "gauge", "What was built.", [(text, 1)]);
 }
 
-/// What the watch cache holds and has taken in, a metric after the other, as the page wants them.
+/// The metrics of the watch cache, grouped by metric as the format requires.
 fn objects(api: &Api, out: &mut String) {
     let mut resources = BTreeMap::new();
     let rows = api.registry.rows();
@@ -161,7 +161,7 @@ fn samples(
     }
 }
 
-/// What the kernel knows about the process.
+/// The process metrics.
 fn process(api: &Api, out: &mut String) {
     let view = ProcessView::read(&*api.seams.disk);
     let name = "process_cpu_seconds_total";

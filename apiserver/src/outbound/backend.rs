@@ -29,7 +29,7 @@ use crate::body::{Body, StreamError};
 use crate::outbound::node_identity::NodeIdentity;
 use crate::outbound::{self, Identity, Servers};
 
-/// What nothing has passed through for so long is over, as upstream has it.
+/// The idle timeout of streams, as upstream.
 pub const IDLE: Duration = Duration::from_hours(4);
 /// How long a connection may take to come about, TLS included.
 const DIAL: Duration = Duration::from_secs(30);

@@ -27,7 +27,7 @@ pub struct Context {
     pub registry: Registry,
     /// Their objects.
     pub storage: Arc<Storage>,
-    /// Who judges writes.
+    /// The admission chain.
     pub admission: Admission,
     /// Leases for objects that end by themselves.
     pub leases: Leases,
@@ -35,7 +35,7 @@ pub struct Context {
     pub seams: Seams,
     /// The name of this server, for audits.
     pub name: String,
-    /// Who owns what runs for requests. They read what the server follows, which goes on until they have ended.
+    /// The tasks of requests. The watch cache runs until they have ended.
     pub tasks: Tasks,
     /// Says what they may do.
     pub authorizer: Authorizer,
@@ -43,14 +43,14 @@ pub struct Context {
     pub backends: Arc<Backends>,
     /// Builds the clients of webhooks.
     pub webhooks: Webhooks,
-    /// What is counted.
+    /// The server's metrics.
     pub metrics: Arc<Metrics>,
-    /// What encrypts, where anything does.
+    /// Encryption at rest, if it is configured.
     pub encrypted: Option<Arc<Encrypted>>,
 }
 
 impl Context {
-    /// What is stored, as fresh as the watch cache.
+    /// The stored objects, as fresh as the watch cache.
     pub fn objects(&self) -> &dyn Objects {
         &*self.storage
     }
@@ -69,7 +69,7 @@ impl Context {
         uuid.into_uuid().to_string()
     }
 
-    /// What a write's log entry says of its author: user, server and, after [`Self::fence`], the fence,
+    /// The author in a write's log entry: user, server and, after [`Self::fence`], the fence,
     /// with a NUL between them.
     pub fn stamp(&self, user: &User) -> Bytes {
         format!("{}\0{}", user.name, self.name).into()

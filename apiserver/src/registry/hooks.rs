@@ -1,4 +1,4 @@
-//! What a resource adds to the generic write path beyond its strategy: work that needs the
+//! A resource's write hooks, which complement its strategy: work that needs the
 //! server's state or the store's transaction.
 
 use api::doc::Doc;

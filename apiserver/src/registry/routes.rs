@@ -28,7 +28,7 @@ pub struct Registry {
     listing: ArcSwapOption<Listing>,
 }
 
-/// What is served at one version of the CRDs' collection.
+/// The resources that are served at one version of the CRDs' collection.
 struct Listing {
     version: u64,
     definitions: Arc<[Arc<Definition>]>,
@@ -47,7 +47,7 @@ impl BuiltIn {
         Self(rows.collect())
     }
 
-    /// What storage has to keep from the start: each resource once, under the names of all its versions.
+    /// The sources that storage caches from the start: each resource once, under the names of all its versions.
     pub fn sources(&self) -> Vec<((String, String), Source)> {
         let sources = resources().iter().filter_map(|of| {
             let stored = self.get(of.group, of.version, of.name)?.stored.as_ref()?;
@@ -116,7 +116,7 @@ impl Registry {
         self.built_in.0.values().cloned().collect()
     }
 
-    /// What discovery tells.
+    /// The catalog for discovery.
     pub fn catalog(&self) -> Arc<Catalog> {
         self.listing().catalog.clone()
     }

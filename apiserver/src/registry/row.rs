@@ -28,7 +28,7 @@ pub struct Row {
     pub stored: Option<Stored>,
     /// What its kind adds.
     pub strategy: Link<dyn Strategy>,
-    /// What it adds to writes, in order.
+    /// Its write hooks, in order.
     pub hooks: Vec<Arc<dyn WriteHook>>,
     /// Conversion, where the generic path cannot do it.
     pub converter: Option<Arc<dyn Converter>>,
@@ -54,7 +54,7 @@ pub struct Resource<'a> {
     pub singular: &'a str,
     /// Its objects are in namespaces.
     pub namespaced: bool,
-    /// What clients may do.
+    /// The verbs that it supports.
     pub verbs: &'static [&'static str],
     /// The selectable fields of a built-in resource.
     pub labels: &'static [Label],

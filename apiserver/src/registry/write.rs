@@ -170,7 +170,7 @@ impl Call<'_> {
         })
     }
 
-    /// What a change makes of an object, before admission.
+    /// The object after a change, before admission.
     async fn changed(&self, change: &dyn Change, old: &Doc) -> Outcome<Doc> {
         let old_in_request = match self.row.is_stored_version() {
             true => Cow::Borrowed(old),

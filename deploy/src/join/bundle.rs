@@ -1,4 +1,4 @@
-//! What one master hands to another: the authorities, the key of service accounts and the encryption
+//! The bundle for a joining master: the authorities, the key of service accounts and the encryption
 //! configuration, sealed with a key that is told to the operator and stored nowhere.
 
 use std::collections::BTreeMap;

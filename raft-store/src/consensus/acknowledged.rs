@@ -10,7 +10,7 @@ use super::types::{LogId, TypeConfig, Vote};
 
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
-/// What each peer has acknowledged to this leadership, as its vote and the index.
+/// Each peer's acknowledgement to this leadership, as its vote and the index.
 ///
 /// A peer that denies it later has lost log entries that a majority may have been counted with.
 /// openraft would take its answer for a bug and panic: it is told that the peer is unreachable,

@@ -53,7 +53,7 @@ enum Order {
     Read,
 }
 
-/// What the test and one host share.
+/// State shared by the test and one host.
 #[derive(Default)]
 struct Host {
     member: RefCell<Option<Member>>,

@@ -1,4 +1,4 @@
-//! What webhooks are sent, and what their responses do.
+//! Requests to webhooks, and the effects of their responses.
 
 use serde_json::{Value, json};
 

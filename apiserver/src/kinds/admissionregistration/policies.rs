@@ -72,7 +72,7 @@ fn keeps_conditions(new: At<'_>, old: At<'_>) -> bool {
         && same(now.get("matchConditions"), before.get("matchConditions"))
 }
 
-/// What policies of both kinds have in common. The compiler knows the policy's variables.
+/// The fields that both kinds of policy have. The compiler knows the policy's variables.
 fn common<'d>(
     errors: &mut Errors,
     new: At<'_>,

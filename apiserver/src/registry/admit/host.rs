@@ -1,4 +1,4 @@
-//! What admission asks of the registry: versions, types, conversion and the request's options.
+//! The registry's services to admission: versions, types, conversion and the request's options.
 
 use std::sync::Arc;
 
