@@ -14,6 +14,7 @@
 //! - [`masters`]: which servers there are, for those who run for long
 //! - [`service_account`]: requests in the names of service accounts
 //! - [`shown`]: certificates as servers show them
+//! - `upgrade`: requests that switch protocols
 
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
@@ -37,6 +38,7 @@ pub mod masters;
 mod proxy;
 pub mod service_account;
 pub mod shown;
+mod upgrade;
 
 pub use config::{Config, ConfigError, Source};
 use config::{Credentials, TlsParts};
@@ -187,8 +189,15 @@ impl Remote {
         let access = Self::access_by(agent, own.clone(), nobody.clone());
         let client = access.client(&Identity::Component, None);
         let known = config.servers.clone();
-        let masters = masters::follow([own, nobody], client, known, seams, tasks);
+        let masters = masters::follow(vec![own, nobody], client, known, seams, tasks);
         Ok((access, masters))
+    }
+
+    /// Makes this transport discover the masters that come and go, until its tasks end.
+    pub fn follow_masters(&self, known: Vec<String>) {
+        let client = kube::Client::new(transport(self.clone()), "default");
+        let Inner { seams, tasks, .. } = &*self.inner;
+        masters::follow(vec![self.clone()], client, known, seams, tasks);
     }
 
     fn access_by(agent: &str, own: Self, nobody: Self) -> Access {
@@ -210,6 +219,15 @@ impl Remote {
 impl Inner {
     fn ring(&self) -> MutexGuard<'_, Ring> {
         lock(&self.ring)
+    }
+
+    /// Adds the credentials that travel in headers.
+    async fn authenticate(&self, headers: &mut http::HeaderMap) -> Result<(), BoxError> {
+        self.credentials.add_to(headers);
+        if let Some(plugin) = &self.plugin {
+            plugin.credential().await?.apply(headers, &self.tls)?;
+        }
+        Ok(())
     }
 
     fn shuffle<T>(&self, all: &mut [T]) {

@@ -70,13 +70,7 @@ pub(super) async fn send(
         uri: parts.uri,
         headers: parts.headers,
     };
-    inner.credentials.add_to(&mut head.headers);
-    if let Some(plugin) = &inner.plugin {
-        plugin
-            .credential()
-            .await?
-            .apply(&mut head.headers, &inner.tls)?;
-    }
+    inner.authenticate(&mut head.headers).await?;
     let deadline = Instant::now() + PATIENCE;
     let (mut failed, mut patience) = (0, HEAD_PATIENCE);
     loop {

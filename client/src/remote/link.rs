@@ -15,8 +15,9 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kube::client::Body;
-use seams::{Seams, Tasks, lock};
+use seams::{BoxedStream, Seams, Tasks, lock};
 use tokio::time::{Instant, timeout};
+use tokio_rustls::client::TlsStream;
 use tower::BoxError;
 
 use super::Timings;
@@ -159,7 +160,8 @@ impl Link {
         (streams(&least) < STREAMS_MAX).then(|| least.take())
     }
 
-    async fn connect(&self) -> Result<Connection, BoxError> {
+    /// Opens a TLS connection that offers one application protocol.
+    pub(super) async fn dial(&self, protocol: &[u8]) -> Result<TlsStream<BoxedStream>, BoxError> {
         let port = self.authority.port_u16().unwrap_or(443);
         let host = self.authority.host();
         let (net, address) = (&self.seams.net, format!("{host}:{port}"));
@@ -168,7 +170,12 @@ impl Link {
             None => net.connect(&address).await?,
         };
         let (connector, name) = self.tls.for_server(host)?;
-        let stream = connector.connect(name, stream).await?;
+        let connector = connector.with_alpn(vec![protocol.to_vec()]);
+        Ok(connector.connect(name, stream).await?)
+    }
+
+    async fn connect(&self) -> Result<Connection, BoxError> {
+        let stream = self.dial(b"h2").await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
             return Err("the server does not speak HTTP/2".into());
         }

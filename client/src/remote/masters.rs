@@ -65,7 +65,7 @@ fn turn(known: &[String], live: Vec<String>) -> Vec<String> {
 
 /// Keeps transports at the masters that there are, until the tasks end; the receiver is told of changes.
 pub(super) fn follow(
-    transports: [Remote; 2],
+    transports: Vec<Remote>,
     client: Client,
     known: Vec<String>,
     seams: &Seams,
@@ -82,7 +82,7 @@ pub(super) fn follow(
 }
 
 async fn poll(
-    transports: [Remote; 2],
+    transports: Vec<Remote>,
     client: Client,
     sender: watch::Sender<Vec<String>>,
     rng: Arc<dyn Rng>,
