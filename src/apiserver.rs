@@ -191,6 +191,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
+        options: apiserver::start::Options::default(),
     })
 }
 

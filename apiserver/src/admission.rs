@@ -1,12 +1,14 @@
 //! Admission: mutating plugins (`admit`) run before validation, validating plugins (`validate`) after it.
 //!
-//! Each built-in plugin is a file, and the order is upstream's. Webhooks and policies add:
+//! Each built-in plugin is a file, and `selection` has their order. Webhooks and policies add:
 //!
 //! - `configuration`: their snapshot; `exemptions`: the writes that skip them
 //! - `matching`, `subject`, `evaluation`, `mutation`: rules and selectors, their input, CEL, their changes
 //! - `webhook` and `policy`: the four plugins
 //! - `memo`: what a request keeps across its attempts
 
+mod always_pull_images;
+mod anti_affinity;
 mod attempt;
 mod certificates;
 mod claim_resize;
@@ -17,6 +19,8 @@ mod default_storage_class;
 mod escalation;
 mod evaluation;
 mod exemptions;
+mod extended_resource_toleration;
+mod external_ips;
 mod lazy;
 mod limit_ranger;
 mod lookups;
@@ -27,13 +31,17 @@ mod namespace_lifecycle;
 mod network_policy_warning;
 mod node_declared_features;
 mod node_restriction;
+mod owner_references;
+mod pod_node_selector;
 mod pod_resize;
 mod pod_security;
 mod pod_topology_labels;
 mod policy;
 mod priority;
+mod privileged;
 mod resource_quota;
 mod runtime_class;
+mod selection;
 mod service_account;
 mod storage_protection;
 mod subject;
@@ -61,6 +69,7 @@ use configuration::{Configuration, Configurations};
 pub use credentials::WebhookCredentials;
 use escalation::Escalation;
 pub use memo::Memo;
+pub use selection::Selection;
 use timing::{Step, Stopwatch, Times};
 
 /// One judge of writes. Documents are of the version that is stored; for a subresource with a kind of
@@ -123,38 +132,9 @@ pub struct Admission {
 }
 
 impl Admission {
-    /// The plugins that upstream turns on, in its order, and our own.
-    pub fn new(server: Dependencies, rbac: Arc<Rbac>) -> Self {
-        let plugins: Vec<Box<dyn Plugin>> = vec![
-            Box::new(namespace_lifecycle::NamespaceLifecycle),
-            Box::new(limit_ranger::LimitRanger::default()),
-            Box::new(service_account::ServiceAccount),
-            Box::new(node_restriction::NodeRestriction),
-            Box::new(taint_nodes::TaintNodesByCondition),
-            Box::new(pod_security::PodSecurity),
-            Box::new(priority::Priority),
-            Box::new(tolerations::DefaultTolerationSeconds),
-            Box::new(default_storage_class::DefaultStorageClass),
-            Box::new(storage_protection::StorageObjectInUseProtection),
-            Box::new(claim_resize::PersistentVolumeClaimResize),
-            Box::new(runtime_class::RuntimeClass),
-            Box::new(certificates::CertificateApproval),
-            Box::new(certificates::CertificateSigning),
-            Box::new(certificates::CertificateSubjectRestriction),
-            Box::new(default_ingress_class::DefaultIngressClass),
-            Box::new(pod_topology_labels::PodTopologyLabels),
-            Box::new(node_declared_features::NodeDeclaredFeatureValidator),
-            Box::new(pod_resize::PodResize),
-            Box::new(network_policy_warning::NetworkPolicyWarning),
-            Box::new(policy::PolicyParameterAccess),
-            Box::new(policy::MutatingAdmissionPolicy),
-            Box::new(webhook::MutatingAdmissionWebhook),
-            Box::new(policy::ValidatingAdmissionPolicy),
-            Box::new(webhook::ValidatingAdmissionWebhook),
-            // Last, because it holds the namespace's turn until the write is committed.
-            Box::new(resource_quota::ResourceQuota::default()),
-        ];
-        let plugins = plugins.into_iter();
+    /// A chain of the selected plugins.
+    pub fn new(server: Dependencies, rbac: Arc<Rbac>, selection: &Selection) -> Self {
+        let plugins = selection.plugins().into_iter();
         Self {
             escalation: Escalation::new(server.authorizer.clone(), rbac),
             server,

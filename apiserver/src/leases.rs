@@ -27,7 +27,7 @@ struct Current {
 /// The leases that take objects now, by their times to live.
 pub struct Leases {
     store: Arc<dyn Store>,
-    current: Mutex<HashMap<i64, Current>>,
+    current: Mutex<HashMap<(i64, Duration), Current>>,
 }
 
 impl Leases {
@@ -45,9 +45,19 @@ impl Leases {
     ///
     /// If the store grants none.
     pub async fn lease(&self, seconds: i64) -> Outcome<i64> {
+        self.lease_within(seconds, SHARED).await
+    }
+
+    /// Like [`Self::lease`], for an object that may live at most `slack` longer.
+    ///
+    /// # Errors
+    ///
+    /// If the store grants none.
+    pub async fn lease_within(&self, seconds: i64, slack: Duration) -> Outcome<i64> {
+        let shared = Duration::from_secs(slack.min(SHARED).as_secs());
         let mut current = self.current.lock().await;
         let now = Instant::now();
-        if let Some(lease) = current.get_mut(&seconds)
+        if let Some(lease) = current.get_mut(&(seconds, shared))
             && lease.until > now
             && lease.objects < OBJECTS_MAX
         {
@@ -56,16 +66,16 @@ impl Leases {
         }
         let request = LeaseGrantRequest {
             id: 0,
-            ttl: seconds + i64::try_from(SHARED.as_secs()).unwrap_or_default(),
+            ttl: seconds.saturating_add(i64::try_from(shared.as_secs()).unwrap_or_default()),
         };
         let granted = self.store.lease_grant(request).await;
         let granted = granted.map_err(|error| failure::of_store(&error))?;
         let lease = Current {
             id: granted.id,
-            until: now + SHARED,
+            until: now + shared,
             objects: 1,
         };
-        current.insert(seconds, lease);
+        current.insert((seconds, shared), lease);
         Ok(granted.id)
     }
 }

@@ -8,7 +8,7 @@ use api::resources::Resource;
 use raft_store::Store;
 use seams::{Seams, Tasks};
 
-use crate::admission::{Admission, Dependencies, WebhookCredentials};
+use crate::admission::{Admission, Dependencies, Selection, WebhookCredentials};
 use crate::aggregation::{Aggregator, ProxyCertificate};
 use crate::allocation::{self, Allocator, KubeDnsTakeover};
 use crate::audit::{self, Auditor};
@@ -71,6 +71,29 @@ pub struct Parts {
     pub audit: Option<audit::Config>,
     /// Appends what other parts of the process count, as Prometheus reads it.
     pub more_metrics: fn(&mut String),
+    /// Admission plugins, served resources and the TTL of Events.
+    pub options: Options,
+}
+
+/// Changes to the default behaviour of the API.
+#[derive(Debug, Clone)]
+pub struct Options {
+    /// The admission plugins.
+    pub admission: Selection,
+    /// Built-in resources that are not served, by group, version and name. Their objects stay in the store.
+    pub disabled_resources: Vec<[&'static str; 3]>,
+    /// The time to live of Events; zero keeps them forever.
+    pub event_ttl: Duration,
+}
+
+impl Default for Options {
+    fn default() -> Self {
+        Self {
+            admission: Selection::default(),
+            disabled_resources: Vec::new(),
+            event_ttl: Duration::from_secs(3600),
+        }
+    }
 }
 
 /// Those who are asked what users may do, in order.
@@ -90,10 +113,14 @@ fn authorizer(wanted: Vec<Wanted>, storage: &Arc<Storage>, rbac: &Arc<Rbac>) -> 
 }
 
 /// The write hooks of a built-in resource.
-fn write_hooks(resource: &Resource, allocator: &Arc<Allocator>) -> Vec<Arc<dyn WriteHook>> {
+fn write_hooks(
+    resource: &Resource,
+    allocator: &Arc<Allocator>,
+    options: &Options,
+) -> Vec<Arc<dyn WriteHook>> {
     match (resource.group, resource.name) {
         ("", "services") => vec![Arc::new(KubeDnsTakeover), allocator.clone()],
-        ("" | "events.k8s.io", "events") => vec![Arc::new(EventTtl)],
+        ("" | "events.k8s.io", "events") => vec![Arc::new(EventTtl(options.event_ttl))],
         ("", "limitranges") | ("admissionregistration.k8s.io", _) => vec![Arc::new(PolicyEpoch)],
         ("apiextensions.k8s.io", _) => vec![Arc::new(AcceptNames)],
         _ => Vec::new(),
@@ -109,7 +136,7 @@ impl Api {
         let auditor = parts.audit;
         let auditor = auditor.map(|config| Auditor::start(config, &metrics, seams, tasks));
         let allocator = Arc::new(Allocator::new(parts.services));
-        let built_in = BuiltIn::new(|resource| write_hooks(resource, &allocator));
+        let built_in = BuiltIn::new(|resource| write_hooks(resource, &allocator, &parts.options));
         let encrypted = parts.encryption.map(|encryption| {
             let sources = built_in.sources().into_iter();
             let prefixes = sources.map(|(resource, source)| (source.prefix, resource));
@@ -149,9 +176,13 @@ impl Api {
             requests.clone(),
         );
         let context = Context {
-            registry: Registry::new(built_in, storage.cache.clone()),
+            registry: Registry::new(
+                built_in,
+                parts.options.disabled_resources,
+                storage.cache.clone(),
+            ),
             storage,
-            admission: Admission::new(dependencies, rbac),
+            admission: Admission::new(dependencies, rbac, &parts.options.admission),
             leases: Leases::new(store),
             seams: seams.clone(),
             name: parts.name,

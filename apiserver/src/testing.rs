@@ -409,6 +409,7 @@ fn parts(name: &str, address: &str, key: &str) -> Parts {
         memory_limit: 0,
         audit: None,
         more_metrics: |_| (),
+        options: crate::start::Options::default(),
     }
 }
 

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use api::tls::Verifier;
 use arc_swap::ArcSwap;
-use rustls::ServerConfig;
 use rustls::crypto::ring;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ServerConfig, SupportedCipherSuite};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use seams::{Disk, Tasks};
@@ -19,10 +20,38 @@ use tokio_rustls::TlsAcceptor;
 /// How often the files are compared with what was loaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 
+/// The protocol versions and cipher suites that a server accepts.
+#[derive(Debug, Clone, Default)]
+pub struct Policy {
+    /// Reject TLS 1.2.
+    pub requires_tls13: bool,
+    /// The cipher suites of TLS 1.2, by IANA name; empty allows all. As in Go, those of TLS 1.3 are always allowed.
+    pub cipher_suites: Vec<String>,
+}
+
+impl Policy {
+    /// An acceptor with a fixed certificate chain and key, in PEM.
+    ///
+    /// # Errors
+    ///
+    /// If they cannot be used.
+    pub fn acceptor(&self, cert: &[u8], key: &[u8]) -> io::Result<TlsAcceptor> {
+        Ok(TlsAcceptor::from(Arc::new(config(cert, key, self)?)))
+    }
+
+    fn allows(&self, suite: SupportedCipherSuite) -> bool {
+        let is_listed = |name: &String| suite.suite().as_str() == Some(name);
+        suite.tls13().is_some()
+            || self.cipher_suites.is_empty()
+            || self.cipher_suites.iter().any(is_listed)
+    }
+}
+
 /// The certificate that the server shows.
 #[derive(Clone)]
 pub struct Tls {
     files: Arc<(PathBuf, PathBuf)>,
+    policy: Policy,
     current: Arc<ArcSwap<ServerConfig>>,
 }
 
@@ -33,8 +62,18 @@ impl Tls {
     ///
     /// If a file cannot be read or used.
     pub fn load(cert: &Path, key: &Path, disk: &dyn Disk) -> io::Result<Self> {
-        let config = config(&disk.read(cert)?, &disk.read(key)?)?;
+        Self::load_with(cert, key, Policy::default(), disk)
+    }
+
+    /// Like [`Self::load`], with restricted versions and cipher suites.
+    ///
+    /// # Errors
+    ///
+    /// If a file cannot be read or used.
+    pub fn load_with(cert: &Path, key: &Path, policy: Policy, disk: &dyn Disk) -> io::Result<Self> {
+        let config = config(&disk.read(cert)?, &disk.read(key)?, &policy)?;
         Ok(Self {
+            policy,
             files: Arc::new((cert.to_path_buf(), key.to_path_buf())),
             current: Arc::new(ArcSwap::from_pointee(config)),
         })
@@ -62,7 +101,7 @@ async move {
                     continue;
                 }
                 if let Some((cert, key)) = &found {
-                    match config(cert, key) {
+                    match config(cert, key, &tls.policy) {
                         Ok(config) => tls.current.store(Arc::new(config)),
                         Err(error) => {
                             tracing::warn!(%error, "cannot reload the serving certificate; keeping the previous one");
@@ -80,14 +119,21 @@ async move {
     }
 }
 
-fn config(cert: &[u8], key: &[u8]) -> io::Result<ServerConfig> {
+fn config(cert: &[u8], key: &[u8], policy: &Policy) -> io::Result<ServerConfig> {
     let invalid = |error: String| io::Error::new(io::ErrorKind::InvalidData, error);
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(cert).collect();
     let chain = chain.map_err(|error| invalid(format!("certificate: {error}")))?;
     let key = PrivateKeyDer::from_pem_slice(key);
     let key = key.map_err(|error| invalid(format!("private key: {error}")))?;
-    let mut config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
-        .with_safe_default_protocol_versions()
+    let mut provider = ring::default_provider();
+    provider.cipher_suites.retain(|suite| policy.allows(*suite));
+    let versions: &[_] = if policy.requires_tls13 {
+        &[&TLS13]
+    } else {
+        &[&TLS13, &TLS12]
+    };
+    let mut config = ServerConfig::builder_with_provider(Arc::new(provider))
+        .with_protocol_versions(versions)
         .map_err(|error| invalid(error.to_string()))?
         .with_client_cert_verifier(Arc::new(Verifier::any_certificate()))
         .with_single_cert(chain, key)

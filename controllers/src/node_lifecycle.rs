@@ -316,17 +316,15 @@ impl NodeLifecycle {
             .as_ref()
             .and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref());
         let now = self.context.now();
+        let grace = Grace {
+            running: self.context.settings.node_monitor_grace_period,
+            ..Grace::default()
+        };
         let look = {
             let mut state = self.state();
-            let mut look = health::look(
-                &node,
-                renewed,
-                state.health.get(name),
-                Grace::default(),
-                now,
-            );
+            let mut look = health::look(&node, renewed, state.health.get(name), grace, now);
             if !state.health.contains_key(name) {
-                look.health.inherit_silence(usual_renewal, Grace::default());
+                look.health.inherit_silence(usual_renewal, grace);
             }
             state.health.insert(name.to_owned(), look.health.clone());
             look

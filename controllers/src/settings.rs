@@ -24,6 +24,8 @@ pub struct Settings {
     pub legacy_token_period: Duration,
     /// The interval at which every object is synced although nothing woke it.
     pub resync_period: Duration,
+    /// A node that sends no heartbeat for this long is marked unreachable.
+    pub node_monitor_grace_period: Duration,
     /// From which blocks nodes get their pods' addresses.
     pub node_ipam: crate::node_ipam::Settings,
     /// The networks of pods, to whose parts a cloud keeps routes.
@@ -99,6 +101,7 @@ impl Default for Settings {
             token_signer: None,
             legacy_token_period: Duration::from_secs(365 * 24 * 60 * 60),
             resync_period: Duration::from_secs(10 * 60),
+            node_monitor_grace_period: Duration::from_secs(50),
             node_ipam: crate::node_ipam::Settings::default(),
             pod_networks: Vec::new(),
             cloud: crate::cloud::Config::None,

@@ -15,6 +15,10 @@ pub(super) struct PodResize;
 
 #[async_trait]
 impl Plugin for PodResize {
+    fn name(&self) -> &'static str {
+        "PodResizeValidator"
+    }
+
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]
     }

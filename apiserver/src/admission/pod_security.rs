@@ -31,7 +31,7 @@ const IGNORED: [&str; 8] = [
     "status",
 ];
 /// Where those who make pods say what they look like.
-const TEMPLATES: [(&str, &str, &[&str]); 8] = [
+pub(super) const TEMPLATES: [(&str, &str, &[&str]); 8] = [
     ("", "podtemplates", &["template"]),
     ("", "replicationcontrollers", &["spec", "template"]),
     ("apps", "replicasets", &["spec", "template"]),

@@ -177,11 +177,11 @@ async move {
 }
 
 /// Who a client certificate says that its owner is.
-pub(super) fn authenticate(
-    trust: &Trust,
-    chain: &[CertificateDer<'static>],
-    now: SystemTime,
-) -> Found {
+///
+/// # Errors
+///
+/// If the chain is malformed or does not verify.
+pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: SystemTime) -> Found {
     let Some(leaf) = chain.first() else {
         return Ok(None);
     };

@@ -1,5 +1,7 @@
 //! Events expire: each is written with a lease of the store.
 
+use std::time::Duration;
+
 use async_trait::async_trait;
 
 use super::{Call, WriteHook};
@@ -7,16 +9,20 @@ use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::storage::Along;
 
-const TTL_SECONDS: i64 = 3600;
-
-/// The write hook of Events.
-pub(crate) struct EventTtl;
+/// The write hook of Events, with their time to live. Zero keeps them forever.
+pub(crate) struct EventTtl(pub(crate) Duration);
 
 #[async_trait]
 impl WriteHook for EventTtl {
     async fn begin(&self, call: &Call<'_>, operation: Operation, along: &mut Along) -> Outcome<()> {
-        if operation != Operation::Delete && !call.dry_run {
-            along.lease = call.context.leases.lease(TTL_SECONDS).await?;
+        let seconds = i64::try_from(self.0.as_secs()).unwrap_or(i64::MAX);
+        if operation != Operation::Delete && !call.dry_run && seconds > 0 {
+            // As upstream: an Event outlives its TTL by 5% at most.
+            along.lease = call
+                .context
+                .leases
+                .lease_within(seconds, self.0 / 20)
+                .await?;
         }
         Ok(())
     }

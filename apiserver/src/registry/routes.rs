@@ -24,6 +24,8 @@ pub struct BuiltIn(HashMap<[&'static str; 3], Arc<Row>>);
 /// Finds the row of a request, and says what is served.
 pub struct Registry {
     built_in: BuiltIn,
+    /// Built-in resources that only the server itself may use.
+    disabled: Vec<[&'static str; 3]>,
     definitions: Definitions,
     listing: ArcSwapOption<Listing>,
 }
@@ -64,14 +66,26 @@ impl BuiltIn {
 
 impl Registry {
     /// `cache` holds the sources of `built_in`.
-    pub fn new(built_in: BuiltIn, cache: Arc<Cache>) -> Self {
+    pub fn new(built_in: BuiltIn, disabled: Vec<[&'static str; 3]>, cache: Arc<Cache>) -> Self {
         let crds = built_in.get(custom::GROUP, "v1", custom::RESOURCE);
         let crds = crds.and_then(|row| Some(row.stored.as_ref()?.collection.clone()));
         Self {
             definitions: Definitions::new(cache, crds.unwrap_or_default()),
             listing: ArcSwapOption::empty(),
             built_in,
+            disabled,
         }
+    }
+
+    /// The built-in resources that are served.
+    pub fn enabled(&self) -> impl Iterator<Item = &'static resources::Resource> {
+        resources()
+            .iter()
+            .filter(|of| !self.is_disabled(of.group, of.version, of.name))
+    }
+
+    fn is_disabled(&self, group: &str, version: &str, resource: &str) -> bool {
+        self.disabled.contains(&[group, version, resource])
     }
 
     /// The CRDs.
@@ -103,7 +117,8 @@ impl Registry {
     /// If there is no such path, or it does not take the verb.
     pub fn route(&self, info: &RequestInfo) -> Outcome<Arc<Row>> {
         let row = self.try_get(&info.group, &info.version, &info.resource)?;
-        let row = row.filter(|row| row.is_at(info));
+        let is_disabled = self.is_disabled(&info.group, &info.version, &info.resource);
+        let row = row.filter(|row| !is_disabled && row.is_at(info));
         let row = row.ok_or_else(Status::no_such_resource)?;
         match row.takes(info) {
             true => Ok(row),
@@ -140,7 +155,7 @@ impl Registry {
         // In this order: a change in between makes the listing outdated, not wrong.
         let version = self.definitions.collection().version();
         let definitions: Arc<[_]> = self.definitions.all().into();
-        let built_in = resources().iter().map(catalog::Row::from);
+        let built_in = self.enabled().map(catalog::Row::from);
         let custom = definitions.iter().flat_map(|one| one.listed());
         let catalog = Arc::new(Catalog::new(built_in.chain(custom)));
         let is_unchanged = |known: &Arc<Listing>| {

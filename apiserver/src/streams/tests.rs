@@ -132,6 +132,7 @@ impl World {
             memory_limit: 0,
             audit: None,
             more_metrics: |_| (),
+            options: crate::start::Options::default(),
         };
         let api = Api::start(Arc::new(store), parts, &seams, &tasks);
         Self {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::doc::{Doc, New};
 use api::metadata;
-use api::resources::resources;
 
 use crate::catalog::priority;
 use crate::controllers::bootstrap::{object, remove, write};
@@ -22,7 +21,7 @@ const MANAGED: &str = "kube-aggregator.kubernetes.io/automanaged";
 /// only then: while masters are upgraded, some serve what others do not know.
 pub(super) async fn keep(api: &Arc<Api>, is_start: bool) -> Outcome<()> {
     // Upstream has none of the group of APIServices themselves.
-    let built_in = resources().iter().filter(|one| one.group != GROUP);
+    let built_in = api.registry.enabled().filter(|one| one.group != GROUP);
     let versions = built_in.map(|one| (one.group, one.version));
     sync(api, versions.collect(), "onstart", is_start).await
 }

@@ -1,0 +1,88 @@
+//! The plugins that run: the defaults, changed by `enable-admission-plugins` and `disable-admission-plugins`.
+
+use super::{
+    Plugin, always_pull_images, anti_affinity, extended_resource_toleration, external_ips,
+};
+use super::{
+    certificates, claim_resize, default_ingress_class, default_storage_class, limit_ranger,
+};
+use super::{
+    namespace_lifecycle, network_policy_warning, node_declared_features, node_restriction,
+};
+use super::{
+    owner_references, pod_node_selector, pod_resize, pod_security, pod_topology_labels, policy,
+};
+use super::{
+    priority, privileged, resource_quota, runtime_class, service_account, storage_protection,
+};
+use super::{taint_nodes, tolerations, webhook};
+
+/// Changes to the default set of admission plugins. Names without a plugin have no effect.
+#[derive(Debug, Clone, Default)]
+pub struct Selection {
+    /// Plugins that run in addition to the defaults.
+    pub enabled: Vec<String>,
+    /// Default plugins that do not run.
+    pub disabled: Vec<String>,
+    /// Reject privileged containers (`allow-privileged=false`).
+    pub rejects_privileged: bool,
+}
+
+impl Selection {
+    /// The names of the plugins that run, in order.
+    pub fn names(&self) -> Vec<&'static str> {
+        self.plugins().iter().map(|plugin| plugin.name()).collect()
+    }
+
+    pub(super) fn plugins(&self) -> Vec<Box<dyn Plugin>> {
+        let lists =
+            |names: &[String], plugin: &dyn Plugin| names.iter().any(|name| name == plugin.name());
+        let on = |plugin: Box<dyn Plugin>| (!lists(&self.disabled, &*plugin)).then_some(plugin);
+        let off = |plugin: Box<dyn Plugin>| lists(&self.enabled, &*plugin).then_some(plugin);
+        let privileged: Box<dyn Plugin> = Box::new(privileged::RejectPrivileged);
+        // Upstream's order.
+        let plugins = [
+            self.rejects_privileged.then_some(privileged),
+            on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
+            off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
+            on(Box::new(limit_ranger::LimitRanger::default())),
+            on(Box::new(service_account::ServiceAccount)),
+            on(Box::new(node_restriction::NodeRestriction)),
+            on(Box::new(taint_nodes::TaintNodesByCondition)),
+            off(Box::new(always_pull_images::AlwaysPullImages)),
+            on(Box::new(pod_security::PodSecurity)),
+            off(Box::new(pod_node_selector::PodNodeSelector)),
+            on(Box::new(priority::Priority)),
+            on(Box::new(tolerations::DefaultTolerationSeconds)),
+            off(Box::new(
+                extended_resource_toleration::ExtendedResourceToleration,
+            )),
+            on(Box::new(default_storage_class::DefaultStorageClass)),
+            on(Box::new(storage_protection::StorageObjectInUseProtection)),
+            off(Box::new(
+                owner_references::OwnerReferencesPermissionEnforcement,
+            )),
+            on(Box::new(claim_resize::PersistentVolumeClaimResize)),
+            on(Box::new(runtime_class::RuntimeClass)),
+            on(Box::new(certificates::CertificateApproval)),
+            on(Box::new(certificates::CertificateSigning)),
+            on(Box::new(certificates::CertificateSubjectRestriction)),
+            on(Box::new(default_ingress_class::DefaultIngressClass)),
+            off(Box::new(external_ips::DenyServiceExternalIPs)),
+            on(Box::new(pod_topology_labels::PodTopologyLabels)),
+            on(Box::new(
+                node_declared_features::NodeDeclaredFeatureValidator,
+            )),
+            on(Box::new(pod_resize::PodResize)),
+            on(Box::new(network_policy_warning::NetworkPolicyWarning)),
+            on(Box::new(policy::PolicyParameterAccess)),
+            on(Box::new(policy::MutatingAdmissionPolicy)),
+            on(Box::new(webhook::MutatingAdmissionWebhook)),
+            on(Box::new(policy::ValidatingAdmissionPolicy)),
+            on(Box::new(webhook::ValidatingAdmissionWebhook)),
+            // Last, because it holds the namespace's turn until the write is committed.
+            on(Box::new(resource_quota::ResourceQuota::default())),
+        ];
+        plugins.into_iter().flatten().collect()
+    }
+}
