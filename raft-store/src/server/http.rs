@@ -9,6 +9,7 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use super::grpc::Answer;
 use super::maintenance::alarm_name;
 use super::{CLUSTER_VERSION, ETCD_VERSION, Inner};
+use crate::member::Member;
 use crate::metrics::{CONTENT_TYPE, ProcessView, View};
 use crate::pb::etcdserverpb::RangeRequest;
 use crate::store::Store;
@@ -206,13 +207,20 @@ async fn metrics(server: &Inner) -> Response<Answer> {
         .tasks
         .blocking(move || ProcessView::read(&*disk))
         .await;
-    server.member.refresh_metrics();
-    let page = server.metrics.encode(&view(server), &process);
+    let page = server.member.metrics_page(&process);
     Answer::text(StatusCode::OK, CONTENT_TYPE, page)
 }
 
-fn view(server: &Inner) -> View {
-    let (member, mvcc) = (&server.member, server.member.mvcc());
+impl Member {
+    /// The page of `/metrics`, in the OpenMetrics text format.
+    pub fn metrics_page(&self, process: &ProcessView) -> String {
+        self.refresh_metrics();
+        self.metrics().encode(&view(self), process)
+    }
+}
+
+fn view(member: &Member) -> View {
+    let mvcc = member.mvcc();
     let sizes = mvcc.sizes();
     View {
         member_id: member.id(),
