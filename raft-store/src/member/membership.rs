@@ -145,10 +145,35 @@ impl Member {
                 && member.client_ur_ls == wanted.client_ur_ls
         });
         if !(published && peer_urls_told) {
-            self.request_change(Change::Publish(wanted)).await?;
+            if !self.publish_new_peer_urls(&wanted).await {
+                self.request_change(Change::Publish(wanted)).await?;
+            }
             self.0.peer_urls_told.store(true, Ordering::Release);
         }
         Ok(())
+    }
+
+    /// The leader dials a moved member at its old address, so that member cannot know who leads. It sends its
+    /// new peer URLs to every other member; followers reject them. Returns whether the leader accepted them.
+    async fn publish_new_peer_urls(&self, wanted: &PbMember) -> bool {
+        let membership = self.membership();
+        let recorded = membership.get_node(&wanted.id).map(|own| &own.peer_urls);
+        if wanted.peer_ur_ls.is_empty() || recorded.is_none_or(|urls| *urls == wanted.peer_ur_ls) {
+            return false;
+        }
+        let consensus = self.consensus();
+        let others = membership.nodes().filter(|(id, _)| **id != wanted.id);
+        let calls = others.map(|(id, node)| {
+            let mut client = consensus.connections.client(*id, node);
+            let change = MemberChange {
+                change: Some(Change::Publish(wanted.clone())),
+                ..MemberChange::default()
+            };
+            let call = async move { client.change_members(change).await };
+            timeout_at(consensus.deadline(), call)
+        });
+        let replies = join_all(calls).await;
+        replies.iter().any(|reply| matches!(reply, Ok(Ok(_))))
     }
 
     /// Carries out a change on the leader.
