@@ -14,6 +14,7 @@
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
+//! - [`release`]: the cluster's format level and the members' versions.
 
 pub mod backup;
 pub mod consensus;
@@ -27,6 +28,7 @@ pub mod mutants;
 pub mod mvcc;
 pub mod pb;
 pub mod position;
+pub mod release;
 pub mod remote;
 pub mod server;
 pub mod store;

@@ -5,7 +5,7 @@
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
-//! - [`store`]: the in-process [`crate::Store`].
+//! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
@@ -29,6 +29,7 @@ mod pause;
 mod peering;
 mod probe;
 mod record;
+mod release;
 mod replacement;
 pub mod space;
 pub mod start;
@@ -72,6 +73,7 @@ pub struct Member(Arc<Inner>);
 
 struct Inner {
     identity: Identity,
+    release: release::State,
     lineage: Lineage,
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,

@@ -343,7 +343,12 @@ impl Inner {
             M::MemberList => unary!(self, call, request, cluster::list),
             M::MemberPromote => unary!(self, call, request, cluster::promote),
             M::Alarm => unary!(self, call, request, maintenance::alarm),
-            M::Status => unary!(self, call, request, maintenance::status_call),
+            M::Status => {
+                let releases = maintenance::releases(&self.member, request.headers()).await;
+                let mut response = unary!(self, call, request, maintenance::status_call);
+                response.headers_mut().extend(releases);
+                response
+            }
             M::Defragment => unary!(self, call, request, maintenance::defragment),
             M::Hash => unary!(self, call, request, maintenance::hash),
             M::HashKv => unary!(self, call, request, maintenance::hash_kv),

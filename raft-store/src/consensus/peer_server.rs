@@ -32,6 +32,7 @@ use crate::pb::etcdserverpb::{
 };
 use crate::pb::peer::peer_server::Peer;
 use crate::pb::peer::{self, append_reply, transfer_leader_reply};
+use crate::release::{self, Release};
 use crate::server::status::status;
 
 /// The newest log and disk format that this program reads.
@@ -59,6 +60,10 @@ pub trait Local: Send + Sync + 'static {
     async fn confirmed_members(&self) -> crate::Result<Vec<PbMember>>;
     /// Fails while this member's data is known to be wrong.
     fn check_data(&self) -> crate::Result<()>;
+    /// The release that the member runs.
+    fn own_release(&self) -> Option<Release> {
+        None
+    }
     /// This member's log lacks an entry that it had acknowledged: it must not go on.
     fn lost_log(&self, entry: u64);
     /// Adds the fields of a description that consensus does not know.
@@ -560,7 +565,11 @@ impl Peer for PeerService {
         });
         let completed = self.local.complete_description(&mut reply);
         completed.map_err(|error| status(&error))?;
-        Ok(Response::new(reply))
+        let mut response = Response::new(reply);
+        if let Some(own) = self.local.own_release() {
+            release::attach(response.metadata_mut(), &own);
+        }
+        Ok(response)
     }
 }
 

@@ -43,6 +43,7 @@ impl Member {
         if self.0.failure_kind.set(kind).is_err() {
             return;
         }
+        let _guard = seams::lock(&self.0.release.identity_file);
         let identity = Identity {
             retired: Some(why),
             ..self.0.identity.clone()

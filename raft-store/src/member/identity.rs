@@ -7,11 +7,12 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::StartError;
+use crate::release::NEWEST;
 
 /// The file in a member's data directory. Written before anything else; without it, nothing in
 /// the directory is trusted.
 pub const IDENTITY_FILE: &str = "identity.json";
-/// The format of data directories that this program writes.
+/// The format of a new data directory. It rises with the cluster's format level, up to [`NEWEST`].
 pub const FORMAT: u32 = 1;
 
 /// Whose a data directory is.
@@ -158,9 +159,9 @@ impl Identity {
     /// Reads the contents of the identity file; the error says what is wrong with it.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let identity: Self = serde_json::from_slice(bytes).map_err(|error| error.to_string())?;
-        if identity.format > FORMAT {
+        if identity.format > NEWEST {
             return Err(format!(
-                "the data directory has format {}, this program reads up to {FORMAT}: use a newer trireme",
+                "the data directory has format {}, this program reads up to {NEWEST}: use a newer trireme",
                 identity.format
             ));
         }
@@ -212,7 +213,7 @@ mod tests {
             "{why}"
         );
         let newer = Identity {
-            format: FORMAT + 1,
+            format: NEWEST + 1,
             ..identity
         };
         assert!(

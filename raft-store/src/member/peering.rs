@@ -16,6 +16,7 @@ use crate::pb::etcdserverpb::{
     LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse, Member as PbMember,
 };
 use crate::pb::peer;
+use crate::release::Release;
 use crate::server::status;
 
 impl Member {
@@ -102,6 +103,10 @@ impl Local for Member {
         self.check_serving()
     }
 
+    fn own_release(&self) -> Option<Release> {
+        Some(Member::own_release(self))
+    }
+
     fn lost_log(&self, entry: u64) {
         self.retire(Retired::LostLog { entry });
     }
@@ -156,6 +161,10 @@ impl Local for Late {
 
     fn check_data(&self) -> Result<()> {
         self.member()?.check_data()
+    }
+
+    fn own_release(&self) -> Option<Release> {
+        self.0.get().map(Member::own_release)
     }
 
     fn lost_log(&self, entry: u64) {

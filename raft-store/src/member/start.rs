@@ -274,6 +274,7 @@ async fn start(
     let recovered = recovery::follow(&consensus, &tasks);
     let mut inner = Inner {
         identity,
+        release: Default::default(),
         lineage,
         splits: Default::default(),
         config,

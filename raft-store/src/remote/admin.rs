@@ -16,8 +16,9 @@ use crate::pb::etcdserverpb::{
     AlarmRequest, AlarmResponse, DefragmentRequest, HashKvRequest, HashKvResponse, Member,
     MemberAddRequest, MemberAddResponse, MemberListRequest, MemberListResponse,
     MemberPromoteRequest, MemberRemoveRequest, MemberUpdateRequest, MoveLeaderRequest,
-    SnapshotRequest,
+    SnapshotRequest, StatusRequest,
 };
+use crate::release::{self, Release};
 use crate::store::Store;
 
 /// The pieces of a snapshot.
@@ -41,6 +42,21 @@ impl RemoteStore {
                 c.cluster().member_list(request).await
             })
             .await
+    }
+
+    /// The releases of the serving member and of the peers that respond to it. An older member, or etcd, yields only
+    /// itself, as [`Release::unreported`].
+    pub async fn releases(&self) -> Result<Vec<Release>> {
+        let call = |c: Connection| async move {
+            let mut request = tonic::Request::new(StatusRequest {});
+            release::attach(request.metadata_mut(), &());
+            let response = c.maintenance().status(request).await?;
+            let member = response.get_ref().header.map_or(0, |at| at.member_id);
+            let releases = release::attached(response.metadata());
+            let releases = releases.unwrap_or_else(|| vec![Release::unreported(member)]);
+            Ok(tonic::Response::new(releases))
+        };
+        self.inner.call(Retry::Read, call).await
     }
 
     /// Adds a member with these peer URLs.

@@ -16,6 +16,7 @@ use crate::pb::etcdserverpb::{
     HashResponse, MoveLeaderRequest, MoveLeaderResponse, SnapshotResponse, StatusRequest,
     StatusResponse,
 };
+use crate::release;
 
 /// The member's own view of itself and its cluster.
 pub fn status(member: &Member) -> StatusResponse {
@@ -46,6 +47,15 @@ pub fn status(member: &Member) -> StatusResponse {
 
 pub(super) async fn status_call(server: &Inner, _: StatusRequest) -> Result<StatusResponse> {
     Ok(status(&server.member))
+}
+
+/// The response headers with the members' releases, if the request asks for them.
+pub(super) async fn releases(member: &Member, request: &http::HeaderMap) -> http::HeaderMap {
+    let mut metadata = tonic::metadata::MetadataMap::new();
+    if request.contains_key(release::METADATA) {
+        release::attach(&mut metadata, &member.releases().await);
+    }
+    metadata.into_headers()
 }
 
 /// An alarm as Go's protobuf library prints it, which is how etcd reports it.

@@ -1,0 +1,92 @@
+//! Reports the members' releases, and marks the data directory with the cluster's format level.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Mutex, OnceLock};
+use std::time::Duration;
+
+use futures::future::join_all;
+use seams::lock;
+use tokio::time::timeout;
+
+use super::{Identity, Member, StartError};
+use crate::pb::peer::DescribeRequest;
+use crate::release::{self, NEWEST, Release};
+
+/// Shorter than the 2 s that `trireme status` waits for this member.
+const PEER_TIMEOUT: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(super) struct State {
+    version: OnceLock<String>,
+    /// The level that was marked since the start; 0 for none.
+    marked: AtomicU32,
+    /// Held while the identity file is rewritten.
+    pub(super) identity_file: Mutex<()>,
+}
+
+impl Member {
+    /// Sets the version that this member reports, once. The default is this crate's.
+    pub fn set_version(&self, version: &str) {
+        let _ = self.0.release.version.set(version.to_owned());
+    }
+
+    /// This member's release.
+    pub fn own_release(&self) -> Release {
+        let version = self.0.release.version.get().map(String::as_str);
+        let marked = self.0.release.marked.load(Ordering::Acquire);
+        Release {
+            member: self.id(),
+            version: Some(version.unwrap_or(env!("CARGO_PKG_VERSION")).to_owned()),
+            newest_level: NEWEST,
+            directory_level: marked.max(self.0.identity.format),
+        }
+    }
+
+    /// The releases of this member and of the peers that respond now.
+    pub async fn releases(&self) -> Vec<Release> {
+        let (membership, peers) = (self.consensus().membership(), &self.consensus().peers);
+        let limit = peers.round_trips.deadline(PEER_TIMEOUT);
+        let others = membership.nodes().filter(|(id, _)| **id != self.id());
+        let others = others.map(|(id, node)| (*id, peers.client(*id, node)));
+        let others: Vec<_> = others.collect();
+        let cluster = self.cluster_id();
+        let asked = others.into_iter().map(|(id, mut client)| async move {
+            let response = timeout(limit, client.describe(DescribeRequest::default())).await;
+            let response = response.ok()?.ok()?;
+            let reply = response.get_ref();
+            // The address may have passed to another member.
+            ((reply.cluster_id, reply.member_id) == (cluster, id))
+                .then(|| release::attached(response.metadata()).unwrap_or(Release::unreported(id)))
+        });
+        let asked: Vec<_> = asked.collect();
+        let others = join_all(asked).await.into_iter().flatten();
+        others.chain([self.own_release()]).collect()
+    }
+
+    /// Records the cluster's format level in the data directory, so that older programs reject it. A level above
+    /// [`NEWEST`] stops the member instead. Blocks on the disk.
+    ///
+    /// # Errors
+    ///
+    /// If the identity file cannot be rewritten.
+    pub fn adopt_level(&self, level: u32) -> Result<(), StartError> {
+        if level > NEWEST {
+            self.stop_for_directory(format!(
+                "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
+            ));
+            return Ok(());
+        }
+        let _guard = lock(&self.0.release.identity_file);
+        // A retired identity must stay as it is.
+        if level <= self.own_release().directory_level || self.0.failure_kind.get().is_some() {
+            return Ok(());
+        }
+        let identity = Identity {
+            format: level,
+            ..self.0.identity.clone()
+        };
+        identity.save(self.seams().disk.as_ref(), &self.config().data_dir)?;
+        self.0.release.marked.store(level, Ordering::Release);
+        Ok(())
+    }
+}

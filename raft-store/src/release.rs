@@ -1,0 +1,103 @@
+//! The cluster's format level, and the release that each member runs.
+//!
+//! The level is one key in the store. It says which formats may be written, and never falls. Raising it is left to
+//! the operator's tools; `member::release` reports releases and marks the data directory.
+
+use bytes::Bytes;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
+use tonic::metadata::{MetadataMap, MetadataValue};
+
+use crate::pb::etcdserverpb::RangeRequest;
+use crate::store::Store;
+
+/// The key that holds the level, as decimal text.
+pub const KEY: &str = "/trireme/format-level";
+/// The level of a cluster without the key.
+pub const OLDEST: u32 = 1;
+/// The newest level that this program reads.
+pub const NEWEST: u32 = 2;
+
+/// gRPC metadata with JSON: a member's own release in the peers' Describe, and all releases in etcd's Status, if the
+/// request has this key too. etcd and older members ignore it.
+pub(crate) const METADATA: &str = "trireme-release-bin";
+
+/// The program that a member runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Release {
+    /// The member's ID.
+    pub member: u64,
+    /// The version; `None` for a release that reports none.
+    pub version: Option<String>,
+    /// The newest format level that the program reads.
+    pub newest_level: u32,
+    /// The level that its data directory is marked with. Programs that read only lower levels reject the directory.
+    pub directory_level: u32,
+}
+
+/// Why the format level is unknown.
+#[derive(Debug, Error)]
+#[non_exhaustive]
+pub enum LevelError {
+    /// The store did not answer.
+    #[error("cannot read the cluster's format level")]
+    Store(#[from] crate::Error),
+    /// The key was overwritten.
+    #[error("the store's key {KEY} holds {0:?}, which is not a format level")]
+    Malformed(String),
+}
+
+impl Release {
+    /// A member that responds but reports no release.
+    pub fn unreported(member: u64) -> Release {
+        Release {
+            member,
+            version: None,
+            newest_level: OLDEST,
+            directory_level: OLDEST,
+        }
+    }
+}
+
+/// Reads the cluster's format level, linearizably.
+///
+/// # Errors
+///
+/// If the store fails, or the key holds no level.
+pub async fn level(store: &dyn Store) -> Result<u32, LevelError> {
+    let request = RangeRequest {
+        key: Bytes::from_static(KEY.as_bytes()),
+        ..RangeRequest::default()
+    };
+    let response = store.range(request).await?;
+    let stored = response.kvs.first();
+    stored.map_or(Ok(OLDEST), |stored| parse_level(&stored.value))
+}
+
+/// Decodes the value of [`KEY`].
+///
+/// # Errors
+///
+/// If it is not a level.
+pub fn parse_level(value: &[u8]) -> Result<u32, LevelError> {
+    const QUOTED_BYTES_MAX: usize = 32;
+    let level = str::from_utf8(value)
+        .ok()
+        .and_then(|text| text.parse().ok());
+    level.filter(|level| *level >= OLDEST).ok_or_else(|| {
+        let start = &value[..value.len().min(QUOTED_BYTES_MAX)];
+        LevelError::Malformed(String::from_utf8_lossy(start).into_owned())
+    })
+}
+
+pub(crate) fn attach(metadata: &mut MetadataMap, value: &impl Serialize) {
+    // Plain fields always serialize.
+    let json = serde_json::to_vec(value).unwrap_or_default();
+    metadata.insert_bin(METADATA, MetadataValue::from_bytes(&json));
+}
+
+pub(crate) fn attached<T: DeserializeOwned>(metadata: &MetadataMap) -> Option<T> {
+    serde_json::from_slice(&metadata.get_bin(METADATA)?.to_bytes().ok()?).ok()
+}
