@@ -4,12 +4,14 @@
 //! - [`flow_control`]: who waits for whom when there is too much to do
 //! - [`api_services`]: which versions of groups are served
 //! - [`services`] and [`endpoints`]: the service `kubernetes`, and who answers for it
+//! - [`format_level`]: a new cluster starts with the newest formats
 //! - [`old_tokens`]: when tokens that never expire were last used
 //! - [`trust`]: whom the servers trust, for others to read
 
 pub(crate) mod api_services;
 mod endpoints;
 mod flow_control;
+mod format_level;
 mod old_tokens;
 mod services;
 mod trust;
@@ -101,6 +103,7 @@ async fn ensure(api: &Arc<Api>) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     let caught_up = api.storage.cache.catch_up(deadline).await;
     caught_up.map_err(|error| crate::failure::of_read(&error))?;
+    format_level::initialize(api, deadline).await?;
     for name in NAMESPACES {
         make(api, "", "namespaces", object("v1", "Namespace", "", name)).await?;
     }
