@@ -8,9 +8,12 @@ use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use http::Version;
+use http::header::{CONNECTION, HeaderValue};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -27,6 +30,9 @@ use crate::tls::Tls;
 
 /// How long requests that run at shutdown may take to finish.
 pub const DRAIN_GRACE: Duration = Duration::from_secs(5);
+/// At shutdown, the next request on a new or idle HTTP/1.1 connection is awaited for this long. Only HTTP/2 can close a
+/// connection without losing a request that is on its way.
+const LINGER: Duration = Duration::from_millis(500);
 /// Between attempts to accept after an error, such as no file descriptors left.
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// A handshake that takes longer is given up, so that a silent client holds nothing.
@@ -110,10 +116,22 @@ async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc
 async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>) {
     let (tasks, here, address) = (api.tasks.clone(), peer.clone(), peer.address);
     let scope = api.storage.quorum.scope();
+    let is_http2 = Arc::new(AtomicBool::new(false));
+    let saw_http2 = is_http2.clone();
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());
+        let is_http1 = request.version() < Version::HTTP_2;
+        saw_http2.store(!is_http1, Ordering::Relaxed);
         // In a box, because it is large: HTTP/2 would keep its room for as long as the answer lasts, as that to a watch.
-        let handled = async move { handler::handle(&api, &peer, request).await };
+        let handled = async move {
+            let mut reply = handler::handle(&api, &peer, request).await;
+            if is_http1 && api.tasks.is_cancelled() {
+                // An upgrade has set the header itself.
+                let header = reply.headers_mut().entry(CONNECTION);
+                header.or_insert(HeaderValue::from_static("close"));
+            }
+            reply
+        };
         handled.map(Ok::<_, Infallible>).boxed()
     });
     let builder = builder(&tasks);
@@ -132,6 +150,11 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
                 () = here.leave.notified() => connection.as_mut().graceful_shutdown(),
                 () = tasks.cancelled() => break,
             }
+        }
+        if !is_http2.load(Ordering::Relaxed)
+            && let Ok(result) = timeout(LINGER, connection.as_mut()).await
+        {
+            return result;
         }
         connection.as_mut().graceful_shutdown();
         timeout(DRAIN_GRACE, connection).await.unwrap_or(Ok(()))
