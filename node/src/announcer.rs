@@ -3,12 +3,14 @@
 //!
 //! - `held`: what it answers for, and when it must be silent
 //! - `frames`: questions, answers and claims; `link`: interfaces, and frames to and from them
+//! - `segment`: probes and announcements for the masters' virtual IP address
 //!
 //! It leaves to `controllers` which node answers for which Service.
 
 mod frames;
 mod held;
 mod link;
+mod segment;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -29,6 +31,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 use self::frames::Heard;
 use self::held::Held;
 use self::link::{Interface, Link};
+pub use self::segment::Segment;
 
 /// Between claims of the same address, and between looks at the machine's interfaces.
 const PACE: Duration = Duration::from_secs(1);

@@ -110,6 +110,28 @@ pub(super) fn claims(address: IpAddr, own: EthernetAddress) -> Vec<Vec<u8>> {
     }
 }
 
+/// A request that whoever has an address answers. It has no sender address, so it changes no neighbor cache.
+pub(super) fn probe(address: IpAddr, own: EthernetAddress) -> Vec<u8> {
+    match address {
+        IpAddr::V4(address) => arp(
+            ArpOperation::Request,
+            (own, Ipv4Addr::UNSPECIFIED),
+            (EthernetAddress([0; 6]), address),
+            EthernetAddress::BROADCAST,
+        ),
+        IpAddr::V6(address) => {
+            let message = NdiscRepr::NeighborSolicit {
+                target_addr: address,
+                lladdr: None,
+            };
+            let group = super::link::solicited(address);
+            let [.., a, b, c, d] = group.octets();
+            let to = (EthernetAddress([0x33, 0x33, a, b, c, d]), group);
+            discovery(message, (own, Ipv6Addr::UNSPECIFIED), to)
+        }
+    }
+}
+
 fn arp(
     operation: ArpOperation,
     (source_hardware_addr, source_protocol_addr): (EthernetAddress, Ipv4Addr),

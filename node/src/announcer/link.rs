@@ -32,9 +32,18 @@ pub(super) struct Interface {
 impl Interface {
     /// Those of this machine.
     pub(super) fn all() -> io::Result<Vec<Interface>> {
+        Interface::with_flags(InterfaceFlags::IFF_UP)
+    }
+
+    /// Those that also have a carrier.
+    pub(super) fn running() -> io::Result<Vec<Interface>> {
+        Interface::with_flags(InterfaceFlags::IFF_UP | InterfaceFlags::IFF_RUNNING)
+    }
+
+    fn with_flags(flags: InterfaceFlags) -> io::Result<Vec<Interface>> {
         let rows: Vec<InterfaceAddress> = getifaddrs()?.collect();
         let links = rows.iter().filter_map(|row| {
-            let is_up = row.flags.contains(InterfaceFlags::IFF_UP);
+            let is_up = row.flags.contains(flags);
             let is_mute = InterfaceFlags::IFF_LOOPBACK | InterfaceFlags::IFF_NOARP;
             let link = *row.address.as_ref()?.as_link_addr()?;
             (is_up && !row.flags.intersects(is_mute) && link.halen() == 6).then_some((row, link))
@@ -56,6 +65,11 @@ impl Interface {
         self.networks
             .iter()
             .any(|network| network.contains(address))
+    }
+
+    /// The kernel's index of the interface.
+    pub(super) fn index(&self) -> u32 {
+        u32::try_from(self.link.ifindex()).unwrap_or_default()
     }
 
     /// Its address of Ethernet.
@@ -112,7 +126,7 @@ impl Link {
         let groups: BTreeSet<Ipv6Addr> = groups.collect();
         if groups != self.groups {
             let member = Socket::new(Domain::IPV6, Type::DGRAM, None)?;
-            let index = u32::try_from(self.interface.link.ifindex()).map_err(io::Error::other)?;
+            let index = self.interface.index();
             for group in &groups {
                 member.join_multicast_v6(group, index)?;
             }
@@ -169,7 +183,7 @@ fn socket(interface: &Interface, protocol: u16, filter: &[SockFilter]) -> io::Re
 }
 
 /// The group to which questions for an address go (RFC 4291, 2.7.1).
-fn solicited(address: Ipv6Addr) -> Ipv6Addr {
+pub(super) fn solicited(address: Ipv6Addr) -> Ipv6Addr {
     let [.., high, low] = address.segments();
     Ipv6Addr::new(0xff02, 0, 0, 0, 0, 1, 0xff00 | (high & 0xff), low)
 }
