@@ -7,6 +7,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -43,6 +44,11 @@ pub trait Listener: Send {
 
     /// Where the listener is bound.
     fn local_addr(&self) -> io::Result<SocketAddr>;
+
+    /// The kernel's socket; `None` in a simulation.
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        None
+    }
 }
 
 /// A connection that was silent for so long is tried, at the same intervals, and after some tries without an answer it
@@ -91,6 +97,10 @@ impl Listener for RealListener {
 
     fn local_addr(&self) -> io::Result<SocketAddr> {
         self.0.local_addr()
+    }
+
+    fn socket(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.0.as_fd())
     }
 }
 
