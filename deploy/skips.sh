@@ -5,7 +5,7 @@
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
-# `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`.
+# `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`. The module `drills` is such a name too.
 set -euo pipefail
 
 filter="all()"
@@ -20,6 +20,7 @@ skip() { # NAME REASON PROBE...
 
 new_kubectl() { kubectl version --client -o json | grep -Eq '"minor": *"(3[0-9]|[4-9][0-9])'; }
 loops() { unshare --mount true && losetup --find && command -v mkfs.ext4; }
+hosts() { new_kubectl && unshare --net --pid --mount --uts --fork --mount-proc true; }
 real_nodes() {
     local PATH="$PATH:/usr/sbin:/sbin" program
     for program in containerd ctr runc ip nft iptables busybox curl; do command -v "$program" || return; done
@@ -34,6 +35,7 @@ skip needs_loops "this machine has no loop devices to mount file systems with" l
 skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v etcdctl
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
+skip drills "they need root, namespaces and kubectl 1.30" hosts
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
 skip needs_qemu "they need /dev/net/tun and the virtual machine of deploy/setup.sh soak" \
     test -c /dev/net/tun -a -d "${VM_PACKAGES_DIR:-}"

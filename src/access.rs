@@ -94,7 +94,7 @@ impl Cluster {
 }
 
 /// The kubeconfig that somebody means: the named one, else those of $KUBECONFIG, else ~/.kube/config, else
-/// that of the user's own `trireme dev`.
+/// that of the user's own `trireme dev`, else that of the master on this machine.
 pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
     let own = || {
         let config = PathBuf::from(std::env::var_os("HOME")?).join(".kube/config");
@@ -104,10 +104,14 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
         let config = crate::dev::default_dir().ok()?.join("kubeconfig");
         config.exists().then_some(config)
     };
+    let master = || {
+        let config = Path::new(crate::cli::MACHINE_DIR).join(deploy::master::KUBECONFIG);
+        config.exists().then_some(config)
+    };
     let found = named
         .map(|path| vec![path.to_path_buf()])
         .or_else(from_environment);
-    let found = found.or_else(|| own().or_else(dev).map(|path| vec![path]));
+    let found = found.or_else(|| own().or_else(dev).or_else(master).map(|path| vec![path]));
     found.context("no kubeconfig found: pass --kubeconfig or set KUBECONFIG")
 }
 

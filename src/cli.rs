@@ -158,7 +158,8 @@ Examples:
 #[command(next_help_heading = "Connection")]
 pub(crate) struct Connection {
     /// Client URLs of the store members, separated by commas [env: TRIREME_ENDPOINTS,
-    /// ETCDCTL_ENDPOINTS] [default: https://127.0.0.1:2379]
+    /// ETCDCTL_ENDPOINTS] [default: the master on this machine, with its credentials; else
+    /// https://127.0.0.1:2379]
     #[arg(long, global = true, value_name = "URL,...", value_delimiter = ',')]
     pub(crate) endpoints: Vec<String>,
     /// CA bundle that verifies the members [env: TRIREME_CACERT, ETCDCTL_CACERT]

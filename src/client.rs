@@ -1,4 +1,5 @@
-//! How commands reach a cluster: flags, then `TRIREME_*`, then `ETCDCTL_*`, then defaults.
+//! How commands reach a cluster: flags, then `TRIREME_*`, then `ETCDCTL_*`, then the master on this
+//! machine, then defaults.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -11,6 +12,7 @@ use seams::{Seams, Tasks};
 
 use crate::cli::Connection;
 use crate::run;
+use crate::this_master::ThisMaster;
 
 /// Where a member listens by default.
 const DEFAULT_ENDPOINT: &str = "https://127.0.0.1:2379";
@@ -35,7 +37,28 @@ impl Client {
             Some(dir) => env_file(dir)?,
             None => run::environment(),
         };
-        Client::with(resolve(connection, &environment)?)
+        let mut connection = connection.clone();
+        let has = |name| variable(&environment, name).is_some();
+        let mut endpoints = connection.endpoints.clone();
+        endpoints.extend(variable(&environment, "ENDPOINTS"));
+        let files = [
+            &connection.cacert,
+            &connection.cert,
+            &connection.key,
+            &connection.data,
+        ];
+        let is_named = files.iter().any(|file| file.is_some())
+            || ["CACERT", "CERT", "KEY"].into_iter().any(has)
+            || endpoints.iter().any(|url| !url.starts_with("https://"));
+        // With endpoints alone, the master's credentials are used for those.
+        if !is_named && let Some(master) = ThisMaster::find()? {
+            let mut own = master.connection();
+            if !endpoints.is_empty() {
+                own.endpoints = connection.endpoints;
+            }
+            connection = own;
+        }
+        Client::with(resolve(&connection, &environment)?)
     }
 
     fn with(target: Target) -> Result<Client> {
@@ -123,17 +146,19 @@ pub(crate) fn is_in_environment() -> bool {
     names.iter().any(prefixes)
 }
 
+fn variable(environment: &[(String, String)], name: &str) -> Option<String> {
+    PREFIXES.iter().find_map(|prefix| {
+        let found = environment
+            .iter()
+            .find(|(n, _)| *n == format!("{prefix}{name}"));
+        found
+            .map(|(_, value)| value.clone())
+            .filter(|value| !value.is_empty())
+    })
+}
+
 fn resolve(connection: &Connection, environment: &[(String, String)]) -> Result<Target> {
-    let variable = |name: &str| {
-        PREFIXES.iter().find_map(|prefix| {
-            let found = environment
-                .iter()
-                .find(|(n, _)| *n == format!("{prefix}{name}"));
-            found
-                .map(|(_, value)| value.clone())
-                .filter(|value| !value.is_empty())
-        })
-    };
+    let variable = |name: &str| variable(environment, name);
     let file =
         |flag: &Option<PathBuf>, name| flag.clone().or_else(|| variable(name).map(PathBuf::from));
     let mut endpoints = connection.endpoints.clone();

@@ -2,19 +2,38 @@
 
 use std::path::{Path, absolute};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
+use deploy::config::{self, ServerConfig, Sources};
 use deploy::join::discovery::Pin;
-use deploy::master::{Master, Ports};
+use deploy::master::{Master, Ports, Shared, Start};
 use deploy::systemd::Unit;
 
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
 use crate::output::say;
 use crate::run;
 
+/// Settings that certificates and checks depend on, and the flags that set them.
+const DERIVED: [(&str, &str); 7] = [
+    ("name", "--name"),
+    ("data-dir", "--data-dir"),
+    ("advertise-api-urls", "--address and --api-port"),
+    ("advertise-client-urls", "--address and --client-port"),
+    ("initial-advertise-peer-urls", "--address and --peer-port"),
+    ("initial-cluster", "`trireme join` for the other masters"),
+    ("join", "`trireme join`"),
+];
+
 /// Runs the command.
 pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
-    let master = master(&arguments.machine)?;
-    master.found()?;
+    let mut master = master(&arguments.machine)?;
+    if let Some(file) = &arguments.config {
+        master.settings.splice(..0, settings(Some(file), &[])?);
+    }
+    let mut shared = Shared::default();
+    if let Some(dir) = &arguments.authorities {
+        shared.import_authorities(dir)?;
+    }
+    master.create(&shared, Start::Found)?;
     let entry = master.administrator()?;
     let pins: Vec<String> = Pin::of(&entry.authority)
         .iter()
@@ -79,8 +98,26 @@ pub(crate) fn master(machine: &MachineArguments) -> Result<Master> {
             peer: machine.peer_port,
         },
         control_plane: machine.control_plane.clone(),
+        settings: settings(None, &machine.set)?,
         name,
     })
+}
+
+/// The validated settings of a file and of `--set`, by their canonical names.
+fn settings(file: Option<&Path>, set: &[(String, String)]) -> Result<Vec<(String, String)>> {
+    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
+    let given = config::given::<ServerConfig>(&Sources {
+        file: file.map(Path::to_path_buf),
+        flags: set.iter().map(flag).collect(),
+        ..Sources::default()
+    })?;
+    let settings = config::listed(&given);
+    for (key, _) in &settings {
+        if let Some((_, flag)) = DERIVED.iter().find(|(derived, _)| derived == key) {
+            bail!("{key} cannot be set here: use {flag}");
+        }
+    }
+    Ok(settings)
 }
 
 /// The machine's own name, in lower case, as nodes are named.

@@ -15,8 +15,9 @@ use controllers::node::Node;
 use deploy::config::runtime_socket;
 use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::discovery::{self, Found};
-use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET};
+use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET, bundle_name};
 use deploy::kubeconfig::{self, Credentials, Entry};
+use deploy::master::{Start, address};
 use deploy::preflight;
 use deploy::systemd::Unit;
 use kube::Client;
@@ -28,6 +29,7 @@ use crate::cli::JoinArguments;
 use crate::init;
 use crate::node::certificate;
 use crate::output::{complain, say};
+use crate::progress::Progress;
 
 /// How long the signature for a new token may take: another master's controllers may have to take over first.
 const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -38,7 +40,9 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Runs the command.
 pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
     let token: Token = arguments.token.parse()?;
+    check(&arguments)?;
     let runtime = node_runtime(&arguments)?;
+    let progress = Progress::start("verifying the cluster");
     let seams = Seams::real();
     let tasks = seams.tasks();
     let found = discover(&arguments, &token, &seams, &tasks).await?;
@@ -49,10 +53,29 @@ pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
         ..Config::default()
     };
     let api = connect(&trusted, &seams, &tasks)?;
+    progress.step("joining");
     match &arguments.certificate_key {
-        Some(key) => become_master(&arguments, key, &api).await,
+        Some(key) => become_master(&arguments, &token, key, &api).await,
         None => become_node(&arguments, runtime.as_deref(), found, &api, &seams, &tasks).await,
     }
+}
+
+/// Rejects what can be rejected without contacting the cluster.
+fn check(arguments: &JoinArguments) -> Result<()> {
+    let machine = &arguments.machine;
+    if arguments.certificate_key.is_some() {
+        return Ok(init::master(machine)?.check(&Start::Join(Vec::new()))?);
+    }
+    if !machine.set.is_empty() {
+        bail!(
+            "--set is for masters: put a node's settings into {}",
+            machine.dir.join("node.yaml").display()
+        );
+    }
+    Ok(machine
+        .address
+        .as_deref()
+        .map_or(Ok(()), address::validate)?)
 }
 
 /// The CRI socket of a real node on a machine that passed the preflight checks; `None` for masters and
@@ -148,19 +171,24 @@ async fn get(api: &Client, path: &str) -> Result<Value, kube::Error> {
 
 /// Takes what the other masters handed over. The store enters its members by itself when it starts:
 /// its certificate is of the peers' authority.
-async fn become_master(arguments: &JoinArguments, key: &BundleKey, api: &Client) -> Result<()> {
-    let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{BUNDLE_SECRET}");
-    let secret = get(api, &path)
-        .await
-        .context("cannot read the cluster's certificate bundle, which expires with its token: run `trireme token create --master` on a master")?;
+async fn become_master(
+    arguments: &JoinArguments,
+    token: &Token,
+    key: &BundleKey,
+    api: &Client,
+) -> Result<()> {
+    let path = |name: &str| format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{name}");
+    let secret = match get(api, &path(&bundle_name(token))).await {
+        // The token may be from an older release.
+        Err(error) if errors::is_forbidden(&error) || errors::is_not_found(&error) => {
+            get(api, &path(BUNDLE_SECRET)).await.map_err(|_| error)
+        }
+        secret => secret,
+    };
+    let secret = secret.context("cannot read the certificate bundle of this token: run `trireme token create --master` on a master")?;
     let sealed = secret["data"][BUNDLE_KEY].as_str().unwrap_or_default();
     let bundle = Bundle::open(&STANDARD.decode(sealed)?, key)?;
-    let mut master = init::master(&arguments.machine)?;
-    if master.control_plane.is_none()
-        && let Some(told) = &bundle.control_plane
-    {
-        master.control_plane = Some(told.parse().map_err(anyhow::Error::msg)?);
-    }
+    let master = init::master(&arguments.machine)?.inheriting(&bundle.shared)?;
     master.join(&bundle)?;
     say(&format!(
         "{} has joined as a master. Start it with:\n{}",

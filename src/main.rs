@@ -7,7 +7,8 @@
 //!   that reach the API from outside.
 //! - How machines come together: [`init`], [`join`], [`token`], [`certs`].
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
-//!   [`explain`] and [`status`] through [`access`] to the API.
+//!   [`explain`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
+//!   [`progress`] is the status line of long commands.
 //! - [`telemetry`]: logs and traces; [`notify`] and [`exit`]: what the service manager hears.
 //!
 //! It composes and nothing else: what a role does is in its crate.
@@ -34,12 +35,14 @@ mod node;
 mod notify;
 mod output;
 mod process;
+mod progress;
 mod recover;
 mod run;
 mod server;
 mod status;
 mod store;
 mod telemetry;
+mod this_master;
 mod token;
 
 use std::process::ExitCode;

@@ -4,6 +4,8 @@ use std::io::{self, Write};
 
 use clap::ValueEnum;
 
+use crate::progress;
+
 /// How a command answers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, ValueEnum)]
 pub(crate) enum Format {
@@ -16,12 +18,14 @@ pub(crate) enum Format {
 
 /// A line on stdout, at once. Nobody may be reading any more (`trireme … | head`).
 pub(crate) fn say(line: &str) {
+    let _paused = progress::pause();
     let mut out = io::stdout().lock();
     let _ = writeln!(out, "{line}").and_then(|()| out.flush());
 }
 
 /// A line on stderr.
 pub(crate) fn complain(line: &str) {
+    let _paused = progress::pause();
     let _ = writeln!(io::stderr().lock(), "{line}");
 }
 

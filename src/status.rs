@@ -16,8 +16,6 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, Result, bail};
-use deploy::config::values::Url;
-use deploy::master::{KUBECONFIG, Master};
 use futures::future::{OptionFuture, join_all};
 use serde_json::{Map, Value};
 use tokio::time::{Instant, sleep};
@@ -27,6 +25,7 @@ use crate::cli::{Connection, MACHINE_DIR, StatusArguments};
 use crate::client::{self, Client};
 use crate::dev;
 use crate::output::{Format, chain, complain, say, table};
+use crate::this_master::ThisMaster;
 use certificates::Certificate;
 
 /// How long whoever is asked may take.
@@ -132,19 +131,10 @@ fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
         };
         return Some((connection, there(dir.join("kubeconfig"))));
     }
-    let file = |name: &str| there(dir.join("pki").join(name));
-    let connection = Connection {
-        endpoints: Master::store_urls(dir)
-            .ok()?
-            .iter()
-            .map(Url::to_string)
-            .collect(),
-        cacert: Some(file("ca.crt")?),
-        cert: Some(file("admin.crt")?),
-        key: Some(file("admin.key")?),
-        data: None,
-    };
-    Some((connection, there(dir.join(KUBECONFIG))))
+    let master = ThisMaster::open(dir).ok()?;
+    let connection = master.connection();
+    there(connection.key.clone()?)?;
+    Some((connection, there(master.kubeconfig())))
 }
 
 /// All that was found out.

@@ -1,19 +1,23 @@
 //! `trireme token`: the tokens with which machines join.
 
-use std::path::{Path, PathBuf};
+use std::collections::HashMap;
+use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use client::bootstrap_token::{
-    Remaining, SECRET_NAMESPACE, SECRET_PREFIX, SECRET_TYPE, Token, TokenSecret,
+    CLUSTER_INFO, CLUSTER_INFO_NAMESPACE, KUBECONFIG_KEY, Remaining, SECRET_NAMESPACE,
+    SECRET_PREFIX, SECRET_TYPE, Token, TokenSecret,
 };
 use client::{View, clock, errors};
-use deploy::config::values::Url;
-use deploy::join::bundle::BundleKey;
+use deploy::config::{self, ApiConfig};
+use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::discovery::Pin;
 use deploy::join::objects::{self, Object};
 use deploy::kubeconfig::{Credentials, Entry};
-use deploy::master::{KUBECONFIG, Master};
+use deploy::master::address::PLACEHOLDER;
+use deploy::master::shared::LOCAL_SETTINGS;
+use deploy::master::{KUBECONFIG, Shared};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client};
@@ -21,7 +25,8 @@ use serde_json::{Value, json};
 
 use crate::access::Cluster;
 use crate::cli::{TokenArguments, TokenCommand};
-use crate::output::{Format, say, table};
+use crate::output::{Format, say, size, table};
+use crate::this_master::ThisMaster;
 
 /// Nobody joins faster: whoever asks for less forgot the unit.
 const TTL_MIN: Duration = Duration::from_secs(60);
@@ -29,6 +34,7 @@ const TTL_MIN: Duration = Duration::from_secs(60);
 const FLAGS_TIMEOUT: Duration = Duration::from_secs(10);
 /// What tells this program's writes from others.
 const FIELD_MANAGER: &str = "trireme";
+const UNREADABLE: &str = "cannot collect the settings and files that a new master needs";
 
 /// Runs the command.
 pub(crate) async fn run(arguments: TokenArguments) -> Result<()> {
@@ -94,6 +100,12 @@ async fn create(
         authority,
         user: Credentials::Nobody,
     };
+    // Read first: a token without its bundle would be of no use.
+    let bundle = match bundle_of {
+        Some(dir) => Some(bundle(cluster, &ThisMaster::open(dir)?).await?),
+        None => None,
+    };
+    drop_stale_signatures(client, &published.text()).await?;
     for object in objects::of_cluster(&published.text()) {
         apply(client, &object).await?;
     }
@@ -110,64 +122,102 @@ async fn create(
     for pin in Pin::of(&published.authority) {
         command.push_str(&format!(" --pin {pin}"));
     }
-    if let Some(dir) = bundle_of {
-        let key = hand_over(cluster, client, dir, &token, &secret).await?;
-        command.push_str(&format!(" --address ADDRESS --certificate-key {key}"));
+    if let Some(bundle) = bundle {
+        let key = upload(cluster, client, &bundle, &token, &secret).await?;
+        command.push_str(&format!(" --address {PLACEHOLDER} --certificate-key {key}"));
     }
     say(&command);
     Ok(())
 }
 
-/// Stores what a master needs, as long as the token is there.
-async fn hand_over(
-    cluster: &Cluster,
-    client: &Client,
-    dir: &Path,
-    token: &Token,
-    secret: &Value,
-) -> Result<BundleKey> {
-    let rng = &*cluster.seams.rng;
-    let urls = Master::store_urls(dir)?;
-    let connection = crate::cli::Connection {
-        endpoints: urls.iter().map(Url::to_string).collect(),
-        cacert: Some(dir.join("pki/ca.crt")),
-        cert: Some(dir.join("pki/admin.crt")),
-        key: Some(dir.join("pki/admin.key")),
-        ..crate::cli::Connection::default()
+/// Replaces the kubeconfig in `cluster-info`, if it differs, and its signatures in one write. A machine that joins with
+/// an earlier token then waits for the new signature, instead of taking the old one for a forgery.
+async fn drop_stale_signatures(client: &Client, kubeconfig: &str) -> Result<()> {
+    let path = format!("/api/v1/namespaces/{CLUSTER_INFO_NAMESPACE}/configmaps/{CLUSTER_INFO}");
+    let request = http::Request::get(&path).body(Vec::new())?;
+    let info = match client.request::<Value>(request).await {
+        Err(error) if errors::is_not_found(&error) => return Ok(()),
+        info => info.context("cannot read cluster-info")?,
     };
-    let members = crate::client::Client::new(&connection)?.members().await?;
-    let names = members.iter().map(|member| member.name.clone()).collect();
-    let urls = members.into_iter().flat_map(|member| member.peer_ur_ls);
-    let mut bundle = Master::bundle(dir, (names, urls.collect()))?;
-    if let Some(path) = encryption_file(cluster, dir).await? {
-        let file = cluster.seams.disk.read(&path).with_context(|| {
-            let path = path.display();
-            format!("cannot read {path}, the encryption configuration that a new master needs")
-        })?;
-        bundle.set_encryption(file);
+    if info["data"][KUBECONFIG_KEY] == kubeconfig {
+        return Ok(());
     }
-    let key = BundleKey::generate(rng);
-    let sealed = bundle.seal(&key, rng)?;
-    let uid = secret["metadata"]["uid"].as_str().unwrap_or_default();
-    let object = objects::bundle(&sealed, &token.secret_name(), uid);
-    apply(client, &object).await?;
-    Ok(key)
+    let patch = json!([{"op": "add", "path": "/data", "value": {KUBECONFIG_KEY: kubeconfig}}]);
+    let request = http::Request::patch(path)
+        .header(http::header::CONTENT_TYPE, "application/json-patch+json")
+        .body(serde_json::to_vec(&patch)?)?;
+    let patched = client.request::<Value>(request).await;
+    patched.map(drop).context("cannot update cluster-info")
 }
 
-/// The `encryption-provider-config` of the master with this directory. The running server is asked first, because it may
-/// have the setting from a flag or a variable.
-async fn encryption_file(cluster: &Cluster, dir: &Path) -> Result<Option<PathBuf>> {
+/// Collects the bundle for a joining master.
+async fn bundle(cluster: &Cluster, master: &ThisMaster) -> Result<Bundle> {
+    let mut members = master.store()?.members().await?;
+    // A member that was added and has not started may be the one that joins.
+    members.retain(|member| !member.name.is_empty());
+    let mut shared = Shared::read(&master.dir).context(UNREADABLE)?;
+    for (key, value) in flags(cluster, master).await? {
+        shared.set(&key, value.into()).context(UNREADABLE)?;
+    }
+    Ok(Bundle {
+        names: members.iter().map(|member| member.name.clone()).collect(),
+        peer_urls: members
+            .into_iter()
+            .flat_map(|member| member.peer_ur_ls)
+            .collect(),
+        shared,
+    })
+}
+
+/// The shared settings that the running API server has from flags instead of from the master's files.
+async fn flags(cluster: &Cluster, master: &ThisMaster) -> Result<Vec<(String, String)>> {
     const FLAGS: &str = "application/json;as=Flagz;v=v1beta1;g=config.k8s.io";
-    let settings = Master::api_settings(dir)?;
+    let mut settings = master.config.api.clone();
     let url = settings.advertise_api_urls.first();
     let url = url.unwrap_or(&settings.listen_api_url).to_string();
     let request = http::Request::get("/flagz").header(http::header::ACCEPT, FLAGS);
     let server = cluster.of_one(&url, FLAGS_TIMEOUT)?;
-    let flags = server.request::<Value>(request.body(Vec::new())?).await;
-    let flags = flags.with_context(|| format!("cannot read the settings of {url}"))?;
-    let running = flags["flags"]["encryption-provider-config"].as_str();
-    let running = running.filter(|path| !path.is_empty()).map(PathBuf::from);
-    Ok(running.or(settings.encryption_provider_config))
+    let running = server.request::<Value>(request.body(Vec::new())?).await;
+    let running = running.with_context(|| format!("cannot read the settings of {url}"))?;
+    // The server does the same when it starts. If that fails, it runs without.
+    let _ = deploy::pki::front_proxy::complete(&mut settings);
+    let defaults: HashMap<_, _> = config::listed(&ApiConfig::default()).into_iter().collect();
+    let from_flag = |(key, in_file): (String, String)| {
+        let value = running["flags"][&key].as_str()?.to_string();
+        let is_flag = value != in_file && defaults.get(&key) != Some(&value);
+        (is_flag && !LOCAL_SETTINGS.contains(&key.as_str())).then_some((key, value))
+    };
+    Ok(config::listed(&settings)
+        .into_iter()
+        .filter_map(from_flag)
+        .collect())
+}
+
+/// Stores the bundle for as long as the token exists. Returns the key that opens it.
+async fn upload(
+    cluster: &Cluster,
+    client: &Client,
+    bundle: &Bundle,
+    token: &Token,
+    secret: &Value,
+) -> Result<BundleKey> {
+    let rng = &*cluster.seams.rng;
+    let key = BundleKey::generate(rng);
+    let sealed = bundle.seal(&key, rng)?;
+    let uid = secret["metadata"]["uid"].as_str().unwrap_or_default();
+    for object in objects::bundle(&sealed, token, uid) {
+        if let Err(error) = apply(client, &object).await {
+            // Nobody has seen the token; if this fails too, it expires.
+            let _ = secrets(client)
+                .delete(&token.secret_name(), &DeleteParams::default())
+                .await;
+            let size = size(sealed.len().try_into()?);
+            return Err(error.context(format!(
+                "cannot upload the masters' shared settings and files ({size})"
+            )));
+        }
+    }
+    Ok(key)
 }
 
 async fn list(client: &Client, now: Timestamp, output: Format) -> Result<()> {

@@ -156,6 +156,30 @@ fn list(problems: &[Problem]) -> String {
 /// # Errors
 /// See [`ConfigError`]; each names the setting and the fix.
 pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
+    let merged = given::<S>(sources)?;
+    let mut settings: S =
+        serde_yaml_ng::from_value(Value::Mapping(merged.clone())).map_err(|error| {
+            ConfigError::Value {
+                key: "configuration".into(),
+                origin: "all sources together".into(),
+                message: error.to_string(),
+            }
+        })?;
+    settings.set_defaults(&|key| merged.contains_key(key));
+    settings.resolve();
+    let problems = settings.problems();
+    if problems.is_empty() {
+        Ok(settings)
+    } else {
+        Err(ConfigError::Unusable(problems))
+    }
+}
+
+/// The settings that the sources give, by their canonical names and without defaults.
+///
+/// # Errors
+/// If a source cannot be read, or has an unknown name or an invalid value.
+pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
     let keys = keys::<S>();
     let mut merged = Mapping::new();
     for layer in [
@@ -174,22 +198,7 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
             merged.insert(key.into(), entry.value);
         }
     }
-    let mut settings: S =
-        serde_yaml_ng::from_value(Value::Mapping(merged.clone())).map_err(|error| {
-            ConfigError::Value {
-                key: "configuration".into(),
-                origin: "all sources together".into(),
-                message: error.to_string(),
-            }
-        })?;
-    settings.set_defaults(&|key| merged.contains_key(key));
-    settings.resolve();
-    let problems = settings.problems();
-    if problems.is_empty() {
-        Ok(settings)
-    } else {
-        Err(ConfigError::Unusable(problems))
-    }
+    Ok(merged)
 }
 
 /// The names of all settings of a role.

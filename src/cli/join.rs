@@ -43,6 +43,9 @@ pub(crate) struct MachineArguments {
     /// The store's peer port
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     pub(crate) peer_port: u16,
+    /// A setting of the master, as `trireme server` names it; repeatable
+    #[arg(long, value_name = "KEY=VALUE", value_parser = super::key_value)]
+    pub(crate) set: Vec<(String, String)>,
     /// Also merge the admin credentials into this kubeconfig
     #[arg(long, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
@@ -53,8 +56,17 @@ pub(crate) struct MachineArguments {
 #[command(after_help = "\
 Examples:
   trireme init --address 10.0.0.1
-  trireme init --address 10.0.0.1 --control-plane https://api.example.com:6443 --kubeconfig /root/.kube/config")]
+  trireme init --address 10.0.0.1 --control-plane https://api.example.com:6443 --kubeconfig /root/.kube/config
+  trireme init --address 10.0.0.1 --set service-cluster-ip-range=10.43.0.0/16 --config settings.yaml
+  trireme init --address 10.0.0.1 --authorities /etc/kubernetes/pki")]
 pub(crate) struct InitArguments {
+    /// A YAML file with settings of `trireme server`; --set overrides it
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    /// Use the CAs and the service account key in this directory: at least ca.crt and ca.key, or the
+    /// whole pki directory of kubeadm or Trireme. Missing ones are generated
+    #[arg(long, value_name = "DIR")]
+    pub(crate) authorities: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
 }
@@ -131,7 +143,7 @@ pub(crate) enum TokenCommand {
         /// A description of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
         description: String,
-        /// Also upload the CAs that a master needs, encrypted with a key that is printed and not stored
+        /// Also upload the CAs and settings that a master needs, encrypted with a key that is printed and not stored
         #[arg(long)]
         master: bool,
     },

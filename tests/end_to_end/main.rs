@@ -3,6 +3,7 @@
 //! - [`support`]: clusters, members, etcdctl; everything ends with the test that started it.
 //! - [`command_line`]: what the binary does alone.
 //! - [`manual`]: the commands in the README and `docs/`.
+//! - [`drills`]: an operator's procedures, on hosts in namespaces.
 //! - [`needs_etcdctl`]: everything that is looked at through etcdctl; counted as skipped where it is
 //!   missing (`deploy/skips.sh`).
 //! - [`needs_kubectl`]: whole masters, looked at through an unmodified kubectl; likewise.
@@ -15,6 +16,7 @@
 )]
 
 mod command_line;
+mod drills;
 mod manual;
 mod needs_containerd;
 mod needs_etcdctl;

@@ -1,5 +1,5 @@
-//! The bundle for a joining master: the authorities, the key of service accounts and the encryption
-//! configuration, sealed with a key that is told to the operator and stored nowhere.
+//! The bundle for a joining master: the settings and files that all masters share,
+//! sealed with a key that is told to the operator and stored nowhere.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -9,6 +9,8 @@ use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use seams::Rng;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
+
+use crate::master::{ENCRYPTION_FILE, Shared};
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
@@ -32,29 +34,38 @@ pub enum BundleError {
 }
 
 /// What a master needs from the others.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Bundle {
-    /// Of this format.
-    pub format: u32,
-    /// Files by their names below the directory of certificates.
-    pub files: BTreeMap<String, String>,
-    /// The names of the masters that there are.
-    #[serde(default)]
+    /// The names of the existing masters.
     pub names: Vec<String>,
-    /// Where peers of the store reach its members.
+    /// Their peer URLs.
     pub peer_urls: Vec<String>,
-    /// Where clients reach the API whichever master is up, if there is such a place.
-    #[serde(default)]
-    pub control_plane: Option<String>,
-    /// The file of `encryption-provider-config`, if the cluster encrypts at rest.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub encryption: Option<Vec<u8>>,
+    /// Their settings and files.
+    pub shared: Shared,
 }
 
-/// The format of bundles without an encryption configuration.
-pub const FORMAT: u32 = 1;
-/// The format of those with one. Releases that would ignore it, and store Secrets in plain text, reject this format.
-pub const FORMAT_WITH_ENCRYPTION: u32 = 2;
+/// A bundle as JSON, in any format.
+#[derive(Default, Serialize, Deserialize)]
+#[serde(default)]
+struct Encoded {
+    format: u32,
+    names: Vec<String>,
+    peer_urls: Vec<String>,
+    /// Since format 3.
+    shared: Shared,
+    /// Formats 1 and 2: the files of the `pki` directory.
+    #[serde(skip_serializing)]
+    files: BTreeMap<String, String>,
+    /// Formats 1 and 2.
+    #[serde(skip_serializing)]
+    control_plane: Option<String>,
+    /// Format 2: the encryption configuration.
+    #[serde(skip_serializing)]
+    encryption: Option<Vec<u8>>,
+}
+
+/// The format that is written. Releases that would ignore the shared settings reject it.
+const FORMAT: u32 = 3;
 
 impl BundleKey {
     /// Draws a key.
@@ -104,12 +115,6 @@ impl fmt::Debug for BundleKey {
 }
 
 impl Bundle {
-    /// Adds the contents of an EncryptionConfiguration file.
-    pub fn set_encryption(&mut self, file: Vec<u8>) {
-        self.encryption = Some(file);
-        self.format = FORMAT_WITH_ENCRYPTION;
-    }
-
     /// Seals the bundle: a nonce, then AES-256-GCM.
     ///
     /// # Errors
@@ -117,7 +122,14 @@ impl Bundle {
     pub fn seal(&self, key: &BundleKey, rng: &dyn Rng) -> Result<Vec<u8>, BundleError> {
         let mut nonce = [0; NONCE_LEN];
         rng.fill(&mut nonce);
-        let mut sealed = serde_json::to_vec(self).map_err(|_| BundleError::Content)?;
+        let encoded = Encoded {
+            format: FORMAT,
+            names: self.names.clone(),
+            peer_urls: self.peer_urls.clone(),
+            shared: self.shared.clone(),
+            ..Encoded::default()
+        };
+        let mut sealed = serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)?;
         key.cipher()?
             .seal_in_place_append_tag(
                 Nonce::assume_unique_for_key(nonce),
@@ -142,11 +154,36 @@ impl Bundle {
             .cipher()?
             .open_in_place(nonce, Aad::empty(), &mut rest)
             .map_err(|_| BundleError::Sealed)?;
-        let bundle: Bundle = serde_json::from_slice(plain).map_err(|_| BundleError::Content)?;
-        match bundle.format {
-            FORMAT | FORMAT_WITH_ENCRYPTION => Ok(bundle),
-            _ => Err(BundleError::Content),
+        Bundle::decode(plain)
+    }
+
+    fn decode(json: &[u8]) -> Result<Bundle, BundleError> {
+        let encoded: Encoded = serde_json::from_slice(json).map_err(|_| BundleError::Content)?;
+        let mut shared = encoded.shared;
+        match encoded.format {
+            1 | 2 => {
+                let files = encoded
+                    .files
+                    .into_iter()
+                    .map(|(name, text)| (name, text.into_bytes()));
+                let files = files.chain(
+                    encoded
+                        .encryption
+                        .map(|file| (ENCRYPTION_FILE.into(), file)),
+                );
+                shared.files = files
+                    .map(|(name, file)| (format!("pki/{name}"), file))
+                    .collect();
+                shared.control_plane = encoded.control_plane;
+            }
+            FORMAT => {}
+            _ => return Err(BundleError::Content),
         }
+        Ok(Bundle {
+            names: encoded.names,
+            peer_urls: encoded.peer_urls,
+            shared,
+        })
     }
 }
 
@@ -157,16 +194,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_formats_are_read() {
-        let old = r#"{"format":1,"files":{},"names":[],"peer_urls":[],"control_plane":null}"#;
-        let mut bundle: Bundle = serde_json::from_str(old).unwrap();
-        assert_eq!(serde_json::to_string(&bundle).unwrap(), old);
-        bundle.set_encryption(b"keys".to_vec());
-        assert_eq!(bundle.format, 2);
-        let rng = SeededRng::new(1);
-        let key = BundleKey::generate(&rng);
-        let sealed = bundle.seal(&key, &rng).unwrap();
-        assert_eq!(Bundle::open(&sealed, &key), Ok(bundle));
+    fn all_formats_are_read() {
+        let first = br#"{"format":1,"files":{"ca.key":"k"},"names":["a"],"peer_urls":["https://a:1"],"control_plane":"https://b:2"}"#;
+        let first = Bundle::decode(first).unwrap();
+        assert_eq!(first.shared.files["pki/ca.key"], b"k");
+        assert_eq!(first.shared.control_plane.as_deref(), Some("https://b:2"));
+        let third = br#"{"format":3,"names":["a"],"peer_urls":["https://a:1"],"shared":{"files":{"pki/ca.key":"aw=="},"control_plane":"https://b:2"}}"#;
+        assert_eq!(Bundle::decode(third), Ok(first));
+        let second = br#"{"format":2,"files":{},"peer_urls":[],"encryption":[107]}"#;
+        let files = Bundle::decode(second).unwrap().shared.files;
+        assert_eq!(files["pki/encryption.yaml"], b"k");
+        let later = Bundle::decode(br#"{"format":4}"#);
+        assert_eq!(later, Err(BundleError::Content));
     }
 
     #[test]
@@ -174,8 +213,7 @@ mod tests {
         let rng = SeededRng::new(1);
         let (key, other) = (BundleKey::generate(&rng), BundleKey::generate(&rng));
         let bundle = Bundle {
-            format: FORMAT,
-            files: BTreeMap::from([("ca.key".into(), "secret".into())]),
+            names: vec!["secret".into()],
             ..Bundle::default()
         };
         let mut sealed = bundle.seal(&key, &rng).unwrap();

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 /// The group of those who join by a token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 
-/// The Secret with the sealed bundle of masters.
+/// The prefix of the Secrets with sealed bundles. Older releases wrote one Secret of this name for all tokens.
 pub const BUNDLE_SECRET: &str = "trireme-certs";
 /// Its key.
 pub const BUNDLE_KEY: &str = "bundle";
@@ -97,13 +97,6 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
         CLUSTER_INFO,
         &json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "system:anonymous"}),
     ));
-    all.extend(reader(
-        SECRET_NAMESPACE,
-        "trireme:certs",
-        "secrets",
-        BUNDLE_SECRET,
-        &json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": JOINERS}),
-    ));
     all
 }
 
@@ -152,23 +145,31 @@ pub fn token(token: &Token, description: &str, expiration: &str) -> Object {
     )
 }
 
-/// The sealed bundle of masters; it goes with the Secret that owns it, a token's.
-pub fn bundle(sealed: &[u8], owner_name: &str, owner_uid: &str) -> Object {
-    let object = json!({
+/// The name of the Secret with a token's bundle.
+pub fn bundle_name(token: &Token) -> String {
+    format!("{BUNDLE_SECRET}-{}", token.id)
+}
+
+/// A token's sealed bundle, and the role that lets only this token read it. The token's Secret, which has this UID,
+/// owns them, so they are deleted with it.
+pub fn bundle(sealed: &[u8], token: &Token, owner_uid: &str) -> Vec<Object> {
+    let name = bundle_name(token);
+    let secret = json!({
         "apiVersion": "v1",
         "kind": "Secret",
-        "metadata": {
-            "name": BUNDLE_SECRET,
-            "namespace": SECRET_NAMESPACE,
-            "ownerReferences": [{
-                "apiVersion": "v1", "kind": "Secret", "name": owner_name, "uid": owner_uid,
-                "controller": true, "blockOwnerDeletion": true,
-            }],
-        },
+        "metadata": {"name": name, "namespace": SECRET_NAMESPACE},
         "data": {BUNDLE_KEY: STANDARD.encode(sealed)},
     });
-    Object::new(
-        format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets"),
-        object,
-    )
+    let secrets = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets");
+    let user = format!("system:bootstrap:{}", token.id);
+    let user = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user});
+    let mut all = vec![Object::new(secrets, secret)];
+    all.extend(reader(SECRET_NAMESPACE, &name, "secrets", &name, &user));
+    for one in &mut all {
+        one.object["metadata"]["ownerReferences"] = json!([{
+            "apiVersion": "v1", "kind": "Secret", "name": token.secret_name(), "uid": owner_uid,
+            "controller": true, "blockOwnerDeletion": true,
+        }]);
+    }
+    all
 }

@@ -1,0 +1,179 @@
+//! Importing existing certificate authorities, from Trireme's `pki` directory or from kubeadm's.
+
+use std::fs;
+use std::net::IpAddr;
+use std::path::Path;
+use std::time::SystemTime;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::der_parser::asn1_rs::Any;
+use x509_parser::extensions::GeneralName;
+use x509_parser::prelude::FromDer;
+
+use super::{MasterError, SERVICE_ACCOUNT_KEY, Shared, failed};
+use crate::pki::{Pair, PkiError, Validity};
+
+/// The authorities of a directory, and our names for them.
+struct Layout {
+    authorities: &'static [(&'static str, &'static str)],
+    service_account_key: &'static str,
+}
+
+const TRIREME: Layout = Layout {
+    authorities: &[
+        ("api-ca", "api-ca"),
+        ("ca", "ca"),
+        ("peer-ca", "peer-ca"),
+        ("front-proxy-ca", "front-proxy-ca"),
+    ],
+    service_account_key: SERVICE_ACCOUNT_KEY,
+};
+
+/// kubeadm has one authority for the clients and the peers of etcd. Peers get a new one, so that no client of the
+/// store is accepted as a member.
+const KUBEADM: Layout = Layout {
+    authorities: &[
+        ("ca", "api-ca"),
+        ("etcd/ca", "ca"),
+        ("front-proxy-ca", "front-proxy-ca"),
+    ],
+    service_account_key: "sa.key",
+};
+
+const DER_OCTET_STRING: u8 = 0x04;
+const DER_SEQUENCE: u8 = 0x30;
+const DER_ZERO: [u8; 3] = [0x02, 0x01, 0x00];
+
+impl Shared {
+    /// Adds the authorities and the service account key of a directory. It has Trireme's layout if it holds
+    /// `api-ca.crt`, and kubeadm's otherwise. Only the API's authority is required.
+    ///
+    /// # Errors
+    /// If that is missing, or an authority is expired or does not match its key.
+    pub fn import_authorities(&mut self, dir: &Path) -> Result<(), MasterError> {
+        fs::read_dir(dir).map_err(failed("read", dir))?;
+        let layout = match dir.join("api-ca.crt").exists() {
+            true => TRIREME,
+            false => KUBEADM,
+        };
+        let read = |path: &Path| fs::read(path).map_err(failed("read", path));
+        for (theirs, ours) in layout.authorities {
+            let pair = Pair::at(dir, theirs);
+            if *ours != "api-ca" && !pair.cert.exists() && !pair.key.exists() {
+                continue;
+            }
+            let certificate = read(&pair.cert)?;
+            let key = checked_key(&pair, &certificate, &read(&pair.key)?)?;
+            self.files.insert(format!("pki/{ours}.crt"), certificate);
+            self.files.insert(format!("pki/{ours}.key"), key);
+        }
+        let path = dir.join(layout.service_account_key);
+        if path.exists() {
+            let key = read(&path)?;
+            PrivateKeyDer::from_pem_slice(&key).map_err(|_| invalid(&path, NO_KEY))?;
+            self.files.insert(format!("pki/{SERVICE_ACCOUNT_KEY}"), key);
+        }
+        Ok(())
+    }
+}
+
+const NO_KEY: &str = "it holds no unencrypted private key in PEM";
+
+/// The key of a usable authority in PKCS #8, the only form that we sign with.
+fn checked_key(pair: &Pair, certificate: &[u8], key: &[u8]) -> Result<Vec<u8>, MasterError> {
+    with_certificate(&pair.cert, certificate, |certificate| {
+        if !certificate.is_ca() {
+            return Err(invalid(&pair.cert, "it is not a CA certificate"));
+        }
+        if Validity::of(&pair.cert)?.until < SystemTime::now() {
+            return Err(invalid(&pair.cert, "it has expired"));
+        }
+        let public = certificate.public_key();
+        let key = pkcs8(key, public.raw).ok_or_else(|| invalid(&pair.key, NO_KEY))?;
+        match rcgen::KeyPair::from_pem(&key) {
+            Ok(parsed) if parsed.public_key_raw() == &*public.subject_public_key.data => {
+                Ok(key.into_bytes())
+            }
+            _ => {
+                let why = format!(
+                    "it is not the key of {}, or not RSA (2048 to 4096 bits), P-256, P-384 or Ed25519",
+                    pair.cert.display()
+                );
+                Err(invalid(&pair.key, &why))
+            }
+        }
+    })
+}
+
+/// Wraps a PKCS #1 or SEC 1 key with the AlgorithmIdentifier that opens its SubjectPublicKeyInfo (RFC 5208).
+fn pkcs8(pem: &[u8], public_key_info: &[u8]) -> Option<String> {
+    let der = match PrivateKeyDer::from_pem_slice(pem).ok()? {
+        PrivateKeyDer::Pkcs8(key) => key.secret_pkcs8_der().to_vec(),
+        key => {
+            let (_, info) = Any::from_der(public_key_info).ok()?;
+            let (_, algorithm) = Any::from_der(info.data).ok()?;
+            let fields = [
+                DER_ZERO.to_vec(),
+                der_element(DER_SEQUENCE, algorithm.data)?,
+                der_element(DER_OCTET_STRING, key.secret_der())?,
+            ];
+            der_element(DER_SEQUENCE, &fields.concat())?
+        }
+    };
+    // 48 bytes are a line of 64 characters.
+    let lines = Vec::from_iter(der.chunks(48).map(|line| STANDARD.encode(line))).join("\n");
+    Some(format!(
+        "-----BEGIN PRIVATE KEY-----\n{lines}\n-----END PRIVATE KEY-----\n"
+    ))
+}
+
+fn der_element(tag: u8, contents: &[u8]) -> Option<Vec<u8>> {
+    let length = match u16::try_from(contents.len()).ok()?.to_be_bytes() {
+        [0, low @ ..0x80] => vec![low],
+        [0, low] => vec![0x81, low],
+        [high, low] => vec![0x82, high, low],
+    };
+    Some([&[tag], &length[..], contents].concat())
+}
+
+/// The DNS names and IP addresses in a certificate file.
+pub(super) fn alternative_names(path: &Path) -> Result<Vec<String>, MasterError> {
+    let pem = fs::read(path).map_err(failed("read", path))?;
+    with_certificate(path, &pem, |certificate| {
+        let extension = certificate.subject_alternative_name();
+        let extension = extension.map_err(|error| invalid(path, &error.to_string()))?;
+        let names = extension.iter().flat_map(|all| &all.value.general_names);
+        let text = |name: &GeneralName<'_>| match *name {
+            GeneralName::DNSName(name) => Some(name.to_string()),
+            GeneralName::IPAddress(bytes) => <[u8; 4]>::try_from(bytes)
+                .map(IpAddr::from)
+                .or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from))
+                .map(|address| address.to_string())
+                .ok(),
+            _ => None,
+        };
+        Ok(names.filter_map(text).collect())
+    })
+}
+
+fn with_certificate<T>(
+    path: &Path,
+    pem: &[u8],
+    read: impl FnOnce(&X509Certificate<'_>) -> Result<T, MasterError>,
+) -> Result<T, MasterError> {
+    let none = || invalid(path, "it holds no certificate in PEM");
+    let der = CertificateDer::from_pem_slice(pem).map_err(|_| none())?;
+    let (_, certificate) = X509Certificate::from_der(&der).map_err(|_| none())?;
+    read(&certificate)
+}
+
+fn invalid(path: &Path, message: &str) -> MasterError {
+    MasterError::Pki(PkiError::Content {
+        path: path.to_path_buf(),
+        message: message.into(),
+    })
+}

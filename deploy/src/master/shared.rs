@@ -1,0 +1,349 @@
+//! The settings and files that are equal on all masters.
+//!
+//! `join` receives them from another master and a restore from a backup, so the serialized form is a stored
+//! format: add fields with a default, and never change one.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Component, Path, PathBuf, absolute};
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use super::{ENCRYPTION_FILE, KUBECONFIG, MasterError, failed, references};
+use crate::config::{self, ServerConfig};
+use crate::pki::API_NAMES;
+use crate::{files, kubeconfig};
+
+/// The shared files in a master's `pki` directory. One that is absent is left out.
+pub const PKI_FILES: &[&str] = &[
+    "ca.crt",
+    "ca.key",
+    "peer-ca.crt",
+    "peer-ca.key",
+    "api-ca.crt",
+    "api-ca.key",
+    "front-proxy-ca.crt",
+    "front-proxy-ca.key",
+    "service-accounts.key",
+    "backup.secret",
+    "keyring.json",
+];
+
+/// The settings that describe one machine. All others are shared.
+pub const LOCAL_SETTINGS: &[&str] = &[
+    // Identity and placement.
+    "name",
+    "region",
+    "zone",
+    "witness",
+    "learner",
+    "join",
+    "initial-cluster",
+    "initial-cluster-token",
+    // Addresses.
+    "listen-client-urls",
+    "advertise-client-urls",
+    "listen-peer-urls",
+    "initial-advertise-peer-urls",
+    "listen-metrics-urls",
+    "listen-api-url",
+    "advertise-api-urls",
+    "bind-address",
+    "secure-port",
+    "advertise-address",
+    "vip-interface",
+    // Its own certificates.
+    "cert-file",
+    "key-file",
+    "peer-cert-file",
+    "peer-key-file",
+    "tls-cert-file",
+    "tls-private-key-file",
+    "kubelet-client-certificate",
+    "kubelet-client-key",
+    // Resources and roles.
+    "data-dir",
+    "member-file",
+    "reserve-bytes",
+    "memory-budget",
+    "memory-limit",
+    "enable-controllers",
+    "enable-scheduler",
+    "log-level",
+    "v",
+];
+
+/// Copies of files from outside a master's directory are below this one, under their original paths.
+pub(super) const COPIES: &str = "files";
+const ENCRYPTION_SETTING: &str = "encryption-provider-config";
+const MANIFESTS_SETTING: &str = "manifests-dir";
+/// No configuration file is larger; the bound keeps a wrong path from filling the memory.
+const FILE_MAX_BYTES: u64 = 16 << 20;
+
+/// The settings and files that are equal on all masters. It holds private keys.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Shared {
+    /// Contents by path below the master's directory.
+    #[serde(with = "base64_values")]
+    pub files: BTreeMap<String, Vec<u8>>,
+    /// For each file that names others: the path as it is written there, and the key in `files`.
+    pub references: BTreeMap<String, BTreeMap<String, String>>,
+    /// Settings by name. The value of one that names a file is the key in `files`.
+    pub settings: BTreeMap<String, Value>,
+    /// The API's stable URL, if there is one.
+    pub control_plane: Option<String>,
+    /// Additional names in the API's serving certificate.
+    pub names: Vec<String>,
+}
+
+impl Shared {
+    /// Collects it from the master in `dir`.
+    ///
+    /// # Errors
+    /// If the settings, or a file that they name, cannot be read.
+    pub fn read(dir: &Path) -> Result<Shared, MasterError> {
+        let dir = &normalized(dir)?;
+        let sources = super::sources(dir)?;
+        let own: ServerConfig = config::load(&sources)?;
+        let mut shared = Shared {
+            control_plane: control_plane(dir, &own)?,
+            names: additional_names(dir, &own)?,
+            ..Shared::default()
+        };
+        for name in PKI_FILES {
+            let path = dir.join("pki").join(name);
+            match fs::read(&path) {
+                Ok(contents) => drop(shared.files.insert(format!("pki/{name}"), contents)),
+                Err(error) if error.kind() == ErrorKind::NotFound => {}
+                Err(error) => return Err(failed("read", &path)(error)),
+            }
+        }
+        for (key, value) in config::given::<ServerConfig>(&sources)? {
+            let key = key.as_str().unwrap_or_default();
+            if !LOCAL_SETTINGS.contains(&key) {
+                let value = serde_json::to_value(value).map_err(super::unwritable)?;
+                shared.set_from(Some(dir), key, value)?;
+            }
+        }
+        Ok(shared)
+    }
+
+    /// Sets a setting. If it names a file, the value is a path on this machine, and the file is read.
+    ///
+    /// # Errors
+    /// If that file cannot be read.
+    pub fn set(&mut self, key: &str, value: Value) -> Result<(), MasterError> {
+        self.set_from(None, key, value)
+    }
+
+    fn set_from(
+        &mut self,
+        dir: Option<&Path>,
+        key: &str,
+        mut value: Value,
+    ) -> Result<(), MasterError> {
+        if let Some(path) = value.as_str().filter(|_| names_file(key)) {
+            let path = normalized(Path::new(path))?;
+            if key == ENCRYPTION_SETTING {
+                let name = format!("pki/{ENCRYPTION_FILE}");
+                self.files.insert(name, read_bounded(&path)?);
+                return Ok(());
+            }
+            value = Value::String(match key {
+                MANIFESTS_SETTING => self.add_manifests(dir, &path)?,
+                _ => self.add_file(dir, &path)?,
+            });
+        }
+        self.settings.insert(key.to_string(), value);
+        Ok(())
+    }
+
+    /// Adds a file and those that it names. Returns its key.
+    fn add_file(&mut self, dir: Option<&Path>, path: &Path) -> Result<String, MasterError> {
+        let key = key_of(dir, path);
+        if self.files.contains_key(&key) {
+            return Ok(key);
+        }
+        let contents = read_bounded(path)?;
+        let named = references::find(&contents);
+        self.files.insert(key.clone(), contents);
+        for written in named {
+            let target = self.add_file(dir, &beside(path, &written)?)?;
+            let references = self.references.entry(key.clone()).or_default();
+            references.insert(written, target);
+        }
+        Ok(key)
+    }
+
+    /// A master whose directory of manifests was empty would delete their objects when it became the leader.
+    fn add_manifests(&mut self, dir: Option<&Path>, path: &Path) -> Result<String, MasterError> {
+        for entry in fs::read_dir(path).map_err(failed("read", path))? {
+            let file = entry.map_err(failed("read", path))?.path();
+            let extension = file.extension().and_then(|extension| extension.to_str());
+            if matches!(extension, Some("yaml" | "yml" | "json")) && file.is_file() {
+                self.files.insert(key_of(dir, &file), read_bounded(&file)?);
+            }
+        }
+        Ok(key_of(dir, path))
+    }
+
+    /// The settings of a master whose files are in `dir`.
+    pub(super) fn settings_in(&self, dir: &Path) -> Result<BTreeMap<String, Value>, MasterError> {
+        let mut settings = self.settings.clone();
+        for (key, value) in &mut settings {
+            if let Some(name) = value.as_str().filter(|_| names_file(key)) {
+                *value = Value::String(below(dir, name)?.display().to_string());
+            }
+        }
+        Ok(settings)
+    }
+
+    /// Writes the files below `dir`, and adds to `created` those that were not there. It overwrites nothing.
+    pub(super) fn install(
+        &self,
+        dir: &Path,
+        created: &mut Vec<PathBuf>,
+    ) -> Result<(), MasterError> {
+        if let Some(name) = self.settings.get(MANIFESTS_SETTING).and_then(Value::as_str) {
+            let path = below(dir, name)?;
+            files::private_dir(&path).map_err(failed("create", &path))?;
+        }
+        for (name, contents) in &self.files {
+            let path = below(dir, name)?;
+            let mut moved = BTreeMap::new();
+            for (written, target) in self.references.get(name).into_iter().flatten() {
+                let target = below(dir, target)?;
+                if beside(&path, written)? != target {
+                    moved.insert(written.clone(), target.display().to_string());
+                }
+            }
+            let contents = references::replace(contents, &moved).map_err(super::unwritable)?;
+            let mode = match name.ends_with(".crt") {
+                true => files::PUBLIC,
+                false => files::SECRET,
+            };
+            let written = files::private_dir(path.parent().unwrap_or(dir))
+                .and_then(|()| files::create(&path, &contents, mode));
+            match written {
+                Ok(()) => created.push(path),
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => {
+                    return Err(failed("create", &path)(error));
+                }
+                Err(_) if read_bounded(&path)? == contents => {}
+                Err(_) => return Err(MasterError::Differs(path)),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Keeps keys out of logs.
+impl std::fmt::Debug for Shared {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Shared")
+            .field("files", &self.files.keys())
+            .field("settings", &self.settings.keys())
+            .finish_non_exhaustive()
+    }
+}
+
+/// Whether the value of a setting is the path of an input file or directory.
+pub(super) fn names_file(key: &str) -> bool {
+    let suffixes = ["-file", "-config", "-certificate-authority"];
+    // `runtime-config` is a list of API versions.
+    key == MANIFESTS_SETTING
+        || (key != "runtime-config" && suffixes.iter().any(|suffix| key.ends_with(suffix)))
+}
+
+/// The server of the admin kubeconfig, unless that is the master itself.
+fn control_plane(dir: &Path, own: &ServerConfig) -> Result<Option<String>, MasterError> {
+    let servers = kubeconfig::servers(&dir.join(KUBECONFIG), None)?;
+    let server = servers.into_iter().next().map(|server| server.url);
+    let urls = &own.api.advertise_api_urls;
+    Ok(server.filter(|server| urls.iter().all(|url| url.to_string() != *server)))
+}
+
+/// The names in the API's certificate that neither every master has nor belong to this one.
+fn additional_names(dir: &Path, own: &ServerConfig) -> Result<Vec<String>, MasterError> {
+    let pki = dir.join("pki");
+    if !pki.join("api.crt").exists() {
+        return Ok(Vec::new());
+    }
+    let mut names = super::authorities::alternative_names(&pki.join("api.crt"))?;
+    let hosts = own.api.advertise_api_urls.iter().map(|url| &*url.host);
+    let usual = hosts.chain(API_NAMES).chain(super::LOOPBACK_NAMES);
+    let usual: Vec<&str> = usual.chain([&*own.store.name]).collect();
+    names.retain(|name| !usual.contains(&name.as_str()));
+    Ok(names)
+}
+
+fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
+    let metadata = fs::metadata(path).map_err(failed("read", path))?;
+    if !metadata.is_file() || metadata.len() > FILE_MAX_BYTES {
+        let error = std::io::Error::other("it is not a regular file of at most 16 MiB");
+        return Err(failed("read", path)(error));
+    }
+    fs::read(path).map_err(failed("read", path))
+}
+
+/// The key in [`Shared::files`] of a normalized path.
+fn key_of(dir: Option<&Path>, path: &Path) -> String {
+    match dir.and_then(|dir| path.strip_prefix(dir).ok()) {
+        Some(inside) if inside != Path::new("") => inside.display().to_string(),
+        _ => format!("{COPIES}{}", path.display()),
+    }
+}
+
+/// The path of a key. Keys come from other machines, and must not lead out of the directory.
+fn below(dir: &Path, key: &str) -> Result<PathBuf, MasterError> {
+    let mut parts = Path::new(key).components();
+    match !key.is_empty() && parts.all(|part| matches!(part, Component::Normal(_))) {
+        true => Ok(dir.join(key)),
+        false => Err(MasterError::Settings(format!("{key:?} is not a file name"))),
+    }
+}
+
+/// The path that is written in a file; a relative one starts at the file's directory.
+fn beside(file: &Path, written: &str) -> Result<PathBuf, MasterError> {
+    normalized(&file.parent().unwrap_or(file).join(written))
+}
+
+/// The absolute path without `.` and `..`.
+pub(super) fn normalized(path: &Path) -> Result<PathBuf, MasterError> {
+    let mut normal = PathBuf::new();
+    for part in absolute(path).map_err(failed("find", path))?.components() {
+        match part {
+            Component::ParentDir => drop(normal.pop()),
+            part => normal.push(part),
+        }
+    }
+    Ok(normal)
+}
+
+mod base64_values {
+    use std::collections::BTreeMap;
+
+    use base64::Engine;
+    use base64::engine::general_purpose::STANDARD;
+    use serde::de::Error;
+    use serde::{Deserialize, Deserializer, Serializer};
+
+    type Files = BTreeMap<String, Vec<u8>>;
+
+    pub(super) fn serialize<S: Serializer>(files: &Files, out: S) -> Result<S::Ok, S::Error> {
+        let encoded = files
+            .iter()
+            .map(|(name, file)| (name, STANDARD.encode(file)));
+        out.collect_map(encoded)
+    }
+
+    pub(super) fn deserialize<'a, D: Deserializer<'a>>(from: D) -> Result<Files, D::Error> {
+        let encoded = BTreeMap::<String, String>::deserialize(from)?.into_iter();
+        encoded
+            .map(|(name, file)| Ok((name, STANDARD.decode(file).map_err(D::Error::custom)?)))
+            .collect()
+    }
+}

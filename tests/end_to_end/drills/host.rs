@@ -1,0 +1,291 @@
+//! A machine of a drill, with its own network, host name and files.
+//!
+//! `/etc`, `/usr` and `/var` are overlays, so a host can install and write anything without touching the real machine.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Output, Stdio};
+use std::sync::Mutex;
+
+use nix::sys::signal::Signal;
+use serde_json::Value;
+
+use super::site::BRIDGE;
+use crate::support::sandbox::system;
+use crate::support::{Kubectl, Talk, eventually, signal, succeeded, text, until};
+
+/// Sets up the mounts of a host, whose directory is `$1` and whose name is `$2`, and then holds its namespaces.
+/// The upper layers are in memory, since the temporary directory may be an overlay itself.
+const HOLDER: &str = r#"
+cd "$1"
+hostname "$2"
+mount -t tmpfs tmpfs layers
+for dir in etc usr var; do
+    mkdir "layers/$dir" "layers/$dir.work"
+    mount -t overlay overlay -o "lowerdir=/$dir,upperdir=$1/layers/$dir,workdir=$1/layers/$dir.work" "/$dir"
+done
+mkdir -p /etc/trireme /var/lib/trireme
+mount --bind etc/trireme /etc/trireme
+mount --bind var/lib/trireme /var/lib/trireme
+mount -t tmpfs tmpfs /run
+ip link set lo up
+echo ready
+exec sleep infinity
+"#;
+
+/// The directories that a host keeps on disk.
+const STATE: [&str; 3] = ["etc/trireme", "var/lib/trireme", "home"];
+
+/// A machine. Dropping it kills its service.
+pub(crate) struct Host {
+    pub(crate) name: String,
+    pub(crate) address: String,
+    dir: PathBuf,
+    /// The bridge's end of its cable.
+    port: String,
+    service: Mutex<Option<Child>>,
+    holder: Talk,
+}
+
+impl Host {
+    pub(super) fn new(dir: &Path, name: &str, number: u8) -> Host {
+        for part in STATE.iter().chain(&["bin", "layers"]) {
+            fs::create_dir_all(dir.join(part)).unwrap();
+        }
+        let mut holder = Command::new("unshare");
+        holder.args(["--net", "--mount", "--uts", "--", "sh", "-ec", HOLDER, "sh"]);
+        holder.arg(dir).arg(name);
+        let holder = Talk::start(holder);
+        holder.read_to("ready");
+        let (port, pid) = (format!("host{number}"), holder.child.id().to_string());
+        system(
+            "ip",
+            &[
+                "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &pid,
+            ],
+        );
+        system("ip", &["link", "set", &port, "master", BRIDGE, "up"]);
+        let mut host = Host {
+            name: name.into(),
+            address: String::new(),
+            dir: dir.to_path_buf(),
+            port,
+            service: Mutex::new(None),
+            holder,
+        };
+        host.set_address(&format!("10.0.0.{number}"));
+        host
+    }
+
+    /// A shell command as root in the home directory, with `trireme` on the path and no variable that names a cluster.
+    pub(crate) fn command(&self, line: &str) -> Command {
+        let mut command = Command::new("nsenter");
+        command.args(["--target", &self.holder.child.id().to_string()]);
+        command.args([
+            "--net", "--mount", "--uts", "--", "bash", "-euo", "pipefail", "-c",
+        ]);
+        command.arg(format!("cd\n{line}")).stdin(Stdio::null());
+        let (bin, path) = (self.dir.join("bin"), std::env::var("PATH").unwrap());
+        command.env_clear().env("HOME", self.dir.join("home"));
+        command.env("PATH", format!("{}:{path}:/usr/sbin:/sbin", bin.display()));
+        command
+    }
+
+    fn output(&self, line: &str) -> Output {
+        self.command(line).output().unwrap()
+    }
+
+    /// Runs a command that must succeed. Returns its standard output.
+    #[track_caller]
+    pub(crate) fn sh(&self, line: &str) -> String {
+        succeeded(&format!("{}: {line}", self.name), &self.output(line))
+    }
+
+    /// Runs a command that must fail. Returns its standard error.
+    #[track_caller]
+    pub(crate) fn fails(&self, line: &str) -> String {
+        let output = self.output(line);
+        let printed = text(&output.stdout);
+        assert!(!output.status.success(), "{line} succeeds: {printed}");
+        text(&output.stderr)
+    }
+
+    pub(crate) fn succeeds(&self, line: &str) -> bool {
+        self.output(line).status.success()
+    }
+
+    /// Runs a command in the background. Begin it with `exec` to signal the program instead of the shell.
+    pub(crate) fn spawn(&self, line: &str) -> Talk {
+        Talk::start(self.command(line))
+    }
+
+    /// The path under which the test sees a file of the host. A relative one is in its home directory.
+    pub(crate) fn path(&self, path: &str) -> PathBuf {
+        match path.strip_prefix('/') {
+            Some(path) if STATE.iter().any(|dir| path.starts_with(dir)) => self.dir.join(path),
+            Some(path) => format!("/proc/{}/root/{path}", self.holder.child.id()).into(),
+            None => self.dir.join("home").join(path),
+        }
+    }
+
+    /// kubectl, run by the test, with this master's admin kubeconfig.
+    pub(crate) fn kubectl(&self) -> Kubectl {
+        let cache = format!("--cache-dir={}", self.dir.join("cache").display());
+        Kubectl::of(self.path("/etc/trireme/admin.kubeconfig")).with(&[&cache])
+    }
+
+    /// Makes this binary the host's `trireme`. A running process keeps the old one.
+    pub(crate) fn install(&self, binary: &Path) {
+        let link = self.dir.join("bin/trireme");
+        system(
+            "ln",
+            &["-sfr", binary.to_str().unwrap(), link.to_str().unwrap()],
+        );
+    }
+
+    /// Joins as a master with a new token from `via`. `flags` are added to `trireme join`.
+    #[track_caller]
+    pub(crate) fn join_master(&self, via: &Host, flags: &str) {
+        let join = via.sh("trireme token create --master");
+        let join = join.trim().replace("ADDRESS", &self.address);
+        self.sh(&format!("{join} {flags}"));
+    }
+
+    /// Joins as a hollow node with a new token from `via`.
+    #[track_caller]
+    pub(crate) fn join_node(&self, via: &Host) {
+        self.sh(&format!(
+            "{} --hollow",
+            via.sh("trireme token create").trim()
+        ));
+    }
+
+    /// Runs the `ExecStart` of the unit that `init` or `join` wrote, with its `EnvironmentFile`. It does not wait.
+    #[track_caller]
+    pub(crate) fn start(&self) {
+        assert!(!self.is_running(), "{} is running already", self.name);
+        let unit =
+            |role| fs::read_to_string(self.path(&format!("/etc/trireme/trireme-{role}.service")));
+        let unit = unit("server").or_else(|_| unit("node")).unwrap();
+        let field = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name));
+        // The unit has the resolved path of the binary, which `install` does not change.
+        let (_, arguments) = field("ExecStart=").unwrap().split_once(' ').unwrap();
+        let variables = field("EnvironmentFile=-").unwrap_or("/dev/null");
+        let mut command = self.command(&format!(
+            "cd /; set -a; [ ! -f {variables} ] || . {variables}; exec trireme {arguments}"
+        ));
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(self.dir.join("log"))
+            .unwrap();
+        command.stdout(log.try_clone().unwrap()).stderr(log);
+        *self.service.lock().unwrap() = Some(command.spawn().unwrap());
+    }
+
+    /// Waits until this master's own API server is ready.
+    #[track_caller]
+    pub(crate) fn wait_ready(&self) {
+        let server = format!("--server=https://{}:6443", self.address);
+        let kubectl = self.kubectl().with(&[&server, "--request-timeout=5s"]);
+        until(&format!("{} is ready", self.name), || {
+            assert!(self.is_running(), "{} is not running", self.name);
+            // kubectl is expensive to start.
+            std::net::TcpStream::connect((self.address.as_str(), 6443)).is_ok()
+                && kubectl.succeeds(&["get", "--raw", "/readyz"])
+        });
+    }
+
+    /// Waits until this master's store has exactly so many members, all of them voters.
+    #[track_caller]
+    pub(crate) fn wait_voters(&self, count: usize) {
+        // Older releases do not find the credentials by themselves.
+        let list = "cd /etc/trireme/pki; trireme member list -o json --cacert ca.crt --cert admin.crt --key admin.key";
+        until(&format!("there are {count} voters"), || {
+            let list: Value = serde_json::from_slice(&self.output(list).stdout).unwrap_or_default();
+            list["members"].as_array().is_some_and(|members| {
+                members.len() == count && members.iter().all(|one| one["isLearner"] == false)
+            })
+        });
+    }
+
+    pub(crate) fn is_running(&self) -> bool {
+        let mut service = self.service.lock().unwrap();
+        service
+            .as_mut()
+            .is_some_and(|child| child.try_wait().unwrap().is_none())
+    }
+
+    /// Sends a signal to the running service.
+    #[track_caller]
+    pub(crate) fn signal(&self, with: Signal) {
+        assert!(self.is_running(), "{} is not running", self.name);
+        signal(self.service.lock().unwrap().as_ref().unwrap().id(), with);
+    }
+
+    /// Stops the service as systemd does.
+    #[track_caller]
+    pub(crate) fn stop(&self) {
+        self.signal(Signal::SIGTERM);
+        assert_eq!(self.wait_exit(), Some(0), "{} stops gracefully", self.name);
+    }
+
+    /// Waits until the service has ended. Returns its exit code, unless a signal killed it.
+    #[track_caller]
+    pub(crate) fn wait_exit(&self) -> Option<i32> {
+        let ended = || self.service.lock().unwrap().as_mut()?.try_wait().unwrap();
+        eventually(&format!("{} exits", self.name), ended).code()
+    }
+
+    /// Kills the service with SIGKILL, if it is running.
+    pub(crate) fn kill(&self) {
+        if let Ok(Some(mut child)) = self.service.lock().map(|mut service| service.take()) {
+            // It may have ended by itself.
+            let _ = child.kill();
+            let _ = child.wait();
+        }
+    }
+
+    /// Stops a master, starts it and waits until it is ready.
+    #[track_caller]
+    pub(crate) fn restart(&self) {
+        self.stop();
+        self.start();
+        self.wait_ready();
+    }
+
+    /// The output of all runs of the service.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.dir.join("log")).unwrap_or_default()
+    }
+
+    /// Kills the service and deletes the host's settings, keys, data and home directory.
+    pub(crate) fn wipe(&self) {
+        self.kill();
+        self.sh("find /etc/trireme /var/lib/trireme ~ -mindepth 1 -delete");
+    }
+
+    /// Drops all packets to and from the host. Its own link stays up.
+    pub(crate) fn cut_off(&self) {
+        system("ip", &["link", "set", &self.port, "nomaster"]);
+    }
+
+    /// Undoes [`Host::cut_off`].
+    pub(crate) fn reconnect(&self) {
+        system("ip", &["link", "set", &self.port, "master", BRIDGE]);
+    }
+
+    /// Replaces the host's address with another one in 10.0.0.0/24.
+    pub(crate) fn set_address(&mut self, address: &str) {
+        self.sh(&format!(
+            "ip address flush dev eth0; ip address add {address}/24 dev eth0; ip link set eth0 up"
+        ));
+        self.address = address.into();
+    }
+}
+
+impl Drop for Host {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
