@@ -36,6 +36,8 @@ pub struct Api {
     pub(crate) usage: UsageCache,
     /// Where clients reach the server.
     pub addresses: Addresses,
+    /// The server's zone, for the hints of the Service `kubernetes`; set after the start.
+    pub zone: std::sync::OnceLock<String>,
     /// What was built.
     pub build: Build,
     /// How the server was set up, by the names of its settings, for people.

@@ -200,6 +200,7 @@ impl Api {
             context,
             allocator,
             is_bootstrapped: AtomicBool::new(false),
+            zone: std::sync::OnceLock::new(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),
             issuer: parts.issuer,
             lookup,

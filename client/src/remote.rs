@@ -12,6 +12,7 @@
 //! - `failover`: one request at one server after the other
 //! - [`link`]: connections to one server
 //! - [`masters`]: which servers there are, for those who run for long
+//! - `nearest`: those who run for long prefer near servers
 //! - [`service_account`]: requests in the names of service accounts
 //! - [`shown`]: certificates as servers show them
 //! - `upgrade`: requests that switch protocols
@@ -35,6 +36,7 @@ mod exec;
 mod failover;
 pub mod link;
 pub mod masters;
+mod nearest;
 mod proxy;
 pub mod service_account;
 pub mod shown;
@@ -138,18 +140,9 @@ impl Remote {
         ring.current = kept.unwrap_or_default();
         let link = |authority: Authority| {
             let known = before.iter().find(|link| *link.authority() == authority);
-            known.cloned().unwrap_or_else(|| {
-                let (tls, seams, tasks) = (&inner.tls, &inner.seams, &inner.tasks);
-                let proxy = inner.proxy.clone();
-                Arc::new(Link::new(
-                    authority,
-                    proxy,
-                    tls,
-                    inner.timings,
-                    seams,
-                    tasks,
-                ))
-            })
+            known
+                .cloned()
+                .unwrap_or_else(|| Arc::new(inner.link(authority)))
         };
         ring.servers = authorities.into_iter().map(link).collect();
         Ok(())
@@ -173,7 +166,7 @@ impl Remote {
     }
 
     /// The same for a component that runs for long: it goes on with masters that come later, and leaves those
-    /// that are gone for good. The receiver is told of all masters whenever they change.
+    /// that are gone for good; it prefers near ones. The receiver is told of all masters whenever they change.
     ///
     /// # Errors
     ///
@@ -189,6 +182,7 @@ impl Remote {
         let access = Self::access_by(agent, own.clone(), nobody.clone());
         let client = access.client(&Identity::Component, None);
         let known = config.servers.clone();
+        nearest::follow([own.clone(), nobody.clone()], tasks);
         let masters = masters::follow(vec![own, nobody], client, known, seams, tasks);
         Ok((access, masters))
     }
@@ -228,6 +222,18 @@ impl Inner {
             plugin.credential().await?.apply(headers, &self.tls)?;
         }
         Ok(())
+    }
+
+    fn link(&self, authority: Authority) -> Link {
+        let (tls, seams, tasks) = (&self.tls, &self.seams, &self.tasks);
+        Link::new(
+            authority,
+            self.proxy.clone(),
+            tls,
+            self.timings,
+            seams,
+            tasks,
+        )
     }
 
     fn shuffle<T>(&self, all: &mut [T]) {

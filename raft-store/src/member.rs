@@ -6,6 +6,7 @@
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
+//! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
@@ -27,6 +28,7 @@ pub mod membership;
 mod monitor;
 mod pause;
 mod peering;
+mod placement;
 mod probe;
 mod record;
 mod release;
@@ -35,6 +37,7 @@ pub mod space;
 pub mod start;
 mod store;
 mod upkeep;
+mod witness;
 
 #[cfg(test)]
 mod tests;
@@ -53,6 +56,7 @@ pub use crate::consensus::standing::Standing;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use identity::Identity;
+pub use placement::{Placement, Topology, TopologyMember};
 
 use crate::consensus::raft::Consensus;
 use crate::error::{Error, Result};
@@ -78,6 +82,7 @@ struct Inner {
     splits: std::sync::Mutex<replacement::Splits>,
     config: Config,
     record: config::RecordConfig,
+    placements: placement::Placements,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.

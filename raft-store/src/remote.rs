@@ -3,11 +3,12 @@
 //! - `endpoint` keeps one HTTP/2 connection per endpoint and notices within about two seconds
 //!   when the other side is dead; `call` says what may be retried where.
 //! - `watch` resumes on another endpoint without a gap or a duplicate.
-//! - `admin` holds the cluster and maintenance calls that operators need.
+//! - `admin` holds the cluster and maintenance calls that operators need; `topology` fetches regions and distances.
 
 mod admin;
 mod call;
 mod endpoint;
+mod topology;
 mod watch;
 
 use std::sync::Arc;

@@ -4,10 +4,11 @@ use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures::future::BoxFuture;
 use http::uri::Authority;
 use http::{Request, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
@@ -16,6 +17,7 @@ use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kube::client::Body;
 use seams::{BoxedStream, Seams, Tasks, lock};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tower::BoxError;
@@ -47,6 +49,8 @@ type Sender = http2::SendRequest<Body>;
 struct Connection {
     sender: Sender,
     streams: Arc<AtomicUsize>,
+    /// Set to interrupt the watches on this connection.
+    released: watch::Sender<bool>,
 }
 
 /// The way to one server.
@@ -103,6 +107,13 @@ impl Link {
         let was_open = !connections.is_empty();
         connections.retain(|one| !one.sender.is_closed());
         was_open && connections.is_empty()
+    }
+
+    /// Interrupts the watches, so that they resume elsewhere. Connections close when their other requests have ended.
+    pub(super) fn release(&self) {
+        for connection in lock(&self.connections).drain(..) {
+            connection.released.send_replace(true);
+        }
     }
 
     /// A place on a connection that takes another stream.
@@ -202,6 +213,7 @@ impl Link {
         Ok(Connection {
             sender,
             streams: Arc::default(),
+            released: watch::Sender::new(false),
         })
     }
 }
@@ -212,6 +224,7 @@ impl Connection {
         Place {
             sender: self.sender.clone(),
             guard: Guard(self.streams.clone()),
+            released: self.released.subscribe(),
         }
     }
 }
@@ -220,6 +233,7 @@ impl Connection {
 pub struct Place {
     sender: Sender,
     guard: Guard,
+    released: watch::Receiver<bool>,
 }
 
 impl Place {
@@ -229,10 +243,17 @@ impl Place {
     ///
     /// If the server cannot be reached any more.
     pub async fn send(self, request: Request<Body>) -> Result<Response<Streamed>, Failure> {
-        let Self { mut sender, guard } = self;
+        let Self {
+            mut sender,
+            guard,
+            released,
+        } = self;
+        let query = request.uri().query().unwrap_or_default();
+        let is_watch = query.split('&').any(|pair| pair == "watch=true");
         match sender.try_send_request(request).await {
             Ok(response) => Ok(response.map(|body| Streamed {
                 body,
+                released: is_watch.then(|| until_set(released)),
                 _guard: guard,
             })),
             Err(mut error) => {
@@ -250,6 +271,14 @@ impl Place {
     }
 }
 
+fn until_set(mut flag: watch::Receiver<bool>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        if flag.wait_for(|is_set| *is_set).await.is_err() {
+            std::future::pending().await
+        }
+    })
+}
+
 /// Counts a stream while it lives.
 struct Guard(Arc<AtomicUsize>);
 
@@ -262,19 +291,28 @@ impl Drop for Guard {
 /// The body of a response.
 pub struct Streamed {
     body: Incoming,
+    /// For a watch: completes when it is to be interrupted.
+    released: Option<BoxFuture<'static, ()>>,
     _guard: Guard,
 }
 
 impl HttpBody for Streamed {
     type Data = Bytes;
-    type Error = hyper::Error;
+    type Error = BoxError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, hyper::Error>>> {
-        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
-        Poll::Ready(frame)
+    ) -> Poll<Option<Result<Frame<Bytes>, BoxError>>> {
+        let frame = Pin::new(&mut self.body).poll_frame(cx);
+        if frame.is_pending()
+            && let Some(released) = &mut self.released
+            && released.as_mut().poll(cx).is_ready()
+        {
+            self.released = None;
+            return Poll::Ready(Some(Err("the client moved to a nearer API server".into())));
+        }
+        frame.map_err(Into::into)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -82,6 +82,10 @@ impl Consensus {
         self.paused.load(Ordering::Acquire)
     }
 
+    pub(crate) fn set_witness(&self, witness: bool) {
+        self.witness.store(witness, Ordering::Release);
+    }
+
     /// Begins a checkpoint.
     pub(crate) async fn checkpoint(&self) {
         if self.raft.trigger().snapshot().await.is_err() {

@@ -7,6 +7,7 @@
 //! pre-vote, which disturbs nobody who still hears the leader. openraft by itself would wait for an election
 //! timeout after the lease. Whatever follows is timed by its clock again, until a leader is heard.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
@@ -67,8 +68,8 @@ impl Pace {
             }
             Some(ServerState::Follower | ServerState::Learner) => {
                 let lease = timings.election_max;
-                let patience =
-                    (lease + self.delay).saturating_sub(self.consensus.contact.silence());
+                let due = lease + self.delay + self.witness_delay();
+                let patience = due.saturating_sub(self.consensus.contact.silence());
                 if !patience.is_zero() {
                     clock.tick(false);
                     if self.stands {
@@ -86,6 +87,15 @@ impl Pace {
         }
         clock.tick(true);
         timings.heartbeat
+    }
+
+    /// A witness waits until the last of the others has had time for its pre-vote and its vote.
+    fn witness_delay(&self) -> Duration {
+        let consensus = &self.consensus;
+        match consensus.witness.load(Ordering::Acquire) {
+            true => consensus.timings.election_max / 2 + consensus.peers.round_trips.longest() * 2,
+            false => Duration::ZERO,
+        }
     }
 }
 

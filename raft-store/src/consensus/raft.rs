@@ -95,6 +95,8 @@ pub struct Consensus {
     pub(super) tie_break: TieBreak,
     /// Set while this member takes no part in Raft; see `control`.
     pub(super) paused: Arc<AtomicBool>,
+    /// Set on a witness, which campaigns after the others; see `pace`.
+    pub(super) witness: Arc<AtomicBool>,
     /// Set once a peer has sent a Raft message for this member's ID before it was admitted.
     pub(crate) addressed: Arc<AtomicBool>,
 }
@@ -185,6 +187,7 @@ impl Consensus {
             connections,
             tie_break,
             paused: Arc::default(),
+            witness: Arc::default(),
             addressed: Arc::default(),
         };
         parts.tasks.core(

@@ -36,6 +36,11 @@ impl RoundTrips {
         lock(&self.0).get(&peer).and_then(percentile)
     }
 
+    /// The shortest recent round trip to one peer: its distance without queueing.
+    pub(crate) fn shortest(&self, peer: u64) -> Option<Duration> {
+        lock(&self.0).get(&peer)?.iter().min().copied()
+    }
+
     /// The round-trip time to the farthest peer; zero before the first measurement.
     pub(crate) fn longest(&self) -> Duration {
         let peers = lock(&self.0);

@@ -379,7 +379,12 @@ impl Member {
 
     /// Hands leadership to the voter that holds most of the log, of those that answer.
     async fn transfer_to_best(&self) -> Result<u64> {
-        for next in self.successors() {
+        self.transfer_to_first(self.successors()).await
+    }
+
+    /// Transfers leadership to the first of the voters that can take it.
+    pub(super) async fn transfer_to_first(&self, voters: Vec<u64>) -> Result<u64> {
+        for next in voters {
             match self.transfer_to(next).await {
                 Ok(()) => return Ok(next),
                 Err(Error::BadLeaderTransferee) => {}
@@ -403,7 +408,7 @@ impl Member {
                 .describe_all(&BTreeSet::from([target]))
                 .await
                 .values()
-                .any(|reply| !reply.disk_full);
+                .any(|reply| !reply.disk_full && !reply.quarantined);
         // A transfer blocks reads and writes until the target leads: only one that can.
         if !able {
             return Err(Error::BadLeaderTransferee);
@@ -519,8 +524,8 @@ impl Member {
         self.consensus().silent(patience + self.round_trip() * 2)
     }
 
-    /// The other voters that were heard of lately, those that hold most of the log first.
-    fn successors(&self) -> Vec<u64> {
+    /// The other voters that were heard of lately, those that hold most of the log first, witnesses last.
+    pub(super) fn successors(&self) -> Vec<u64> {
         let membership = self.membership();
         let heard = |id: &u64| self.consensus().has_heard(*id, HEARD);
         let others = membership.voter_ids().filter(|id| *id != self.id());
@@ -528,7 +533,7 @@ impl Member {
             .filter(heard)
             .filter_map(|id| Some((self.consensus().lag_of(id)?, id)))
             .collect();
-        by_lag.sort_unstable();
+        by_lag.sort_unstable_by_key(|(lag, id)| (self.0.placements.is_witness(*id), *lag, *id));
         by_lag.into_iter().map(|(_, id)| id).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Probes every peer periodically: keeps its connections open, measures the round-trip time, and notices when its
 //! address has passed to another cluster.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::Member;
 use crate::consensus::peers::{Client, Peers};
 use crate::consensus::types::Node;
-use crate::pb::peer::{DescribeReply, DescribeRequest};
+use crate::pb::peer::{DescribeReply, DescribeRequest, Placement};
 
 /// The interval between probes while all peers respond, and otherwise.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of probing one peer.
 enum Probe {
-    Connected(u64),
+    Connected(u64, Option<Placement>),
     /// Another cluster responds at its address; the text is for `status`.
     Split(String),
     Failed,
@@ -47,15 +47,17 @@ pub(super) async fn run(member: Member) {
         });
         let probes = join_all(probes).await;
         let (count, mut splits) = (probes.len(), Vec::new());
-        connected.clear();
+        let mut replies = BTreeMap::new();
         for probe in probes {
             match probe {
-                Probe::Connected(id) => drop(connected.insert(id)),
+                Probe::Connected(id, placement) => drop(replies.insert(id, placement)),
                 Probe::Split(text) => splits.push(text),
                 Probe::Failed => {}
             }
         }
         lock(&member.0.splits).at_members = splits;
+        connected = replies.keys().copied().collect();
+        member.record_placements(replies).await;
         let interval = match connected.len() == count {
             true => INTERVAL,
             false => RETRY_INTERVAL,
@@ -82,7 +84,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
             peers.round_trips.record(id, sent.elapsed());
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
-                true => Probe::Connected(id),
+                true => Probe::Connected(id, reply.placement),
                 false => Probe::Failed,
             }
         }

@@ -115,6 +115,8 @@ impl Local for Member {
         reply.disk_full = self.0.disk_short.load(Ordering::Relaxed);
         reply.paused = self.is_paused();
         reply.lineage = Some(self.0.lineage.to_pb());
+        reply.placement = Some(self.0.placements.own.to_pb());
+        reply.quarantined = self.is_quarantined();
         Ok(())
     }
 }

@@ -14,6 +14,7 @@ use super::config::{Config, RecordConfig, Start};
 use super::first_revision::Agreement;
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::lessor::Lessor;
+use super::placement::{Placement, Placements};
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
     space, upkeep,
@@ -60,12 +61,22 @@ impl Member {
         record: RecordConfig,
         seams: Seams,
     ) -> Result<Self, StartError> {
+        Self::start_placed(config, record, Placement::default(), seams).await
+    }
+
+    /// As [`start_recorded`](Self::start_recorded), with a region and a zone, or as a witness.
+    pub async fn start_placed(
+        config: Config,
+        record: RecordConfig,
+        placement: Placement,
+        seams: Seams,
+    ) -> Result<Self, StartError> {
         let rocks = RocksConfig {
             memory_bytes: config.limits.engine_bytes,
             ..RocksConfig::default()
         };
         let engine: OpenEngine = Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)));
-        Self::start_or_clean_up(config, record, seams, engine).await
+        Self::start_or_clean_up(config, record, placement, seams, engine).await
     }
 
     /// Starts a member on an engine of the caller's choice.
@@ -74,12 +85,14 @@ impl Member {
         seams: Seams,
         open_engine: OpenEngine,
     ) -> Result<Self, StartError> {
-        Self::start_or_clean_up(config, RecordConfig::default(), seams, open_engine).await
+        let (record, placement) = (RecordConfig::default(), Placement::default());
+        Self::start_or_clean_up(config, record, placement, seams, open_engine).await
     }
 
     async fn start_or_clean_up(
         config: Config,
         record: RecordConfig,
+        placement: Placement,
         seams: Seams,
         open_engine: OpenEngine,
     ) -> Result<Self, StartError> {
@@ -87,6 +100,7 @@ impl Member {
         match start(
             config,
             record,
+            placement,
             seams,
             open_engine,
             tasks.clone(),
@@ -107,6 +121,7 @@ impl Member {
 async fn start(
     config: Config,
     record: RecordConfig,
+    placement: Placement,
     seams: Seams,
     open_engine: OpenEngine,
     tasks: Tasks,
@@ -266,6 +281,7 @@ async fn start(
     })
     .await?;
 
+    consensus.set_witness(placement.witness);
     fatal::watch(&consensus, &wal, &data_dir, &tasks, &log_tasks);
     let hub = WatchHub::new(mvcc.ring().clone(), Arc::new(mvcc.clone()), &tasks);
     #[cfg(feature = "mutants")]
@@ -279,6 +295,7 @@ async fn start(
         splits: Default::default(),
         config,
         record,
+        placements: Placements::load(placement, disk.as_ref(), &data_dir),
         seams,
         serving: tasks.child(),
         tasks,

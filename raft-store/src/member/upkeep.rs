@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep, timeout};
 use super::config::AutoCompaction;
 use super::joining::namesake;
 use super::start::SNAPSHOTS_DIR;
-use super::{Member, belonging, monitor, replacement, space};
+use super::{Member, belonging, monitor, replacement, space, witness};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::{CompactionRequest, Member as PbMember};
@@ -85,6 +85,13 @@ pub(super) fn start(member: &Member) {
     tasks.core("belonging", belonging::watch(member.clone()));
     let probes = monitor::run(member.clone());
     tasks.core("monitor", tasks.token().run_until_cancelled_owned(probes));
+    if member.0.placements.own.witness {
+        let transfers = witness::run(member.clone());
+        tasks.core(
+            "witness",
+            tasks.token().run_until_cancelled_owned(transfers),
+        );
+    }
     let probes = replacement::watch_former_peers(member.clone());
     tasks.core(
         "former peers",

@@ -57,7 +57,8 @@ pub(super) async fn answer<B>(server: &Inner, request: &Request<B>) -> Response<
         Some("readyz") => checks_of(path, "/readyz", READYZ),
         _ => None,
     };
-    let known = checks.is_some() || matches!(path, "/health" | "/version" | "/metrics");
+    let known =
+        checks.is_some() || matches!(path, "/health" | "/version" | "/metrics" | "/topology");
     if !known {
         return Answer::text(StatusCode::NOT_FOUND, TEXT, "404 page not found\n");
     }
@@ -68,6 +69,7 @@ pub(super) async fn answer<B>(server: &Inner, request: &Request<B>) -> Response<
         (Some(checks), _) => run_checks(server, checks, &query).await,
         (None, "/health") => health(server, &query).await,
         (None, "/version") => version(),
+        (None, "/topology") => topology(server),
         _ => metrics(server).await,
     }
 }
@@ -199,6 +201,11 @@ fn version() -> Response<Answer> {
         r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":"{CLUSTER_VERSION}","storage":"{CLUSTER_VERSION}"}}"#
     );
     Answer::text(StatusCode::OK, JSON, body)
+}
+
+fn topology(server: &Inner) -> Response<Answer> {
+    let body = serde_json::json!(server.member.topology());
+    Answer::text(StatusCode::OK, JSON, body.to_string())
 }
 
 async fn metrics(server: &Inner) -> Response<Answer> {

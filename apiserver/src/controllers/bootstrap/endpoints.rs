@@ -3,7 +3,7 @@
 //! Each keeps a Lease that says where it is. Whoever sees one that nobody renews takes it away, and
 //! with it the address. Lives are measured by when changes are seen, not by the clocks of others.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,6 +27,8 @@ const PREFIX: &str = "apiserver-";
 const IDENTITY: (&str, &str) = ("apiserver.kubernetes.io/identity", "kube-apiserver");
 /// Where a lease says where its server is.
 const ADDRESS: &str = "trireme.io/address";
+/// The annotation of a lease that holds the zone of its server.
+const ZONE: &str = "trireme.io/zone";
 /// Between two renewals, and how long a server lives without one.
 const INTERVAL: Duration = Duration::from_secs(4);
 const LIFETIME: Duration = Duration::from_secs(10);
@@ -35,6 +37,9 @@ const FAREWELL: Duration = Duration::from_secs(1);
 
 /// When which revision of a lease was seen first.
 type Seen = HashMap<String, (u64, Instant)>;
+
+/// The addresses of the servers, each with the zones of the servers behind it; the empty zone is none.
+type Servers = BTreeMap<SocketAddr, BTreeSet<String>>;
 
 /// Keeps the lease of this server and the addresses of all, until the tasks end.
 pub(super) fn keep(api: &Arc<Api>) {
@@ -82,7 +87,8 @@ async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
             lease.readable()?;
         }
     }
-    let mut addresses = BTreeSet::from([own]);
+    let own_zone = api.zone.get().cloned().unwrap_or_default();
+    let mut addresses = Servers::from([(own, [own_zone].into())]);
     let now = Instant::now();
     let leases = leases(api);
     seen.retain(|name, _| {
@@ -98,8 +104,8 @@ async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
         }
         if now - entry.1 >= LIFETIME {
             remove(api, GROUP, "v1", "leases", NAMESPACE, &name).await?;
-        } else if let Some(address) = address_of(&lease) {
-            addresses.insert(address);
+        } else {
+            add_server(&mut addresses, &lease);
         }
     }
     publish(api, &addresses).await
@@ -112,8 +118,8 @@ async fn leave(api: &Arc<Api>) -> Outcome<()> {
         .into_iter()
         .filter(|(_, lease)| metadata::text(lease, "name") != name);
     // Servers behind one balancer share an address: it stays for the others.
-    let addresses: BTreeSet<SocketAddr> =
-        others.filter_map(|(_, lease)| address_of(&lease)).collect();
+    let mut addresses = Servers::new();
+    others.for_each(|(_, lease)| add_server(&mut addresses, &lease));
     // The last one's address stays: nobody else could be asked anyway.
     if addresses.is_empty() {
         return Ok(());
@@ -129,9 +135,21 @@ fn leases(api: &Api) -> Vec<(u64, Doc)> {
         .collect()
 }
 
-fn address_of(lease: &Doc) -> Option<SocketAddr> {
+fn add_server(servers: &mut Servers, lease: &Doc) {
     let annotations = At::root(lease).path(&["metadata", "annotations"]);
-    annotations.entry(ADDRESS)?.str().parse().ok()
+    let text = |key| annotations.entry(key).map(|value| value.str().to_string());
+    if let Some(address) = text(ADDRESS).and_then(|address| address.parse().ok()) {
+        let zone = text(ZONE).unwrap_or_default();
+        servers.entry(address).or_default().insert(zone);
+    }
+}
+
+/// The zone of an address, if all servers behind it have the same.
+fn zone_of(servers: &Servers, ip: IpAddr) -> Option<&str> {
+    let behind = servers.iter().filter(|(address, _)| address.ip() == ip);
+    let mut zones = behind.flat_map(|(_, zones)| zones);
+    let first = zones.next().filter(|zone| !zone.is_empty())?;
+    zones.all(|zone| zone == first).then_some(first.as_str())
 }
 
 async fn renew(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
@@ -147,6 +165,14 @@ async fn renew(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
         doc
     });
     doc.set_path(&["metadata", "annotations", ADDRESS], &own.to_string());
+    let top = doc.top();
+    let metadata = doc.object(top, "metadata");
+    let annotations = doc.object(metadata, "annotations");
+    if let Some(zone) = api.zone.get() {
+        doc.set(annotations, ZONE, zone);
+    } else {
+        doc.remove(annotations, ZONE);
+    }
     doc.set_path(&["spec", "holderIdentity"], &api.name);
     let lifetime = i64::try_from(LIFETIME.as_secs()).unwrap_or_default();
     doc.set_path(&["spec", "leaseDurationSeconds"], lifetime);
@@ -156,15 +182,16 @@ async fn renew(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
 }
 
 /// Writes the addresses, if others are published.
-async fn publish(api: &Arc<Api>, addresses: &BTreeSet<SocketAddr>) -> Outcome<()> {
+async fn publish(api: &Arc<Api>, addresses: &Servers) -> Outcome<()> {
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses
-        .iter()
+        .keys()
         .map(SocketAddr::ip)
         .partition(IpAddr::is_ipv4);
     let ips = if v4.is_empty() { &v6 } else { &v4 };
     let kind = if v4.is_empty() { "IPv6" } else { "IPv4" };
     let port = addresses
-        .first()
+        .keys()
+        .next()
         .map_or(0, |address| i64::from(address.port()));
     let endpoints = endpoints(ips, port);
     replace(api, "", "endpoints", "subsets", endpoints).await?;
@@ -173,7 +200,7 @@ async fn publish(api: &Arc<Api>, addresses: &BTreeSet<SocketAddr>) -> Outcome<()
         "discovery.k8s.io",
         "endpointslices",
         "endpoints",
-        slice(ips, kind, port),
+        slice(addresses, ips, kind, port),
     )
     .await
 }
@@ -206,6 +233,7 @@ async fn replace(
 fn essence(at: At<'_>) -> Vec<String> {
     let mut found = Vec::new();
     for one in at.items() {
+        found.push(one.get("zone").str().to_string());
         for list in ["addresses", "ports"] {
             for item in one.get(list).items() {
                 let address = item.get("ip").str();
@@ -239,7 +267,7 @@ fn endpoints(ips: &[IpAddr], port: i64) -> Doc {
     doc
 }
 
-fn slice(ips: &[IpAddr], kind: &str, port: i64) -> Doc {
+fn slice(servers: &Servers, ips: &[IpAddr], kind: &str, port: i64) -> Doc {
     let mut doc = object(
         "discovery.k8s.io/v1",
         "EndpointSlice",
@@ -258,6 +286,14 @@ fn slice(ips: &[IpAddr], kind: &str, port: i64) -> Doc {
         doc.push(addresses, &ip.to_string());
         let conditions = doc.object(endpoint, "conditions");
         doc.set(conditions, "ready", true);
+        // Proxies follow hints only if all endpoints have them, and one is for their own zone.
+        if let Some(zone) = zone_of(servers, *ip) {
+            doc.set(endpoint, "zone", zone);
+            let hints = doc.object(endpoint, "hints");
+            let zones = doc.list(hints, "forZones");
+            let hint = doc.push(zones, New::Object);
+            doc.set(hint, "name", zone);
+        }
     }
     let ports = doc.set_path(&["ports"], New::List);
     https(&mut doc, ports, port);

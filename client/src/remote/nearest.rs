@@ -1,0 +1,297 @@
+//! Keeps a long-running client at the nearest API server that is ready.
+//!
+//! Servers are ordered by measured round-trip time, so a failover goes to the next nearest. The client returns to a
+//! nearer server once that has been ready for a random time, and its watches resume there. A client whose server is
+//! near sends no further probes.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use http::Request;
+use http::uri::Authority;
+use kube::client::Body;
+use seams::{Rng, Tasks};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::link::Link;
+use super::{Inner, Remote, Ring};
+
+/// Servers whose round-trip times differ by no more than this are equals, and share the load.
+const EQUAL: Duration = Duration::from_millis(5);
+/// Between two rounds.
+const INTERVAL: Duration = Duration::from_secs(8);
+/// A nearer server must be ready for a time in this range, so that clients neither flap nor return all at once.
+const HOLD_SECONDS: (u64, u64) = (30, 90);
+/// Distances are measured anew after this many rounds, about an hour: routes change.
+const ROUNDS_MAX: u32 = 450;
+/// The fastest of so many requests counts, which excludes queueing.
+const PINGS: usize = 4;
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Moves the transports between their servers until the tasks end. They have the same servers.
+pub(super) fn follow(transports: [Remote; 2], tasks: &Tasks) {
+    tasks.supervise("nearest master", move |run| {
+        run.token()
+            .run_until_cancelled_owned(select(transports.clone()))
+    });
+}
+
+async fn select(transports: [Remote; 2]) {
+    let inner = &*transports[0].inner;
+    let mut survey = Survey::default();
+    loop {
+        let servers = inner.ring().authorities();
+        if servers.len() > 1 {
+            let current = transports.each_ref().map(|one| {
+                let ring = one.inner.ring();
+                survey.distance(ring.servers[ring.current].authority())
+            });
+            let targets = survey.targets(servers, current[0].max(current[1]));
+            let probes = targets.into_iter().map(|server| async move {
+                let probe = probe(inner, &server).await?;
+                Some((server, probe))
+            });
+            let probes = join_all(probes).await.into_iter().flatten().collect();
+            survey.record(probes, Instant::now(), &*inner.seams.rng);
+            let moved = transports
+                .each_ref()
+                .map(|one| one.inner.ring().prefer_nearest(&survey));
+            if moved.iter().any(Option::is_some) {
+                // Should the server fail again, the client waits again.
+                survey.eligible_at.clear();
+            }
+            if let Some(server) = &moved[0] {
+                let round_trip = survey.distance(server);
+                tracing::info!(%server, ?round_trip, "moved to a nearer API server");
+            }
+        }
+        sleep(inner.seams.rng.jitter(INTERVAL)).await;
+    }
+}
+
+/// The result of probing a server that responds.
+struct Probe {
+    round_trip: Duration,
+    is_ready: bool,
+}
+
+/// Uses a connection of its own, which closes afterwards.
+async fn probe(inner: &Inner, server: &Authority) -> Option<Probe> {
+    let link = inner.link(server.clone());
+    let mut round_trip = Duration::MAX;
+    // The first request also connects.
+    for _ in 0..=PINGS {
+        let sent = Instant::now();
+        get(inner, &link, "/livez/ping").await?;
+        round_trip = round_trip.min(sent.elapsed());
+    }
+    Some(Probe {
+        round_trip,
+        is_ready: get(inner, &link, "/readyz").await == Some(true),
+    })
+}
+
+/// Whether the response is a success; `None` without one.
+async fn get(inner: &Inner, link: &Link, path: &str) -> Option<bool> {
+    let request = Request::get(format!("https://{}{path}", link.authority()));
+    let request = request.version(http::Version::HTTP_2);
+    let mut request = request.body(Body::empty()).ok()?;
+    let exchange = async {
+        inner.authenticate(request.headers_mut()).await.ok()?;
+        link.place().await.ok()?.send(request).await.ok()
+    };
+    let response = timeout(REQUEST_TIMEOUT, exchange).await.ok()??;
+    Some(response.status().is_success())
+}
+
+/// The measurements so far.
+#[derive(Default)]
+struct Survey {
+    rounds: u32,
+    /// The shortest round trip seen.
+    distances: HashMap<Authority, Duration>,
+    /// For servers that were ready at every probe since some round: when the client may move there.
+    eligible_at: HashMap<Authority, Instant>,
+}
+
+impl Survey {
+    /// Unknown counts as farthest.
+    fn distance(&self, server: &Authority) -> Duration {
+        self.distances.get(server).copied().unwrap_or(Duration::MAX)
+    }
+
+    /// The servers to probe, for a client at the distance `current` from its own.
+    fn targets(&self, mut servers: Vec<Authority>, current: Duration) -> Vec<Authority> {
+        let is_far = current > EQUAL;
+        // A busy machine inflates measurements, so a client that seems far repeats them, with backoff.
+        let probes_all = self.is_due() || is_far && self.rounds.is_power_of_two();
+        servers.retain(|server| match self.distances.get(server) {
+            Some(distance) => probes_all || is_nearer(*distance, current),
+            None => probes_all || is_far,
+        });
+        servers
+    }
+
+    fn is_due(&self) -> bool {
+        self.rounds.is_multiple_of(ROUNDS_MAX)
+    }
+
+    fn record(&mut self, probes: Vec<(Authority, Probe)>, now: Instant, rng: &dyn Rng) {
+        if self.is_due() {
+            self.distances.clear();
+        }
+        let (least, most) = HOLD_SECONDS;
+        // The first choice was random, so the first move does not wait.
+        let hold = match self.rounds {
+            0 => Duration::ZERO,
+            _ => Duration::from_secs(least + rng.below(most - least)),
+        };
+        let before = std::mem::take(&mut self.eligible_at);
+        for (server, probe) in probes {
+            let distance = self.distance(&server).min(probe.round_trip);
+            self.distances.insert(server.clone(), distance);
+            if probe.is_ready {
+                let at = before.get(&server).copied().unwrap_or(now + hold);
+                self.eligible_at.insert(server, at);
+            }
+        }
+        self.rounds = self.rounds.wrapping_add(1);
+    }
+
+    /// Sorts the servers by distance, and returns the index of the one to use. Equals keep their cyclic order.
+    fn choose<T>(
+        &self,
+        servers: &mut [T],
+        current: usize,
+        now: Instant,
+        authority: impl Fn(&T) -> &Authority,
+    ) -> usize {
+        servers.rotate_left(current);
+        let own = authority(&servers[0]).clone();
+        let mut tiers: Vec<Duration> = self.distances.values().copied().collect();
+        tiers.sort_unstable();
+        tiers.dedup_by(|next, first| !is_nearer(*first, *next));
+        servers.sort_by_key(|server| match self.distances.get(authority(server)) {
+            Some(distance) => tiers.partition_point(|first| first <= distance),
+            None => usize::MAX,
+        });
+        let chosen = servers.iter().map(authority).position(|server| {
+            let is_eligible = self.eligible_at.get(server).is_some_and(|at| *at <= now);
+            *server == own || is_eligible && is_nearer(self.distance(server), self.distance(&own))
+        });
+        chosen.unwrap_or_default()
+    }
+}
+
+fn is_nearer(distance: Duration, than: Duration) -> bool {
+    distance.saturating_add(EQUAL) < than
+}
+
+impl Ring {
+    fn authorities(&self) -> Vec<Authority> {
+        let authorities = self.servers.iter().map(|link| link.authority().clone());
+        authorities.collect()
+    }
+
+    /// Returns the server that requests go to from now on, if that changed.
+    fn prefer_nearest(&mut self, survey: &Survey) -> Option<Authority> {
+        let before = self.servers[self.current].clone();
+        let now = Instant::now();
+        self.current = survey.choose(&mut self.servers, self.current, now, |link| {
+            link.authority()
+        });
+        let chosen = &self.servers[self.current];
+        let distance = survey.distance(chosen.authority());
+        for link in &self.servers {
+            if is_nearer(distance, survey.distance(link.authority())) {
+                link.release();
+            }
+        }
+        (!Arc::ptr_eq(chosen, &before)).then(|| chosen.authority().clone())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use seams::SeededRng;
+
+    use super::*;
+
+    /// A client of servers that are named after their distance in milliseconds.
+    struct Client {
+        survey: Survey,
+        servers: Vec<Authority>,
+        current: usize,
+        now: Instant,
+    }
+
+    impl Client {
+        fn new(servers: &[&str]) -> Self {
+            Self {
+                survey: Survey::default(),
+                servers: servers.iter().map(|name| name.parse().unwrap()).collect(),
+                current: 0,
+                now: Instant::now(),
+            }
+        }
+
+        fn at(&self) -> &str {
+            self.servers[self.current].as_str()
+        }
+
+        /// Runs a round, and returns the number of probes.
+        fn round(&mut self, unready: &[&str]) -> usize {
+            let current = self.survey.distance(&self.servers[self.current]);
+            let targets = self.survey.targets(self.servers.clone(), current);
+            let probes = targets.iter().map(|server| {
+                let probe = Probe {
+                    round_trip: Duration::from_millis(server.as_str().parse().unwrap()),
+                    is_ready: !unready.contains(&server.as_str()),
+                };
+                (server.clone(), probe)
+            });
+            let (survey, servers) = (&mut self.survey, &mut self.servers);
+            survey.record(probes.collect(), self.now, &SeededRng::new(1));
+            self.current = survey.choose(servers, self.current, self.now, |server| server);
+            self.now += INTERVAL;
+            targets.len()
+        }
+    }
+
+    #[test]
+    fn the_nearest_server_comes_first_and_the_next_nearest_second() {
+        let mut client = Client::new(&["100", "30", "3", "1"]);
+        assert_eq!(client.round(&[]), 4);
+        assert_eq!(client.at(), "3");
+        assert_eq!(client.servers, ["3", "1", "30", "100"]);
+        assert_eq!(client.round(&[]), 0);
+    }
+
+    #[test]
+    fn equals_keep_their_clients() {
+        let mut client = Client::new(&["1", "4", "2"]);
+        client.current = 1;
+        client.round(&[]);
+        assert_eq!(client.at(), "4");
+        assert_eq!(client.servers, ["4", "2", "1"]);
+    }
+
+    #[test]
+    fn a_client_returns_only_after_uninterrupted_readiness() {
+        let mut client = Client::new(&["1", "30"]);
+        client.round(&["1"]);
+        client.current = 1;
+        for round in 0..30 {
+            client.round(if round % 3 == 2 { &["1"] } else { &[] });
+            assert_eq!(client.at(), "30");
+        }
+        let ready = client.now;
+        while client.at() != "1" {
+            assert!((client.now - ready).as_secs() <= 90 + INTERVAL.as_secs());
+            client.round(&[]);
+        }
+        assert!((client.now - ready).as_secs() >= 30);
+    }
+}

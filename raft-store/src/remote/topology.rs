@@ -1,0 +1,37 @@
+//! The client of `GET /topology`.
+
+use http_body_util::{BodyExt, Limited};
+use tonic::Status;
+use tower_service::Service;
+
+use super::RemoteStore;
+use super::call::Retry;
+use super::endpoint::Connection;
+use crate::error::Result;
+use crate::member::Topology;
+
+/// A member takes about 200 bytes.
+const BODY_BYTES_MAX: usize = 1 << 20;
+
+impl RemoteStore {
+    /// The topology as one member sees it; `None` from etcd and from releases that report none.
+    pub async fn topology(&self) -> Result<Option<Topology>> {
+        let call = |connection| async { get(connection).await.map(tonic::Response::new) };
+        self.inner.call(Retry::Read, call).await
+    }
+}
+
+async fn get(mut connection: Connection) -> Result<Option<Topology>, Status> {
+    let request = http::Request::get(format!("{}topology", connection.origin()));
+    let request = request.body(tonic::body::Body::empty());
+    let request = request.map_err(|error| Status::internal(error.to_string()))?;
+    let response = connection.call(request).await;
+    let response = response.map_err(|error| Status::from_error(Box::new(error)))?;
+    if response.status().is_client_error() {
+        return Ok(None);
+    }
+    let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect();
+    let body = body.await.map_err(Status::from_error)?.to_bytes();
+    let invalid = |error| Status::internal(format!("invalid response to /topology: {error}"));
+    serde_json::from_slice(&body).map(Some).map_err(invalid)
+}
