@@ -1,6 +1,6 @@
 //! The etcd v3 services over gRPC and HTTP, on one port.
 //!
-//! - [`listen`] accepts connections, [`tls`] protects them, `authority` lets old clients in.
+//! - [`listen`] accepts connections, [`tls`] and `revocable` protect them, `authority` lets old clients in.
 //! - `grpc` frames calls; `kv`, `lease`, `turns`, `cluster`, `maintenance`, `auth`, `health` and [`watch`]
 //!   answer them from a [`Member`]; `gateway` answers the same in JSON; `http` answers the plain paths.
 //! - [`status`] turns errors into gRPC statuses and back; [`trace`] makes spans of calls.
@@ -21,6 +21,7 @@ mod lease;
 pub mod listen;
 mod listing;
 mod maintenance;
+mod revocable;
 pub mod status;
 pub mod tls;
 pub mod trace;

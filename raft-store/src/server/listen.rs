@@ -134,8 +134,8 @@ async fn serve(
     handler: impl Handler,
 ) {
     let stream: BoxedStream = match security {
-        Security::Tls(tls) => match tls.accept(stream).await {
-            Ok(stream) => Box::new(stream),
+        Security::Tls(tls) => match tls.accept_revocable(stream).await {
+            Ok(stream) => stream,
             Err(error) => {
                 tracing::warn!(%peer, %error, "TLS handshake failed");
                 return;

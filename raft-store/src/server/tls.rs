@@ -1,7 +1,8 @@
 //! TLS for clients and peers: mutual by default, and its files are reloaded when they change.
 //!
 //! [`ServerTls`] accepts, [`ClientTls`] connects. Both hold their current rustls configuration
-//! behind an atomic pointer: a reload swaps it, and connections that exist keep theirs. Files are
+//! behind an atomic pointer: a reload swaps it, and connections that exist keep theirs, unless
+//! their client is no longer trusted. Files are
 //! compared by content, so that a renewal by rename, by symlink or in place is noticed alike. A
 //! file set that cannot be used (half written, key and certificate of different pairs) is logged
 //! once, counted, and the old one stays in use.
@@ -22,6 +23,7 @@ use seams::{BoxedStream, Disk, Tasks};
 use thiserror::Error;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
+use super::revocable::{Clients, Revocable};
 use crate::metrics::{Metrics, TlsReload};
 
 /// How often files are compared with what was loaded.
@@ -96,6 +98,8 @@ pub struct ClientFiles {
 pub struct ServerTls {
     files: Arc<ServerFiles>,
     current: Arc<ArcSwap<ServerConfig>>,
+    /// The verifier of `current`.
+    clients: Arc<ArcSwap<Clients>>,
 }
 
 /// Opens TLS connections with the current files.
@@ -108,11 +112,12 @@ pub struct ClientTls {
 impl ServerTls {
     /// Loads the files; offers HTTP/2 and HTTP/1.1.
     pub fn load(files: ServerFiles, disk: &dyn Disk) -> Result<ServerTls, TlsError> {
-        let config = server_config(&files, disk)?;
+        let (config, clients) = server_config(&files, disk)?;
         let current = Arc::new(ArcSwap::from_pointee(config));
         Ok(ServerTls {
             files: Arc::new(files),
             current,
+            clients: Arc::new(ArcSwap::from_pointee(clients)),
         })
     }
 
@@ -121,8 +126,11 @@ impl ServerTls {
         let (files, current) = (self.files.clone(), self.current.clone());
         let mut paths = vec![files.cert.clone(), files.key.clone()];
         paths.extend(files.client_ca.clone());
+        let clients = self.clients.clone();
         let reload = move |disk: &dyn Disk| -> Result<(), TlsError> {
-            current.store(Arc::new(server_config(&files, disk)?));
+            let (config, verifier) = server_config(&files, disk)?;
+            current.store(Arc::new(config));
+            clients.store(Arc::new(verifier));
             Ok(())
         };
         watch_files("server", paths, disk, metrics, tasks, reload);
@@ -135,6 +143,26 @@ impl ServerTls {
     ) -> io::Result<tokio_rustls::server::TlsStream<BoxedStream>> {
         let acceptor = TlsAcceptor::from(self.current.load_full());
         tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await?
+    }
+
+    /// Like [`Self::accept`]; the stream fails once the client's CA has left the files.
+    pub(super) async fn accept_revocable(&self, stream: BoxedStream) -> io::Result<BoxedStream> {
+        // Loaded before the configuration, so it is never newer than the one of the handshake.
+        let verified_by = self.clients.load_full();
+        let stream = self.accept(stream).await?;
+        let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+        let now = self.current.load().time_provider.current_time();
+        let (Some((leaf, intermediates)), Some(accepted)) = (chain.split_first(), now) else {
+            return Ok(Box::new(stream));
+        };
+        Ok(Box::new(Revocable {
+            leaf: leaf.clone(),
+            intermediates: intermediates.to_vec(),
+            accepted,
+            current: self.clients.clone(),
+            verified_by,
+            stream: Box::new(stream),
+        }))
     }
 }
 
@@ -176,13 +204,16 @@ impl ClientTls {
     }
 }
 
-fn server_config(files: &ServerFiles, disk: &dyn Disk) -> Result<ServerConfig, TlsError> {
+fn server_config(
+    files: &ServerFiles,
+    disk: &dyn Disk,
+) -> Result<(ServerConfig, Clients), TlsError> {
     let (chain, key) = identity(&files.cert, &files.key, disk)?;
     let builder = ServerConfig::builder_with_provider(provider())
         .with_safe_default_protocol_versions()
         .map_err(|source| certificate_error(&files.cert, source))?;
-    let builder = match &files.client_ca {
-        None => builder.with_no_client_auth(),
+    let verifier = match &files.client_ca {
+        None => WebPkiClientVerifier::no_client_auth(),
         Some(ca) => {
             let verifier =
                 WebPkiClientVerifier::builder_with_provider(authorities(ca, disk)?, provider());
@@ -191,17 +222,17 @@ fn server_config(files: &ServerFiles, disk: &dyn Disk) -> Result<ServerConfig, T
             } else {
                 verifier
             };
-            let verifier = verifier
+            verifier
                 .build()
-                .map_err(|error| authority_error(ca, &error))?;
-            builder.with_client_cert_verifier(verifier)
+                .map_err(|error| authority_error(ca, &error))?
         }
     };
     let mut config = builder
+        .with_client_cert_verifier(verifier.clone())
         .with_single_cert(chain, key)
         .map_err(|source| certificate_error(&files.cert, source))?;
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
-    Ok(config)
+    Ok((config, Clients(verifier)))
 }
 
 fn client_config(files: &ClientFiles, disk: &dyn Disk) -> Result<ClientConfig, TlsError> {
