@@ -1,7 +1,7 @@
 //! Where servers are, whom to trust and what to show, also as kubeconfigs say it. Files are read again
 //! from time to time: certificates and tokens are replaced while clients run.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use super::Timings;
 use super::exec::Plugin;
 
 /// How old what was read from a file may become.
-const REREAD: Duration = Duration::from_secs(30);
+const REREAD: Duration = Duration::from_secs(5);
 /// What a pod finds of its service account.
 const IN_CLUSTER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
@@ -50,6 +50,8 @@ pub struct Config {
     pub servers: Vec<String>,
     /// Authorities of servers, in PEM; without any, the machine's.
     pub ca: Option<Source>,
+    /// A kubeconfig whose authorities are read again like a file, in the place of `ca`.
+    pub ca_kubeconfig: Option<PathBuf>,
     /// Servers are trusted whatever they show.
     pub is_insecure: bool,
     /// The name that servers' certificates have, if it is not that of the URL.
@@ -140,6 +142,7 @@ impl From<Connection> for Config {
         Self {
             servers: vec![connection.server],
             ca: connection.ca,
+            ca_kubeconfig: None,
             is_insecure: connection.is_insecure,
             server_name: connection.server_name,
             certificate: connection.certificate,
@@ -327,8 +330,12 @@ impl TlsParts {
         };
         let issued = lock(&self.issued).clone();
         let certificate = issued.as_ref().or(self.config.certificate.as_ref());
+        let ca = match &self.config.ca_kubeconfig {
+            Some(path) => Config::kubeconfig(path, None, &*self.disk)?.ca,
+            None => None,
+        };
         let bytes = [
-            read(self.config.ca.as_ref())?,
+            read(ca.as_ref().or(self.config.ca.as_ref()))?,
             read(certificate.map(|(certificate, _)| certificate))?,
             read(certificate.map(|(_, key)| key))?,
         ];
