@@ -6,6 +6,7 @@
 //! - [`bearer`]: the token of a request, and the cache of what tokens turned out to be
 //! - [`static_tokens`], [`service_account`], [`bootstrap`], [`oidc`], [`webhook`]: kinds of tokens
 //! - [`jwt`]: what service accounts and OIDC have in common
+//! - `previous_keys`: clients whose credentials predate a rotation
 //! - [`impersonation`]: asking in another's name
 
 pub mod bearer;
@@ -15,16 +16,19 @@ pub mod front_proxy;
 pub mod impersonation;
 pub mod jwt;
 pub mod oidc;
+mod previous_keys;
 pub mod service_account;
 pub mod static_tokens;
 #[cfg(test)]
 mod tests;
 pub mod webhook;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use api::field::aggregate;
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use http::HeaderMap;
 use rustls_pki_types::CertificateDer;
@@ -36,6 +40,7 @@ use bearer::Tokens;
 use certificate::Trust;
 use front_proxy::FrontProxy;
 use jwt::KeySet;
+use previous_keys::Sightings;
 
 /// The key of an extra value that names the credential.
 pub const CREDENTIAL_ID: &str = "authentication.kubernetes.io/credential-id";
@@ -105,7 +110,7 @@ pub struct Config {
     /// Issuers of service account tokens, the first being this server.
     pub service_account_issuers: Vec<String>,
     /// The keys of service account tokens.
-    pub service_account_keys: Option<Arc<KeySet>>,
+    pub service_account_keys: Option<Arc<ArcSwap<KeySet>>>,
     /// Whether tokens by which nodes join count.
     pub bootstrap_tokens: bool,
     /// Identity providers; somebody must [start](oidc::Provider::start) them.
@@ -151,6 +156,7 @@ pub struct Authenticator {
     anonymous: Anonymous,
     /// Old tokens of service accounts whose use is to be noted.
     pub uses: Arc<service_account::Uses>,
+    previous_tokens: Arc<Sightings>,
 }
 
 /// The headers that are removed whether or not there is a front proxy.
@@ -163,8 +169,10 @@ impl Authenticator {
     /// `lookup` finds service accounts, pods and secrets.
     pub fn new(config: Config, lookup: &Lookup, seams: &Seams) -> Self {
         let uses = Arc::default();
-        let kinds = token_kinds(&config, lookup, seams, &uses);
+        let previous_tokens = Arc::default();
+        let kinds = token_kinds(&config, lookup, seams, &uses, &previous_tokens);
         Self {
+            previous_tokens,
             seams: seams.clone(),
             tokens: Tokens::new(kinds, &config, seams),
             uses,
@@ -220,6 +228,14 @@ impl Authenticator {
     /// Who signs client certificates.
     pub fn client_ca(&self) -> Option<&Trust> {
         self.client_ca.as_deref()
+    }
+
+    /// Descriptions of the clients, other than nodes, that authenticated with a CA or a service account key that
+    /// was not the first of its file, and when each was last seen.
+    pub fn clients_of_previous_keys(&self) -> BTreeMap<String, SystemTime> {
+        let mut seen = self.previous_tokens.all();
+        seen.extend(self.client_ca.iter().flat_map(|trust| trust.previous.all()));
+        seen
     }
 
     /// Who may speak for others.
@@ -285,6 +301,7 @@ fn token_kinds(
     lookup: &Lookup,
     seams: &Seams,
     uses: &Arc<service_account::Uses>,
+    previous: &Arc<Sightings>,
 ) -> Vec<Arc<dyn TokenCheck>> {
     let audiences = &config.api_audiences;
     let mut kinds: Vec<Arc<dyn TokenCheck>> = Vec::new();
@@ -299,6 +316,7 @@ fn token_kinds(
             lookup: lookup.clone(),
             clock: seams.clock.clone(),
             uses: uses.clone(),
+            previous: previous.clone(),
         }));
     }
     if config.bootstrap_tokens {

@@ -86,6 +86,9 @@ pub struct Encryption {
     path: PathBuf,
     seams: Seams,
     rules: ArcSwap<Rules>,
+    /// The text seen last, and the owner of the plugins of the rules in force.
+    loaded: Mutex<(Vec<u8>, Tasks)>,
+    tasks: Tasks,
 }
 
 impl Encryption {
@@ -104,27 +107,41 @@ impl Encryption {
             path,
             seams: seams.clone(),
             rules: ArcSwap::from_pointee(rules),
+            loaded: Mutex::new((text, of_rules)),
+            tasks: tasks.clone(),
         });
-        encryption.follow(text, of_rules, tasks);
+        encryption.follow(tasks);
         Ok(encryption)
     }
 
-    fn follow(self: &Arc<Self>, text: Vec<u8>, of_rules: Tasks, tasks: &Tasks) {
-        let (encryption, owner) = (self.clone(), tasks.clone());
-        let loaded = Arc::new(Mutex::new((text, of_rules)));
+    /// Encrypts nothing until [`Self::reload`] finds the file, so that encryption can be enabled online.
+    pub fn pending(path: PathBuf, seams: &Seams, tasks: &Tasks) -> Arc<Self> {
+        Arc::new(Self {
+            path,
+            seams: seams.clone(),
+            rules: ArcSwap::from_pointee(Rules { rules: Vec::new() }),
+            loaded: Mutex::new((Vec::new(), tasks.child())),
+            tasks: tasks.clone(),
+        })
+    }
+
+    fn follow(self: &Arc<Self>, tasks: &Tasks) {
+        let encryption = self.clone();
         tasks.supervise("encryption-reload", move |domain| {
-            let (encryption, owner, loaded) = (encryption.clone(), owner.clone(), loaded.clone());
+            let encryption = encryption.clone();
             domain.token().run_until_cancelled_owned(async move {
                 loop {
                     sleep(RELOAD_INTERVAL).await;
-                    encryption.reload(&mut lock(&loaded), &owner);
+                    encryption.reload();
                 }
             })
         });
     }
 
-    /// Loads the file if it differs from the text seen last. `of_rules` owns the plugins of the rules in force.
-    fn reload(&self, (seen, of_rules): &mut (Vec<u8>, Tasks), owner: &Tasks) {
+    /// Loads the file now if it differs from the text seen last. One that cannot be used changes nothing.
+    pub fn reload(&self) {
+        let (mut loaded, owner) = (lock(&self.loaded), &self.tasks);
+        let (seen, of_rules) = &mut *loaded;
         let text = self.seams.disk.read(&self.path);
         let Some(text) = text.ok().filter(|text| text != seen) else {
             return;
@@ -150,6 +167,21 @@ impl Encryption {
                 );
             }
         }
+    }
+
+    /// The prefixes of the values that can be read for a resource, that of new values first. Plain text has the
+    /// empty prefix.
+    pub fn prefixes(&self, group: &str, resource: &str) -> Vec<String> {
+        let prefix = |transformer: &Arc<Transformer>| match &**transformer {
+            Transformer::Identity => String::new(),
+            Transformer::Local(prefix, _) | Transformer::Plugin(prefix, _) => prefix.clone(),
+        };
+        self.rules
+            .load()
+            .of(group, resource)
+            .iter()
+            .map(prefix)
+            .collect()
     }
 
     /// What is wrong with a plugin, if anything is.

@@ -9,6 +9,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use api::doc::{Doc, New};
+use arc_swap::ArcSwap;
 use rustls::SignatureScheme;
 use rustls::sign::SigningKey as Signing;
 use rustls_pki_types::PrivateKeyDer;
@@ -131,8 +132,8 @@ pub struct Config {
 /// Issues tokens of service accounts.
 pub struct Issuer {
     config: Config,
-    signing: SigningKey,
-    keys: Arc<KeySet>,
+    signing: ArcSwap<SigningKey>,
+    keys: Arc<ArcSwap<KeySet>>,
 }
 
 impl Issuer {
@@ -141,13 +142,20 @@ impl Issuer {
         let keys = [vec![signing.public.clone()], keys].concat();
         Self {
             config,
-            signing,
-            keys: Arc::new(KeySet::new(keys)),
+            signing: ArcSwap::from_pointee(signing),
+            keys: Arc::new(ArcSwap::from_pointee(KeySet::new(keys))),
         }
     }
 
+    /// Replaces the keys that [`Self::new`] was given.
+    pub fn replace(&self, signing: SigningKey, keys: Vec<PublicKey>) {
+        let keys = [vec![signing.public.clone()], keys].concat();
+        self.keys.store(Arc::new(KeySet::new(keys)));
+        self.signing.store(Arc::new(signing));
+    }
+
     /// The keys that verify tokens.
-    pub fn keys(&self) -> Arc<KeySet> {
+    pub fn keys(&self) -> Arc<ArcSwap<KeySet>> {
         self.keys.clone()
     }
 
@@ -168,7 +176,8 @@ impl Issuer {
             "jwks_uri",
             self.config.jwks_uri.as_ref().unwrap_or(&own),
         );
-        let mut algorithms: Vec<&str> = self.keys.all().iter().map(PublicKey::algorithm).collect();
+        let keys = self.keys.load();
+        let mut algorithms: Vec<&str> = keys.all().iter().map(PublicKey::algorithm).collect();
         algorithms.sort_unstable();
         algorithms.dedup();
         for (key, values) in [
@@ -188,7 +197,7 @@ impl Issuer {
     pub fn jwks(&self) -> String {
         let mut doc = Doc::new();
         let list = doc.set(doc.top(), "keys", New::List);
-        for key in self.keys.all() {
+        for key in self.keys.load().all() {
             key.write_jwk(&mut doc, list);
         }
         doc.to_string()

@@ -15,9 +15,10 @@ use tokio::time::sleep;
 use x509_parser::oid_registry::asn1_rs::{Oid, oid};
 use x509_parser::prelude::X509Certificate;
 
+use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
 use crate::metrics::family::{Family, Histogram};
-use crate::user::{User, common_name};
+use crate::user::{NODE_PREFIX, User, common_name};
 
 /// The attribute of a subject that is the user's UID.
 const UID: Oid<'static> = oid!(1.3.6.1.4.1.57683.2);
@@ -42,6 +43,8 @@ pub struct Trust {
     believed: Mutex<HashMap<Digest, (SystemTime, Identity)>>,
     /// How long those will live that were verified.
     pub(super) lifetimes: Family<Histogram>,
+    /// Clients of other authorities than the first.
+    pub(super) previous: Sightings,
 }
 
 type Digest = [u8; 32];
@@ -75,6 +78,7 @@ impl Trust {
             authorities: ArcSwap::from_pointee(Authorities::from_pem(pem)?),
             logged: Mutex::default(),
             believed: Mutex::default(),
+            previous: Sightings::default(),
             lifetimes: Family::new(
                 "apiserver_client_certificate_expiration_seconds",
                 "How long client certificates will live that were verified.",
@@ -156,6 +160,16 @@ async move {
         is_due
     }
 
+    /// Whether the certificate names an issuer other than the first of several authorities.
+    fn is_previous(&self, certificate: &X509Certificate<'_>) -> bool {
+        let authorities = self.authorities.load();
+        let [first, _, ..] = authorities.certificates() else {
+            return false;
+        };
+        let first = x509_parser::parse_x509_certificate(first);
+        first.is_ok_and(|(_, first)| first.subject().as_raw() != certificate.issuer().as_raw())
+    }
+
     /// Verifies a chain, the client's own certificate first, at a point in time.
     pub(super) fn verify(
         &self,
@@ -202,6 +216,10 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     let Some(name) = common_name(&certificate) else {
         return Ok(None);
     };
+    // Nodes would crowd out everybody else.
+    if !name.starts_with(NODE_PREFIX) && trust.is_previous(&certificate) {
+        trust.previous.record(format!("certificate of {name}"), now);
+    }
     let groups = certificate.subject().iter_organization();
     let mut user = User {
         name,

@@ -9,12 +9,14 @@ use std::time::SystemTime;
 use api::doc::{Doc, Node};
 use api::legacy_token::{INVALID_SINCE, LAST_USED};
 use api::values::time::{self, Moment, Precision};
+use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use seams::{Clock, lock};
 
 use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
+use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity, TokenCheck, common, is_same_secret};
 use crate::storage::Lookup;
 use crate::text::go_list;
@@ -76,11 +78,12 @@ impl Uses {
 /// Checks tokens of service accounts.
 pub(super) struct ServiceAccounts {
     pub(super) issuers: Vec<String>,
-    pub(super) keys: Arc<KeySet>,
+    pub(super) keys: Arc<ArcSwap<KeySet>>,
     pub(super) api_audiences: Vec<String>,
     pub(super) lookup: Lookup,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) uses: Arc<Uses>,
+    pub(super) previous: Arc<Sightings>,
 }
 
 #[async_trait]
@@ -93,7 +96,7 @@ impl TokenCheck for ServiceAccounts {
         if !is_legacy && !self.issuers.iter().any(|issuer| issuer == token.issuer()) {
             return Ok(None);
         }
-        self.verify(&token)?;
+        let is_current = self.verify(&token)?;
         let meant = self.audiences(&token, audiences)?;
         let now = self.clock.wall();
         let mut identity = match is_legacy {
@@ -101,6 +104,19 @@ impl TokenCheck for ServiceAccounts {
             false => self.bound(&token.claims, seconds(now)).await?,
         };
         identity.audiences = meant;
+        if !is_current {
+            let name = &identity.user.name;
+            let client = match identity
+                .user
+                .extra
+                .get(POD_NAME)
+                .and_then(|pod| pod.first())
+            {
+                Some(pod) => format!("token of {name} in pod {pod}"),
+                None => format!("token of {name}"),
+            };
+            self.previous.record(client, now);
+        }
         if token.audiences().is_empty() {
             let subject = token.claims.root().text(&["sub"]).to_string();
             let annotation = ("authentication.k8s.io/legacy-token", subject);
@@ -111,14 +127,16 @@ impl TokenCheck for ServiceAccounts {
 }
 
 impl ServiceAccounts {
-    fn verify(&self, token: &Token<'_>) -> Result<(), String> {
-        let keys = self.keys.candidates(&token.key_id);
+    /// Returns whether the first key, which signs new tokens, signed this one.
+    fn verify(&self, token: &Token<'_>) -> Result<bool, String> {
+        let set = self.keys.load();
+        let keys = set.candidates(&token.key_id);
         if keys.is_empty() {
             return Err("invalid signature, no keys found".to_string());
         }
-        match keys.into_iter().any(|key| token.is_signed_by(key)) {
-            true => Ok(()),
-            false => Err("square/go-jose: error in cryptographic primitive".to_string()),
+        match keys.into_iter().find(|key| token.is_signed_by(key)) {
+            Some(key) => Ok(set.all().first() == Some(key)),
+            None => Err("square/go-jose: error in cryptographic primitive".to_string()),
         }
     }
 

@@ -73,6 +73,14 @@ impl Encrypted {
 
     /// Whether what stands at a key would be encrypted otherwise if it were written now.
     pub async fn is_stale(&self, key: &str) -> bool {
+        let Values { encryption, .. } = &*self.values;
+        // Resources without a provider need no read.
+        let has_provider = |(group, resource): &(&str, &str)| {
+            encryption.rules.load().writer(group, resource).is_some()
+        };
+        let Some(resource) = self.values.resource(key.as_bytes()).filter(has_provider) else {
+            return false;
+        };
         let request = RangeRequest {
             key: key.as_bytes().to_vec().into(),
             ..RangeRequest::default()
@@ -80,11 +88,8 @@ impl Encrypted {
         let Ok(found) = self.inner.range(request).await else {
             return false;
         };
-        let resource = self.values.resource(key.as_bytes());
-        match (found.kvs.first(), resource) {
-            (Some(pair), Some(resource)) => self.values.encryption.is_stale(resource, &pair.value),
-            _ => false,
-        }
+        let mut pairs = found.kvs.iter();
+        pairs.any(|pair| encryption.is_stale(resource, &pair.value))
     }
 }
 

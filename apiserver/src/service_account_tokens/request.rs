@@ -197,6 +197,7 @@ impl Issuer {
         let id = credential_id(&claims.id);
         let token = self
             .signing
+            .load()
             .sign(&claims.write(&self.config.issuer, &request, bound));
         let token = token.map_err(Status::internal)?;
         request.set_path(&["status", "token"], &token);

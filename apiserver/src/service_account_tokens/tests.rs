@@ -243,8 +243,12 @@ async fn tokens_end_with_time_and_with_what_they_are_bound_to() {
 #[tokio::test]
 async fn tokens_of_an_older_key_count_until_it_is_dropped() {
     let (before, after, fake) = (issuer(RSA), issuer(P256), cluster());
-    let keys = [&after, &before].map(|one| one.signing.public().clone());
-    let between = Issuer::new(after.config.clone(), after.signing.clone(), keys.to_vec());
+    let keys = [&after, &before].map(|one| one.signing.load().public().clone());
+    let between = Issuer::new(
+        after.config.clone(),
+        SigningKey::clone(&after.signing.load()),
+        keys.to_vec(),
+    );
     let old = token(&issue(&before, &fake, TO_POD).await.unwrap());
     let new = token(&issue(&between, &fake, TO_POD).await.unwrap());
     for (verifier, want, published) in [
@@ -300,7 +304,7 @@ async fn forged_tokens_are_refused() {
     );
     let stranger = format!(
         "{}.{}.{}",
-        encode(&header.replace(&issuer.signing.public.id, "x")),
+        encode(&header.replace(&issuer.signing.load().public.id, "x")),
         parts[1],
         parts[2]
     );
@@ -338,7 +342,7 @@ fn legacy_token(issuer: &Issuer, account: &Doc, secret: &str) -> String {
     ] {
         claims.set(top, key, value);
     }
-    issuer.signing.sign(&claims).unwrap()
+    issuer.signing.load().sign(&claims).unwrap()
 }
 
 #[tokio::test]
