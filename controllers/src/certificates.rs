@@ -19,6 +19,7 @@ mod request;
 pub mod signing;
 
 pub use authority::{Authority, AuthorityError};
+pub use node_serving_ca::node_serving_authority;
 
 use client::{Informer, Key, Queue, Subscription};
 use k8s_openapi::api::certificates::v1::{

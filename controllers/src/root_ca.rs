@@ -1,6 +1,8 @@
 //! The root CA publisher: every namespace has a ConfigMap with the certificates by which pods know
 //! API servers.
 
+pub(crate) mod source;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -30,6 +32,7 @@ pub(crate) struct RootCaPublisher {
     namespaces: Informer<Namespace>,
     maps: Informer<ConfigMap>,
     _subscriptions: [Subscription; 2],
+    _bundle: source::Watcher,
 }
 
 #[async_trait]
@@ -53,7 +56,10 @@ impl Controller for RootCaPublisher {
                 changed.map(|map| Arc::from(map.namespace()))
             }),
         ];
+        let (all, queue) = (namespaces.clone(), queue.clone());
+        let wake_all = move || names_of(&all).into_iter().for_each(|name| queue.add(name));
         Self {
+            _bundle: source::watch(context, wake_all),
             context: context.clone(),
             namespaces,
             maps,
@@ -62,7 +68,7 @@ impl Controller for RootCaPublisher {
     }
 
     async fn sync(&self, name: &Arc<str>) -> Result<Again, Error> {
-        let root_ca = &self.context.settings.root_ca;
+        let root_ca = &source::read(&self.context).await?;
         let namespace = self.namespaces.get("", name);
         if root_ca.is_empty() || !namespace.is_some_and(|namespace| is_active(&namespace)) {
             return Ok(Again::Done);

@@ -13,6 +13,7 @@ pub(crate) use self::plan::{TYPE, account, is_for};
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
+use crate::root_ca;
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -35,6 +36,7 @@ pub(crate) struct ServiceAccountTokens {
     secrets: Informer<Secret>,
     accounts: Informer<ServiceAccount>,
     _subscriptions: [Subscription; 2],
+    _bundle: root_ca::source::Watcher,
 }
 
 /// The secrets that hold tokens.
@@ -72,7 +74,14 @@ impl Controller for ServiceAccountTokens {
                 })
             }),
         ];
+        let (all, queue) = (secrets.clone(), queue.clone());
+        let wake_all = move || {
+            for key in keys_of(&all) {
+                queue.add(Wake::Secret(key));
+            }
+        };
         Self {
+            _bundle: root_ca::source::watch(context, wake_all),
             context: context.clone(),
             secrets,
             accounts,
@@ -136,7 +145,8 @@ impl ServiceAccountTokens {
             },
         };
         let settings = &self.context.settings;
-        let Some(lack) = plan::lack(known, &settings.root_ca) else {
+        let root_ca = root_ca::source::read(&self.context).await?;
+        let Some(lack) = plan::lack(known, &root_ca) else {
             return Ok(());
         };
         let token = match &settings.token_signer {
@@ -148,7 +158,7 @@ impl ServiceAccountTokens {
             None if lack.token => return Ok(()),
             _ => None,
         };
-        let patch = Patch::Merge(plan::patch(known, &account, lack, &settings.root_ca, token));
+        let patch = Patch::Merge(plan::patch(known, &account, lack, &root_ca, token));
         let secrets = Api::<Secret>::namespaced(self.context.client.clone(), known.namespace());
         let params = PatchParams::default();
         // If it has changed, that wakes it.

@@ -16,6 +16,8 @@ pub struct Settings {
     pub cluster_name: String,
     /// The certificates, in PEM, by which pods know API servers; empty: pods are told none.
     pub root_ca: String,
+    /// The file that `root_ca` was read from. Its changes are published too.
+    pub root_ca_file: Option<PathBuf>,
     /// So many pods that have ended are kept; 0 keeps all.
     pub terminated_pod_threshold: usize,
     /// Signs the tokens of service accounts that are kept in secrets; none: nobody here does.
@@ -97,6 +99,7 @@ impl Default for Settings {
             controllers: vec!["*".to_string()],
             cluster_name: "kubernetes".to_string(),
             root_ca: String::new(),
+            root_ca_file: None,
             terminated_pod_threshold: 12_500,
             token_signer: None,
             legacy_token_period: Duration::from_secs(365 * 24 * 60 * 60),

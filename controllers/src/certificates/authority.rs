@@ -4,7 +4,7 @@ use jiff::{SignedDuration, Timestamp};
 use ring::rand::SystemRandom;
 use ring::signature::{
     ECDSA_P256_SHA256_ASN1_SIGNING, ECDSA_P384_SHA384_ASN1_SIGNING, EcdsaKeyPair, Ed25519KeyPair,
-    RSA_PKCS1_SHA256, RsaKeyPair,
+    KeyPair as _, RSA_PKCS1_SHA256, RsaKeyPair,
 };
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
@@ -18,7 +18,7 @@ use super::request::Request;
 /// Why an authority cannot be used.
 #[derive(Debug, Error)]
 pub enum AuthorityError {
-    /// The certificate's file does not hold exactly one certificate.
+    /// The certificate's file holds no certificate, or several of which none has the key.
     #[error("expected 1 certificate, found {0}")]
     Count(usize),
     /// The certificate cannot be read.
@@ -77,7 +77,8 @@ enum Key {
 }
 
 impl Authority {
-    /// Takes the PEM of a certificate and of its key (PKCS#8, PKCS#1 or SEC1).
+    /// Takes the PEM of a certificate and of its key (PKCS#8, PKCS#1 or SEC1). Of a bundle, as during
+    /// a rotation, it takes the certificate of the key.
     ///
     /// # Errors
     /// If one of them cannot be used.
@@ -86,8 +87,17 @@ impl Authority {
             .filter_map(Result::ok)
             .filter(|block| block.label == "CERTIFICATE")
             .collect();
-        let [block] = blocks.as_slice() else {
-            return Err(AuthorityError::Count(blocks.len()));
+        let key = Key::from_pem(key);
+        let has_key = |block: &&Pem| match (block.parse_x509(), &key) {
+            (Ok(parsed), Ok(key)) => *parsed.public_key().subject_public_key.data == *key.public(),
+            _ => false,
+        };
+        let block = match blocks.as_slice() {
+            [only] => only,
+            all => all
+                .iter()
+                .find(has_key)
+                .ok_or(AuthorityError::Count(all.len()))?,
         };
         let parsed = block
             .parse_x509()
@@ -103,7 +113,7 @@ impl Authority {
         let not_after = Timestamp::from_second(parsed.validity().not_after.timestamp())
             .map_err(|error| AuthorityError::Certificate(error.to_string()))?;
         Ok(Authority {
-            key: Key::from_pem(key)?,
+            key: key?,
             subject: parsed.subject().as_raw().to_vec(),
             key_id,
             not_after,
@@ -210,6 +220,15 @@ impl Key {
         }
         let edwards = Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).ok()?;
         Some(Key::Ed25519(edwards))
+    }
+
+    /// The public key, as certificates hold it.
+    fn public(&self) -> &[u8] {
+        match self {
+            Key::Rsa(key) => key.public_key().as_ref(),
+            Key::P256(key) | Key::P384(key) => key.public_key().as_ref(),
+            Key::Ed25519(key) => key.public_key().as_ref(),
+        }
     }
 
     /// The DER of the signature's AlgorithmIdentifier.

@@ -35,6 +35,15 @@ pub(super) struct Derived {
     pub(super) key: String,
 }
 
+/// The certificate, in PEM, of the node serving authority that belongs to a signing key.
+///
+/// # Errors
+/// If the key cannot be read.
+pub fn node_serving_authority(signing_key: &[u8]) -> Result<String, String> {
+    let derived = derive(signing_key).map_err(|error| error.to_string())?;
+    Ok(derived.certificate)
+}
+
 /// Derives the authority from the cluster's signing key. Ed25519 signatures are deterministic and the
 /// validity is fixed, so the certificate is always the same.
 pub(super) fn derive(signing_key: &[u8]) -> Result<Derived, Error> {
