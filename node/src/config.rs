@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
+use tokio::sync::watch;
 
 /// The transport of pod traffic between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -18,6 +19,48 @@ pub enum PodNetwork {
     Direct,
     /// Left to another CNI plugin.
     None,
+}
+
+/// The cluster's keys, as far as a node follows their rotation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct ClusterKeys {
+    /// PEM authorities of the kubelet API's client certificates.
+    pub client_ca: Vec<u8>,
+    /// Names the keys that sign certificates and tokens; empty before the first rotation. When it
+    /// changes, the serving certificate and the pods' tokens are renewed.
+    pub generation: String,
+}
+
+/// Passes rotated keys to a running agent. Clones share the value.
+#[derive(Debug, Clone, Default)]
+pub struct KeyUpdates(watch::Sender<Option<ClusterKeys>>);
+
+impl KeyUpdates {
+    /// Makes these the current keys.
+    pub fn set(&self, keys: ClusterKeys) {
+        self.0.send_if_modified(|current| {
+            let is_new = current.as_ref() != Some(&keys);
+            *current = Some(keys);
+            is_new
+        });
+    }
+
+    /// Completes at the first change after this call.
+    pub(crate) fn changed(&self) -> impl Future<Output = ()> + use<> {
+        let (sender, mut receiver) = (self.0.clone(), self.0.subscribe());
+        async move {
+            // It cannot fail while a sender exists.
+            _ = receiver.changed().await;
+            drop(sender);
+        }
+    }
+}
+
+impl PartialEq for KeyUpdates {
+    fn eq(&self, other: &Self) -> bool {
+        let own = self.0.borrow().clone();
+        own == *other.0.borrow()
+    }
 }
 
 /// The settings of a real node.
@@ -74,6 +117,8 @@ pub struct Config {
     pub port: u16,
     /// PEM authorities of the kubelet API's client certificates.
     pub client_ca: Vec<u8>,
+    /// Replaces `client_ca` when the cluster's keys are rotated.
+    pub key_updates: KeyUpdates,
 
     /// The pod network.
     pub pod_network: PodNetwork,
@@ -96,6 +141,15 @@ pub struct Config {
 }
 
 impl Config {
+    /// The current keys.
+    pub(crate) fn keys(&self) -> ClusterKeys {
+        let updated = self.key_updates.0.borrow().clone();
+        updated.unwrap_or_else(|| ClusterKeys {
+            client_ca: self.client_ca.clone(),
+            generation: String::new(),
+        })
+    }
+
     /// The defaults for a node of this name.
     pub fn new(name: &str) -> Self {
         let eviction_hard = [
@@ -130,6 +184,7 @@ impl Config {
             address: Ipv4Addr::UNSPECIFIED.into(),
             port: 10250,
             client_ca: Vec::new(),
+            key_updates: KeyUpdates::default(),
             pod_network: PodNetwork::Vxlan,
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidrs: Vec::new(),

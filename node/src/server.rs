@@ -88,7 +88,7 @@ pub(crate) async fn start(
     let listener = ctx.seams.net.listen(&address.to_string()).await;
     let listener = listener.map_err(|error| ServerError::Listen { address, error })?;
     let renewal = renewal::Renewal::load(ctx).await?;
-    let acceptor = connection::acceptor(&ctx.config.client_ca, renewal.resolver())?;
+    let tls = connection::Tls::new(ctx.config.keys().client_ca, renewal.resolver())?;
     let annotations = renewal.annotations();
     let server = Server {
         ctx: ctx.clone(),
@@ -98,7 +98,7 @@ pub(crate) async fn start(
         auth: auth::Auth::new(ctx),
         log_watcher: Watcher::start(&ctx.tasks),
     };
-    let accept = connection::accept(Arc::new(server), listener, acceptor);
+    let accept = connection::accept(Arc::new(server), listener, tls);
     ctx.spawn("kubelet-api", accept);
     ctx.spawn("serving-certificate", renewal.run());
     Ok(annotations)

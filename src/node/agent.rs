@@ -59,7 +59,6 @@ pub(super) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         log_max_files: agent.container_log_max_files,
         address: agent.address,
         port: agent.port,
-        client_ca: Vec::new(),
         pod_network: match agent.pod_network {
             values::PodNetwork::Vxlan => PodNetwork::Vxlan,
             values::PodNetwork::Direct => PodNetwork::Direct,
@@ -73,6 +72,7 @@ pub(super) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cluster_domain: agent.cluster_domain,
         dns_stub_domains: read("dns-stub-domains", stub_domains(&agent.dns_stub_domains))?,
         resolv_conf: agent.resolv_conf,
+        ..Config::new(name)
     }))
 }
 

@@ -141,11 +141,15 @@ pub(super) fn self_signed(config: &Config) -> Result<Arc<CertifiedKey>> {
     Ok(Arc::new(CertifiedKey::from_der(chain, key, &provider())?))
 }
 
-/// The request for a key. Its name depends only on the key, the node and its addresses, so a retry
-/// finds the earlier request instead of adding one.
-pub(super) fn request(config: &Config, key: &KeyPair) -> Result<CertificateSigningRequest> {
+/// The request for a key. Its name depends only on the key, the node, its addresses and the
+/// generation of the cluster's keys, so a retry finds the earlier request instead of adding one.
+pub(super) fn request(
+    config: &Config,
+    key: &KeyPair,
+    generation: &str,
+) -> Result<CertificateSigningRequest> {
     let identity = (key.public_key_pem(), &config.name, &config.node_ips);
-    let hash = digest(&SHA256, format!("{identity:?}").as_bytes());
+    let hash = digest(&SHA256, format!("{identity:?}{generation}").as_bytes());
     let pem = params(config)?.serialize_request(key)?.pem()?;
     let mut request = CertificateSigningRequest {
         spec: CertificateSigningRequestSpec {

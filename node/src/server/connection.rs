@@ -14,6 +14,7 @@ use hyper_util::server::conn::auto;
 use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
+use rustls_pki_types::CertificateDer;
 use seams::{BoxedStream, Listener, Tasks};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
@@ -22,6 +23,7 @@ use super::auth::ClientCertificate;
 use super::certificate::provider;
 use super::slots::{Slot, Slots};
 use super::{Server, ServerError, handler, spawn};
+use crate::context::Context;
 
 /// Between attempts to accept, for example while no file descriptor is free.
 const ACCEPT_BACKOFF: (Duration, Duration) = (Duration::from_millis(10), Duration::from_secs(1));
@@ -39,7 +41,38 @@ pub(super) struct Peer {
     pub(super) slot: Arc<Slot>,
 }
 
-pub(super) fn acceptor(
+/// The TLS configuration, which follows the cluster's authorities.
+pub(super) struct Tls {
+    client_ca: Vec<u8>,
+    certificate: Arc<dyn ResolvesServerCert>,
+    acceptor: TlsAcceptor,
+}
+
+impl Tls {
+    pub(super) fn new(
+        client_ca: Vec<u8>,
+        certificate: Arc<dyn ResolvesServerCert>,
+    ) -> Result<Self, ServerError> {
+        Ok(Self {
+            acceptor: acceptor(&client_ca, certificate.clone())?,
+            client_ca,
+            certificate,
+        })
+    }
+
+    fn acceptor(&mut self, client_ca: Vec<u8>) -> TlsAcceptor {
+        if client_ca != self.client_ca {
+            match acceptor(&client_ca, self.certificate.clone()) {
+                Ok(acceptor) => self.acceptor = acceptor,
+                Err(error) => tracing::warn!(%error, "keeping the previous client CA"),
+            }
+            self.client_ca = client_ca;
+        }
+        self.acceptor.clone()
+    }
+}
+
+fn acceptor(
     client_ca: &[u8],
     certificate: Arc<dyn ResolvesServerCert>,
 ) -> Result<TlsAcceptor, ServerError> {
@@ -65,7 +98,7 @@ fn client_verifier(client_ca: &[u8]) -> Result<Arc<dyn ClientCertVerifier>, Box<
     Ok(Arc::new(Verifier::new(Arc::new(authorities))))
 }
 
-pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>, tls: TlsAcceptor) {
+pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>, mut tls: Tls) {
     let slots = Slots::default();
     let mut backoff = Backoff::new(ACCEPT_BACKOFF.0, ACCEPT_BACKOFF.1);
     loop {
@@ -79,7 +112,8 @@ pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>,
         };
         backoff.reset();
         let slot = slots.open();
-        let served = serve(server.clone(), tls.clone(), stream, slot.clone());
+        let acceptor = tls.acceptor(server.ctx.config.keys().client_ca);
+        let served = serve(server.clone(), acceptor, stream, slot.clone());
         spawn(&server.ctx.tasks, "kubelet-api-connection", async move {
             tokio::select! {
                 result = served => if let Err(error) = result {
@@ -100,6 +134,7 @@ async fn serve(
     let stream = tls.accept(slot.track(stream)).await?;
     let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
     let certificate = chain.first().and_then(ClientCertificate::parse);
+    let distrusted = distrusted(server.ctx.clone(), chain.to_vec(), tls.config().clone());
     let peer = Arc::new(Peer { certificate, slot });
     let builder = builder(&server.ctx.tasks);
     let service = service_fn(move |request| {
@@ -107,7 +142,27 @@ async fn serve(
         async move { Ok::<_, Infallible>(handler::handle(&server, &peer, request).await) }.boxed()
     });
     let connection = builder.serve_connection_with_upgrades(TokioIo::new(stream), service);
-    connection.await
+    tokio::select! {
+        result = connection => result,
+        () = distrusted => Err("the client's CA is no longer trusted".into()),
+    }
+}
+
+/// Completes when the authority of a client's certificate has been retired.
+async fn distrusted(ctx: Context, chain: Vec<CertificateDer<'static>>, tls: Arc<ServerConfig>) {
+    let accepted = tls.time_provider.current_time();
+    let (Some((leaf, intermediates)), Some(accepted)) = (chain.split_first(), accepted) else {
+        return std::future::pending().await;
+    };
+    loop {
+        // Also at first: the keys may have changed during the handshake.
+        let rotated = ctx.config.key_updates.changed();
+        let authorities = Authorities::from_pem(&ctx.config.keys().client_ca);
+        if authorities.is_ok_and(|all| all.verify_client(leaf, intermediates, accepted).is_err()) {
+            return;
+        }
+        rotated.await;
+    }
 }
 
 fn builder(tasks: &Tasks) -> auto::Builder<Executor> {

@@ -24,11 +24,14 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 use super::certificate::{self, CertificateError, Issued, Resolver};
+use crate::config::ClusterKeys;
 use crate::context::Context;
 use crate::files::if_exists;
 
 /// Makes API servers verify this node's certificate.
 pub(super) const VERIFIED_ANNOTATION: &str = "trireme.io/verified-serving-certificate";
+/// The generation of the cluster's keys under which the served certificate was issued.
+const GENERATION_ANNOTATION: &str = "trireme.io/serving-key-generation";
 const CURRENT_FILE: &str = "kubelet-serving.pem";
 const NEXT_KEY_FILE: &str = "kubelet-serving-next.key";
 
@@ -58,6 +61,8 @@ pub(super) struct Renewal {
     /// `None` while the self-signed certificate is served.
     issued: Option<Issued>,
     is_outdated: bool,
+    /// The cluster's keys when `issued` was requested.
+    keys: ClusterKeys,
     /// The part of the lifetime after which to renew; random, so that nodes do not renew together.
     due_percent: i64,
     annotations: watch::Sender<BTreeMap<String, String>>,
@@ -66,10 +71,13 @@ pub(super) struct Renewal {
 impl Renewal {
     /// Starts with the stored certificate if it is usable, else with a self-signed one.
     pub(super) async fn load(ctx: &Context) -> Result<Self, CertificateError> {
-        let issued = stored_certificate(ctx).await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot use the stored serving certificate");
-            None
-        });
+        let keys = ctx.config.keys();
+        let issued = stored_certificate(ctx, &keys)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot use the stored serving certificate");
+                None
+            });
         let key = match &issued {
             Some(issued) => issued.key.clone(),
             None => certificate::self_signed(&ctx.config)?,
@@ -80,6 +88,7 @@ impl Renewal {
             // Addresses change only with a restart of the agent.
             is_outdated: issued.as_ref().is_some_and(|one| !one.has_addresses),
             issued,
+            keys,
             due_percent: 70 + ctx.seams.rng.below(20) as i64,
             annotations: watch::Sender::default(),
         };
@@ -99,6 +108,7 @@ impl Renewal {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         let mut last_error = None;
         loop {
+            let rotated = self.ctx.config.key_updates.changed();
             let result = match self.is_due() {
                 true => self.renew().await,
                 false => Ok(true),
@@ -111,7 +121,7 @@ impl Renewal {
             last_error = error;
             if matches!(result, Ok(true)) {
                 backoff.reset();
-                sleep(self.ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
+                _ = timeout(self.ctx.seams.clock.until_tick(CHECK_INTERVAL), rotated).await;
             } else {
                 sleep(backoff.next(&*self.ctx.seams.rng)).await;
             }
@@ -120,7 +130,9 @@ impl Renewal {
 
     fn is_due(&self) -> bool {
         let is_due = |issued: &Issued| issued.is_due(self.ctx.now(), self.due_percent);
-        self.is_outdated || self.issued.as_ref().is_none_or(is_due)
+        self.is_outdated
+            || self.keys != self.ctx.config.keys()
+            || self.issued.as_ref().is_none_or(is_due)
     }
 
     /// An expired certificate is still served, but no longer announced.
@@ -129,8 +141,12 @@ impl Renewal {
         let is_verified = self.issued.as_ref().is_some_and(is_valid);
         let value = if is_verified { "true" } else { "" };
         self.annotations.send_if_modified(|annotations| {
-            let old = annotations.insert(VERIFIED_ANNOTATION.into(), value.into());
-            old.as_deref() != Some(value)
+            let old = annotations.clone();
+            annotations.insert(VERIFIED_ANNOTATION.into(), value.into());
+            if is_verified && !self.keys.generation.is_empty() {
+                annotations.insert(GENERATION_ANNOTATION.into(), self.keys.generation.clone());
+            }
+            old != *annotations
         });
     }
 
@@ -138,18 +154,19 @@ impl Renewal {
     async fn renew(&mut self) -> Result<bool, RenewalError> {
         let ctx = &self.ctx;
         let key = next_key(ctx).await?;
-        let request = certificate::request(&ctx.config, &key)?;
+        let keys = ctx.config.keys();
+        let request = certificate::request(&ctx.config, &key, &keys.generation)?;
         let chain = timeout(API_TIMEOUT, submit(ctx, &request)).await;
         let Some(chain) = chain.map_err(|_| RenewalError::Timeout)?? else {
             return Ok(false);
         };
-        let (cluster, key) = (cluster_line(ctx), key.serialize_pem());
+        let (cluster, key) = (cluster_line(&keys), key.serialize_pem());
         let pem = [cluster.as_bytes(), key.as_bytes(), &chain].concat();
         let issued = Issued::parse(&pem, &ctx.config, ctx.now())?;
         write(ctx, CURRENT_FILE, pem).await?;
         with_file(ctx, NEXT_KEY_FILE, |disk, path| disk.remove_file(&path)).await?;
         self.resolver.replace(issued.key.clone());
-        (self.issued, self.is_outdated) = (Some(issued), false);
+        (self.issued, self.is_outdated, self.keys) = (Some(issued), false, keys);
         tracing::info!(request = request.name(), "serving a new certificate");
         Ok(true)
     }
@@ -180,20 +197,28 @@ async fn submit(
     Ok(chain.filter(|chain| !chain.is_empty()))
 }
 
-async fn stored_certificate(ctx: &Context) -> Result<Option<Issued>, RenewalError> {
+async fn stored_certificate(
+    ctx: &Context,
+    keys: &ClusterKeys,
+) -> Result<Option<Issued>, RenewalError> {
     let Some(pem) = read(ctx, CURRENT_FILE).await? else {
         return Ok(None);
     };
-    if !pem.starts_with(cluster_line(ctx).as_bytes()) {
-        return Err(CertificateError::Unusable("is from another cluster").into());
+    if !pem.starts_with(cluster_line(keys).as_bytes()) {
+        return Err(
+            CertificateError::Unusable("is from another cluster, or predates a rotation").into(),
+        );
     }
     Ok(Some(Issued::parse(&pem, &ctx.config, ctx.now())?))
 }
 
 /// The first line of the stored file. A node that joins another cluster must not announce a
 /// certificate which that cluster cannot verify.
-fn cluster_line(ctx: &Context) -> String {
-    let hash = digest(&SHA256, &ctx.config.client_ca);
+fn cluster_line(keys: &ClusterKeys) -> String {
+    let hash = digest(
+        &SHA256,
+        &[&keys.client_ca, keys.generation.as_bytes()].concat(),
+    );
     format!("Client CA SHA-256: {}\n", hex::encode(hash))
 }
 

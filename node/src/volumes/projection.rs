@@ -94,7 +94,10 @@ impl Volumes {
         let key = tokens::key(source);
         let old = lock(&state.record).tokens.get(&key).cloned();
         let now = self.ctx.now().as_second();
-        if let Some(token) = old.as_ref().filter(|token| now < token.renew_at) {
+        let generation = self.ctx.config.keys().generation;
+        let is_current =
+            |token: &&tokens::Token| now < token.renew_at && token.generation == generation;
+        if let Some(token) = old.as_ref().filter(is_current) {
             return Ok(token.value.clone());
         }
         match (tokens::request(&self.ctx, pod, source).await, old) {
@@ -119,6 +122,7 @@ impl Volumes {
     pub(super) async fn keep_fresh(self, state: Arc<PodState>) {
         let mut backoff = Backoff::new(RETRY_DELAYS.0, RETRY_DELAYS.1);
         loop {
+            let rotated = self.ctx.config.key_updates.changed();
             let is_fresh = self.refresh(&state).await;
             let wait = match self.until_renewal(&state) {
                 wait if is_fresh && !wait.is_zero() => {
@@ -127,14 +131,24 @@ impl Volumes {
                 }
                 _ => backoff.next(&*self.ctx.seams.rng),
             };
-            _ = timeout(wait, state.changed.notified()).await;
+            tokio::select! {
+                _ = timeout(wait, state.changed.notified()) => {}
+                () = rotated => {}
+            }
         }
     }
 
     fn until_renewal(&self, state: &PodState) -> Duration {
         let now = self.ctx.now().as_second();
+        let generation = self.ctx.config.keys().generation;
         let record = lock(&state.record);
-        let waits = record.tokens.values().map(|token| token.renew_at - now);
+        let waits = record
+            .tokens
+            .values()
+            .map(|token| match token.generation == generation {
+                true => token.renew_at - now,
+                false => 0,
+            });
         let waits = waits.map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
         waits.fold(MAX_WAIT, Duration::min)
     }

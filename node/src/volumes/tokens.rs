@@ -24,6 +24,9 @@ pub(super) struct Token {
     pub(super) value: String,
     /// Seconds since the epoch.
     pub(super) renew_at: i64,
+    /// The generation of the cluster's keys when it was requested.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(super) generation: String,
 }
 
 /// Projections of one pod with the same key share a token.
@@ -47,6 +50,7 @@ pub(super) async fn request(
     pod: &Pod,
     source: &ServiceAccountTokenProjection,
 ) -> Result<Token, Cause> {
+    let generation = ctx.config.keys().generation;
     let audience = source.audience.clone().filter(|one| !one.is_empty());
     let request = TokenRequest {
         spec: Some(TokenRequestSpec {
@@ -75,7 +79,11 @@ pub(super) async fn request(
     let lifetime = lifetime(source).min(expiry.0.as_second() - now);
     let jitter = ctx.seams.rng.below(JITTER_SECONDS).cast_signed();
     let renew_at = now + renewal_age(lifetime) - jitter;
-    Ok(Token { value, renew_at })
+    Ok(Token {
+        value,
+        renew_at,
+        generation,
+    })
 }
 
 #[cfg(test)]

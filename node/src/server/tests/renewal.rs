@@ -108,6 +108,24 @@ async fn a_new_address_or_old_age_renews_the_certificate() {
 }
 
 #[tokio::test]
+async fn rotated_keys_renew_the_certificate_and_replace_the_client_ca() {
+    let node = Fixture::start().await;
+    node.issue("first", LONG_LIFE).await;
+    let rotated = authority("rotated");
+    node.config.key_updates.set(crate::config::ClusterKeys {
+        client_ca: rotated.pem().into(),
+        generation: "2".into(),
+    });
+    node.issue("second", LONG_LIFE).await;
+    let generation = node.annotations.borrow()["trireme.io/serving-key-generation"].clone();
+    assert_eq!(generation, "2");
+    let new = Credentials::Certificate(&rotated, "system:masters");
+    assert_eq!(node.get_as(&new, "/healthz").await.0, 200);
+    let old = Credentials::Certificate(&node.client_ca, "system:masters");
+    assert!(node.send(&old, http::Request::get("/pods")).await.is_err());
+}
+
+#[tokio::test]
 async fn restarts_and_denials_add_no_requests() {
     let mut node = Fixture::start().await;
     let name = node.open_request().await.name().to_string();
