@@ -2,6 +2,7 @@
 
 mod health;
 mod machine_host;
+pub mod reset;
 
 use std::collections::BTreeMap;
 use std::error::Error;

@@ -24,6 +24,7 @@ use client::{Key, View};
 use k8s_openapi::api::core::v1::Service;
 use tokio::sync::watch;
 
+pub(crate) use self::address::remove;
 use self::resolver::Resolver;
 use crate::context::Context;
 use crate::network::views::cluster_ips;

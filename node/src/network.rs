@@ -27,9 +27,10 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
 use client::backoff::Backoff;
+use seams::Tasks;
 
 pub(crate) use self::family::Family;
-use crate::config::PodNetwork;
+use crate::config::{Config, PodNetwork};
 use crate::context::Context;
 
 /// The interval at which rules are checked for removal by other software (`nft flush ruleset`).
@@ -44,6 +45,14 @@ pub(crate) fn start(ctx: &Context) {
         PodNetwork::None => ctx.spawn("pod network removal", reconciler::remove(ctx.clone())),
         _ => ctx.spawn("pod network", reconciler::run(ctx.clone())),
     }
+}
+
+/// Removes the CNI configuration, the device, the routes and the rules of the pod network.
+pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+    let config = config.clone();
+    tasks.blocking(move || cni::remove(&config)).await?;
+    netlink::connected(links::remove).await?;
+    firewall::TABLE.remove(tasks).await
 }
 
 /// The source address of the default route: that of IPv4, or else that of IPv6.

@@ -14,6 +14,10 @@ mod ruleset;
 mod service;
 mod sync;
 
+use std::io;
+
+use seams::Tasks;
+
 use crate::context::Context;
 use crate::network::Family;
 
@@ -25,12 +29,19 @@ pub(crate) fn start(ctx: &Context) {
     }
     let tasks = ctx.tasks.clone();
     ctx.spawn("service proxy removal", async move {
-        for table in Family::ALL.map(layout::table) {
-            if let Err(error) = table.remove(&tasks).await {
-                tracing::warn!(%error, %table, "cannot remove the service proxy's rules");
-            }
+        if let Err(error) = remove(&tasks).await {
+            tracing::warn!(%error, "cannot remove the service proxy's rules");
         }
     });
+}
+
+/// Removes the rules of both families, even if that fails for one.
+pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
+    let mut removed = Ok(());
+    for table in Family::ALL.map(layout::table) {
+        removed = removed.and(table.remove(tasks).await);
+    }
+    removed
 }
 
 #[cfg(test)]

@@ -4,9 +4,11 @@
 use std::io;
 use std::net::IpAddr;
 
+use seams::Tasks;
 use tokio::sync::watch;
 
 use super::PORT;
+use crate::config::Config;
 use crate::context::Context;
 use crate::network::Family;
 use crate::network::netlink::{self, LOOPBACK};
@@ -48,6 +50,16 @@ pub(super) async fn release(ctx: Context, mut addresses: watch::Receiver<Vec<IpA
     if let Err(error) = release.await {
         tracing::warn!(%error, "cannot release the cluster DNS address");
     }
+}
+
+/// Removes the addresses that a stopped agent has recorded, and their rules.
+pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
+    let path = config.run_dir.join(super::copy::ADDRESSES);
+    let read = move || crate::files::if_exists(std::fs::read(path));
+    if let Some(json) = tasks.blocking(read).await? {
+        set_on_loopback(&serde_json::from_slice::<Vec<IpAddr>>(&json)?, &[]).await?;
+    }
+    TABLE.remove(tasks).await
 }
 
 async fn set_on_loopback(previous: &[IpAddr], wanted: &[IpAddr]) -> io::Result<()> {

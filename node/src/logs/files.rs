@@ -77,7 +77,7 @@ fn remove_log(log: &Path, link: &Path) -> io::Result<()> {
     if_exists(fs::remove_file(log)).map(drop)
 }
 
-fn remove_pod_logs(log_dir: &Path, uid: &str) -> io::Result<()> {
+pub(crate) fn remove_pod_logs(log_dir: &Path, uid: &str) -> io::Result<()> {
     let suffix = format!("_{uid}");
     for directory in entries(&log_dir.join("pods"), |name| name.ends_with(&suffix))? {
         // Links first: the directory is what a retry finds them by.

@@ -60,13 +60,7 @@ pub(super) async fn run(ctx: Context) {
 
 /// Removes the pod network of an earlier run.
 pub(super) async fn remove(ctx: Context) {
-    let remove = || async {
-        let config = ctx.config.clone();
-        ctx.tasks.blocking(move || cni::remove(&config)).await?;
-        netlink::connected(links::remove).await?;
-        firewall::TABLE.remove(&ctx.tasks).await
-    };
-    if let Err(error) = remove().await {
+    if let Err(error) = super::remove(&ctx.config, &ctx.tasks).await {
         tracing::warn!(%error, "cannot remove the built-in pod network");
     }
 }

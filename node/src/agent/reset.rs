@@ -1,0 +1,65 @@
+//! Removes what a stopped agent left on its machine: pods, volumes, network configuration and state.
+//!
+//! Images and the data of PersistentVolumes stay, and so do the operator's files in `root_dir`.
+
+use std::io;
+
+use seams::Tasks;
+
+use crate::config::Config;
+use crate::files::if_exists;
+use crate::runtime::{CriRuntime, Runtime};
+use crate::volumes::cleanup;
+use crate::{dns, logs, network, proxy};
+
+/// The agent's own directories in `root_dir`, apart from those of pods.
+const STATE_DIRS: [&str; 3] = ["records", "checkpoints", "pki"];
+
+/// Stops and removes all pods of the runtime. It does not need the runtime if the node has no pods. Idempotent.
+///
+/// # Errors
+/// If the runtime does not respond, or cannot remove a pod.
+pub async fn remove_pods(config: &Config) -> io::Result<()> {
+    if pod_uids(config)?.is_empty() {
+        return Ok(());
+    }
+    let runtime = CriRuntime::new(&config.runtime_socket);
+    let remove = async {
+        for sandbox in runtime.list_sandboxes(None).await? {
+            runtime.stop_sandbox(&sandbox.id).await?;
+            runtime.remove_sandbox(&sandbox.id).await?;
+        }
+        crate::runtime::Result::Ok(())
+    };
+    remove.await.map_err(io::Error::other)
+}
+
+/// Removes the pod network, the rules of Services and DNS, volumes, logs and the agent's state. Idempotent.
+///
+/// # Errors
+/// The first step that fails.
+pub async fn remove_state(config: &Config, tasks: &Tasks) -> io::Result<()> {
+    network::remove(config, tasks).await?;
+    proxy::remove(tasks).await?;
+    dns::remove(config, tasks).await?;
+    let config = config.clone();
+    let remove = move || {
+        for uid in pod_uids(&config)? {
+            logs::remove_pod_logs(&config.log_dir, &uid)?;
+            cleanup::remove(&config.pod_dir(&uid))?;
+        }
+        for name in STATE_DIRS {
+            cleanup::remove(&config.root_dir.join(name))?;
+        }
+        cleanup::remove(&config.run_dir)
+    };
+    tasks.blocking(remove).await
+}
+
+fn pod_uids(config: &Config) -> io::Result<Vec<String>> {
+    let entries = if_exists(std::fs::read_dir(config.pods_dir()))?;
+    let names = entries.into_iter().flatten();
+    names
+        .map(|entry| Ok(entry?.file_name().to_string_lossy().into_owned()))
+        .collect()
+}
