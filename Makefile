@@ -35,10 +35,10 @@ run: setup-build ## 3 masters and 2 nodes (without root: hollow nodes) on this m
 	cargo build --release --locked --bin trireme
 ifdef CAN_RUN_PODS
 	@deploy/setup.sh nodes
-	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --nodes 2 $(ARGS)
+	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --nodes 2 --console $(ARGS)
 else
 	@echo "The nodes are hollow and run no containers. Real ones need root: sudo deploy/setup.sh nodes && sudo $$CARGO_TARGET_DIR/release/trireme dev --nodes 2" >&2
-	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --hollow 3 $(ARGS)
+	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --hollow 3 --console $(ARGS)
 endif
 
 .PHONY: install

@@ -1,11 +1,14 @@
-//! Puts the version with its commit into the binary.
+//! Puts the version with its commit, and the web console, into the binary.
 //!
 //! It is not named `TRIREME_…`: test runners hand it on to the program, where such a name would be
 //! an unknown setting. `BUILD_COMMIT` names the commit where there is no git, as in a build from a tarball.
 
+#[path = "console/embed.rs"]
+mod console;
+
 use std::process::Command;
 
-fn main() {
+fn main() -> std::io::Result<()> {
     println!("cargo:rerun-if-env-changed=BUILD_COMMIT");
     // Relative to this package; in a worktree they lie elsewhere.
     for name in ["HEAD", "logs/HEAD"] {
@@ -23,6 +26,7 @@ fn main() {
         "cargo:rustc-env=LONG_VERSION={} ({commit})",
         env!("CARGO_PKG_VERSION")
     );
+    console::embed()
 }
 
 /// The commit and its day, such as `0a1b2c3d4e 2026-11-21`.

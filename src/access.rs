@@ -72,6 +72,15 @@ impl Cluster {
         self.connected(servers.collect(), Timings::default())
     }
 
+    /// A transport over all servers that also finds the masters that come later.
+    pub(crate) fn remote(&self) -> Result<Remote> {
+        let servers = self.servers.iter().map(|server| server.url.clone());
+        let config = self.config_for(servers.collect(), Timings::default());
+        let remote = Remote::new(&config, &self.seams, &self.tasks)?;
+        remote.follow_masters(config.servers);
+        Ok(remote)
+    }
+
     /// A client of one server, which fails soon if that is down.
     pub(crate) fn of_one(&self, url: &str, patience: Duration) -> Result<kube::Client> {
         let timings = Timings {
@@ -82,14 +91,18 @@ impl Cluster {
     }
 
     fn connected(&self, servers: Vec<String>, timings: Timings) -> Result<kube::Client> {
+        let config = self.config_for(servers, timings);
+        let access = Remote::access(AGENT, &config, &self.seams, &self.tasks)?;
+        Ok(access.client(&Identity::Component, None))
+    }
+
+    fn config_for(&self, servers: Vec<String>, timings: Timings) -> Config {
         let servers = servers.iter().map(|url| url.trim_end_matches('/').into());
-        let config = Config {
+        Config {
             servers: servers.collect(),
             timings,
             ..self.config.clone()
-        };
-        let access = Remote::access(AGENT, &config, &self.seams, &self.tasks)?;
-        Ok(access.client(&Identity::Component, None))
+        }
     }
 }
 

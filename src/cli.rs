@@ -1,6 +1,7 @@
 //! The command line. Every subcommand explains itself with examples, which a test parses.
 
 mod apiserver;
+mod console;
 mod control_plane;
 mod explain;
 mod join;
@@ -16,6 +17,7 @@ use clap_complete::Shell;
 use crate::output::Format;
 
 pub(crate) use apiserver::{ApiServerArguments, ServerArguments};
+pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 pub(crate) use explain::{ExplainArguments, ExplainPod, ExplainSubject};
 pub(crate) use join::{
@@ -141,6 +143,11 @@ pub(crate) enum Command {
     Status(StatusArguments),
     /// Explain a scheduling decision
     Explain(ExplainArguments),
+    /// Serve the web console on this machine
+    ///
+    /// Prints a link and runs until Ctrl-C or SIGTERM. The console acts with the credentials of the
+    /// kubeconfig, for whoever has the link.
+    Console(ConsoleArguments),
     /// Print a shell completion script
     #[command(after_help = "\
 Examples:
@@ -249,6 +256,9 @@ pub(crate) struct DevArguments {
     /// [default: the host's address on the bridge of real nodes, else none]
     #[arg(long, value_name = "IP")]
     pub(crate) advertise_address: Option<IpAddr>,
+    /// Also serve the web console, and print its link
+    #[arg(long, conflicts_with = "store_only")]
+    pub(crate) console: bool,
     /// Once ready, merge the contexts trireme-dev, trireme-dev-master-1, … into a kubeconfig and make
     /// trireme-dev the current one [default file: KUBECONFIG, else ~/.kube/config]
     #[arg(long, value_name = "FILE", num_args = 0..=1, require_equals = true)]

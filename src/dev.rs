@@ -10,10 +10,10 @@ use deploy::local::control::{self, Request};
 use deploy::local::{Event, Launch, Layout, Options, Supervisor, temporary};
 use tokio_util::sync::CancellationToken;
 
-use crate::access;
 use crate::cli::{DevArguments, DevRequest};
 use crate::output::{chain, complain, say};
 use crate::run::{self, Signals};
+use crate::{access, console};
 
 /// Runs a cluster, or asks the one that runs.
 pub(crate) fn run(arguments: DevArguments) -> Result<()> {
@@ -68,13 +68,26 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         .map(access::to_write)
         .transpose()?;
     let into = merged.clone();
-    let report = move |layout: &Layout, event| tell(layout, into.as_deref(), event);
+    let console = match arguments.console {
+        true => console::Listener::for_dev(&options.data).await,
+        false => None,
+    };
+    let link = console.as_ref().map(console::Listener::link);
+    let report = move |layout: &Layout, event| {
+        if let (Event::Ready, Some(link)) = (&event, &link) {
+            say(&format!("\nThe web console is at {link}"));
+        }
+        tell(layout, into.as_deref(), event);
+    };
     let mut supervisor = tokio::select! {
         started = Supervisor::start(&options, launch()?, report) => started?,
         // What was started ends with this process.
         _ = signals.next() => return Ok(()),
     };
-    until_stopped(&mut supervisor, &mut signals).await?;
+    tokio::select! {
+        stopped = until_stopped(&mut supervisor, &mut signals) => stopped?,
+        never = console::beside_dev(console) => match never {},
+    }
     clean_up(supervisor.layout(), merged.as_deref())
 }
 

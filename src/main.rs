@@ -9,6 +9,7 @@
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
 //!   [`explain`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
+//! - [`console`]: the server of the web console.
 //! - [`telemetry`]: logs and traces; [`notify`] and [`exit`]: what the service manager hears.
 //!
 //! It composes and nothing else: what a role does is in its crate.
@@ -23,6 +24,7 @@ mod backup;
 mod certs;
 mod cli;
 mod client;
+mod console;
 mod control_plane;
 mod dev;
 mod exit;
@@ -75,6 +77,7 @@ fn main() -> ExitCode {
         Command::Recover(arguments) => run::command(recover::run(arguments)),
         Command::Status(arguments) => run::command(status::run(arguments)),
         Command::Explain(arguments) => run::command(explain::run(arguments)),
+        Command::Console(arguments) => run::command(console::run(arguments)),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "trireme", &mut script);

@@ -81,6 +81,12 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     report.verdict(&troubles)
 }
 
+/// The document of `trireme status -o json`.
+pub(crate) async fn document(store: Option<&Client>, cluster: &Cluster) -> Result<Value> {
+    let report = ask(store, Some(cluster)).await?;
+    Ok(report.document(&report.troubles()))
+}
+
 /// Which store and which API: those of one cluster. What is named counts; else what the environment
 /// names, else the user's own local cluster, else that of the master on this machine.
 fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Vec<PathBuf>)> {
@@ -123,7 +129,7 @@ fn there(path: PathBuf) -> Option<PathBuf> {
 
 /// The ways to store and API that lie in a directory: of a local cluster, or of the master on this machine,
 /// by the administrator's certificates.
-fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
+pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
     if dir.join("etcdctl.env").exists() {
         let connection = Connection {
             data: Some(dir.to_path_buf()),
