@@ -289,3 +289,18 @@ async fn an_api_service_takes_over_the_metrics_api() {
     })
     .await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lagging_server_never_denies_an_acknowledged_api_service() {
+    let backend = TestBackend::start().await;
+    let first = Server::start().await;
+    let (lagging, store) = first.another_with_losses("lagging").await;
+    assert_eq!(get(&lagging, THINGS).await.0, 404);
+    store.silence(true);
+    register(&first, &backend, "a.example", "v1").await;
+    let mut asked = std::pin::pin!(get(&lagging, THINGS));
+    assert!(futures::poll!(&mut asked).is_pending());
+    store.silence(false);
+    // Its Service does not exist.
+    assert_eq!(asked.await.0, 503);
+}

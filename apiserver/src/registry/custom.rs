@@ -145,8 +145,7 @@ impl Context {
 
 /// Whether a CRD can serve this group version: built-in ones take precedence.
 pub fn may_be_custom(group: &str, version: &str) -> bool {
-    let mut built_in = api::resources::resources().iter();
-    group.contains('.') && !built_in.any(|known| known.group == group && known.version == version)
+    group.contains('.') && !crate::aggregation::is_built_in(group, version)
 }
 
 fn subresources(version: &Version) -> &'static [Subresource] {
