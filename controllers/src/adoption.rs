@@ -113,13 +113,47 @@ pub fn wake_owners_as<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync
     as_key: fn(Key) -> K,
     saw: impl Fn(&V) + Send + Sync + 'static,
 ) -> Subscription {
-    let by_selector = owners.index("selector", by_selector::<O>);
-    let by_controller = index_by_controller(objects);
-    let queue = queue.clone();
+    let wake = owner_waker(objects, owners, queue, as_key);
     objects.on_change(move |old, new| {
         if let Some(object) = new.or(old) {
             saw(object);
         }
+        wake(old, new);
+    })
+}
+
+/// Like [`wake_owners_as`], but an object that is created with a controller wakes nobody. Upstream treats a DaemonSet's
+/// revisions so, and clients rely on a duplicate that they create to last until the next sync.
+pub fn wake_owners_except_on_create<O, V, K>(
+    objects: &Informer<V>,
+    owners: &Informer<O>,
+    queue: &Queue<K>,
+    as_key: fn(Key) -> K,
+) -> Subscription
+where
+    O: Owned + Selects,
+    V: Owned,
+    K: Clone + Ord + Send + Sync + 'static,
+{
+    let wake = owner_waker(objects, owners, queue, as_key);
+    objects.on_change(move |old, new| {
+        if old.is_some() || new.is_some_and(|object| object.controller().is_none()) {
+            wake(old, new);
+        }
+    })
+}
+
+/// The change handler that queues an object's past, present and possible controllers.
+fn owner_waker<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync + 'static>(
+    objects: &Informer<V>,
+    owners: &Informer<O>,
+    queue: &Queue<K>,
+    as_key: fn(Key) -> K,
+) -> impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + use<O, V, K> {
+    let by_selector = owners.index("selector", by_selector::<O>);
+    let by_controller = index_by_controller(objects);
+    let queue = queue.clone();
+    move |old, new| {
         let controller =
             |object: Option<&Arc<V>>| object.and_then(|object| object.controller().cloned());
         let (before, after) = (controller(old), controller(new));
@@ -146,7 +180,7 @@ pub fn wake_owners_as<O: Owned + Selects, V: Owned, K: Clone + Ord + Send + Sync
                 }
             }
         }
-    })
+    }
 }
 
 /// Wakes objects when they change themselves; `gone` is told of those that are gone.

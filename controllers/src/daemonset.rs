@@ -78,7 +78,7 @@ impl Controller for DaemonSets {
             control.watch_losses::<DaemonSet>(&pods, |pod| pod.target_node().unwrap_or_default()),
             adoption::wake_changed_as(&sets, queue, Wake::Set, move |set| forget.forget(set.uid())),
             adoption::wake_owners_as(&pods, &sets, queue, Wake::Set, move |pod| saw.saw(pod)),
-            adoption::wake_owners_as(&revisions, &sets, queue, Wake::Set, |_| {}),
+            adoption::wake_owners_except_on_create(&revisions, &sets, queue, Wake::Set),
             nodes.wake(queue, |old, new| {
                 let placed =
                     |node: &Arc<Node>| (node.metadata.labels.clone(), node.spec.taints.clone());
