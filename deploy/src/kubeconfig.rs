@@ -4,6 +4,7 @@
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use api::codec::{json, yaml};
 pub use api::kubeconfig::Server;
@@ -98,6 +99,60 @@ pub fn set_servers(path: &Path, urls: &[String]) -> Result<(), KubeconfigError> 
     })
 }
 
+/// Replaces the authorities of the current context's [`servers`], in a file that only this process writes. A lock
+/// that a crash left there is removed.
+///
+/// # Errors
+/// As [`merge`] and [`servers`].
+pub fn set_authority(path: &Path, pem: &[u8]) -> Result<(), KubeconfigError> {
+    Lock::remove_if_stale(&fs::canonicalize(path).map_err(failed("read", path))?);
+    let names: Vec<String> = servers(path, None)?
+        .into_iter()
+        .map(|one| one.name)
+        .collect();
+    let change = |file: &mut Mapping| {
+        put_authority(file, pem, |entry| {
+            names.iter().any(|name| is_named(entry, name))
+        })
+    };
+    let current = fs::read(path).map_err(failed("read", path))?;
+    match mapping_of(&current).is_some_and(|mut file| !change(&mut file)) {
+        true => Ok(()),
+        false => edit(path, |file| _ = change(file)),
+    }
+}
+
+/// The text of a kubeconfig with other authorities for all its clusters; `None` if it is no kubeconfig or has them.
+pub fn with_authority(kubeconfig: &str, pem: &[u8]) -> Option<String> {
+    let mut file = mapping_of(kubeconfig.as_bytes())?;
+    put_authority(&mut file, pem, |_| true).then(|| text(&file).ok())?
+}
+
+fn mapping_of(bytes: &[u8]) -> Option<Mapping> {
+    match crate::yaml::value(bytes, yaml::Scalars::Kubernetes) {
+        Ok(Value::Mapping(file)) => Some(file),
+        _ => None,
+    }
+}
+
+/// Returns whether a cluster has changed.
+fn put_authority(file: &mut Mapping, pem: &[u8], is_meant: impl Fn(&Value) -> bool) -> bool {
+    let (data, mut changed) = (Value::from(STANDARD.encode(pem)), false);
+    let entries = file.get_mut("clusters").and_then(Value::as_sequence_mut);
+    for entry in entries
+        .into_iter()
+        .flatten()
+        .filter(|entry| is_meant(entry))
+    {
+        if let Some(cluster) = entry.get_mut("cluster").and_then(Value::as_mapping_mut) {
+            cluster.remove("certificate-authority");
+            let before = cluster.insert("certificate-authority-data".into(), data.clone());
+            changed |= before.as_ref() != Some(&data);
+        }
+    }
+    changed
+}
+
 fn is_named(entry: &Value, name: &str) -> bool {
     entry.get("name").and_then(Value::as_str) == Some(name)
 }
@@ -183,10 +238,25 @@ fn text(file: &Mapping) -> Result<String, String> {
 struct Lock(PathBuf);
 
 impl Lock {
-    fn take(file: &Path) -> Result<Lock, KubeconfigError> {
+    /// Far longer than any writer holds it.
+    const STALE_AFTER: Duration = Duration::from_secs(10);
+
+    fn path(file: &Path) -> PathBuf {
         let mut path = file.as_os_str().to_owned();
         path.push(".lock");
-        let path = PathBuf::from(path);
+        path.into()
+    }
+
+    fn remove_if_stale(file: &Path) {
+        let modified = Lock::path(file).metadata().and_then(|lock| lock.modified());
+        if modified.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > Lock::STALE_AFTER)) {
+            // If it stays, taking it reports the error.
+            let _ = fs::remove_file(Lock::path(file));
+        }
+    }
+
+    fn take(file: &Path) -> Result<Lock, KubeconfigError> {
+        let path = Lock::path(file);
         let made = OpenOptions::new().write(true).create_new(true).open(&path);
         made.map_err(failed(
             "lock (remove the lock file if no other process is writing)",

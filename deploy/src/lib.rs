@@ -7,6 +7,7 @@
 //! - [`pki`]: certificate authorities, and certificates that are made once and renewed in place.
 //! - [`master`]: the files of a master on a machine of its own; [`join`]: how machines become part
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
+//! - [`keys`]: the rotation of encryption keys and authorities.
 //! - [`preflight`]: whether a machine can run pods.
 //! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
 //! - `files`, `yaml`: how all of them write files and read YAML.
@@ -22,6 +23,7 @@
 pub mod config;
 mod files;
 pub mod join;
+pub mod keys;
 pub mod kubeconfig;
 pub mod local;
 pub mod master;

@@ -8,6 +8,7 @@
 
 pub mod front_proxy;
 pub mod ledger;
+pub mod rotation;
 
 use std::fs;
 use std::io;
@@ -179,10 +180,8 @@ impl Pair {
     fn load_key(&self) -> Result<KeyPair, PkiError> {
         let key = KeyPair::from_pem(&read(&self.key)?)
             .map_err(|error| content_error(&self.key, error.to_string()))?;
-        let public = with_certificate(&self.cert, |certificate| {
-            certificate.public_key().subject_public_key.data.to_vec()
-        })?;
-        if public != key.public_key_raw() {
+        if !rotation::has_key(&read(&self.cert)?, &key) {
+            with_certificate(&self.cert, |_| ())?;
             let message = format!("it is not the key of {}", self.cert.display());
             return Err(content_error(&self.key, message));
         }
@@ -271,20 +270,14 @@ impl Authority {
         Authority::open(files)
     }
 
-    /// Opens an authority that exists.
+    /// Opens an authority that exists. Of a bundle it takes the certificate that has the key.
     ///
     /// # Errors
     /// If the files cannot be read or are not an authority and its key.
     pub fn open(files: Pair) -> Result<Authority, PkiError> {
         let key = files.load_key()?;
-        if !with_certificate(&files.cert, |certificate| certificate.is_ca())? {
-            return Err(content_error(
-                &files.cert,
-                "it is not a CA certificate".into(),
-            ));
-        }
-        let issuer = Issuer::from_ca_cert_pem(&read(&files.cert)?, key)
-            .map_err(|error| content_error(&files.cert, error.to_string()))?;
+        let issuer = rotation::issuer(&read(&files.cert)?, key)
+            .map_err(|why| content_error(&files.cert, why))?;
         Ok(Authority { issuer, files })
     }
 

@@ -58,6 +58,17 @@ impl Ledger {
         })
     }
 
+    /// Whether a directory has a ledger.
+    pub fn exists(dir: &Path) -> bool {
+        dir.join(FILE).exists()
+    }
+
+    /// The name, the authority's name and the request of each certificate.
+    pub fn requests(&self) -> impl Iterator<Item = (&str, &str, &Request)> {
+        let entries = self.entries.iter();
+        entries.map(|entry| (&*entry.name, &*entry.authority, &entry.request))
+    }
+
     /// Whether the directory has no certificate that this machine made.
     pub fn is_empty(&self) -> bool {
         self.entries.is_empty()

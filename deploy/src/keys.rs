@@ -1,0 +1,85 @@
+//! Rotation of the keys that all masters share: those that encrypt Secrets, and the authorities with the service
+//! account key. `docs/design/keys.md` gives the reasons.
+//!
+//! - [`ring`]: the state machine, without IO.
+//! - [`keyring`]: the keys that this master holds; [`transfer`]: how they reach another master.
+//! - [`encryption`], [`authorities`]: the files that a ring stands for.
+//! - [`local`]: all of a master's files, for either kind of keys.
+//!
+//! It leaves the store and the API to the binary.
+
+pub mod authorities;
+pub mod encryption;
+pub mod keyring;
+pub mod local;
+pub mod ring;
+pub mod transfer;
+
+use std::io;
+use std::path::{Path, PathBuf};
+
+use thiserror::Error;
+
+use crate::files;
+use crate::kubeconfig::KubeconfigError;
+use crate::master::MasterError;
+use crate::pki::PkiError;
+
+/// Why keys could not be read, created or installed.
+#[derive(Debug, Error)]
+pub enum KeyError {
+    /// A file could not be read or written.
+    #[error("cannot {action} {path}")]
+    File {
+        /// `read` or `write`.
+        action: &'static str,
+        /// The file.
+        path: PathBuf,
+        /// The cause.
+        source: io::Error,
+    },
+    /// Keys or a file with them cannot be used.
+    #[error("{0}")]
+    Invalid(String),
+    /// A certificate could not be issued.
+    #[error(transparent)]
+    Pki(#[from] PkiError),
+    /// The administrator's kubeconfig could not be updated.
+    #[error(transparent)]
+    Kubeconfig(#[from] KubeconfigError),
+    /// The same, for its certificate.
+    #[error(transparent)]
+    Master(#[from] MasterError),
+}
+
+/// The contents of a file; `None` only if it does not exist.
+fn read(path: &Path) -> Result<Option<Vec<u8>>, KeyError> {
+    match std::fs::read(path) {
+        Ok(contents) => Ok(Some(contents)),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        Err(source) => Err(KeyError::File {
+            action: "read",
+            path: path.into(),
+            source,
+        }),
+    }
+}
+
+/// Replaces a file atomically unless it has these contents. Returns whether it was written.
+fn write(path: &Path, contents: &[u8], mode: u32) -> Result<bool, KeyError> {
+    if read(path)?.as_deref() == Some(contents) {
+        return Ok(false);
+    }
+    let written = files::replace(path, contents, mode);
+    written.map(|()| true).map_err(|source| KeyError::File {
+        action: "write",
+        path: path.into(),
+        source,
+    })
+}
+
+/// Whether a setting names this file, by whatever path. The file need not exist.
+fn names(setting: &Path, file: &Path) -> bool {
+    let dir = |path: &Path| path.parent().and_then(|dir| dir.canonicalize().ok());
+    setting.file_name() == file.file_name() && dir(file).is_some() && dir(setting) == dir(file)
+}

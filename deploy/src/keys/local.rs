@@ -1,0 +1,212 @@
+//! One master's side of a ring: its keyring and its files. All calls block.
+
+use std::path::{Path, PathBuf};
+
+use super::encryption::{self, Found};
+use super::keyring::{Held, KeyId, Keyring, Keys};
+use super::ring::{Kind, Phase, Ring};
+use super::{KeyError, authorities, read, write};
+use crate::config::{ApiConfig, ServerConfig};
+use crate::files;
+use crate::pki::ledger::Ledger;
+
+/// Holds the ID of the store member for which the files were last brought up to date.
+const SYNCED_FILE: &str = "keyring.member";
+
+/// A master that `trireme init` or `trireme join` set up.
+#[derive(Debug, Clone)]
+pub struct Local {
+    dir: PathBuf,
+    pki: PathBuf,
+    settings_file: Option<PathBuf>,
+    encryption_setting: Option<PathBuf>,
+    peer_key: Option<PathBuf>,
+    authorities_refusal: Option<String>,
+}
+
+/// A master's position regarding one ring.
+#[derive(Debug)]
+pub enum Position {
+    /// It cannot take part, for this reason.
+    Refuses(String),
+    /// It holds these keys; and, if the ring is about to adopt keys, has those of `found` in its files.
+    Holds {
+        /// The keyring.
+        held: Held,
+        /// The keys in the files.
+        found: Option<Ring>,
+    },
+}
+
+/// The directory of certificates of a master that issues its own.
+pub fn managed_pki(api: &ApiConfig) -> Option<&Path> {
+    let files = [&api.tls_cert_file, &api.api_client_ca_file].into_iter();
+    let mut dirs = files.flatten().filter_map(|file| file.parent());
+    dirs.find(|pki| pki.ends_with("pki") && Ledger::exists(pki))
+}
+
+impl Local {
+    /// The master with these settings, which come from `settings_file`; `None` unless it issues its own certificates.
+    pub fn of(config: &ServerConfig, settings_file: Option<&Path>) -> Option<Local> {
+        let pki = managed_pki(&config.api)?;
+        Some(Local {
+            dir: pki.parent()?.into(),
+            pki: pki.into(),
+            settings_file: settings_file.map(Into::into),
+            encryption_setting: config.api.encryption_provider_config.clone(),
+            peer_key: config.store.peer_key_file.clone(),
+            authorities_refusal: authorities::refusal(pki, config),
+        })
+    }
+
+    /// Its directory of certificates.
+    pub fn pki(&self) -> &Path {
+        &self.pki
+    }
+
+    /// Its encryption configuration.
+    ///
+    /// # Errors
+    /// If the file cannot be read.
+    pub fn encryption(&self) -> Result<Found, KeyError> {
+        encryption::find(&self.pki, self.encryption_setting.as_deref())
+    }
+
+    /// The key with which it signs transfers, as PEM.
+    ///
+    /// # Errors
+    /// If it has none.
+    pub fn peer_key(&self) -> Result<Vec<u8>, KeyError> {
+        let key = self.peer_key.as_deref().map(read).transpose()?.flatten();
+        key.ok_or_else(|| KeyError::Invalid("peer-key-file is not set or does not exist".into()))
+    }
+
+    /// Examines the master, and takes the keys that the ring needs from its files into the keyring.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    pub fn position(&self, kind: Kind, ring: &Ring) -> Result<Position, KeyError> {
+        let is_adopting = ring.phase == Phase::Prepare && ring.keys.is_empty();
+        let (found, in_files) = match (kind, &self.authorities_refusal) {
+            (Kind::Secrets, _) => match self.encryption()? {
+                Found::Own(path) => {
+                    let why = format!(
+                        "it has its own encryption configuration, {}",
+                        path.display()
+                    );
+                    return Ok(Position::Refuses(why));
+                }
+                Found::Managed(..)
+                    if self.encryption_setting.is_none() && self.settings_file.is_none() =>
+                {
+                    return Ok(Position::Refuses("it was started without --config".into()));
+                }
+                Found::Managed(found, held) => (found, held),
+            },
+            (Kind::Authorities, Some(why)) => return Ok(Position::Refuses(why.clone())),
+            (Kind::Authorities, None) if is_adopting => {
+                let mut held = Held::default();
+                let id = held.insert(authorities::import(&self.pki)?);
+                (Ring::of(vec![id.clone()], Some(id)), held)
+            }
+            (Kind::Authorities, None) => Default::default(),
+        };
+        let needed = in_files.keys.into_iter();
+        let needed = needed.filter(|(id, _)| is_adopting || ring.keys.contains(id));
+        Ok(Position::Holds {
+            held: self.receive(kind, needed.collect())?,
+            found: is_adopting.then_some(found),
+        })
+    }
+
+    /// Adds keys to the keyring, and returns all that it has.
+    ///
+    /// # Errors
+    /// If it cannot be read or written.
+    pub fn receive(&self, kind: Kind, keys: Keys) -> Result<Held, KeyError> {
+        let mut held = Keyring::load(&self.pki, kind)?;
+        if keys.keys().any(|id| !held.keys.contains_key(id)) {
+            held.keys.extend(keys);
+            Keyring::save(&self.pki, kind, held.clone())?;
+        }
+        Ok(held)
+    }
+
+    /// Creates a key and stores it durably. `now` is in Unix seconds.
+    ///
+    /// # Errors
+    /// If it cannot be created or stored.
+    pub fn generate(&self, kind: Kind, now: i64) -> Result<KeyId, KeyError> {
+        let material = match kind {
+            Kind::Secrets => encryption::generate(),
+            Kind::Authorities => authorities::generate(now)?,
+        };
+        let id = material.id();
+        self.receive(kind, Keys::from([(id.clone(), material)]))?;
+        Ok(id)
+    }
+
+    /// Brings the files to a ring, all of whose keys are held. Returns whether a certificate file has changed.
+    ///
+    /// # Errors
+    /// If a file cannot be read or written.
+    pub fn install(&self, kind: Kind, ring: &Ring) -> Result<bool, KeyError> {
+        let mut held = Keyring::load(&self.pki, kind)?;
+        let is_installed = held.installed.as_ref() == Some(ring);
+        let changed = match kind {
+            _ if ring.keys.is_empty() => return Ok(false),
+            Kind::Secrets => {
+                encryption::install(&self.pki, ring, &held)?;
+                if let (None, Some(file)) = (&self.encryption_setting, &self.settings_file) {
+                    encryption::add_setting(file, &self.pki)?;
+                }
+                false
+            }
+            // Between rotations the files are the operator's to change.
+            Kind::Authorities if is_installed && ring.keys.len() == 1 => false,
+            Kind::Authorities => authorities::install(&self.dir, ring, &held)?,
+        };
+        if !is_installed {
+            // In other phases it may hold a key that the next ring will name.
+            if matches!(ring.phase, Phase::Drop | Phase::Idle) {
+                held.keys.retain(|id, _| ring.keys.contains(id));
+            }
+            held.installed = Some(ring.clone());
+            Keyring::save(&self.pki, kind, held)?;
+        }
+        Ok(changed)
+    }
+
+    /// The ring with which a restored or recovered cluster continues; `None` if its keys were never rotated. The one
+    /// in the restored store may be older than the files.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn resumed(&self, kind: Kind) -> Result<Option<Ring>, KeyError> {
+        let installed = Keyring::load(&self.pki, kind)?.installed;
+        if kind == Kind::Authorities || installed.is_none() {
+            return Ok(installed);
+        }
+        Ok(match self.encryption()? {
+            Found::Managed(found, _) => Some(found),
+            Found::Own(_) => None,
+        })
+    }
+
+    /// Whether the files have ever been brought up to date for this store member.
+    ///
+    /// # Errors
+    /// If the record cannot be read.
+    pub fn is_synced(&self, member: u64) -> Result<bool, KeyError> {
+        Ok(read(&self.pki.join(SYNCED_FILE))? == Some(format!("{member:016x}\n").into_bytes()))
+    }
+
+    /// Records that they have.
+    ///
+    /// # Errors
+    /// If the record cannot be written.
+    pub fn set_synced(&self, member: u64) -> Result<(), KeyError> {
+        let text = format!("{member:016x}\n");
+        write(&self.pki.join(SYNCED_FILE), text.as_bytes(), files::PUBLIC).map(drop)
+    }
+}

@@ -1,0 +1,115 @@
+//! Certificates during a rotation: CA files that are bundles, and certificates that move to another CA.
+
+use rcgen::{Issuer, KeyPair};
+use x509_parser::pem::Pem;
+
+use super::{Authority, Pair, PkiError, Request, content_error, file_error, new_authority, read};
+use crate::files;
+
+/// Whether the first certificate of `certificate` is signed by a CA of the bundle. Both are PEM.
+pub fn is_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
+    let Some(leaf) = certificates(certificate).next() else {
+        return false;
+    };
+    let has_signed = |ca: Pem| match (leaf.parse_x509(), ca.parse_x509()) {
+        (Ok(leaf), Ok(ca)) => leaf.verify_signature(Some(ca.public_key())).is_ok(),
+        _ => false,
+    };
+    certificates(bundle).any(has_signed)
+}
+
+/// Appends the PEM blocks that a bundle lacks.
+pub fn append(bundle: &mut String, more: &str) {
+    let mut block = String::new();
+    for line in more.lines() {
+        if line.starts_with("-----BEGIN ") {
+            block.clear();
+        }
+        block.extend([line, "\n"]);
+        if line.starts_with("-----END ") && !bundle.contains(block.trim_end()) {
+            if !bundle.is_empty() && !bundle.ends_with('\n') {
+                bundle.push('\n');
+            }
+            bundle.push_str(&block);
+        }
+    }
+}
+
+/// The certificate and key of a new CA, as PEM.
+pub(crate) fn new_ca(common_name: &str) -> Result<(String, String), PkiError> {
+    new_authority(common_name).map_err(failed(common_name))
+}
+
+/// A new private key followed by its public key, as PEM.
+pub(crate) fn new_key() -> Result<String, PkiError> {
+    let key = KeyPair::generate().map_err(failed("service accounts"))?;
+    Ok(key.serialize_pem() + &key.public_key_pem())
+}
+
+/// Has a CA, given as PEM, issue a pair's certificate unless it already did. Returns whether it was issued.
+///
+/// With `is_rekeyed` the pair gets a new key. That takes two renames, so no server may need it to start; the next
+/// call repairs it.
+pub(crate) fn reissue(
+    pair: &Pair,
+    request: &Request,
+    (bundle, ca_key): (&str, &str),
+    is_rekeyed: bool,
+) -> Result<bool, PkiError> {
+    if is_issued_by(read(&pair.cert)?.as_bytes(), bundle.as_bytes()) && pair.load_key().is_ok() {
+        return Ok(false);
+    }
+    let ca_key = KeyPair::from_pem(ca_key).map_err(failed(&request.common_name))?;
+    let authority = Authority {
+        issuer: issuer(bundle, ca_key).map_err(|why| content_error(&pair.cert, why))?,
+        files: pair.clone(),
+    };
+    let write = |path, pem: String, mode| {
+        files::replace(path, pem.as_bytes(), mode).map_err(|error| file_error("write", path, error))
+    };
+    let key = match is_rekeyed {
+        true => KeyPair::generate().map_err(failed(&request.common_name))?,
+        false => pair.load_key()?,
+    };
+    let certificate = authority.issue(request, &key)?;
+    if is_rekeyed {
+        write(&pair.key, key.serialize_pem(), files::SECRET)?;
+    }
+    write(&pair.cert, certificate, files::PUBLIC).map(|()| true)
+}
+
+/// The CA of a bundle that has this key.
+pub(super) fn issuer(bundle: &str, key: KeyPair) -> Result<Issuer<'static, KeyPair>, String> {
+    for block in certificates(bundle.as_bytes()) {
+        let certificate = block.parse_x509().map_err(|error| error.to_string())?;
+        if *certificate.public_key().subject_public_key.data != *key.public_key_raw() {
+            continue;
+        }
+        if !certificate.is_ca() {
+            return Err("it is not a CA certificate".into());
+        }
+        let issuer = Issuer::from_ca_cert_der(&block.contents.as_slice().into(), key);
+        return issuer.map_err(|error| error.to_string());
+    }
+    Err("none of its certificates has the CA's key".into())
+}
+
+/// Whether a certificate of a PEM file has this key.
+pub(super) fn has_key(bundle: &str, key: &KeyPair) -> bool {
+    certificates(bundle.as_bytes()).any(|block| {
+        let parsed = block.parse_x509();
+        parsed.is_ok_and(|one| *one.public_key().subject_public_key.data == *key.public_key_raw())
+    })
+}
+
+fn certificates(pem: &[u8]) -> impl Iterator<Item = Pem> {
+    let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
+    blocks.filter(|block| block.label == "CERTIFICATE")
+}
+
+fn failed(subject: &str) -> impl FnOnce(rcgen::Error) -> PkiError {
+    move |source| PkiError::Issue {
+        subject: subject.into(),
+        source,
+    }
+}
