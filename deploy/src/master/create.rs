@@ -191,6 +191,9 @@ impl Master {
             };
         }
         crate::pki::ensure_key(&pki.join(SERVICE_ACCOUNT_KEY))?;
+        if start == Start::Found {
+            self.encrypt_by_default(shared)?;
+        }
         self.certify()?;
         let mut settings = self.own_settings(start)?;
         for (key, value) in shared.settings_in(&self.dir)? {
@@ -210,6 +213,17 @@ impl Master {
         let path = self.kubeconfig();
         let text = self.administrator()?.text();
         files::replace(&path, text.as_bytes(), files::SECRET).map_err(failed("write", &path))
+    }
+
+    /// Creates a key for Secrets unless the operator has brought an encryption configuration.
+    fn encrypt_by_default(&self, shared: &Shared) -> Result<(), MasterError> {
+        let path = self.pki().join(ENCRYPTION_FILE);
+        let mut given = (self.settings.iter().map(|(key, _)| key)).chain(shared.settings.keys());
+        if path.exists() || given.any(|key| key == "encryption-provider-config") {
+            return Ok(());
+        }
+        let text = crate::keys::encryption::initial();
+        files::create(&path, &text, files::SECRET).map_err(failed("create", &path))
     }
 
     /// The settings that follow from this master's name, address and directory.

@@ -82,7 +82,8 @@ fn a_second_master_encrypts_as_the_first_does() {
     let (first, second) = (master(dir.path(), "a"), master(dir.path(), "b"));
     first.found().unwrap();
     let configured = |dir| settings(dir).unwrap().api.encryption_provider_config;
-    assert_eq!(configured(&first.dir), None);
+    let by_default = Some(first.pki().join(ENCRYPTION_FILE));
+    assert_eq!(configured(&first.dir), by_default);
     let mut bundle = bundle_of(&first);
     let keys = dir.path().join("keys.yaml");
     std::fs::write(&keys, "keys").unwrap();
