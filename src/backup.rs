@@ -1,26 +1,29 @@
-//! `trireme backup`: saved, checked, restored, and imported from etcd.
+//! `trireme backup`: [`save`], [`restore`], and the commands that inspect a file or print the secret.
 
-use std::io::{self, IsTerminal, Write};
+pub(crate) mod restore;
+pub(crate) mod save;
+
 use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
-use futures::StreamExt;
-use raft_store::backup::boundary::MemberInfo;
-use raft_store::backup::import::{EtcdReport, EtcdSnapshot};
+use deploy::backup::{SealedKeys, Secret};
+use deploy::config::ServerConfig;
+use deploy::master::KUBECONFIG;
+use raft_store::backup::Progress;
+use raft_store::backup::import::EtcdSnapshot;
 use raft_store::backup::live::Directories;
-use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, Restored, Target, parse_initial_cluster};
-use raft_store::backup::saved::{self, Download, Format as FileFormat, Summary, verify};
-use raft_store::backup::successor::{FirstRevision, Successor};
-use raft_store::backup::{Progress, Source};
+use raft_store::backup::saved::{self, Format as FileFormat, Summary};
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
 use raft_store::member::format::MemberFiles;
 use seams::Seams;
 use serde_json::json;
 
-use crate::cli::{BackupArguments, BackupCommand, Connection, NewMember};
-use crate::client::Client;
-use crate::output::{Format, complain, say};
+use crate::cli::{BackupArguments, BackupCommand};
+use crate::output::{Format, chain, say};
+use crate::this_master::ThisMaster;
+
+pub(crate) use restore::explain_revision;
 
 /// Memory of the engine while a state is read or made.
 const ENGINE_BYTES: usize = 128 << 20;
@@ -42,176 +45,108 @@ pub(crate) fn directories(seams: &Seams) -> Directories {
 pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
     let seams = Seams::real();
     match arguments.action {
-        BackupCommand::Save { file, connection } => save(&file, &connection).await,
-        BackupCommand::Verify { file } => {
-            let summary = verify(&*seams.disk, &file, &mut progress())?;
-            say(&format!(
-                "{} is complete and undamaged\n\n{summary}",
-                file.display()
-            ));
+        BackupCommand::Secret { dir } => {
+            say(&Secret::ensure(&ThisMaster::open(&dir)?.dir)?.to_string());
             Ok(())
         }
+        BackupCommand::Save {
+            file,
+            dir,
+            connection,
+        } => save::run(&file, dir.as_deref(), &connection).await,
+        BackupCommand::Verify { file, secret_file } => {
+            verify(&file, secret_file.as_deref(), &seams)
+        }
         BackupCommand::Status { file, output } => {
-            let summary = verify(&*seams.disk, &file, &mut progress())?;
+            let summary = saved::verify(&*seams.disk, &file, &mut progress())?;
+            let keys = SealedKeys::of_file(&file)?;
             say(&match output {
-                Format::Table => summary.to_string(),
-                Format::Json => document(&summary).to_string(),
+                Format::Table => describe(&summary, keys.as_ref()),
+                Format::Json => document(&summary, keys.as_ref()).to_string(),
             });
             Ok(())
         }
-        BackupCommand::Restore { file, target } => {
-            let by_clock = target.bump_revision.is_none();
-            let target = described(target)?;
-            let (summary, mut source) = saved::open(&*seams.disk, &file, &mut progress())?;
+        BackupCommand::Restore(arguments) => {
+            let (summary, mut source) =
+                saved::open(&*seams.disk, &arguments.file, &mut progress())?;
             if let FileFormat::Etcd(report) = &summary.format {
-                warn(report);
+                restore::warn(report);
             }
-            make(&mut *source, summary.hash, &target, by_clock, &seams)
+            let keys = SealedKeys::of_file(&arguments.file)?;
+            restore::run(&mut *source, summary.hash, keys, &arguments)
         }
-        BackupCommand::Import { file, target } => {
-            let by_clock = target.bump_revision.is_none();
-            let target = described(target)?;
+        BackupCommand::Import {
+            file,
+            name,
+            data_dir,
+            cluster,
+        } => {
+            let target = restore::target(&name, &data_dir, &cluster)?;
             let mut snapshot = EtcdSnapshot::open(&*seams.disk, &file, &mut progress())?;
-            warn(snapshot.report());
+            restore::warn(snapshot.report());
             let fingerprint = snapshot.fingerprint();
-            make(&mut snapshot, fingerprint, &target, by_clock, &seams)
+            restore::member(&mut snapshot, fingerprint, &target, &cluster)
         }
     }
 }
 
-/// Streams a member's state into a file, which gets its name once it was read back and checked.
-async fn save(file: &Path, connection: &Connection) -> Result<()> {
-    let client = Client::new(connection)?;
-    let mut pieces = client
-        .store
-        .snapshot()
-        .await
-        .context("no member sent a snapshot")?;
-    let mut download = Download::create(&*client.seams.disk, file)?;
-    while let Some(piece) = pieces.next().await {
-        download.push(&piece.context("the member stopped sending the snapshot")?)?;
+fn verify(file: &Path, secret_file: Option<&Path>, seams: &Seams) -> Result<()> {
+    let summary = saved::verify(&*seams.disk, file, &mut progress())?;
+    let keys = SealedKeys::of_file(file)?;
+    let mut verdict = format!("{} is complete and undamaged", file.display());
+    if let Some(path) = secret_file {
+        let keys = keys.as_ref().context("the backup holds no keys")?;
+        keys.open(&Secret::read(path)?)?;
+        verdict.push_str(", and the secret opens its keys");
     }
-    let summary = download.finish(&mut progress())?;
-    say(&format!("saved to {}\n\n{summary}", file.display()));
-    Ok(())
-}
-
-/// Makes the data directory of a new member.
-fn make(
-    source: &mut dyn Source,
-    fingerprint: [u8; 32],
-    target: &Target,
-    by_clock: bool,
-    seams: &Seams,
-) -> Result<()> {
-    let files = directories(seams);
-    let successor = Successor {
-        seams,
-        format: &*files.format,
-        states: &files,
-        by_clock,
-    };
-    let (restored, first) = successor.restore(source, fingerprint, target, &mut progress())?;
-    tell(target, &restored);
-    explain_revision(first, by_clock);
-    Ok(())
-}
-
-/// Says so if the revision that was printed is provisional, or may not be unique.
-pub(crate) fn explain_revision(first: FirstRevision, by_clock: bool) {
-    match first {
-        FirstRevision::Deferred => say(
-            "The revision and the cluster ID are provisional: the members agree on the final ones \
-             when they first start.",
-        ),
-        FirstRevision::Bumped if by_clock => complain(
-            "warning: this machine's clock is wrong, so the revision was bumped by a billion instead. \
-             After an earlier restore, that may reuse revisions: set the clock and run this again",
-        ),
-        FirstRevision::Bumped | FirstRevision::Clock => {}
-    }
-}
-
-fn warn(report: &EtcdReport) {
-    for warning in warnings(report) {
-        complain(&format!("note: {warning}"));
-    }
-}
-
-/// What an operator ought to know before trusting an import.
-fn warnings(report: &EtcdReport) -> Vec<String> {
-    let mut found = Vec::new();
-    if !report.hash_checked {
-        found.push(
-            "the file has no hash (it was copied, not saved by `etcdctl snapshot save`), so that \
-             damage may go unnoticed"
-                .to_string(),
-        );
-    }
-    if report.orphans > 0 {
-        found.push(format!(
-            "{} keys name a lease that does not exist; they are imported without one",
-            report.orphans
-        ));
-    }
-    if report.auth_enabled {
-        found.push(
-            "etcd authentication was enabled; users and roles are not imported: access is by \
-             client certificate"
-                .to_string(),
-        );
-    }
-    found
-}
-
-/// The member to make, from the command line.
-fn described(new: NewMember) -> Result<Target> {
-    let cluster = match &new.initial_cluster {
-        Some(text) => parse_initial_cluster(text)?,
-        None => vec![MemberInfo {
-            id: 0,
-            name: new.name.clone(),
-            peer_urls: vec!["https://127.0.0.1:2380".into()],
-        }],
-    };
-    Ok(Target {
-        name: new.name,
-        cluster,
-        token: new.initial_cluster_token,
-        data_dir: new.data_dir,
-        revision_bump: new.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
-    })
-}
-
-fn tell(target: &Target, restored: &Restored) {
-    let Restored {
-        identity,
-        revision,
-        totals,
-    } = restored;
     say(&format!(
-        "{} holds member {} ({:016x}) of the new cluster {:016x} with {} keys, at revision {revision}",
-        target.data_dir.display(),
-        identity.name,
-        identity.member_id,
-        identity.cluster_id,
-        totals.keys,
+        "{verdict}\n\n{}",
+        describe(&summary, keys.as_ref())
     ));
-    let others: Vec<&str> = identity
-        .members
-        .iter()
-        .filter(|member| member.id != identity.member_id)
-        .map(|member| member.name.as_str())
-        .collect();
-    if !others.is_empty() {
-        say(&format!(
-            "do the same, with the same file, list and token, for {}; then start the members",
-            others.join(", ")
-        ));
+    Ok(())
+}
+
+/// Creates the secret of a new master, and returns the advice to keep it.
+pub(crate) fn secret_notice(dir: &Path) -> Result<String> {
+    Secret::ensure(dir)?;
+    Ok(format!(
+        "Keep a copy of {} away from the masters, such as in a password manager.\n\
+         It is the backup secret: without it, no backup of this cluster can be restored.",
+        Secret::path(dir).display()
+    ))
+}
+
+/// Creates the secret of a starting master that an earlier release set up.
+pub(crate) fn ensure_secret(config: &ServerConfig) {
+    let pki = config
+        .store
+        .peer_cert_file
+        .as_deref()
+        .and_then(Path::parent);
+    let Some(dir) = pki.and_then(Path::parent) else {
+        return;
+    };
+    if !dir.join(KUBECONFIG).exists() || Secret::path(dir).exists() {
+        return;
+    }
+    match secret_notice(dir) {
+        Ok(notice) => tracing::warn!("{}", notice.replace('\n', " ")),
+        Err(error) => tracing::warn!(error = chain(&error), "cannot create the backup secret"),
     }
 }
 
-fn document(summary: &Summary) -> serde_json::Value {
+fn describe(summary: &Summary, keys: Option<&SealedKeys>) -> String {
+    let keys = match keys {
+        Some(keys) => format!(
+            "sealed with the secret that has the ID {}",
+            keys.secret_id()
+        ),
+        None => "none".to_string(),
+    };
+    format!("{summary}\ncredentials    {keys}")
+}
+
+fn document(summary: &Summary, keys: Option<&SealedKeys>) -> serde_json::Value {
     let header = &summary.header;
     json!({
         "format": match summary.format {
@@ -231,88 +166,15 @@ fn document(summary: &Summary) -> serde_json::Value {
         "bytes": summary.bytes,
         "fileBytes": summary.file_bytes,
         "sha256": summary.hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+        "secretID": keys.map(SealedKeys::secret_id),
     })
 }
 
-/// A line that changes, where somebody is looking, and goes at the end.
+/// Shows the progress of a store operation on a terminal.
 pub(crate) fn progress() -> impl FnMut(Progress) + Send {
-    let line = Line::on_terminal();
+    let line = crate::progress::Progress::start("reading");
     move |now: Progress| {
-        if let Some(line) = &line {
-            let megabytes = now.bytes / 1_000_000;
-            line.show(&format!("{}: {} keys, {megabytes} MB", now.stage, now.keys));
-        }
-    }
-}
-
-/// The last line of a terminal.
-struct Line;
-
-impl Line {
-    /// Not `then_some(Line)`: that would drop a `Line`, which writes an escape code, on a pipe.
-    fn on_terminal() -> Option<Line> {
-        if !io::stderr().is_terminal() {
-            return None;
-        }
-        Some(Line)
-    }
-
-    fn show(&self, text: &str) {
-        // Losing a progress line is no loss.
-        let _ = write!(io::stderr(), "\r\x1b[K{text}");
-    }
-}
-
-impl Drop for Line {
-    fn drop(&mut self) {
-        self.show("");
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn new_member(cluster: Option<&str>) -> NewMember {
-        NewMember {
-            name: "a".into(),
-            initial_cluster: cluster.map(str::to_string),
-            initial_cluster_token: "t".into(),
-            data_dir: "/x".into(),
-            bump_revision: Some(7),
-        }
-    }
-
-    #[test]
-    fn a_member_is_alone_unless_others_are_named() {
-        let alone = described(new_member(None)).unwrap();
-        assert_eq!((alone.cluster.len(), alone.revision_bump), (1, 7));
-        let three = "a=https://a:1,b=https://b:1,c=https://c:1";
-        assert_eq!(described(new_member(Some(three))).unwrap().cluster.len(), 3);
-        assert!(described(new_member(Some("nonsense"))).is_err());
-    }
-
-    #[test]
-    fn an_import_warns_of_what_is_lost() {
-        let clean = EtcdReport {
-            revision: 5,
-            compact_revision: 0,
-            keys: 1,
-            leases: 0,
-            orphans: 0,
-            applied_index: 9,
-            term: 2,
-            hash_checked: true,
-            auth_enabled: false,
-            page_size: 4096,
-        };
-        assert!(warnings(&clean).is_empty());
-        let poor = EtcdReport {
-            hash_checked: false,
-            orphans: 2,
-            auth_enabled: true,
-            ..clean
-        };
-        assert_eq!(warnings(&poor).len(), 3);
+        line.step(now.stage);
+        line.bytes(now.bytes, None);
     }
 }

@@ -28,8 +28,16 @@ pub(crate) fn run(arguments: &CertsArguments) -> Result<()> {
     }
     match &arguments.action {
         CertsCommand::List { output } => list(&Ledger::open(&pki)?, *output),
-        CertsCommand::Renew => {
-            let renewed = master::renew(&arguments.dir, SystemTime::now())?;
+        CertsCommand::Renew { force } => {
+            let dir = &arguments.dir;
+            let mut renewed = match dir.join(master::CONFIG_FILE).exists() {
+                true => master::follow_settings(&master::settings(dir)?)?,
+                false => Vec::new(),
+            };
+            match force {
+                true => renewed = master::renew_all(dir)?,
+                false => renewed.extend(master::renew(dir, SystemTime::now())?),
+            }
             say(&match renewed.as_slice() {
                 [] => "no certificate is due for renewal".to_string(),
                 names => format!("renewed {}", names.join(", ")),

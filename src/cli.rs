@@ -1,6 +1,7 @@
 //! The command line. Every subcommand explains itself with examples, which a test parses.
 
 mod apiserver;
+mod backup;
 mod console;
 mod control_plane;
 mod explain;
@@ -17,6 +18,10 @@ use clap_complete::Shell;
 use crate::output::Format;
 
 pub(crate) use apiserver::{ApiServerArguments, ServerArguments};
+pub(crate) use backup::{
+    BackupArguments, BackupCommand, DEFAULT_MEMBER, FromKubeadmArguments, MigrateArguments,
+    MigrateCommand, NewCluster, ReconnectArguments, RestoreArguments, SetAddressArguments,
+};
 pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 pub(crate) use explain::{ExplainArguments, ExplainPod, ExplainSubject};
@@ -124,10 +129,15 @@ pub(crate) enum Command {
     Member(MemberArguments),
     /// Save, verify and restore backups, and import from etcd
     ///
-    /// A restore creates the data directory of one member: run it once for each member of the new
-    /// cluster, with the same file, member list and token. The revision is bumped past all earlier
-    /// ones, so clients relist instead of resuming from lost history.
+    /// One file and the backup secret restore a whole control plane, also at new addresses. The
+    /// revision is bumped past all earlier ones, so clients relist instead of resuming from lost history.
     Backup(BackupArguments),
+    /// Move a cluster from kubeadm to Trireme, or back
+    Migrate(MigrateArguments),
+    /// Change the address of this master, which must be stopped
+    SetAddress(SetAddressArguments),
+    /// Point this node at masters that have new addresses
+    Reconnect(ReconnectArguments),
     /// Recover a cluster that has permanently lost quorum
     ///
     /// Pass the data directories of all surviving members, which must be stopped. It prints each
@@ -343,78 +353,6 @@ pub(crate) enum MemberCommand {
         /// Name or ID
         member: String,
     },
-}
-
-/// `trireme backup`.
-#[derive(Debug, Args)]
-#[command(after_help = "\
-Examples:
-  trireme backup save /backups/monday.backup --endpoints https://10.0.0.1:2379
-  trireme backup verify /backups/monday.backup
-  trireme backup restore /backups/monday.backup --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380
-  trireme backup import /backups/etcd.snapshot --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380")]
-pub(crate) struct BackupArguments {
-    #[command(subcommand)]
-    pub(crate) action: BackupCommand,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum BackupCommand {
-    /// Save a snapshot of a running cluster to a file, and verify it
-    Save {
-        /// The file to write
-        file: PathBuf,
-        #[command(flatten)]
-        connection: Connection,
-    },
-    /// Check that a backup is complete and undamaged
-    Verify {
-        /// The backup
-        file: PathBuf,
-    },
-    /// Show a backup's revision, size and origin
-    Status {
-        /// The backup
-        file: PathBuf,
-        /// Output format
-        #[arg(short, long, value_enum, default_value_t)]
-        output: Format,
-    },
-    /// Create a new cluster member's data directory from a backup
-    Restore {
-        /// The backup
-        file: PathBuf,
-        #[command(flatten)]
-        target: NewMember,
-    },
-    /// Create a new cluster member's data directory from an etcd database
-    Import {
-        /// A file from `etcdctl snapshot save`, or member/snap/db of a stopped etcd
-        file: PathBuf,
-        #[command(flatten)]
-        target: NewMember,
-    },
-}
-
-/// The member whose data directory is made.
-#[derive(Debug, Args)]
-#[command(next_help_heading = "The new cluster")]
-pub(crate) struct NewMember {
-    /// The name of this member
-    #[arg(long, default_value = "default")]
-    pub(crate) name: String,
-    /// All members of the new cluster [default: only this one, at https://127.0.0.1:2380]
-    #[arg(long, value_name = "NAME=URL,...")]
-    pub(crate) initial_cluster: Option<String>,
-    /// Distinguishes clusters restored from the same file with the same members
-    #[arg(long, value_name = "TOKEN", default_value = "trireme")]
-    pub(crate) initial_cluster_token: String,
-    /// The data directory to create; it must be empty
-    #[arg(long, value_name = "DIR")]
-    pub(crate) data_dir: PathBuf,
-    /// Amount to add to the revision [default: the revision becomes the time in microseconds]
-    #[arg(long, value_name = "N")]
-    pub(crate) bump_revision: Option<i64>,
 }
 
 /// `trireme recover`.

@@ -54,6 +54,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         kubeconfig = master.kubeconfig().display(),
         pins = pins.join(" "),
     ));
+    say(&crate::backup::secret_notice(&master.dir)?);
     // At last: there is a master, whatever is wrong with that file.
     match &arguments.machine.kubeconfig {
         Some(path) => Ok(entry.merge_into(path)?),

@@ -6,6 +6,7 @@
 //!   [`node`](mod@node), a real node or hollow nodes; [`dev`], a cluster on this machine. [`process`] is what those share
 //!   that reach the API from outside.
 //! - How machines come together: [`init`], [`join`], [`token`], [`certs`].
+//! - How they move: [`address`], [`migrate`].
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
 //!   [`explain`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
@@ -19,6 +20,7 @@
 )]
 
 mod access;
+mod address;
 mod apiserver;
 mod backup;
 mod certs;
@@ -33,6 +35,7 @@ mod init;
 mod join;
 mod manifests;
 mod member;
+mod migrate;
 mod node;
 mod notify;
 mod output;
@@ -74,6 +77,9 @@ fn main() -> ExitCode {
         Command::Certs(arguments) => certs::run(&arguments),
         Command::Member(arguments) => run::command(member::run(arguments)),
         Command::Backup(arguments) => run::command(backup::run(arguments)),
+        Command::Migrate(arguments) => run::command(migrate::run(arguments)),
+        Command::SetAddress(arguments) => address::set(&arguments),
+        Command::Reconnect(arguments) => run::command(address::reconnect(arguments)),
         Command::Recover(arguments) => run::command(recover::run(arguments)),
         Command::Status(arguments) => run::command(status::run(arguments)),
         Command::Explain(arguments) => run::command(explain::run(arguments)),

@@ -35,6 +35,8 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
                 "cannot create the front proxy's certificate; aggregated APIs will reject requests"
             );
         }
+        crate::address::follow_settings(&config);
+        crate::backup::ensure_secret(&config);
         serve(&config, record).await
     })
 }

@@ -8,6 +8,7 @@
 //! - [`master`]: the files of a master on a machine of its own; [`join`]: how machines become part
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
 //! - [`keys`]: the rotation of encryption keys and authorities.
+//! - [`backup`]: a master's keys, sealed into backups; [`kubeadm`]: the same keys in kubeadm's layout.
 //! - [`preflight`]: whether a machine can run pods.
 //! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
 //! - `files`, `yaml`: how all of them write files and read YAML.
@@ -20,10 +21,12 @@
     reason = "operates a real machine: no part of it ever runs inside a simulation"
 )]
 
+pub mod backup;
 pub mod config;
 mod files;
 pub mod join;
 pub mod keys;
+pub mod kubeadm;
 pub mod kubeconfig;
 pub mod local;
 pub mod master;

@@ -3,10 +3,12 @@
 //!
 //! - [`shared`]: the settings and files that are equal on all masters; `references`: paths inside those files.
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
+//! - `names`: certificates that follow the settings.
 
 pub mod address;
 mod authorities;
 mod create;
+mod names;
 mod references;
 pub mod shared;
 
@@ -24,7 +26,9 @@ use crate::kubeconfig::{self, Credentials, Entry, KubeconfigError};
 use crate::pki::ledger::Ledger;
 use crate::pki::{API_NAMES, LEAF_LIFE, Pair, PkiError, Request, Usage};
 
+pub(crate) use authorities::alternative_names;
 pub use create::Start;
+pub use names::{follow_settings, set_address};
 pub use shared::Shared;
 
 /// Why the files of a master could not be made.
@@ -258,6 +262,17 @@ pub fn renew(dir: &Path, now: SystemTime) -> Result<Vec<String>, MasterError> {
     {
         administrator(&pki, server.url)?.merge_into(&path)?;
     }
+    Ok(renewed)
+}
+
+/// Renews all certificates of the master with this directory, due or not, and returns their names.
+///
+/// # Errors
+/// As [`renew`].
+pub fn renew_all(dir: &Path) -> Result<Vec<String>, MasterError> {
+    let renewed = Ledger::open(&dir.join("pki"))?.reissue()?;
+    // Nothing is due now; this updates the admin kubeconfig.
+    renew(dir, SystemTime::now())?;
     Ok(renewed)
 }
 

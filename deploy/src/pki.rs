@@ -316,10 +316,15 @@ impl Authority {
         if has_all && !Validity::of(&pair.cert)?.is_due(now) {
             return Ok(false);
         }
+        self.reissue(pair, request)?;
+        Ok(true)
+    }
+
+    /// Replaces the certificate of a pair; the key stays.
+    fn reissue(&self, pair: &Pair, request: &Request) -> Result<(), PkiError> {
         let certificate = self.issue(request, &pair.load_key()?)?;
         files::replace(&pair.cert, certificate.as_bytes(), files::PUBLIC)
-            .map_err(|error| file_error("write", &pair.cert, error))?;
-        Ok(true)
+            .map_err(|error| file_error("write", &pair.cert, error))
     }
 
     /// A certificate of this authority, as PEM.

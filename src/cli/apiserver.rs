@@ -20,6 +20,8 @@ pub(crate) struct ServerArguments {
     #[arg(long, value_name = "FILE", env = "TRIREME_CONFIG")]
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
+    certificates: super::backup::CertificateFlags,
+    #[command(flatten)]
     store: StoreFlags,
     #[command(flatten)]
     api: ApiFlags,
@@ -30,7 +32,12 @@ pub(crate) struct ServerArguments {
 impl ServerArguments {
     /// The flags that were given, by key.
     pub(crate) fn flags(&self) -> Vec<(String, Vec<String>)> {
-        let serving = [given(&self.store), given(&self.api)].concat();
+        let serving = [
+            given(&self.store),
+            given(&self.api),
+            given(&self.certificates),
+        ]
+        .concat();
         [serving, given(&self.control_plane)].concat()
     }
 }

@@ -188,6 +188,10 @@ pub(crate) enum CertsCommand {
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
     },
-    /// Renew the certificates that are due; a running master does this by itself
-    Renew,
+    /// Renew the certificates that are due or whose names differ from the settings
+    Renew {
+        /// Renew all of them
+        #[arg(long)]
+        force: bool,
+    },
 }

@@ -10,6 +10,8 @@ mod load;
 mod site;
 
 mod install;
+mod needs_kubeadm;
+mod restore;
 
 use host::Host;
 use load::Load;

@@ -7,4 +7,5 @@ mod failures;
 mod joining;
 mod needs_qemu;
 mod outside;
+mod restoring;
 mod stories;

@@ -328,6 +328,9 @@ impl ApiConfig {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct ServerConfig {
+    /// Additional names and addresses in the API's serving certificate. Default: none.
+    #[serde(rename = "tls-san", with = "texts")]
+    pub tls_san: Vec<String>,
     /// The member of the store.
     #[serde(flatten)]
     pub store: StoreConfig,

@@ -141,7 +141,7 @@ fn der_element(tag: u8, contents: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The DNS names and IP addresses in a certificate file.
-pub(super) fn alternative_names(path: &Path) -> Result<Vec<String>, MasterError> {
+pub(crate) fn alternative_names(path: &Path) -> Result<Vec<String>, MasterError> {
     let pem = fs::read(path).map_err(failed("read", path))?;
     with_certificate(path, &pem, |certificate| {
         let extension = certificate.subject_alternative_name();

@@ -131,6 +131,12 @@ impl Shared {
         Ok(shared)
     }
 
+    /// The contents of the encryption configuration, if there is one.
+    pub fn encryption(&self) -> Option<&[u8]> {
+        let file = self.files.get(&format!("pki/{ENCRYPTION_FILE}"));
+        file.map(Vec::as_slice)
+    }
+
     /// Sets a setting. If it names a file, the value is a path on this machine, and the file is read.
     ///
     /// # Errors
@@ -251,7 +257,7 @@ impl std::fmt::Debug for Shared {
 }
 
 /// Whether the value of a setting is the path of an input file or directory.
-pub(super) fn names_file(key: &str) -> bool {
+pub(crate) fn names_file(key: &str) -> bool {
     let suffixes = ["-file", "-config", "-certificate-authority"];
     // `runtime-config` is a list of API versions.
     key == MANIFESTS_SETTING

@@ -1,6 +1,7 @@
 //! The certificates that a machine made for itself, so that they can be renewed while it runs: a file
 //! says which there are, by which authority, and for what.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
@@ -96,12 +97,56 @@ impl Ledger {
             Some(known) => *known = entry,
             None => self.entries.push(entry),
         }
+        self.save()?;
+        Ok(pair)
+    }
+
+    /// The request of a certificate, if the ledger has it.
+    pub fn request(&self, name: &str) -> Option<&Request> {
+        let entry = self.entries.iter().find(|entry| entry.name == name);
+        entry.map(|entry| &entry.request)
+    }
+
+    /// Reissues a certificate if it has other names than these, in any order. Returns whether it did.
+    ///
+    /// # Errors
+    /// If it cannot be reissued, or the ledger cannot be written.
+    pub fn set_names(&mut self, name: &str, names: Vec<String>) -> Result<bool, PkiError> {
+        let differs = |entry: &Entry| {
+            entry.name == name
+                && BTreeSet::from_iter(&entry.request.names) != BTreeSet::from_iter(&names)
+        };
+        let Some(at) = self.entries.iter().position(differs) else {
+            return Ok(false);
+        };
+        self.entries[at].request.names = names;
+        // The certificate comes first: after a crash the names still differ, and it is reissued again.
+        self.reissue_entry(&self.entries[at])?;
+        self.save()?;
+        Ok(true)
+    }
+
+    /// Reissues all certificates, and returns their names.
+    ///
+    /// # Errors
+    /// If one cannot be reissued; those before it are.
+    pub fn reissue(&self) -> Result<Vec<String>, PkiError> {
+        let reissue = |entry: &Entry| self.reissue_entry(entry).map(|()| entry.name.clone());
+        self.entries.iter().map(reissue).collect()
+    }
+
+    fn reissue_entry(&self, entry: &Entry) -> Result<(), PkiError> {
+        let pair = Pair::at(&self.dir, &entry.name);
+        self.authority(&entry.authority)?
+            .reissue(&pair, &entry.request)
+    }
+
+    fn save(&self) -> Result<(), PkiError> {
         let path = self.dir.join(FILE);
         let text = serde_yaml_ng::to_string(&self.entries)
             .map_err(|error| content_error(&path, error.to_string()))?;
         files::replace(&path, text.as_bytes(), files::PUBLIC)
-            .map_err(|error| file_error("write", &path, error))?;
-        Ok(pair)
+            .map_err(|error| file_error("write", &path, error))
     }
 
     /// Renews what is due, and yields the names of what was renewed. Servers that watch their files

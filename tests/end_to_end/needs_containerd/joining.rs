@@ -9,7 +9,7 @@ use crate::support::sandbox::system;
 use crate::support::{Talk, refused, succeeded, text, trireme};
 
 /// `trireme` on the machine of a local cluster's first node.
-fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
+pub(super) fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
     let holder = cluster.pid("node-1/holder.pid").unwrap().to_string();
     let mut command = Command::new("nsenter");
     command.args(["--target", &holder, "--mount", "--net", "--uts", "--pid"]);

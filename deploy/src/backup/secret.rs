@@ -1,0 +1,143 @@
+//! The backup secret: 32 bytes that seal the keys in every backup of a cluster.
+//!
+//! It is derived once from the peer CA's key and then kept in a file. All masters of a cluster therefore arrive at
+//! the same secret without coordination, whichever release set them up, and it outlives the rotation of that CA.
+
+use std::fmt;
+use std::fs::{self, File};
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+
+use ring::hmac;
+
+use super::{BackupError, failed};
+use crate::files;
+
+/// A secret's file has 65 bytes; this bounds the read of a wrong one, such as the backup itself.
+const FILE_BYTES_MAX: u64 = 1024;
+const ID_BYTES: usize = 8;
+
+/// The backup secret. `Display` prints it as 64 hexadecimal digits.
+#[derive(Clone, PartialEq, Eq)]
+pub struct Secret([u8; 32]);
+
+impl Secret {
+    /// The secret's file in a master's directory.
+    pub fn path(dir: &Path) -> PathBuf {
+        dir.join("pki/backup.secret")
+    }
+
+    /// The secret of the master with this directory. Its file is created if it is missing.
+    ///
+    /// # Errors
+    /// If the file is unreadable, or is missing and cannot be created.
+    pub fn ensure(dir: &Path) -> Result<Secret, BackupError> {
+        let path = Secret::path(dir);
+        match Secret::read(&path) {
+            Err(BackupError::File { source, .. }) if source.kind() == io::ErrorKind::NotFound => {}
+            read => return read,
+        }
+        let source = dir.join("pki/peer-ca.key");
+        let key = fs::read(&source).map_err(failed("read", &source))?;
+        let secret = Secret(mac(key.trim_ascii(), "trireme backup secret 1"));
+        match files::create(&path, format!("{secret}\n").as_bytes(), files::SECRET) {
+            Err(error) if error.kind() == io::ErrorKind::AlreadyExists => Secret::read(&path),
+            created => created.map(|()| secret).map_err(failed("create", &path)),
+        }
+    }
+
+    /// Reads a secret from a file or pipe. A byte order mark and surrounding white space are ignored.
+    ///
+    /// # Errors
+    /// If the file is unreadable or holds anything else.
+    pub fn read(path: &Path) -> Result<Secret, BackupError> {
+        let mut text = Vec::new();
+        File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text))
+            .map_err(failed("read", path))?;
+        let digits = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+        let mut bytes = [0; 32];
+        hex::decode_to_slice(digits.trim_ascii(), &mut bytes)
+            .map_err(|_| BackupError::NotASecret(path.to_path_buf()))?;
+        Ok(Secret(bytes))
+    }
+
+    /// Identifies the secret without revealing it: 16 hexadecimal digits.
+    pub fn id(&self) -> String {
+        hex::encode(self.id_bytes())
+    }
+
+    pub(super) fn id_bytes(&self) -> [u8; ID_BYTES] {
+        let id = self.derive("id");
+        std::array::from_fn(|at| id[at])
+    }
+
+    /// A key for one purpose, independent of those for other purposes.
+    pub fn derive(&self, purpose: &str) -> [u8; 32] {
+        mac(&self.0, purpose)
+    }
+}
+
+fn mac(key: &[u8], label: &str) -> [u8; 32] {
+    let tag = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, key), label.as_bytes());
+    std::array::from_fn(|at| tag.as_ref()[at])
+}
+
+impl fmt::Display for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&hex::encode(self.0))
+    }
+}
+
+/// Shows the ID alone, so that logs never hold the secret.
+impl fmt::Debug for Secret {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Secret({})", self.id())
+    }
+}
+
+#[cfg(test)]
+impl Secret {
+    pub(super) fn of(byte: u8) -> Secret {
+        Secret([byte; 32])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    fn master_with(peer_ca_key: &str) -> tempfile::TempDir {
+        let dir = tempfile::tempdir().unwrap();
+        fs::create_dir(dir.path().join("pki")).unwrap();
+        fs::write(dir.path().join("pki/peer-ca.key"), peer_ca_key).unwrap();
+        dir
+    }
+
+    #[test]
+    fn masters_of_one_cluster_agree_on_a_secret_that_outlives_the_ca() {
+        let (first, second, other) = (master_with("a"), master_with("a\n"), master_with("b"));
+        let secret = Secret::ensure(first.path()).unwrap();
+        assert_eq!(Secret::ensure(second.path()).unwrap(), secret);
+        assert_ne!(Secret::ensure(other.path()).unwrap(), secret);
+        fs::write(first.path().join("pki/peer-ca.key"), "rotated").unwrap();
+        assert_eq!(Secret::ensure(first.path()).unwrap(), secret);
+        let file = Secret::path(first.path()).metadata().unwrap();
+        assert_eq!(file.permissions().mode() & 0o777, files::SECRET);
+    }
+
+    #[test]
+    fn a_damaged_secret_is_an_error_and_is_not_replaced() {
+        let dir = master_with("a");
+        let path = Secret::path(dir.path());
+        for text in ["", "12", &"g".repeat(64), &"0".repeat(66)] {
+            fs::write(&path, text).unwrap();
+            let error = Secret::ensure(dir.path()).unwrap_err();
+            assert!(matches!(error, BackupError::NotASecret(_)), "{text}");
+        }
+        fs::write(&path, format!("\u{feff} {}\r\n", "AB".repeat(32))).unwrap();
+        assert_eq!(Secret::read(&path).unwrap(), Secret::of(0xab));
+    }
+}

@@ -1,0 +1,237 @@
+//! A master's keys and settings become a `pki` directory and a ClusterConfiguration for `kubeadm init`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use api::codec::{json, yaml};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
+use serde_json::{Value, json};
+
+use super::flags::Component;
+use super::{KUBERNETES_DIR, KubeadmError, failed, malformed};
+use crate::config::{self, ServerConfig};
+use crate::files;
+use crate::master::Shared;
+use crate::master::shared::names_file;
+
+/// The minor version whose objects the snapshot holds.
+const KUBERNETES_VERSION: &str = "v1.36.0";
+const ISSUER_PREFIX: &str = "https://kubernetes.default.svc.";
+
+/// Our authorities, and kubeadm's names for them.
+const AUTHORITIES: [(&str, &str); 3] = [
+    ("api-ca", "ca"),
+    ("ca", "etcd/ca"),
+    ("front-proxy-ca", "front-proxy-ca"),
+];
+
+/// Settings that are flags of kube-apiserver, by their beginnings.
+const API_SERVER_FLAGS: &[&str] = &[
+    "admission-control-config-file",
+    "allow-privileged",
+    "anonymous-auth",
+    "api-audiences",
+    "audit-",
+    "authentication-",
+    "authorization-",
+    "disable-admission-plugins",
+    "enable-admission-plugins",
+    "enable-bootstrap-token-auth",
+    "etcd-compaction-interval",
+    "event-ttl",
+    "feature-gates",
+    "goaway-chance",
+    "kubelet-certificate-authority",
+    "kubelet-preferred-address-types",
+    "max-mutating-requests-inflight",
+    "max-requests-inflight",
+    "oidc-",
+    "profiling",
+    "runtime-config",
+    "service-node-port-range",
+    "shutdown-delay-duration",
+    "tls-cipher-suites",
+    "tls-min-version",
+    "token-auth-file",
+];
+
+/// The same for kube-controller-manager.
+const CONTROLLER_MANAGER_FLAGS: &[&str] = &[
+    "cluster-signing-duration",
+    "leader-elect-",
+    "node-cidr-mask-size-",
+    "node-monitor-grace-period",
+    "terminated-pod-gc-threshold",
+];
+
+/// Settings that have a field in the configuration, or that kubeadm derives from its `pki` directory.
+const COVERED: &[&str] = &[
+    "allocate-node-cidrs",
+    "api-client-ca-file",
+    "cluster-cidr",
+    "cluster-name",
+    "cluster-signing-cert-file",
+    "cluster-signing-key-file",
+    "peer-trusted-ca-file",
+    "requestheader-",
+    "root-ca-file",
+    "service-account-",
+    "service-cluster-ip-range",
+    "tls-san",
+    "trusted-ca-file",
+];
+
+/// kubeadm's files for a cluster. It holds private keys.
+pub struct Export {
+    /// Contents by path below kubeadm's directory.
+    pub(super) files: BTreeMap<String, Vec<u8>>,
+    /// The names of the settings that kubeadm's components do not get.
+    pub left_out: Vec<String>,
+}
+
+impl Export {
+    /// Converts what a master shares; `config` supplies the defaults of its settings.
+    ///
+    /// # Errors
+    /// If the master has no usable service account key.
+    pub fn of(shared: &Shared, config: &ServerConfig) -> Result<Export, KubeadmError> {
+        let mut export = Export {
+            files: BTreeMap::new(),
+            left_out: Vec::new(),
+        };
+        for (ours, theirs) in AUTHORITIES {
+            for kind in ["crt", "key"] {
+                if let Some(file) = shared.files.get(&format!("pki/{ours}.{kind}")) {
+                    export
+                        .files
+                        .insert(format!("pki/{theirs}.{kind}"), file.clone());
+                }
+            }
+        }
+        export.add_service_account_keys(shared)?;
+        let mut configuration = networking(shared, config);
+        let issuer = &config.api.service_account_issuer;
+        let mut api = vec![argument("service-account-issuer", issuer)];
+        if let Some(file) = shared.encryption() {
+            let path = export.add_file("encryption.yaml", file);
+            api.push(argument("encryption-provider-config", &path));
+        }
+        let mut controllers = Vec::new();
+        for (key, mut value) in config::listed(&shared.settings) {
+            let is_in = |list: &[&str]| list.iter().any(|start| key.starts_with(start));
+            // Paths inside a file would lead nowhere in the pod.
+            let is_self_contained = !shared.references.contains_key(&value);
+            if is_in(CONTROLLER_MANAGER_FLAGS) {
+                controllers.push(argument(&key, &value));
+            } else if is_in(API_SERVER_FLAGS) && is_self_contained {
+                if let Some(file) = shared.files.get(&value).filter(|_| names_file(&key)) {
+                    value = export.add_file(&key, file);
+                }
+                api.push(argument(&key, &value));
+            } else if !is_in(COVERED) {
+                export.left_out.push(key);
+            }
+        }
+        configuration[Component::ApiServer.section()]["extraArgs"] = api.into();
+        configuration[Component::ControllerManager.section()]["extraArgs"] = controllers.into();
+        let document = json::parse(configuration.to_string().into_bytes());
+        let document = document.map_err(|why| malformed("kubeadm.yaml", why))?;
+        let text = yaml::write(document.root());
+        export
+            .files
+            .insert("kubeadm.yaml".into(), text.into_bytes());
+        Ok(export)
+    }
+
+    /// `sa.key` signs, and `sa.pub` has the public half of every key that verifies.
+    fn add_service_account_keys(&mut self, shared: &Shared) -> Result<(), KubeadmError> {
+        let unusable = |why: &dyn ToString| malformed("the service account key", why.to_string());
+        let name = shared.settings.get("service-account-key-file");
+        let file = name.and_then(|name| shared.files.get(name.as_str()?));
+        let file = file.ok_or_else(|| unusable(&"the master has none"))?;
+        let (mut signing, mut public) = (None, Vec::new());
+        for key in PrivateKeyDer::pem_slice_iter(file) {
+            let key = key.map_err(|why| unusable(&why))?;
+            let parsed = rustls::crypto::ring::sign::any_supported_type(&key);
+            let parsed = parsed.map_err(|why| unusable(&why))?;
+            public.extend(parsed.public_key().map(|key| pem("PUBLIC KEY", &key)));
+            let label = match key {
+                PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
+                PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
+                _ => "PRIVATE KEY",
+            };
+            signing.get_or_insert_with(|| pem(label, key.secret_der()));
+        }
+        for key in SubjectPublicKeyInfoDer::pem_slice_iter(file) {
+            let key = pem("PUBLIC KEY", &key.map_err(|why| unusable(&why))?);
+            if !public.contains(&key) {
+                public.push(key);
+            }
+        }
+        let signing = signing.ok_or_else(|| unusable(&"its file has no private key"))?;
+        self.files.insert("pki/sa.key".into(), signing.into_bytes());
+        self.files
+            .insert("pki/sa.pub".into(), public.concat().into_bytes());
+        Ok(())
+    }
+
+    /// Adds a file to `pki`, which kubeadm mounts into its pods. Returns its path there.
+    fn add_file(&mut self, name: &str, contents: &[u8]) -> String {
+        self.files.insert(format!("pki/{name}"), contents.to_vec());
+        format!("{KUBERNETES_DIR}/pki/{name}")
+    }
+
+    /// Writes the files below a directory, readable by their owner alone.
+    ///
+    /// # Errors
+    /// If a file exists or cannot be written.
+    pub fn write(&self, dir: &Path) -> Result<(), KubeadmError> {
+        for (name, contents) in &self.files {
+            let path = dir.join(name);
+            files::private_dir(path.parent().unwrap_or(dir))
+                .and_then(|()| files::create(&path, contents, files::SECRET))
+                .map_err(failed("create", &path))?;
+        }
+        Ok(())
+    }
+}
+
+/// A ClusterConfiguration with the cluster's names and networks.
+fn networking(shared: &Shared, config: &ServerConfig) -> Value {
+    let controllers = &config.control_plane.controllers;
+    let mut configuration = json!({
+        "apiVersion": "kubeadm.k8s.io/v1beta4",
+        "kind": "ClusterConfiguration",
+        "kubernetesVersion": KUBERNETES_VERSION,
+        "clusterName": controllers.cluster_name,
+        "networking": {"serviceSubnet": config.api.service_cluster_ip_range},
+        "apiServer": {"certSANs": shared.names},
+    });
+    if let Some(domain) = config
+        .api
+        .service_account_issuer
+        .strip_prefix(ISSUER_PREFIX)
+    {
+        configuration["networking"]["dnsDomain"] = domain.into();
+    }
+    if controllers.allocate_node_cidrs {
+        configuration["networking"]["podSubnet"] = controllers.cluster_cidr.join(",").into();
+    }
+    if let Some(url) = &shared.control_plane {
+        configuration["controlPlaneEndpoint"] = url.trim_start_matches("https://").into();
+    }
+    configuration
+}
+
+fn argument(name: &str, value: &str) -> Value {
+    json!({"name": name, "value": value})
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    // 48 bytes are a line of 64 characters.
+    let lines = Vec::from_iter(der.chunks(48).map(|line| STANDARD.encode(line))).join("\n");
+    format!("-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n")
+}
