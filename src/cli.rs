@@ -27,7 +27,7 @@ pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, Sched
 pub(crate) use explain::{ExplainArguments, ExplainPod, ExplainSubject};
 pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
-    TokenArguments, TokenCommand,
+    ResetArguments, TokenArguments, TokenCommand,
 };
 pub(crate) use node::NodeArguments;
 pub(crate) use store::StoreArguments;
@@ -119,6 +119,12 @@ pub(crate) enum Command {
     /// With a token it joins as a node; with a certificate key too, as a master. The cluster is
     /// verified by the token's signature and the pin of its CA.
     Join(Box<JoinArguments>),
+    /// Undo `init` or `join` on this machine
+    ///
+    /// A master leaves its cluster, and a node removes its pods. Then the service is stopped and the
+    /// settings, keys and data are deleted. It prints the plan and asks first. Backups, images and the
+    /// data of PersistentVolumes are kept.
+    Reset(ResetArguments),
     /// Create, list and delete bootstrap tokens
     Token(TokenArguments),
     /// List and renew this machine's certificates
@@ -158,6 +164,14 @@ pub(crate) enum Command {
     /// Prints a link and runs until Ctrl-C or SIGTERM. The console acts with the credentials of the
     /// kubeconfig, for whoever has the link.
     Console(ConsoleArguments),
+    /// Write the manual pages
+    #[command(after_help = "\
+Examples:
+  trireme man /usr/local/share/man/man1")]
+    Man {
+        /// The directory for the pages
+        dir: PathBuf,
+    },
     /// Print a shell completion script
     #[command(after_help = "\
 Examples:

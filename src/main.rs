@@ -1,12 +1,12 @@
 //! The binary `trireme`: parses the command line and hands over to the role or command.
 //!
-//! - [`cli`]: the command line. [`run`]: the runtime that commands share, and signals.
+//! - [`cli`]: the command line, and [`man`] its manual pages. [`run`]: the runtime that commands share, and signals.
 //! - Roles: [`store`], a member of the store; [`apiserver`](mod@apiserver), an API server;
 //!   [`control_plane`], controllers and scheduler, and [`manifests`] kept applied; [`server`], a master, which is all of them;
 //!   [`node`](mod@node), a real node or hollow nodes; [`dev`], a cluster on this machine. [`process`] is what those share
 //!   that reach the API from outside.
-//! - How machines come together: [`init`], [`join`], [`token`], [`certs`].
 //! - How they move: [`address`], [`migrate`].
+//! - How machines come together: [`init`], [`join`], [`token`], [`reset`], [`certs`].
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
 //!   [`explain`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
@@ -33,6 +33,7 @@ mod exit;
 mod explain;
 mod init;
 mod join;
+mod man;
 mod manifests;
 mod member;
 mod migrate;
@@ -42,6 +43,7 @@ mod output;
 mod process;
 mod progress;
 mod recover;
+mod reset;
 mod run;
 mod server;
 mod status;
@@ -59,6 +61,13 @@ use cli::{Cli, Command};
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
+/// jemalloc's options. Freed memory returns to the system soon and without waiting for the next allocation, but not
+/// before the store's next memtable would ask for it again. `.cargo/config.toml` sets the same for benchmarks, but
+/// `cargo install --git` does not read that file.
+#[allow(unsafe_code, reason = "jemalloc reads a C string from this symbol")]
+#[unsafe(export_name = "malloc_conf")]
+static MALLOC_CONF: &[u8; 60] = b"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0\0";
+
 fn main() -> ExitCode {
     deploy::local::process::die_with_parent();
     let done = match Cli::parse().command {
@@ -73,6 +82,7 @@ fn main() -> ExitCode {
         Command::Holder { config } => deploy::local::holder::run(&config).map_err(Into::into),
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),
+        Command::Reset(arguments) => run::command(reset::run(arguments)),
         Command::Token(arguments) => run::command(token::run(arguments)),
         Command::Certs(arguments) => certs::run(&arguments),
         Command::Member(arguments) => run::command(member::run(arguments)),
@@ -84,6 +94,7 @@ fn main() -> ExitCode {
         Command::Status(arguments) => run::command(status::run(arguments)),
         Command::Explain(arguments) => run::command(explain::run(arguments)),
         Command::Console(arguments) => run::command(console::run(arguments)),
+        Command::Man { dir } => man::run(&dir),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "trireme", &mut script);

@@ -1,7 +1,7 @@
 //! `trireme node`: a real node or hollow nodes, and the announcer of load balancers. [`agent`] has the
 //! configuration of a real node; [`certificate`] renews the client certificate of a node that joined.
 
-mod agent;
+pub(crate) mod agent;
 pub(crate) mod certificate;
 
 use std::path::Path;

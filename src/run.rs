@@ -26,10 +26,16 @@ pub(crate) fn serving_runtime() -> Result<Runtime> {
     started(&mut Builder::new_multi_thread())
 }
 
+#[allow(
+    unexpected_cfgs,
+    reason = "`.cargo/config.toml` sets it, except under `cargo install --git`"
+)]
 fn started(builder: &mut Builder) -> Result<Runtime> {
     // A task that is woken waits its turn, instead of running next: Raft and connections then find many
     // requests and answers at once, and not one.
-    let runtime = builder.disable_lifo_slot().enable_all().build();
+    #[cfg(tokio_unstable)]
+    builder.disable_lifo_slot();
+    let runtime = builder.enable_all().build();
     runtime.context("cannot start the runtime")
 }
 

@@ -114,6 +114,31 @@ pub(crate) struct JoinArguments {
     pub(crate) machine: MachineArguments,
 }
 
+/// `trireme reset`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme reset
+  trireme reset --dry-run
+  trireme reset --yes --force")]
+pub(crate) struct ResetArguments {
+    /// The directory of certificates and configuration
+    #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+    pub(crate) dir: PathBuf,
+    /// The store's data directory [default: that in the master's settings]
+    #[arg(long, value_name = "DIR")]
+    pub(crate) data_dir: Option<PathBuf>,
+    /// Print the plan and change nothing
+    #[arg(long, conflicts_with = "yes")]
+    pub(crate) dry_run: bool,
+    /// Do not prompt for confirmation
+    #[arg(long)]
+    pub(crate) yes: bool,
+    /// Continue if the cluster or the container runtime cannot be reached, or the settings are invalid
+    #[arg(long)]
+    pub(crate) force: bool,
+}
+
 /// `trireme token`.
 #[derive(Debug, Args)]
 #[command(after_help = "\

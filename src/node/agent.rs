@@ -23,7 +23,7 @@ const EVICTION_SIGNALS: [&str; 6] = [
 ];
 
 /// The agent's configuration, without `client_ca`; `None` unless the settings select a real node.
-pub(super) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigError> {
+pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigError> {
     let agent = settings.agent.clone();
     let (Some(runtime_socket), Some(name)) = (agent.runtime_socket(), &settings.hostname_override)
     else {

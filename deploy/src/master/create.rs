@@ -139,6 +139,7 @@ impl Master {
             for path in &created {
                 let _ = fs::remove_file(path);
             }
+            remove_empty(&self.dir.join(shared::COPIES));
             let _ = self
                 .clear()
                 .and_then(|()| gone(&mark, fs::remove_file(&mark)));
@@ -289,8 +290,18 @@ impl Master {
     }
 }
 
-/// Keeps other commands from creating or removing a master in `dir`.
-pub(super) fn lock(dir: &Path) -> Result<Flock<File>, MasterError> {
+/// Removes a tree of directories as far as it holds no files.
+fn remove_empty(dir: &Path) {
+    for entry in fs::read_dir(dir).into_iter().flatten().flatten() {
+        if entry.file_type().is_ok_and(|kind| kind.is_dir()) {
+            remove_empty(&entry.path());
+        }
+    }
+    let _ = fs::remove_dir(dir);
+}
+
+/// Keeps other commands from creating a master in `dir`.
+fn lock(dir: &Path) -> Result<Flock<File>, MasterError> {
     let file = File::open(dir).map_err(failed("open", dir))?;
     Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|_| MasterError::Busy(dir.into()))
 }

@@ -179,3 +179,135 @@ fn the_address_of_the_control_plane_is_handed_on() {
     let bundle = bundle_of(&first);
     assert_eq!(bundle.shared.control_plane, Some(told.to_string()));
 }
+
+fn write(path: &Path, text: &str) -> String {
+    std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+    std::fs::write(path, text).unwrap();
+    path.display().to_string()
+}
+
+#[test]
+fn settings_and_the_files_that_they_name_reach_a_joining_master() {
+    let dir = tempfile::tempdir().unwrap();
+    let outside = dir.path().join("outside");
+    write(&outside.join("ca.pem"), "authority");
+    let kubeconfig = "clusters:\n- cluster: {certificate-authority: ../ca.pem}\n";
+    let kubeconfig = write(&outside.join("hook/kubeconfig"), kubeconfig);
+    let authorization = format!(
+        "authorizers:\n- {{name: 'no', webhook: {{connectionInfo: {{kubeConfigFile: {kubeconfig}}}}}}}\n"
+    );
+    write(&outside.join("manifests/a.yaml"), "kind: A");
+    let mut first = master(dir.path(), "a");
+    first.settings = [
+        (
+            "authorization-config",
+            write(&outside.join("authz.yaml"), &authorization),
+        ),
+        (
+            "audit-policy-file",
+            write(&first.dir.join("audit.yaml"), "# rules"),
+        ),
+        (
+            "manifests-dir",
+            outside.join("manifests").display().to_string(),
+        ),
+        ("election-timeout", "2s".into()),
+        ("memory-budget", "99MiB".into()),
+    ]
+    .map(|(key, value)| (key.to_string(), value))
+    .into();
+    first.found().unwrap();
+    write(
+        &first.dir.join("server.env"),
+        "# TRIREME_X=1\nTRIREME_CLUSTER_NAME=\"blue\"\n",
+    );
+    let bundle = bundle_of(&first);
+    assert_eq!(bundle.shared.names, ["api.example.com"]);
+    std::fs::remove_dir_all(&outside).unwrap();
+    let error = Shared::read(&first.dir).unwrap_err().to_string();
+    assert!(error.contains("outside"), "{error}");
+
+    let second = master(dir.path(), "b");
+    let own = second.dir.join("audit.yaml");
+    write(&own, "# other rules");
+    assert!(matches!(second.join(&bundle), Err(MasterError::Differs(_))));
+    assert_eq!(std::fs::read_dir(&second.dir).unwrap().count(), 1);
+    std::fs::remove_file(&own).unwrap();
+    second.join(&bundle).unwrap();
+
+    let read = |path: &Path| std::fs::read_to_string(path).unwrap();
+    let config = settings(&second.dir).unwrap();
+    let ours = settings(&first.dir).unwrap();
+    assert_eq!(config.store.election_timeout, ours.store.election_timeout);
+    assert_ne!(config.store.memory_budget, ours.store.memory_budget);
+    assert_eq!(config.control_plane.controllers.cluster_name, "blue");
+    assert_eq!(config.api.audit_policy_file.as_ref(), Some(&own));
+    assert_eq!(read(&own), "# rules");
+    assert_eq!(
+        read(&config.control_plane.manifests_dir.unwrap().join("a.yaml")),
+        "kind: A"
+    );
+    let authorization: serde_json::Value = read(&config.api.authorization_config.unwrap())
+        .parse()
+        .unwrap();
+    let authorizer = &authorization["authorizers"][0];
+    assert_eq!(authorizer["name"], "no");
+    let kubeconfig = Path::new(
+        authorizer["webhook"]["connectionInfo"]["kubeConfigFile"]
+            .as_str()
+            .unwrap(),
+    );
+    assert!(read(kubeconfig).contains(": ../ca.pem}"));
+    assert_eq!(read(&kubeconfig.with_file_name("../ca.pem")), "authority");
+    assert_eq!(
+        Shared::read(&second.dir).unwrap().settings,
+        bundle.shared.settings
+    );
+}
+
+#[test]
+fn every_setting_that_is_a_path_is_copied_or_local() {
+    // Paths that a master writes to.
+    let outputs = ["audit-log-path"];
+    for key in config::keys::<ServerConfig>() {
+        let is_path = ["-file", "-dir", "-path", "-key", "-certificate"]
+            .iter()
+            .any(|end| key.ends_with(end));
+        let is_known = shared::names_file(&key)
+            || shared::LOCAL_SETTINGS.contains(&&*key)
+            || outputs.contains(&&*key);
+        assert!(!is_path || is_known, "{key}: is it shared or local?");
+    }
+}
+
+#[test]
+fn imported_authorities_are_checked_and_used() {
+    let dir = tempfile::tempdir().unwrap();
+    let (first, second) = (master(dir.path(), "a"), master(dir.path(), "b"));
+    first.found().unwrap();
+    let import = || {
+        let mut shared = Shared::default();
+        shared.import_authorities(&first.pki()).map(|()| shared)
+    };
+    second.create(&import().unwrap(), Start::Found).unwrap();
+    for name in [
+        "ca.crt",
+        "peer-ca.crt",
+        "api-ca.crt",
+        "front-proxy-ca.crt",
+        SERVICE_ACCOUNT_KEY,
+    ] {
+        let read = |master: &Master| std::fs::read(master.pki().join(name)).unwrap();
+        assert_eq!(read(&first), read(&second), "{name}");
+    }
+    for (from, to, message) in [
+        ("ca.key", "api-ca.key", "is not the key of"),
+        ("ca.crt", "api-ca.key", "no unencrypted private key"),
+        ("api.crt", "api-ca.crt", "not a CA"),
+        ("api.key", "api-ca.crt", "no certificate"),
+    ] {
+        std::fs::copy(first.pki().join(from), first.pki().join(to)).unwrap();
+        let error = import().unwrap_err().to_string();
+        assert!(error.contains(message), "{error}");
+    }
+}

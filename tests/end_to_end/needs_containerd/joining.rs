@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use super::cluster::{Cluster, READY, isolated, pod};
 use crate::support::machine::Machine;
 use crate::support::sandbox::system;
-use crate::support::{Talk, refused, succeeded, text, trireme};
+use crate::support::{Talk, refused, succeeded, text, trireme, until};
 
 /// `trireme` on the machine of a local cluster's first node.
 pub(super) fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
@@ -15,6 +15,33 @@ pub(super) fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
     command.args(["--target", &holder, "--mount", "--net", "--uts", "--pid"]);
     command.arg(env!("CARGO_BIN_EXE_trireme")).args(arguments);
     command
+}
+
+/// `trireme reset` refuses while the agent runs, and then removes pods, rules, mounts and credentials.
+fn resets(cluster: &Cluster, dir: &str) {
+    let reset = || {
+        on_node(cluster, &["reset", "--yes", dir].map(String::from))
+            .output()
+            .unwrap()
+    };
+    let holder = cluster.pid("node-1/holder.pid").unwrap().to_string();
+    let sh = |line: &str| {
+        system(
+            "nsenter",
+            &[
+                "--target", &holder, "--mount", "--net", "--pid", "sh", "-c", line,
+            ],
+        )
+    };
+    let traces = "ctr --namespace k8s.io containers list --quiet; nft list tables | grep trireme; ip -br link | grep trireme
+        ip -br address show lo | grep 10.96; grep kubelet/pods /proc/mounts; ls -A /var/lib/kubelet/pods; true";
+    assert!(sh(traces).contains("trireme-proxy"));
+    let error = failure(&reset());
+    let (_, pid) = error.split_once("still running as process ").unwrap();
+    sh(&format!("kill {}", pid.split_once(':').unwrap().0));
+    until("the node is reset", || reset().status.success());
+    assert_eq!(sh(traces), "");
+    assert!(text(&reset().stdout).contains("nothing to reset"));
 }
 
 fn failure(output: &Output) -> String {
@@ -59,6 +86,7 @@ fn a_joined_machine_runs_pods() {
         // A second agent cannot have the port, and must not pretend to run.
         let error = failure(&on_node(&lender, &start).output().unwrap());
         assert!(error.contains("10250"), "{error}");
+        resets(&lender, &format!("--dir={}", dir.join("real").display()));
         // While `nsenter` is still there to reap the agent: a zombie would keep the holder from exiting.
         drop(lender);
 
