@@ -7,6 +7,7 @@ mod control_plane;
 mod explain;
 mod join;
 mod node;
+mod region;
 mod store;
 
 use std::net::IpAddr;
@@ -30,6 +31,7 @@ pub(crate) use join::{
     ResetArguments, TokenArguments, TokenCommand,
 };
 pub(crate) use node::NodeArguments;
+pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
 
 /// A highly available, Kubernetes-compatible cluster in one binary.
@@ -103,6 +105,8 @@ pub(crate) enum Command {
     /// Port P balances over the masters' APIs. Master N uses P+10*N for store clients, the next port
     /// for store peers, and the one after that for its API.
     Dev(Box<DevArguments>),
+    /// Fence the nodes of a region that is lost, or unfence them
+    Region(RegionArguments),
     /// Hold the namespaces of a real node of `trireme dev`
     #[command(hide = true)]
     Holder {
@@ -257,6 +261,12 @@ pub(crate) struct DevArguments {
     /// Number of hollow nodes, which run no containers; up to 9 have a process each [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) hollow: Option<u32>,
+    /// Regions, which masters and nodes take in turn
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) regions: Vec<String>,
+    /// Round-trip times between the regions: one for all pairs, or one each for a-b, a-c, b-c and so on
+    #[arg(long, value_name = "TIME,...", value_delimiter = ',')]
+    pub(crate) rtt: Vec<deploy::config::values::Span>,
     /// Master N takes the ports from P+10*N on [default: 2369, so that master-1 has etcd's ports]
     #[arg(long, value_name = "P")]
     pub(crate) port_base: Option<u16>,
@@ -293,14 +303,32 @@ pub(crate) struct DevArguments {
 pub(crate) enum DevRequest {
     /// Start masters or nodes that are down
     Start {
-        /// Such as master-2 or node-1
+        /// Such as master-2, node-1 or a region
         #[arg(required = true, value_name = "NAME")]
         names: Vec<String>,
     },
     /// Stop masters or nodes gracefully; the containers of a real node keep running
     Stop {
-        /// Such as master-2 or node-1
+        /// Such as master-2, node-1 or a region
         #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Kill masters or nodes with SIGKILL; they stay down
+    Kill {
+        /// Such as master-2, node-1 or a region
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// Cut masters or nodes off, together, from the rest of the cluster; clients still reach them
+    Partition {
+        /// Such as master-2, node-1 or a region
+        #[arg(required = true, value_name = "NAME")]
+        names: Vec<String>,
+    },
+    /// End partitions
+    Heal {
+        /// Such as master-2, node-1 or a region [default: all]
+        #[arg(value_name = "NAME")]
         names: Vec<String>,
     },
     /// List the masters and nodes with their state

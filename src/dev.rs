@@ -25,6 +25,9 @@ pub(crate) fn run(arguments: DevArguments) -> Result<()> {
         None => return run::runtime()?.block_on(cluster(data, arguments)),
         Some(DevRequest::Start { names }) => Request::Start(names),
         Some(DevRequest::Stop { names }) => Request::Stop(names),
+        Some(DevRequest::Kill { names }) => Request::Kill(names),
+        Some(DevRequest::Partition { names }) => Request::Partition(names),
+        Some(DevRequest::Heal { names }) => Request::Heal(names),
         Some(DevRequest::Status) => Request::Status,
     };
     for line in run::runtime()?.block_on(control::ask(&data, &request))? {
@@ -61,6 +64,8 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         node_settings: arguments.node_set.into_iter().collect(),
         manifests: arguments.manifests,
         advertise_address: arguments.advertise_address,
+        regions: arguments.regions,
+        rtt: arguments.rtt,
     };
     let mut signals = Signals::new()?;
     let merged = arguments

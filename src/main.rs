@@ -8,7 +8,7 @@
 //! - How they move: [`address`], [`migrate`].
 //! - How machines come together: [`init`], [`join`], [`token`], [`reset`], [`certs`].
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
-//!   [`explain`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
+//!   [`explain`], [`region`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
 //! - [`console`]: the server of the web console.
 //! - [`telemetry`]: logs and traces; [`notify`] and [`exit`]: what the service manager hears.
@@ -44,6 +44,7 @@ mod process;
 mod progress;
 mod recover;
 mod reset;
+mod region;
 mod run;
 mod server;
 mod status;
@@ -79,6 +80,7 @@ fn main() -> ExitCode {
         Command::Scheduler(arguments) => control_plane::run_scheduler(arguments),
         Command::Node(arguments) => node::run(arguments),
         Command::Dev(arguments) => dev::run(*arguments),
+        Command::Region(arguments) => run::command(region::run(arguments)),
         Command::Holder { config } => deploy::local::holder::run(&config).map_err(Into::into),
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),

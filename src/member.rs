@@ -158,6 +158,7 @@ async fn remove(client: &Client, member: &Member) -> Result<()> {
         describe(member),
         left.len()
     ));
+    crate::status::regions::warn(client).await;
     Ok(())
 }
 

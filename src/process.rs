@@ -62,7 +62,7 @@ async fn alone(
     start: impl AsyncFnOnce(&Process) -> Result<()>,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
-    let seams = Seams::real();
+    let seams = run::seams().await?;
     let (links, tasks) = (seams.tasks(), seams.tasks());
     let (access, masters) = access(config, agent, &seams, &links)?;
     let process = Process {

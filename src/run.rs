@@ -39,6 +39,12 @@ fn started(builder: &mut Builder) -> Result<Runtime> {
     runtime.context("cannot start the runtime")
 }
 
+/// The outside world of a role. Under `trireme dev`, its network has the cluster's partitions and delays.
+pub(crate) async fn seams() -> Result<seams::Seams> {
+    let seams = deploy::local::network::seams().await;
+    seams.context("cannot join the network of the local cluster")
+}
+
 /// The variables of this process, as far as they are text.
 pub(crate) fn environment() -> Vec<(String, String)> {
     std::env::vars_os()

@@ -7,7 +7,6 @@ use anyhow::Result;
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
-use seams::Seams;
 
 use crate::apiserver;
 use crate::certs;
@@ -52,8 +51,16 @@ fn member(config: &ServerConfig) -> member::Config {
 
 async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()> {
     let mut signals = Signals::new()?;
-    let seams = Seams::real();
-    let Some(member) = store::start(member(config), record, seams.clone(), &mut signals).await?
+    let seams = run::seams().await?;
+    let placement = store::placement(&config.store);
+    let Some(member) = store::start(
+        member(config),
+        record,
+        placement,
+        seams.clone(),
+        &mut signals,
+    )
+    .await?
     else {
         return Ok(());
     };
@@ -74,6 +81,9 @@ async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()
             return Err(error);
         }
     };
+    if !config.store.zone.is_empty() {
+        serving.api().zone.get_or_init(|| config.store.zone.clone());
+    }
     let control_plane = ControlPlane::start(config, serving.api(), &member, &seams, &tasks);
     let control_plane = match control_plane {
         Ok(control_plane) => control_plane,

@@ -2,6 +2,7 @@
 //!
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
+//! - [`regions`]: where the members are, and which losses the cluster survives
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -10,6 +11,7 @@ mod certificates;
 mod leaders;
 mod masters;
 mod members;
+pub(crate) mod regions;
 mod webhooks;
 
 use std::path::{Path, PathBuf};
@@ -71,7 +73,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             say(&report.tables().join("\n\n"));
             let warnings = report.masters.iter().flat_map(masters::warnings);
             warnings.for_each(|warning| complain(&warning));
-            for problem in &report.webhooks {
+            let layout = report.regions.iter().flat_map(regions::Report::warnings);
+            for problem in report.webhooks.iter().cloned().chain(layout) {
                 complain(&format!("warning: {problem}"));
             }
             troubles.iter().for_each(|trouble| complain(trouble));
@@ -146,6 +149,7 @@ pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
 /// All that was found out.
 struct Report {
     members: Vec<members::Report>,
+    regions: Option<regions::Report>,
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
     certificates: Vec<Certificate>,
@@ -159,8 +163,9 @@ struct Report {
 async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report> {
     let members = OptionFuture::from(store.map(async |client| {
         let members = members::ask(client).await?;
-        let shown = join_all(members.iter().map(|member| shown(client, member))).await;
-        anyhow::Ok((members, shown))
+        let shown = join_all(members.iter().map(|member| shown(client, member)));
+        let (shown, regions) = tokio::join!(shown, regions::ask(client, &members));
+        anyhow::Ok((members, shown, regions))
     }));
     let (members, masters, leaders, webhooks) = tokio::join!(
         members,
@@ -168,7 +173,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         OptionFuture::from(cluster.map(leaders::ask)),
         OptionFuture::from(cluster.map(webhooks::ask)),
     );
-    let (members, shown) = members.transpose()?.unwrap_or_default();
+    let (members, shown, regions) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
     // Where no server answers, who leads is one more thing that nobody can tell.
     let leaders = leaders.filter(|_| masters.iter().any(masters::answers));
@@ -176,6 +181,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     certificates.extend(masters::certificates(&masters));
     Ok(Report {
         members,
+        regions,
         masters,
         leaders: leaders.unwrap_or_default(),
         certificates,
@@ -215,7 +221,11 @@ impl Report {
             (&certificates::HEAD, certificates.collect()),
         ];
         let there = parts.iter().filter(|(_, rows)| !rows.is_empty());
-        there.map(|(head, rows)| table(head, rows)).collect()
+        let regions = self.regions.iter().flat_map(regions::Report::tables);
+        there
+            .map(|(head, rows)| table(head, rows))
+            .chain(regions)
+            .collect()
     }
 
     fn document(&self, troubles: &[String]) -> Value {
@@ -226,7 +236,8 @@ impl Report {
             .map(|one| members::document(one, leader));
         let certificates = self.certificates.iter();
         let certificates = certificates.map(|one| certificates::document(one, self.now));
-        let parts: [(&str, Value); 6] = [
+        let topology = self.regions.as_ref().map(regions::Report::document);
+        let parts = [
             ("members", members.collect()),
             (
                 "apiServers",
@@ -238,6 +249,7 @@ impl Report {
             ),
             ("certificates", certificates.collect()),
             ("webhookWarnings", self.webhooks.clone().into()),
+            ("topology", Value::from(topology)),
             ("troubles", troubles.to_vec().into()),
         ];
         let parts = parts
@@ -256,6 +268,7 @@ impl Report {
         let leaders = self.leaders.iter().filter_map(leaders::troubles);
         let certificates = self.certificates.iter();
         let certificates = certificates.filter_map(|one| certificates::troubles(one, self.now));
+        let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
         let parts = members.chain(self.unopened.clone()).chain(masters);
         parts.chain(leaders).chain(certificates).collect()
     }

@@ -7,8 +7,8 @@ use anyhow::{Context, Result};
 use deploy::config::values::Url;
 use deploy::config::{self, AutoCompaction, Sources, StoreConfig};
 use raft_store::consensus::raft::Timings;
-use raft_store::member::Member;
 use raft_store::member::config as member;
+use raft_store::member::{Member, Placement};
 use raft_store::server::tls::{ClientFiles, ServerFiles};
 use seams::Seams;
 
@@ -45,7 +45,15 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
         tracing::info!("join is set: ignoring initial-cluster");
     }
     let record = record(config, file);
-    let Some(member) = start(member_config(config), record, Seams::real(), &mut signals).await?
+    let (placement, seams) = (placement(config), run::seams().await?);
+    let Some(member) = start(
+        member_config(config),
+        record,
+        placement,
+        seams,
+        &mut signals,
+    )
+    .await?
     else {
         return Ok(());
     };
@@ -59,6 +67,7 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
 pub(crate) async fn start(
     config: member::Config,
     record: member::RecordConfig,
+    placement: Placement,
     seams: Seams,
     signals: &mut Signals,
 ) -> Result<Option<Member>> {
@@ -68,7 +77,7 @@ pub(crate) async fn start(
         "starting"
     );
     tokio::select! {
-        started = Member::start_recorded(config, record, seams) => {
+        started = Member::start_placed(config, record, placement, seams) => {
             Ok(Some(started.context("the store member did not start")?))
         }
         signal = signals.next() => {
@@ -150,6 +159,16 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
         watch_progress_interval: config.watch_progress_notify_interval.0,
         hash_check_interval: config.corrupt_check_time.0,
         ..member::Config::new(&config.name, &config.data_dir, origin(config))
+    }
+}
+
+/// Where the member runs, and whether it is a witness.
+pub(crate) fn placement(config: &StoreConfig) -> Placement {
+    let label = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
+    Placement {
+        region: label(&config.region),
+        zone: label(&config.zone),
+        witness: config.witness,
     }
 }
 

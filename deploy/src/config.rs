@@ -10,6 +10,7 @@ mod apiserver;
 mod control_plane;
 mod memory_limit;
 mod node;
+mod placement;
 mod store;
 pub mod values;
 
@@ -31,6 +32,7 @@ pub use control_plane::{
 };
 pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
+pub use placement::REGION_LABEL;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
 
 /// The prefix of all variables.

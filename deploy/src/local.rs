@@ -5,6 +5,7 @@
 //! - [`control`]: what another process may ask of a running supervisor.
 //! - [`health`]: whether a master serves; [`process`]: one child process.
 //! - `nodes`: the machines of real nodes; [`holder`]: the first process of each; [`images`]: their built-in images.
+//! - [`network`]: partitions and delays between the processes; `namespaces`: running code in other namespaces.
 //! - [`temporary`]: directories that go when their clusters stop.
 //! - `balancer`: one address for the APIs of all masters; `kubeconfig`: how kubectl gets there.
 //!
@@ -45,6 +46,8 @@ pub mod holder;
 mod kubeconfig;
 mod layout;
 mod log;
+mod namespaces;
+pub mod network;
 mod nodes;
 pub mod process;
 mod supervisor;

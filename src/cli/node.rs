@@ -54,6 +54,12 @@ struct NodeFlags {
     /// Additional labels of the Node
     #[arg(long, value_name = "KEY=VALUE,...", help_heading = "Node")]
     node_labels: Vec<String>,
+    /// The label topology.kubernetes.io/region of the Node [default: none]
+    #[arg(long, value_name = "NAME", help_heading = "Node")]
+    region: Option<String>,
+    /// The label topology.kubernetes.io/zone of the Node [default: none]
+    #[arg(long, value_name = "NAME", help_heading = "Node")]
+    zone: Option<String>,
     /// Taints at registration
     #[arg(long, value_name = "KEY=VALUE:EFFECT,...", help_heading = "Node")]
     register_with_taints: Vec<String>,

@@ -83,6 +83,15 @@ pub(super) struct StoreFlags {
     /// With --join: stay a learner
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Cluster")]
     learner: Option<String>,
+    /// The member's region; `trireme status` shows which losses the cluster survives [default: none]
+    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
+    region: Option<String>,
+    /// The member's zone [default: none]
+    #[arg(long, value_name = "NAME", help_heading = "Cluster")]
+    zone: Option<String>,
+    /// For `trireme store`: vote and keep the data, but avoid leading and serve no clients
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Cluster")]
+    witness: Option<String>,
 
     /// Serving certificate for clients
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]

@@ -167,6 +167,11 @@ pub(super) fn troubles(report: &Report) -> Vec<String> {
     }
 }
 
+/// Whether a member has a leader; `None` if it does not respond.
+pub(super) fn has_leader(report: &Report) -> Option<bool> {
+    Some(report.answer.as_ref().ok()?.leader != 0)
+}
+
 /// How far the log of the leader goes, as it says itself.
 pub(super) fn leader_index(reports: &[Report]) -> Option<u64> {
     let answers = reports.iter().filter_map(|one| one.answer.as_ref().ok());

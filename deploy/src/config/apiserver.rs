@@ -372,7 +372,11 @@ impl Settings for ServerConfig {
     }
 
     fn problems(&self) -> Vec<Problem> {
-        let control_plane = self.control_plane.problems();
+        let mut control_plane = self.control_plane.problems();
+        control_plane.extend(self.store.witness.then(|| Problem {
+            key: "witness",
+            message: "a witness has no API server: run it with `trireme store`".into(),
+        }));
         [self.store.problems(), self.api.problems(), control_plane].concat()
     }
 }

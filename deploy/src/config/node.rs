@@ -8,7 +8,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::values::{Span, text, texts};
-use super::{Problem, ProcessConfig, Settings};
+use super::{Problem, ProcessConfig, Settings, placement};
 pub use agent::{AgentConfig, runtime_socket};
 
 /// A pair such as `disk=ssd`.
@@ -74,6 +74,12 @@ pub struct NodeConfig {
     /// Labels of all nodes.
     #[serde(with = "texts")]
     pub node_labels: Vec<Label>,
+    /// The label `topology.kubernetes.io/region` of all nodes. Default: none.
+    #[serde(with = "text")]
+    pub region: String,
+    /// The label `topology.kubernetes.io/zone` of all nodes. Default: none.
+    #[serde(with = "text")]
+    pub zone: String,
     /// Taints of all nodes, as `key=value:Effect`.
     #[serde(with = "texts")]
     pub register_with_taints: Vec<String>,
@@ -127,6 +133,8 @@ impl Default for NodeConfig {
             announce_as: None,
             impersonate: true,
             node_labels: Vec::new(),
+            region: String::new(),
+            zone: String::new(),
             register_with_taints: Vec::new(),
             node_capacity: Vec::new(),
             node_cidr: "198.18.0.0/15".into(),
@@ -158,11 +166,13 @@ impl Settings for NodeConfig {
             self.announce_as.get_or_insert_with(|| name.clone());
         }
         self.announce_as.take_if(|name| name.is_empty());
+        placement::add_node_labels(self);
     }
 
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.process.problems();
         problems.extend(self.agent.problems());
+        problems.extend(placement::node_problems(self));
         let mut wrong = |key, message: &str| {
             problems.push(Problem {
                 key,

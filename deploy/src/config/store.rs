@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::values::{ByteSize, CompactionMode, InitialMember, LogFormat, Span, Url, text, texts};
-use super::{Problem, Settings};
+use super::{Problem, Settings, placement};
 
 /// The settings of a store member.
 ///
@@ -52,6 +52,16 @@ pub struct StoreConfig {
     /// With `join`: stay a learner instead of becoming a voter when caught up. Default: false.
     #[serde(with = "text")]
     pub learner: bool,
+    /// The member's region. Default: none.
+    #[serde(with = "text")]
+    pub region: String,
+    /// The member's zone. Default: none.
+    #[serde(with = "text")]
+    pub zone: String,
+    /// Vote and keep the data, but lead only until another voter has caught up, and listen for no clients unless
+    /// `listen-client-urls` is set. Default: false.
+    #[serde(with = "text")]
+    pub witness: bool,
 
     /// The certificate that clients see.
     pub cert_file: Option<PathBuf>,
@@ -136,6 +146,9 @@ impl Default for StoreConfig {
             initial_cluster_token: "trireme".into(),
             join: Vec::new(),
             learner: false,
+            region: String::new(),
+            zone: String::new(),
+            witness: false,
             cert_file: None,
             key_file: None,
             trusted_ca_file: None,
@@ -303,6 +316,9 @@ impl StoreConfig {
                 "is inside data-dir, and would be lost with it: put it on another disk",
             );
         }
+        if self.witness && self.learner {
+            found.add("witness", "a witness is a voter: remove this or learner");
+        }
         if !self.join.is_empty() {
             // Joining wins: it is what an operator asks for on top of the file that founded the
             // cluster, and a founder whose disk was lost must not found anything.
@@ -359,7 +375,9 @@ impl StoreConfig {
         if self.insecure {
             return;
         }
-        for (key, file) in files {
+        let serves_clients = !(self.witness && self.listen_client_urls.is_empty());
+        let needed = |(key, _): &(&str, _)| serves_clients || key.starts_with("peer-");
+        for (key, file) in files.into_iter().filter(needed) {
             match file {
                 None => found.add(
                     key,
@@ -461,7 +479,7 @@ impl Settings for StoreConfig {
             (&mut self.listen_client_urls, CLIENT_PORT),
             (&mut self.listen_peer_urls, PEER_PORT),
         ] {
-            if urls.is_empty() {
+            if urls.is_empty() && !(self.witness && port == CLIENT_PORT) {
                 urls.push(Url::loopback(!self.insecure, port));
             }
         }
@@ -493,6 +511,9 @@ impl Settings for StoreConfig {
         self.check_certificates(&mut found);
         self.check_timing(&mut found);
         self.check_resources(&mut found);
+        found
+            .problems
+            .extend(placement::problems(&self.region, &self.zone));
         found.problems
     }
 }

@@ -46,6 +46,7 @@ struct Target {
 
 struct State {
     is_ready: bool,
+    is_partitioned: bool,
     /// Ends the connections that there are.
     connections: CancellationToken,
 }
@@ -57,6 +58,7 @@ impl Balancer {
             url,
             state: Mutex::new(State {
                 is_ready: true,
+                is_partitioned: false,
                 connections: CancellationToken::new(),
             }),
         };
@@ -116,6 +118,15 @@ impl Balancer {
         Ok(())
     }
 
+    /// Moves clients away from a partitioned master at once, before its health check fails.
+    pub(super) fn set_partitioned(&self, master: u16, is_partitioned: bool) {
+        let mut state = self.targets[usize::from(master) - 1].state();
+        state.is_partitioned = is_partitioned;
+        if is_partitioned {
+            std::mem::take(&mut state.connections).cancel();
+        }
+    }
+
     async fn pass_on(&self, mut client: TcpStream) {
         for target in self.in_turn() {
             let connections = target.state().connections.clone();
@@ -135,13 +146,17 @@ impl Balancer {
         }
     }
 
-    /// All masters, another one first each time; those that are not ready come last.
+    /// All masters, another one first each time; those that are partitioned or not ready come last.
     fn in_turn(&self) -> impl Iterator<Item = &Target> {
         let all = self.targets.iter().cycle();
         let first = self.next.fetch_add(1, Ordering::Relaxed) % self.targets.len().max(1);
         let turn = all.skip(first).take(self.targets.len());
-        let (ready, others): (Vec<_>, Vec<_>) = turn.partition(|target| target.state().is_ready);
-        ready.into_iter().chain(others)
+        let mut turn: Vec<_> = turn.collect();
+        turn.sort_by_cached_key(|target| {
+            let state = target.state();
+            (!state.is_ready, state.is_partitioned)
+        });
+        turn.into_iter()
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use super::LocalError;
 use crate::files;
 
-/// A request; names are such as `master-2`.
+/// A request; names are such as `master-2`, or those of regions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Request {
@@ -24,6 +24,28 @@ pub enum Request {
     Stop(Vec<String>),
     /// One line per member.
     Status,
+    /// Kills members with SIGKILL; they stay down.
+    Kill(Vec<String>),
+    /// Cuts members off, together, from all others.
+    Partition(Vec<String>),
+    /// Reconnects members; all of them if none is named.
+    Heal(Vec<String>),
+    /// One line of JSON per member; see [`processes`].
+    Processes,
+}
+
+/// The state of a master or node process.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ProcessState {
+    /// Such as `master-2`.
+    pub name: String,
+    /// Whether it runs.
+    pub running: bool,
+    /// Whether it is cut off, also if it is down.
+    pub partitioned: bool,
+    /// Its region, in a cluster that has regions.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub region: Option<String>,
 }
 
 /// Lines for the user, or why the request was refused.
@@ -115,6 +137,17 @@ pub async fn ask(dir: &Path, request: &Request) -> Result<Vec<String>, LocalErro
             &dir.join("control.sock"),
         ))?
         .map_err(LocalError::Refused)
+}
+
+/// The processes of the cluster in a directory, masters first.
+///
+/// # Errors
+/// As [`ask`].
+pub async fn processes(dir: &Path) -> Result<Vec<ProcessState>, LocalError> {
+    let lines = ask(dir, &Request::Processes).await?;
+    let states = lines.iter().map(|line| Ok(serde_json::from_str(line)?));
+    let states: io::Result<_> = states.collect();
+    states.map_err(LocalError::io("list the processes of", dir))
 }
 
 #[cfg(test)]

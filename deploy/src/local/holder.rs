@@ -24,7 +24,7 @@ use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
 use serde::{Deserialize, Serialize};
 
 use super::LocalError;
-use super::nodes::NODE_NAMESPACES;
+use super::namespaces::NODE_NAMESPACES;
 use crate::files;
 
 /// The line that the holder writes once the node can be entered.

@@ -2,6 +2,7 @@
 
 mod definition;
 mod prepare;
+mod regions;
 mod subnets;
 
 use std::collections::BTreeMap;
@@ -15,7 +16,7 @@ use ipnet::Ipv4Net;
 use ring::digest::{SHA256, digest};
 
 use super::LocalError;
-use crate::config::values::Url;
+use crate::config::values::{Span, Url};
 use crate::files;
 use crate::kubeconfig::Entry;
 use crate::pki::Pair;
@@ -65,6 +66,10 @@ pub struct Options {
     /// An address of this machine at which pods reach the API: that of the service `kubernetes`. Default:
     /// none, the API is reached over loopback alone.
     pub advertise_address: Option<IpAddr>,
+    /// Regions, which masters and nodes take in turn. Default: none.
+    pub regions: Vec<String>,
+    /// Round-trip times between the regions: one for all pairs, or one each for a-b, a-c, b-c and so on. Default: none.
+    pub rtt: Vec<Span>,
 }
 
 /// A process of a local cluster.
@@ -206,11 +211,6 @@ impl Layout {
         self.masters().map(Unit::Master).chain(self.nodes())
     }
 
-    /// The process with a name such as `master-2`.
-    pub fn unit(&self, name: &str) -> Option<Unit> {
-        self.units().find(|unit| unit.to_string() == name)
-    }
-
     /// The name of a master.
     pub fn name(master: u16) -> String {
         Unit::Master(master).to_string()
@@ -276,11 +276,14 @@ impl Layout {
 
     /// Where the cluster listens.
     pub(super) fn listened(&self) -> impl Iterator<Item = Url> {
-        let masters = self.masters().flat_map(|n| {
-            let store = [self.client_url(n), self.peer_url(n)];
-            store.into_iter().chain(self.api_url(n))
-        });
+        let masters = self.masters().flat_map(|n| self.master_urls(n));
         self.balanced().chain(masters)
+    }
+
+    /// Where a master listens.
+    pub(super) fn master_urls(&self, master: u16) -> impl Iterator<Item = Url> + use<> {
+        let store = [self.client_url(master), self.peer_url(master)];
+        store.into_iter().chain(self.api_url(master))
     }
 
     /// Where the balancer listens.

@@ -6,7 +6,6 @@ mod cgroups;
 mod containerd;
 mod egress;
 pub mod images;
-mod namespaces;
 mod network;
 
 use std::collections::BTreeMap;
@@ -29,13 +28,12 @@ use tokio::time::timeout;
 
 use super::holder::{self, Spec};
 use super::layout::cluster_id;
+use super::namespaces::Namespaces;
 use super::process::Process;
 use super::{Launch, Layout, LocalError, Subnets, Unit, temporary};
 use crate::{files, preflight};
 use containerd::Containerd;
 pub(super) use containerd::SOCKET as RUNTIME_SOCKET;
-pub(super) use namespaces::NODE_NAMESPACES;
-use namespaces::Namespaces;
 use network::{Host, Network};
 
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(60);

@@ -3,6 +3,7 @@
 //! A member that ends stays down until it is asked for again: the point of a local cluster is to
 //! see what the others do meanwhile.
 
+mod faults;
 mod leftovers;
 mod readiness;
 mod routes;
@@ -12,7 +13,7 @@ use std::fmt;
 use std::fs::{self, File};
 use std::os::unix::process::{CommandExt, ExitStatusExt};
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{Command, ExitStatus};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -27,6 +28,7 @@ use tokio_util::sync::CancellationToken;
 use super::balancer::Balancer;
 use super::control::{self, Answer, Request};
 use super::layout::directory;
+use super::network::Switch;
 use super::nodes::{self, Nodes};
 use super::process::Process;
 use super::{Layout, LocalError, Options, Unit, log, temporary};
@@ -83,6 +85,8 @@ pub struct Supervisor {
     members: BTreeMap<Unit, Process>,
     /// The machines of real nodes.
     nodes: Option<Nodes>,
+    switch: Switch,
+    balancer: Option<Balancer>,
     /// Members that were asked to end: their end is no news.
     stopping: BTreeSet<Unit>,
     /// Masters that ought to serve; the probe's view.
@@ -112,6 +116,7 @@ enum Wake {
     Stopped {
         /// None is one that was down already.
         ended: Vec<(Unit, Option<u32>)>,
+        signal: Signal,
         reply: oneshot::Sender<Answer>,
     },
     Serving,
@@ -148,21 +153,25 @@ impl Supervisor {
         let (wake, wakes) = mpsc::channel(64);
         let listener = control::listen(layout.dir())?;
         tasks.spawn("control", accept(listener, wake.clone(), tasks.clone()));
+        let mut balancer = None;
         if layout.balancer().is_some() {
             let probe = api_probe(&layout)?;
             let masters = layout.masters().filter_map(|n| layout.api_url(n));
-            let balancer = Balancer::start(masters, &probe, &tasks);
+            let balancer = balancer.insert(Balancer::start(masters, &probe, &tasks));
             for url in layout.balanced() {
                 let address = url.authority();
                 let listening = balancer.listen(&address, &tasks).await;
                 listening.map_err(LocalError::listening(&address))?;
             }
         }
+        let (switch, warning) = Switch::start(&layout, &tasks);
         let mut supervisor = Supervisor {
             layout,
             launch,
             members: BTreeMap::new(),
             nodes,
+            switch,
+            balancer,
             stopping: BTreeSet::new(),
             wanted: Arc::default(),
             wakes,
@@ -172,6 +181,9 @@ impl Supervisor {
             report: Box::new(report),
             _lock: lock,
         };
+        if let Some(warning) = warning {
+            supervisor.tell(Event::Warning(warning));
+        }
         if let Err(error) = supervisor.launch_all(options).await {
             // The first error is the one to report.
             let _ = supervisor.stop(&CancellationToken::new()).await;
@@ -239,22 +251,31 @@ impl Supervisor {
             }
             Wake::Waiting(reasons) => self.tell(Event::Waiting { reasons }),
             Wake::Ended { unit, pid, status } => return self.ended(unit, pid, status),
-            Wake::Stopped { ended, reply } => {
+            Wake::Stopped {
+                ended,
+                signal,
+                reply,
+            } => {
                 // Who asked may have gone.
-                let _ = reply.send(Ok(self.stopped(ended)));
+                let _ = reply.send(Ok(self.stopped(ended, signal)));
             }
-            Wake::Asked { request, reply } => match request {
-                Request::Start(names) => {
-                    // Who asked may have gone.
-                    let _ = reply.send(self.start_members(&names).await);
-                }
-                Request::Stop(names) => self.stop_members(&names, reply),
-                Request::Status => {
-                    let _ = reply.send(Ok(self.status()));
-                }
-            },
+            Wake::Asked { request, reply } => self.respond(request, reply).await,
         }
         Ok(())
+    }
+
+    async fn respond(&mut self, request: Request, reply: oneshot::Sender<Answer>) {
+        let answer = match request {
+            Request::Stop(names) => return self.stop_members(&names, Signal::SIGTERM, reply),
+            Request::Kill(names) => return self.stop_members(&names, Signal::SIGKILL, reply),
+            Request::Start(names) => self.start_members(&names).await,
+            Request::Partition(names) => self.partition(&names).await,
+            Request::Heal(names) => self.heal(&names).await,
+            Request::Status => Ok(self.status()),
+            Request::Processes => Ok(self.processes()),
+        };
+        // The client may have gone.
+        let _ = reply.send(answer);
     }
 
     fn tell(&mut self, event: Event) {
@@ -272,7 +293,9 @@ impl Supervisor {
         }
         log::redirect(&mut command, &self.layout.log_file(unit))?;
         // Its own group: Ctrl-C reaches the supervisor alone, which then stops the members.
-        command.stdin(Stdio::null()).process_group(0);
+        command.process_group(0);
+        let attached = self.switch.attach(unit, &mut command);
+        attached.map_err(LocalError::io("create a socket for", &config))?;
         let failed = LocalError::io("start", Path::new(command.get_program()));
         let spawned = match self.nodes.as_ref().zip(self.layout.real_node(unit)) {
             Some((nodes, number)) => nodes.spawn(number, command),
@@ -342,20 +365,9 @@ impl Supervisor {
         }
     }
 
-    fn named(&self, names: &[String]) -> Result<Vec<Unit>, String> {
-        let unknown = |name: &String| {
-            let all: Vec<String> = self.layout.units().map(|unit| unit.to_string()).collect();
-            format!("there is no {name} here, only {}", all.join(", "))
-        };
-        names
-            .iter()
-            .map(|name| self.layout.unit(name).ok_or_else(|| unknown(name)))
-            .collect()
-    }
-
     async fn start_members(&mut self, names: &[String]) -> Answer {
         let mut lines = Vec::new();
-        for unit in self.named(names)? {
+        for unit in self.layout.select(names)? {
             let name = unit.to_string();
             if let Some(process) = self.members.get(&unit) {
                 let process = process.clone();
@@ -382,8 +394,8 @@ impl Supervisor {
     }
 
     /// Answers once they have ended, without keeping the supervisor from its other work.
-    fn stop_members(&mut self, names: &[String], reply: oneshot::Sender<Answer>) {
-        let numbers = match self.named(names) {
+    fn stop_members(&mut self, names: &[String], signal: Signal, reply: oneshot::Sender<Answer>) {
+        let numbers = match self.layout.select(names) {
             Ok(numbers) => numbers,
             // Who asked may have gone, here as below.
             Err(why) => return drop(reply.send(Err(why))),
@@ -392,7 +404,7 @@ impl Supervisor {
         for unit in numbers {
             let process = self.members.get(&unit).cloned();
             if let Some(process) = &process {
-                process.signal(Signal::SIGTERM);
+                process.signal(signal);
                 self.stopping.insert(unit);
                 self.want(unit, false);
             }
@@ -410,6 +422,7 @@ impl Supervisor {
             let _ = wake
                 .send(Wake::Stopped {
                     ended: ended.collect(),
+                    signal,
                     reply,
                 })
                 .await;
@@ -417,7 +430,11 @@ impl Supervisor {
     }
 
     /// Members that were asked to end have ended.
-    fn stopped(&mut self, ended: Vec<(Unit, Option<u32>)>) -> Vec<String> {
+    fn stopped(&mut self, ended: Vec<(Unit, Option<u32>)>, signal: Signal) -> Vec<String> {
+        let how = match signal {
+            Signal::SIGKILL => "killed",
+            _ => "stopped",
+        };
         let mut lines = Vec::new();
         for (unit, pid) in ended {
             let Some(pid) = pid else {
@@ -431,7 +448,7 @@ impl Supervisor {
             {
                 self.forget(unit);
             }
-            lines.push(format!("{unit} stopped (pid {pid})"));
+            lines.push(format!("{unit} {how} (pid {pid})"));
         }
         lines
     }
@@ -449,7 +466,14 @@ impl Supervisor {
                 Some(process) => format!("up, pid {}", process.pid()),
                 None => "down".into(),
             };
-            format!("{unit}  {}  {state}", address(unit))
+            let mut line = format!("{unit}  {}  {state}", address(unit));
+            if let Some(region) = self.layout.region(unit) {
+                line.push_str(&format!(", region {region}"));
+            }
+            if self.switch.is_partitioned(unit) {
+                line.push_str(", partitioned");
+            }
+            line
         };
         self.layout.units().map(line).collect()
     }

@@ -6,7 +6,8 @@ use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
-use super::{DEFAULT_PORT_BASE, LocalError, Options, PORTS_PER_MASTER, Subnets};
+use super::{DEFAULT_PORT_BASE, LocalError, Options, PORTS_PER_MASTER, Subnets, regions};
+use crate::config::values::{Span, texts};
 
 /// Masters of a cluster when nothing else is asked for.
 const DEFAULT_MASTERS: u16 = 3;
@@ -44,6 +45,11 @@ pub(super) struct Definition {
     /// Where others reach the API.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) advertise_address: Option<IpAddr>,
+    #[serde(default, with = "texts", skip_serializing_if = "Vec::is_empty")]
+    pub(super) regions: Vec<String>,
+    /// Round-trip times between the regions.
+    #[serde(default, with = "texts", skip_serializing_if = "Vec::is_empty")]
+    pub(super) rtt: Vec<Span>,
 }
 
 /// Settings are kept as flags give them, also where an editor of the file left out the quotes.
@@ -85,9 +91,12 @@ impl Definition {
         held: Option<&Definition>,
         dir: &Path,
     ) -> Result<Definition, LocalError> {
+        let regions = u16::try_from(options.regions.len()).unwrap_or(u16::MAX);
         let mut definition = held.cloned().unwrap_or(Definition {
             format: FORMAT,
-            masters: options.masters.unwrap_or(DEFAULT_MASTERS),
+            masters: options
+                .masters
+                .unwrap_or(regions.clamp(DEFAULT_MASTERS, MASTERS_MAX)),
             port_base: options.port_base.unwrap_or(DEFAULT_PORT_BASE),
             insecure: options.insecure.unwrap_or(false),
             store_only: options.store_only.unwrap_or(false),
@@ -97,7 +106,17 @@ impl Definition {
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
             advertise_address: None,
+            regions: Vec::new(),
+            rtt: Vec::new(),
         });
+        if !options.regions.is_empty() && options.regions != definition.regions {
+            // The times belong to the former regions.
+            definition.rtt.clear();
+            definition.regions.clone_from(&options.regions);
+        }
+        if !options.rtt.is_empty() {
+            definition.rtt.clone_from(&options.rtt);
+        }
         // Nodes come and go; what a master is stays.
         definition.nodes = options.nodes.unwrap_or(definition.nodes);
         definition.hollow = options.hollow.unwrap_or(definition.hollow);
@@ -187,7 +206,8 @@ impl Definition {
                 port_bases.end()
             )
         } else {
-            return Ok(());
+            let valid = regions::validate(&self.regions, &self.rtt, masters);
+            return valid.map_err(LocalError::Options);
         };
         Err(LocalError::Options(problem))
     }

@@ -178,6 +178,7 @@ impl Layout {
         let text = kubeconfig::of_node(self, config.process.servers.first(), &pair)?;
         files::replace(&kubeconfig, text.as_bytes(), files::SECRET)
             .map_err(LocalError::io("write", &kubeconfig))?;
+        config.region = self.region(node).unwrap_or_default().into();
         config.process.name = Some(node.to_string());
         config.process.kubeconfig = Some(kubeconfig);
         let mut settings = differing(&config, &NodeConfig::default()).map_err(wrong)?;
@@ -272,6 +273,7 @@ impl Layout {
             peer_key_file: file(format!("{name}-peer.key")),
             peer_trusted_ca_file: file("peer-ca.crt".into()),
             insecure: !secure,
+            region: self.region(Unit::Master(master)).unwrap_or_default().into(),
             name,
             ..StoreConfig::default()
         }

@@ -37,8 +37,11 @@ fn a_cluster_has_the_files_and_ports_of_the_contract() {
         "https://127.0.0.1:20021"
     );
     assert_eq!(config.initial_cluster.len(), 3);
-    assert_eq!(layout.unit("master-3"), Some(Unit::Master(3)));
-    assert_eq!(layout.unit("master-4"), None);
+    assert_eq!(
+        layout.select(&["master-3".into()]),
+        Ok(vec![Unit::Master(3)])
+    );
+    assert!(layout.select(&["master-4".into()]).is_err());
 }
 
 #[test]

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::images::PAUSE;
-use super::namespaces::Namespaces;
+use crate::local::namespaces::Namespaces;
 use crate::local::process::Process;
 use crate::local::{LocalError, log};
 use crate::{files, preflight};

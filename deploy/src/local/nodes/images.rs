@@ -8,7 +8,7 @@ use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tar::{Builder, EntryType, Header};
 
-use super::namespaces::run;
+use crate::local::namespaces::run;
 use crate::{files, preflight};
 
 /// The sandbox image.

@@ -15,8 +15,8 @@ use ipnet::Ipv4Net;
 use nix::fcntl::{Flock, FlockArg};
 use serde_json::Value;
 
-use super::namespaces::{Namespaces, run};
 use crate::local::Subnets;
+use crate::local::namespaces::{Namespaces, run};
 
 /// The prefix of a cluster's link on the host. Its table has the link's name.
 const LINK_PREFIX: &str = "trireme";

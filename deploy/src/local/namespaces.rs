@@ -4,6 +4,7 @@
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::thread;
@@ -15,7 +16,7 @@ use rustix::process::{Pid, PidfdFlags, pidfd_open};
 use crate::preflight;
 
 /// The kinds of namespace that a node has, apart from its PID namespace.
-pub(in crate::local) const NODE_NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNET
+pub(super) const NODE_NAMESPACES: CloneFlags = CloneFlags::CLONE_NEWNET
     .union(CloneFlags::CLONE_NEWNS)
     .union(CloneFlags::CLONE_NEWUTS)
     .union(CloneFlags::CLONE_NEWIPC);
@@ -31,12 +32,16 @@ pub(super) struct Namespaces {
 impl Namespaces {
     /// Creates a network namespace, which lives until the last clone is dropped.
     pub(super) fn new_network() -> io::Result<Self> {
-        let file = on_new_thread(|| {
+        on_new_thread(|| {
             unshare(CloneFlags::CLONE_NEWNET)?;
-            File::open("/proc/thread-self/ns/net")
-        })?;
+            Self::open_network(Path::new("/proc/thread-self/ns/net"))
+        })
+    }
+
+    /// Opens the file of a network namespace.
+    pub(super) fn open_network(path: &Path) -> io::Result<Self> {
         Ok(Self {
-            handle: Arc::new(file.into()),
+            handle: Arc::new(File::open(path)?.into()),
             kinds: CloneFlags::CLONE_NEWNET,
         })
     }

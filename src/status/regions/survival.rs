@@ -1,0 +1,293 @@
+//! Which losses a layout of members survives, and warnings about it.
+//!
+//! A cluster survives if a majority of its voters is left, and one of them is no witness.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use deploy::config::values::Span;
+use serde::Serialize;
+
+use super::Member;
+
+pub(super) const HEAD: [&str; 3] = ["LOSS OF", "MEMBERS", "SURVIVED"];
+
+/// An election timeout spans at least this many round trips.
+const ROUND_TRIPS_PER_TIMEOUT: u64 = 5;
+/// Suggested timeouts are multiples of this many milliseconds, so that a third is a round number too.
+const TIMEOUT_STEP_MILLIS: u64 = 150;
+
+/// The loss of a region or a zone.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Loss {
+    pub(super) kind: &'static str,
+    pub(super) name: String,
+    members: Vec<String>,
+    survives: bool,
+    /// Without the members that are down.
+    survives_now: bool,
+    #[serde(skip)]
+    voters: usize,
+    /// The voters whose labels leave open whether they are there. They count as lost.
+    #[serde(skip)]
+    unplaced: Vec<String>,
+}
+
+/// A region, or a zone with its region: zone names repeat across regions.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Domain<'a> {
+    zone: Option<&'a str>,
+    region: Option<&'a str>,
+}
+
+impl<'a> Domain<'a> {
+    fn of(member: &'a Member) -> Self {
+        Self {
+            zone: member.placement.zone.as_deref(),
+            region: member.placement.region.as_deref(),
+        }
+    }
+
+    fn contains(self, member: &Member) -> bool {
+        let own = Domain::of(member);
+        own.region == self.region && (self.zone.is_none() || own.zone == self.zone)
+    }
+
+    fn may_contain(self, member: &Member) -> bool {
+        let own = Domain::of(member);
+        let fits = |a: Option<&str>, b: Option<&str>| a.zip(b).is_none_or(|(a, b)| a == b);
+        fits(self.region, own.region) && fits(self.zone, own.zone)
+    }
+}
+
+/// All regions, then all zones.
+pub(super) fn losses(members: &[Member]) -> Vec<Loss> {
+    let labels = members.iter().map(Domain::of);
+    let domains = labels.flat_map(|own| [Domain { zone: None, ..own }, own]);
+    let domains: BTreeSet<_> = domains
+        .filter(|one| one.region.or(one.zone).is_some())
+        .collect();
+    let loss = |domain: &Domain<'_>| {
+        let namesakes = domains.iter().filter(|other| other.zone == domain.zone);
+        let (kind, name) = match (domain.region, domain.zone) {
+            (Some(region), Some(zone)) if namesakes.count() > 1 => {
+                ("zone", format!("{region}/{zone}"))
+            }
+            (_, Some(zone)) => ("zone", zone.to_string()),
+            (region, None) => ("region", region.unwrap_or_default().to_string()),
+        };
+        let inside = members.iter().filter(|one| domain.contains(one));
+        let unplaced =
+            voters(members).filter(|one| domain.may_contain(one) && !domain.contains(one));
+        Loss {
+            kind,
+            name,
+            members: inside.clone().map(|one| one.name.clone()).collect(),
+            survives: survives(members, |one| domain.may_contain(one)),
+            survives_now: survives(members, |one| domain.may_contain(one) || !one.is_up),
+            voters: inside.filter(|one| one.is_voter).count(),
+            unplaced: unplaced.map(|one| one.name.clone()).collect(),
+        }
+    };
+    domains.iter().map(loss).collect()
+}
+
+/// How many members may be lost, whichever they are.
+pub(super) fn members_spared(members: &[Member]) -> usize {
+    spared(members, |_| true).unwrap_or(0)
+}
+
+/// How many more of the counted voters may be lost; `None` if they are too few already.
+fn spared(members: &[Member], counts: impl Fn(&Member) -> bool) -> Option<usize> {
+    let quorum = voters(members).count() / 2 + 1;
+    let left: Vec<&Member> = voters(members).filter(|one| counts(one)).collect();
+    let masters = left.iter().filter(|one| !one.placement.witness).count();
+    Some(left.len().checked_sub(quorum)?.min(masters.checked_sub(1)?))
+}
+
+fn survives(members: &[Member], is_lost: impl Fn(&Member) -> bool) -> bool {
+    spared(members, |one| !is_lost(one)).is_some()
+}
+
+fn voters(members: &[Member]) -> impl Iterator<Item = &Member> {
+    members.iter().filter(|member| member.is_voter)
+}
+
+pub(super) fn rows(members: &[Member]) -> Vec<Vec<String>> {
+    let verdict = |survives, now| match (survives, now) {
+        (true, true) => "yes".to_string(),
+        (true, false) => "not while members are down".to_string(),
+        (false, _) => "no".to_string(),
+    };
+    let count = members_spared(members);
+    let now = spared(members, |one| one.is_up).is_some_and(|now| now >= count);
+    let any = match count {
+        0 | 1 => "any member".to_string(),
+        count => format!("any {count} members"),
+    };
+    let any = vec![any, "-".into(), verdict(count > 0, now)];
+    let row = |loss: Loss| {
+        let name = format!("{} {}", loss.kind, loss.name);
+        vec![
+            name,
+            loss.members.join(","),
+            verdict(loss.survives, loss.survives_now),
+        ]
+    };
+    std::iter::once(any)
+        .chain(losses(members).into_iter().map(row))
+        .collect()
+}
+
+/// Labels with several regions or zones suggest that the cluster survives the loss of one.
+pub(super) fn warnings(members: &[Member]) -> Vec<String> {
+    let losses = losses(members);
+    let unplaced: BTreeSet<&String> = losses.iter().flat_map(|loss| &loss.unplaced).collect();
+    if !unplaced.is_empty() {
+        let warning = |name| {
+            format!(
+                "{name} lacks a region or zone, so it counts as lost with each that it may be in: set `region` and \
+                 `zone` in its settings and restart it"
+            )
+        };
+        return unplaced.into_iter().map(warning).collect();
+    }
+    let of_kind = |kind: &str| {
+        let all: Vec<&Loss> = losses.iter().filter(|loss| loss.kind == kind).collect();
+        let fatal = all.iter().filter(|loss| all.len() > 1 && !loss.survives);
+        let warnings = fatal.map(|loss| loss.warning(voters(members).count()));
+        warnings.collect::<Vec<_>>()
+    };
+    // Spreading over regions also spreads over zones.
+    let regions = Some(of_kind("region")).filter(|warnings| !warnings.is_empty());
+    regions.unwrap_or_else(|| of_kind("zone"))
+}
+
+impl Loss {
+    fn warning(&self, all: usize) -> String {
+        let Self {
+            kind, name, voters, ..
+        } = self;
+        let start = format!("the cluster does not survive the loss of {kind} {name}");
+        match voters * 2 >= all {
+            true => format!(
+                "{start}, which has {voters} of {all} voters: keep fewer than half of them in each {kind}. That \
+                 takes three {kind}s, and a witness is enough in the third (`trireme join --witness`)"
+            ),
+            false => {
+                format!("{start}, which leaves only witnesses: add a master in another {kind}")
+            }
+        }
+    }
+}
+
+/// A warning if the election timeout is too short for the longest round trip, which is between `ends`.
+pub(super) fn timeout_warning(
+    timeout_millis: u64,
+    longest: Duration,
+    ends: &str,
+) -> Option<String> {
+    let longest = u64::try_from(longest.as_millis()).ok()?;
+    let needed = longest.checked_mul(ROUND_TRIPS_PER_TIMEOUT)?;
+    let suggested = needed.checked_next_multiple_of(TIMEOUT_STEP_MILLIS)?;
+    let [timeout, longest, election, heartbeat] =
+        [timeout_millis, longest, suggested, suggested / 3].map(Span::from_millis);
+    (timeout_millis < needed).then(|| {
+        format!(
+            "election-timeout {timeout} is less than five round trips of {longest} between {ends}, so elections can \
+             fail or start needlessly: set `election-timeout: {election}` and `heartbeat-interval: {heartbeat}` on \
+             every member"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_store::member::Placement;
+
+    use super::*;
+
+    /// Members as `REGION/ZONE`; the marks are `w` for a witness, `l` for a learner and `d` for one that is down.
+    fn layout(text: &str) -> Vec<Member> {
+        let member = |(at, text): (usize, &str)| {
+            let (labels, marks) = text.split_once(':').unwrap_or((text, ""));
+            let (region, zone) = labels.split_once('/').unwrap_or((labels, ""));
+            let label = |text: &str| Some(text.to_string()).filter(|text| !text.is_empty());
+            Member {
+                id: at.to_string(),
+                name: format!("m{at}"),
+                placement: Placement {
+                    region: label(region),
+                    zone: label(zone),
+                    witness: marks.contains('w'),
+                },
+                is_voter: !marks.contains('l'),
+                is_up: !marks.contains('d'),
+            }
+        };
+        text.split(' ').enumerate().map(member).collect()
+    }
+
+    #[test]
+    fn layouts_survive_what_leaves_a_quorum_with_a_master() {
+        // The layout, the members it can lose, its fatal losses, and its first warning.
+        for (text, spared, fatal, warning) in [
+            ("a b c", 1, "", None),
+            ("a a b b c", 2, "", None),
+            ("a b c:w", 1, "", None),
+            ("a b c d:l", 1, "", None),
+            ("a a a", 1, "a", None),
+            ("a/1 a/2 a/3", 1, "a", None),
+            ("/ / /", 1, "", None),
+            ("a/1 b/1 c:w", 1, "", None),
+            ("a a b", 1, "a", Some("region a, which has 2 of 3 voters")),
+            ("a a b c", 1, "a", Some("2 of 4 voters")),
+            ("a b", 0, "a b", Some("1 of 2 voters")),
+            ("a a a b:l", 1, "a", Some("3 of 3 voters")),
+            ("a b:w c:w", 0, "a", Some("only witnesses")),
+            ("/1 /1 /2", 1, "1", Some("zone 1, which has 2 of 3")),
+            ("a/1 a/1 b/1", 1, "a a/1", Some("region a")),
+            ("a b /", 1, "a b", Some("m2 lacks a region")),
+        ] {
+            let members = layout(text);
+            let lost = losses(&members).into_iter().filter(|loss| !loss.survives);
+            let lost: Vec<_> = lost.map(|loss| loss.name).collect();
+            assert_eq!(
+                (members_spared(&members), &*lost.join(" ")),
+                (spared, fatal),
+                "{text}"
+            );
+            let warnings = warnings(&members);
+            assert_eq!(
+                warnings.is_empty(),
+                warning.is_none(),
+                "{text}: {warnings:?}"
+            );
+            assert!(
+                warning.is_none_or(|part| warnings[0].contains(part)),
+                "{warnings:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_member_that_is_down_uses_up_the_margin() {
+        let rows = rows(&layout("a b c:d"));
+        let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
+        let not_now = "not while members are down";
+        assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);
+    }
+
+    #[test]
+    fn the_suggested_timeout_is_long_enough() {
+        let warning = |timeout, millis| timeout_warning(timeout, Duration::from_millis(millis), "");
+        assert_eq!(warning(450, 90), None);
+        let text = warning(450, 101).unwrap();
+        assert!(
+            text.contains("timeout: 600ms` and `heartbeat-interval: 200ms`"),
+            "{text}"
+        );
+        assert_eq!(warning(600, 101), None);
+    }
+}
