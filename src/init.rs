@@ -99,7 +99,7 @@ pub(crate) fn master(machine: &MachineArguments) -> Result<Master> {
             peer: machine.peer_port,
         },
         control_plane: machine.control_plane.clone(),
-        settings: settings(None, &machine.set)?,
+        settings: [settings(None, &machine.set)?, machine.placement().collect()].concat(),
         name,
     })
 }

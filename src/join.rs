@@ -31,6 +31,13 @@ use crate::node::certificate;
 use crate::output::{complain, say};
 use crate::progress::Progress;
 
+/// The settings that make a master a read replica.
+const READ_REPLICA: [(&str, &str); 3] = [
+    ("learner", "true"),
+    ("enable-controllers", "false"),
+    ("enable-scheduler", "false"),
+];
+
 /// How long the signature for a new token may take: another master's controllers may have to take over first.
 const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before the wait is reported.
@@ -188,12 +195,29 @@ async fn become_master(
     let secret = secret.context("cannot read the certificate bundle of this token: run `trireme token create --master` on a master")?;
     let sealed = secret["data"][BUNDLE_KEY].as_str().unwrap_or_default();
     let bundle = Bundle::open(&STANDARD.decode(sealed)?, key)?;
-    let master = init::master(&arguments.machine)?.inheriting(&bundle.shared)?;
-    master.join(&bundle)?;
+    let mut master = init::master(&arguments.machine)?.inheriting(&bundle.shared)?;
+    let (kind, unit) = if arguments.witness {
+        master.join_as_witness(&bundle)?;
+        if !bundle.shared.has_encryption() {
+            complain(
+                "warning: the witness will hold all Secrets unencrypted: run `trireme secrets enable` on a master",
+            );
+        }
+        ("witness", Unit::Witness)
+    } else if arguments.read_replica {
+        master
+            .settings
+            .extend(READ_REPLICA.map(|(key, value)| (key.into(), value.into())));
+        master.join(&bundle)?;
+        ("read replica", Unit::Master)
+    } else {
+        master.join(&bundle)?;
+        ("master", Unit::Master)
+    };
     say(&format!(
-        "{} has joined as a master. Start it with:\n{}",
+        "{} has joined as a {kind}. Start it with:\n{}",
         master.name,
-        init::start_of(Unit::Master, &master.dir)?
+        init::start_of(unit, &master.dir)?
     ));
     match &arguments.machine.kubeconfig {
         Some(path) => Ok(master.administrator()?.merge_into(path)?),
@@ -258,6 +282,9 @@ async fn become_node(
     let address = arguments.machine.address.as_deref();
     if let Some(ip) = runtime.and(address).and_then(|a| a.parse::<IpAddr>().ok()) {
         settings.push_str(&format!("node-ip: {}\n", json!(ip)));
+    }
+    for (key, value) in arguments.machine.placement() {
+        settings.push_str(&format!("{key}: {}\n", json!(value)));
     }
     let (kind, unit) = match runtime {
         Some(_) => ("node", Unit::Node),

@@ -36,6 +36,7 @@ pub(crate) async fn run(arguments: MemberArguments) -> Result<()> {
                 .await
                 .with_context(|| format!("cannot promote {} to a voter", describe(member)))?;
             say(&format!("{} is a voter now", describe(member)));
+            crate::status::regions::warn(&client).await;
             Ok(())
         }
         MemberCommand::Replace {

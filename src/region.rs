@@ -74,10 +74,6 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
 }
 
 async fn nodes_of(client: &kube::Client, region: &str) -> Result<Vec<Value>> {
-    // Anything else could extend the selector.
-    if region.is_empty() || !api::name::label_value(region).is_empty() {
-        bail!("`{}` is not the name of a region", region.escape_debug());
-    }
     let selector = format!("{REGION_LABEL}={region}");
     let mut options = kube::api::ListParams::default()
         .labels(&selector)

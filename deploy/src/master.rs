@@ -4,6 +4,7 @@
 //! - [`shared`]: the settings and files that are equal on all masters; `references`: paths inside those files.
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
 //! - `names`: certificates that follow the settings.
+//! - `witness`: the directory of a witness.
 
 pub mod address;
 mod authorities;
@@ -11,6 +12,7 @@ mod create;
 mod names;
 mod references;
 pub mod shared;
+mod witness;
 
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
@@ -30,6 +32,7 @@ pub(crate) use authorities::alternative_names;
 pub use create::Start;
 pub use names::{follow_settings, set_address};
 pub use shared::Shared;
+pub use witness::{WITNESS_FILE, witness_settings};
 
 /// Why the files of a master could not be made.
 #[derive(Debug, Error)]

@@ -44,7 +44,7 @@ pub(crate) const API_NAMES: [&str; 6] = [
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
 /// How long an authority lives.
-const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY.as_secs());
+pub(crate) const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY.as_secs());
 
 /// How long a certificate lives unless the request says otherwise.
 pub const LEAF_LIFE: Duration = Duration::from_secs(365 * DAY.as_secs());

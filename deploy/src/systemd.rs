@@ -14,6 +14,8 @@ pub enum Unit {
     Node,
     /// A hollow node, which needs no privileges and is sandboxed.
     HollowNode,
+    /// A witness, under the restrictions of a master.
+    Witness,
 }
 
 impl Unit {
@@ -21,6 +23,7 @@ impl Unit {
     pub fn role(self) -> &'static str {
         match self {
             Unit::Master => "server",
+            Unit::Witness => "store",
             Unit::Node | Unit::HollowNode => "node",
         }
     }
@@ -31,9 +34,13 @@ impl Unit {
     /// If it cannot be written.
     pub fn write(self, program: &Path, dir: &Path) -> io::Result<PathBuf> {
         let text = match self {
-            Unit::Master => include_str!("../systemd/trireme-server.service"),
+            Unit::Master | Unit::Witness => include_str!("../systemd/trireme-server.service"),
             Unit::Node => include_str!("../systemd/trireme-node.service"),
             Unit::HollowNode => include_str!("../systemd/trireme-hollow-node.service"),
+        };
+        let text = match self {
+            Unit::Witness => text.replace("server", "store").replace("master", "witness"),
+            _ => text.to_string(),
         };
         let text = text
             .replace("/etc/trireme", &dir.display().to_string())
@@ -51,7 +58,7 @@ mod tests {
     #[test]
     fn a_unit_has_the_paths_of_its_machine() {
         let dir = tempfile::tempdir().unwrap();
-        for unit in [Unit::Master, Unit::Node, Unit::HollowNode] {
+        for unit in [Unit::Master, Unit::Node, Unit::HollowNode, Unit::Witness] {
             let path = unit.write(Path::new("/opt/trireme"), dir.path()).unwrap();
             let text = std::fs::read_to_string(&path).unwrap();
             let (role, at) = (unit.role(), dir.path().display());

@@ -22,6 +22,12 @@ pub(crate) struct MachineArguments {
     /// The address or host name at which other machines reach this one
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) address: Option<String>,
+    /// The region of this machine
+    #[arg(long, value_name = "NAME", value_parser = super::region::label_value)]
+    pub(crate) region: Option<String>,
+    /// The zone of this machine
+    #[arg(long, value_name = "NAME", value_parser = super::region::label_value)]
+    pub(crate) zone: Option<String>,
     /// The directory of certificates and configuration
     #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
     pub(crate) dir: PathBuf,
@@ -103,6 +109,12 @@ pub(crate) struct JoinArguments {
         value_name = "HEX"
     )]
     pub(crate) certificate_key: Option<BundleKey>,
+    /// Join as a witness: a voter with the data, but without an API server or the cluster's keys
+    #[arg(long, requires = "certificate_key", conflicts_with_all = ["kubeconfig", "names", "control_plane"])]
+    pub(crate) witness: bool,
+    /// Join as a read replica: a master that does not vote and runs no controllers or scheduler
+    #[arg(long, requires = "certificate_key", conflicts_with = "witness")]
+    pub(crate) read_replica: bool,
     /// The CRI socket of the node; the join fails if the machine cannot run pods [default: that of a
     /// running containerd or CRI-O; without one, the node is hollow]
     #[arg(long, value_name = "SOCKET", conflicts_with = "certificate_key")]

@@ -1,8 +1,10 @@
-//! The arguments of `trireme region`.
+//! The arguments of `trireme region`, and the flags `--region` and `--zone`.
 
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+
+use super::MachineArguments;
 
 /// `trireme region`.
 #[derive(Debug, Args)]
@@ -25,6 +27,7 @@ pub(crate) enum RegionCommand {
     /// only cut off keeps running its pods, and two pods could then write to one volume.
     Fence {
         /// The value of the nodes' label topology.kubernetes.io/region
+        #[arg(value_parser = label_value)]
         name: String,
         /// Also if some of the nodes are still Ready
         #[arg(long)]
@@ -33,6 +36,26 @@ pub(crate) enum RegionCommand {
     /// Remove the taints that `fence` has set
     Unfence {
         /// The value of the nodes' label topology.kubernetes.io/region
+        #[arg(value_parser = label_value)]
         name: String,
     },
+}
+
+/// Parses the name of a region or zone.
+pub(super) fn label_value(text: &str) -> Result<String, String> {
+    match text.is_empty() || !api::name::label_value(text).is_empty() {
+        true => Err(
+            "use up to 63 letters, digits, '-', '_' and '.', with a letter or digit at each end"
+                .into(),
+        ),
+        false => Ok(text.into()),
+    }
+}
+
+impl MachineArguments {
+    /// The settings that `--region` and `--zone` stand for.
+    pub(crate) fn placement(&self) -> impl Iterator<Item = (String, String)> {
+        let flags = [("region", &self.region), ("zone", &self.zone)].into_iter();
+        flags.filter_map(|(key, value)| Some((key.to_string(), value.clone()?)))
+    }
 }

@@ -242,7 +242,7 @@ mod tests {
         };
         Topology {
             id: own.into(),
-            election_timeout_millis: 450,
+            election_timeout_millis: 300,
             members: members.map(member).into(),
         }
     }

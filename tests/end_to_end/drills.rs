@@ -11,6 +11,7 @@ mod site;
 
 mod install;
 mod needs_kubeadm;
+mod regions;
 mod reset;
 mod restore;
 

@@ -6,4 +6,5 @@ mod keys;
 mod leases;
 mod membership;
 mod recovery;
+mod regions;
 mod scripts;

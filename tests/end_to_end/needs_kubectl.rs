@@ -7,6 +7,7 @@ mod joining;
 mod load_balancers;
 mod metrics;
 mod operator;
+mod regions;
 mod standalone;
 mod upkeep;
 mod workloads;

@@ -229,7 +229,8 @@ impl Dev {
         )
     }
 
-    fn run(dir: &Path, options: &[&str]) -> Dev {
+    /// Runs `trireme dev` with exactly these options.
+    pub(crate) fn run(dir: &Path, options: &[&str]) -> Dev {
         let mut command = trireme(&["dev", "--data", dir.to_str().unwrap()]);
         command.args(options).stderr(Stdio::null());
         let talk = Talk::start(command);
@@ -589,6 +590,11 @@ impl Members {
             talk.end(Signal::SIGTERM).success(),
             "{name} stops gracefully"
         );
+    }
+
+    /// Kills a member with SIGKILL.
+    pub(crate) fn kill(&mut self, name: &str) {
+        self.running.retain(|(running, _)| running != name);
     }
 
     pub(crate) fn is_running(&mut self, name: &str) -> bool {

@@ -51,6 +51,11 @@ impl Master {
     /// # Errors
     /// As [`Master::create`], or if its name, address or settings conflict with the cluster's.
     pub fn join(&self, bundle: &Bundle) -> Result<(), MasterError> {
+        self.create(&bundle.shared, Start::Join(self.peers_to_join(bundle)?))
+    }
+
+    /// The peer URLs in the bundle, unless this machine conflicts with the cluster.
+    pub(super) fn peers_to_join(&self, bundle: &Bundle) -> Result<Vec<Url>, MasterError> {
         if bundle.names.contains(&self.name) {
             return Err(MasterError::Named(self.name.clone()));
         }
@@ -89,7 +94,7 @@ impl Master {
                 return Err(MasterError::NotLocal(key.clone()));
             }
         }
-        self.create(&bundle.shared, Start::Join(peers))
+        Ok(peers)
     }
 
     /// Checks that a master can be created here, and changes nothing.
@@ -125,15 +130,26 @@ impl Master {
     pub fn create(&self, shared: &Shared, start: Start) -> Result<(), MasterError> {
         self.check(&start)?;
         let master = self.inheriting(shared)?;
+        self.all_or_nothing(&start, |created| {
+            master.write(shared, start.clone(), created)
+        })
+    }
+
+    /// Runs `write`, which lists the files that it creates outside `pki`, and removes all of them if it fails.
+    pub(super) fn all_or_nothing(
+        &self,
+        start: &Start,
+        write: impl FnOnce(&mut Vec<PathBuf>) -> Result<(), MasterError>,
+    ) -> Result<(), MasterError> {
         fs::create_dir_all(&self.dir).map_err(failed("create", &self.dir))?;
         let _lock = lock(&self.dir)?;
         // Another process may have finished before the lock was taken.
-        self.check(&start)?;
+        self.check(start)?;
         let mark = self.dir.join(UNFINISHED);
         files::replace(&mark, b"", files::PUBLIC).map_err(failed("create", &mark))?;
         self.clear()?;
         let mut created = Vec::new();
-        let written = master.write(shared, start, &mut created);
+        let written = write(&mut created);
         if written.is_err() {
             // The first error is the one to report; what is left is cleared by the next attempt.
             for path in &created {
@@ -228,7 +244,7 @@ impl Master {
     }
 
     /// The settings that follow from this master's name, address and directory.
-    fn own_settings(&self, start: Start) -> Result<Mapping, MasterError> {
+    pub(super) fn own_settings(&self, start: Start) -> Result<Mapping, MasterError> {
         let file = |name: &str| Some(self.pki().join(name));
         let everywhere = |port| Url {
             secure: true,

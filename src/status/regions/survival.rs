@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use deploy::config::StoreConfig;
 use deploy::config::values::Span;
 use serde::Serialize;
 
@@ -14,6 +15,8 @@ pub(super) const HEAD: [&str; 3] = ["LOSS OF", "MEMBERS", "SURVIVED"];
 
 /// An election timeout spans at least this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u64 = 5;
+/// Up to this round trip the default timeout is enough (`raft-store/tests/suite/distance.rs`).
+const DEFAULT_SUFFICES: Duration = Duration::from_millis(200);
 /// Suggested timeouts are multiples of this many milliseconds, so that a third is a round number too.
 const TIMEOUT_STEP_MILLIS: u64 = 150;
 
@@ -188,6 +191,10 @@ pub(super) fn timeout_warning(
     longest: Duration,
     ends: &str,
 ) -> Option<String> {
+    let default = StoreConfig::default().election_timeout;
+    if longest <= DEFAULT_SUFFICES && Span::from_millis(timeout_millis) >= default {
+        return None;
+    }
     let longest = u64::try_from(longest.as_millis()).ok()?;
     let needed = longest.checked_mul(ROUND_TRIPS_PER_TIMEOUT)?;
     let suggested = needed.checked_next_multiple_of(TIMEOUT_STEP_MILLIS)?;
@@ -282,12 +289,14 @@ mod tests {
     #[test]
     fn the_suggested_timeout_is_long_enough() {
         let warning = |timeout, millis| timeout_warning(timeout, Duration::from_millis(millis), "");
-        assert_eq!(warning(450, 90), None);
-        let text = warning(450, 101).unwrap();
+        assert_eq!(warning(450, 200), None);
+        assert!(warning(450, 201).is_some());
+        assert_eq!(warning(150, 30), None);
+        let text = warning(300, 101).unwrap();
         assert!(
             text.contains("timeout: 600ms` and `heartbeat-interval: 200ms`"),
             "{text}"
         );
-        assert_eq!(warning(600, 101), None);
+        assert_eq!(warning(1050, 201), None);
     }
 }

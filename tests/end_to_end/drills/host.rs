@@ -166,7 +166,10 @@ impl Host {
         assert!(!self.is_running(), "{} is running already", self.name);
         let unit =
             |role| fs::read_to_string(self.path(&format!("/etc/trireme/trireme-{role}.service")));
-        let unit = unit("server").or_else(|_| unit("node")).unwrap();
+        let unit = ["server", "store", "node"]
+            .into_iter()
+            .find_map(|role| unit(role).ok())
+            .unwrap();
         let field = |name: &str| unit.lines().find_map(|line| line.strip_prefix(name));
         // The unit has the resolved path of the binary, which `install` does not change.
         let (_, arguments) = field("ExecStart=").unwrap().split_once(' ').unwrap();

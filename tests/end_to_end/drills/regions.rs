@@ -1,0 +1,78 @@
+//! Two masters, a witness and a read replica, as `docs/multi-region.md` describes them.
+
+use serde_json::Value;
+
+use super::{Host, Load, Site, drill};
+use crate::support::{text, until};
+
+fn status(master: &Host) -> Value {
+    let output = master.command("trireme status -o json").output().unwrap();
+    serde_json::from_slice(&output.stdout).unwrap_or_default()
+}
+
+#[test]
+#[ignore = "starts five machines"]
+fn soak_two_masters_and_a_witness_survive_the_loss_of_a_region() {
+    drill(|site: &Site| {
+        let m1 = &site.cluster(1, "--region a --zone a-1 --set election-timeout=600ms")[0];
+        let [m2, witness, replica, node] = ["m2", "w", "r", "n"].map(|name| site.host(name));
+        m2.join_master(m1, "--region b --zone b-1");
+        m2.start();
+        m1.wait_voters(2);
+        until("status warns of two regions", || {
+            let output = m1.command("trireme status").output().unwrap();
+            text(&output.stderr).contains("does not survive the loss of region a")
+        });
+
+        witness.join_master(m1, "--region c --witness");
+        assert_eq!(
+            witness.sh("ls /etc/trireme/pki"),
+            "peer-ca.crt\npeer.crt\npeer.key\n"
+        );
+        assert!(
+            witness
+                .sh("cat /etc/trireme/store.yaml")
+                .contains("election-timeout: 600ms")
+        );
+        witness.start();
+        m1.wait_voters(3);
+        replica.join_master(m1, "--region d --zone d-1 --read-replica");
+        replica.start();
+        replica.wait_ready();
+        let join = m1.sh("trireme token create");
+        node.sh(&format!("{} --hollow --region d --zone 1", join.trim()));
+        node.start();
+        until("the layout survives every loss", || {
+            let topology = &status(m1)["topology"];
+            let roles = (0..4).map(|at| &topology["members"][at]["role"]);
+            roles.eq(&["voter", "voter", "learner", "witness"])
+                && topology["warnings"].as_array().is_some_and(Vec::is_empty)
+        });
+        let kubectl = replica.kubectl();
+        let zone = r"{.metadata.labels.topology\.kubernetes\.io/zone}";
+        kubectl.shows(&["node", "n"], zone, "1");
+        let hints = "{.endpoints[*].hints.forZones[0].name}";
+        kubectl.shows(&["endpointslice", "kubernetes"], hints, "a-1 b-1 d-1");
+
+        // The replica forwards these writes, and does not count towards the quorum.
+        let load = Load::start(&[&replica]);
+        load.wait_for(5);
+        m1.sh("trireme member move-leader m1");
+        m1.kill();
+        load.wait_for(5);
+        load.stop().assert_kept(&m2);
+        let leases = [
+            "lease",
+            "--namespace=kube-system",
+            "kube-controller-manager",
+        ];
+        let holder = [
+            &["get"],
+            &leases[..],
+            &["-ojsonpath={.spec.holderIdentity}"],
+        ]
+        .concat();
+        kubectl.prints(&holder, "m2");
+        assert_eq!(status(&m2)["topology"]["members"][2]["role"], "learner");
+    });
+}
