@@ -60,9 +60,21 @@ impl Connections {
         self.with(target, node, |open| open.client.clone())
     }
 
+    /// The URLs of a peer and the channel to them, if they are no longer those of `known`.
+    pub(super) fn moved(&self, target: u64, known: &Node) -> Option<(Vec<String>, Client)> {
+        let all = lock(&self.open);
+        let open = all.get(&target).filter(|open| open.urls != known.peer_urls);
+        open.map(|open| (open.urls.clone(), open.client.clone()))
+    }
+
     /// Takes the spare connection for appends, unless the peer has closed it.
     pub(super) fn take_spare(&self, target: u64, node: &Node) -> Option<Leading> {
-        let (mut spare, _) = self.with(target, node, |open| open.spare.take())?;
+        // Not `with`: the URLs of a link may be outdated, and must not replace the current ones.
+        let mut all = lock(&self.open);
+        let open = all.get_mut(&target);
+        let open = open.filter(|open| open.urls == node.peer_urls)?;
+        let (mut spare, _) = open.spare.take()?;
+        drop(all);
         is_open(&mut spare).then_some(spare)
     }
 

@@ -187,6 +187,17 @@ fn label(target: u64) -> To {
 }
 
 impl Link {
+    /// openraft keeps a leader's links when a member's peer URLs change. The monitor gives the new ones to the
+    /// connections, from which the link takes them.
+    fn follow_peer_urls(&mut self) {
+        let connections = &self.network.connections;
+        if let Some((urls, client)) = connections.moved(self.target, &self.node) {
+            (self.node.peer_urls, self.client) = (urls, client);
+            *self.heartbeats.get_mut() = None;
+            *lock(&self.appends) = None;
+        }
+    }
+
     fn heartbeat_target(&self) -> heartbeats::Target {
         let (network, to) = (&self.network, label(self.target));
         heartbeats::Target {
@@ -330,6 +341,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+        self.follow_peer_urls();
         let (vote, limit) = (request.vote, option.hard_ttl());
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
@@ -374,6 +386,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             let Some(first) = input.next().await else {
                 return Ok(Box::pin(stream::empty()) as BoxStream<'s, _>);
             };
+            self.follow_peer_urls();
             if let Some(answer) = self.answer_probe(&first).await? {
                 return Ok(Box::pin(stream::iter([Ok(answer)])) as BoxStream<'s, _>);
             }
@@ -445,6 +458,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
+        self.follow_peer_urls();
         let last = snapshot.meta.last_log_id;
         let tasks = self.network.tasks.clone();
         // On a connection of its own: it must not delay heartbeats.
