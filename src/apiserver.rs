@@ -2,6 +2,7 @@
 
 mod access;
 
+use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -52,10 +53,13 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = Seams::real();
     let tasks = seams.tasks();
-    let store = remote(config, &seams, &tasks)?;
-    let serving = start(&config.api, &config.name, Arc::new(store), &seams, &tasks).await?;
+    let store = Arc::new(remote(config, &seams, &tasks)?);
+    let serving = start(&config.api, &config.name, store.clone(), &seams, &tasks).await?;
     notify::ready();
-    let signal = signals.next().await;
+    let signal = tokio::select! {
+        signal = signals.next() => signal,
+        stopped = crate::upgrade::follow::unknown_level(&*store) => return Err(stopped.into()),
+    };
     tracing::info!(
         signal,
         "shutting down the API server: closing watches and draining requests"
@@ -100,12 +104,18 @@ pub(crate) struct Serving {
     tasks: Tasks,
     api: Arc<Api>,
     delay: Duration,
+    listener: Option<OwnedFd>,
 }
 
 impl Serving {
     /// The server itself, for components of the same process.
     pub(crate) fn api(&self) -> &Arc<Api> {
         &self.api
+    }
+
+    /// A duplicate of the listening socket, which keeps it open.
+    pub(crate) fn listener(&self) -> Option<OwnedFd> {
+        self.listener.as_ref()?.try_clone().ok()
     }
 
     /// How long [`Self::leave`] takes.
@@ -121,6 +131,7 @@ impl Serving {
 
     /// Takes no more requests, ends watches and finishes what is under way.
     pub(crate) async fn shutdown(self) {
+        drop(self.listener);
         self.api.tasks.shutdown().await;
         self.tasks.shutdown().await;
     }
@@ -149,10 +160,17 @@ pub(crate) async fn start(
     let mut parts = parts(config, name, seams, &tasks)?;
     parts.encryption = encryption(config, seams, &tasks)?;
     let api = Api::start(store, parts, seams, &tasks);
+    let socket = listener.socket().map(|socket| socket.try_clone_to_owned());
+    let socket = socket.transpose()?;
     let bound = server::serve(listener, tls, api.clone())?;
     tracing::info!(%bound, "serving the Kubernetes API");
     let delay = config.shutdown_delay_duration.0;
-    Ok(Serving { tasks, api, delay })
+    Ok(Serving {
+        tasks,
+        api,
+        delay,
+        listener: socket,
+    })
 }
 
 fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {

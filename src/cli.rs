@@ -9,6 +9,7 @@ mod join;
 mod node;
 mod region;
 mod store;
+mod upgrade;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -33,6 +34,7 @@ pub(crate) use join::{
 pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
+pub(crate) use upgrade::{UpgradeArguments, UpgradeCommand};
 
 /// A highly available, Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
@@ -154,6 +156,11 @@ pub(crate) enum Command {
     /// member's log position, then builds a new cluster from the newest log. The old files are moved
     /// aside, never deleted. The new cluster rejects old members that return.
     Recover(RecoverArguments),
+    /// Show and finalize a rolling upgrade
+    ///
+    /// To upgrade, replace the binary and restart, one master at a time. Until the upgrade is
+    /// finalized, masters can be rolled back in the same way.
+    Upgrade(UpgradeArguments),
     /// Show the health of store members, API servers, leaders and certificates
     ///
     /// Queries every component in parallel, with a timeout of a few seconds, and exits non-zero if one

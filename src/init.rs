@@ -29,7 +29,12 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     if let Some(file) = &arguments.config {
         master.settings.splice(..0, settings(Some(file), &[])?);
     }
+    if let Some(vip) = arguments.vip {
+        master.settings.push(("vip".into(), vip.to_string()));
+    }
+    crate::vip::preflight(&master.settings)?;
     let mut shared = Shared::default();
+    let master = master.inheriting(&shared)?;
     if let Some(dir) = &arguments.authorities {
         shared.import_authorities(dir)?;
     }

@@ -11,6 +11,7 @@
 //!   [`explain`], [`region`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
 //! - [`console`]: the server of the web console.
+//! - [`upgrade`]: releases and the format level; [`vip`]: the API's virtual IP address; both use [`store_key`].
 //! - [`telemetry`]: logs and traces; [`notify`] and [`exit`]: what the service manager hears.
 //!
 //! It composes and nothing else: what a role does is in its crate.
@@ -49,9 +50,12 @@ mod run;
 mod server;
 mod status;
 mod store;
+mod store_key;
 mod telemetry;
 mod this_master;
 mod token;
+mod upgrade;
+mod vip;
 
 use std::process::ExitCode;
 
@@ -94,6 +98,7 @@ fn main() -> ExitCode {
         Command::Reconnect(arguments) => run::command(address::reconnect(arguments)),
         Command::Recover(arguments) => run::command(recover::run(arguments)),
         Command::Status(arguments) => run::command(status::run(arguments)),
+        Command::Upgrade(arguments) => run::command(upgrade::run(arguments)),
         Command::Explain(arguments) => run::command(explain::run(arguments)),
         Command::Console(arguments) => run::command(console::run(arguments)),
         Command::Man { dir } => man::run(&dir),

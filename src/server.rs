@@ -15,6 +15,7 @@ use crate::control_plane::ControlPlane;
 use crate::run::{self, Signals};
 use crate::store;
 use crate::telemetry;
+use crate::vip::Vip;
 
 /// Runs a master until it is told to stop.
 pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
@@ -93,6 +94,7 @@ async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()
             return Err(error);
         }
     };
+    let vip = Vip::start(&config.vip, &member, &serving, &tasks);
     store::until_told(&member, &mut signals).await?;
     let bound = config.store.shutdown_timeout.0 + serving.delay();
     let drain = async {
@@ -101,7 +103,10 @@ async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()
         control_plane.shutdown().await;
         serving.leave().await;
         // Requests that are under way need the store.
-        serving.shutdown().await;
+        match vip {
+            Some(vip) => vip.hand_over(serving.shutdown()).await,
+            None => serving.shutdown().await,
+        }
         member.shutdown().await;
         tasks.shutdown().await;
     };

@@ -28,6 +28,7 @@ use crate::client::{self, Client};
 use crate::dev;
 use crate::output::{Format, chain, complain, say, table};
 use crate::this_master::ThisMaster;
+use crate::upgrade::survey::Survey;
 use certificates::Certificate;
 
 /// How long whoever is asked may take.
@@ -155,6 +156,8 @@ struct Report {
     certificates: Vec<Certificate>,
     /// Problems of webhooks, which do not make the control plane unhealthy.
     webhooks: Vec<String>,
+    /// `None` without a quorum.
+    upgrade: Option<Survey>,
     /// Why the API was not asked at all.
     unopened: Option<String>,
     now: SystemTime,
@@ -167,11 +170,12 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members));
         anyhow::Ok((members, shown, regions))
     }));
-    let (members, masters, leaders, webhooks) = tokio::join!(
+    let (members, masters, leaders, webhooks, upgrade) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
         OptionFuture::from(cluster.map(webhooks::ask)),
+        OptionFuture::from(store.map(Survey::take)),
     );
     let (members, shown, regions) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
@@ -186,6 +190,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         leaders: leaders.unwrap_or_default(),
         certificates,
         webhooks: webhooks.unwrap_or_default(),
+        upgrade: upgrade.and_then(Result::ok),
         unopened: None,
         now: SystemTime::now(),
     })
@@ -250,6 +255,7 @@ impl Report {
             ("certificates", certificates.collect()),
             ("webhookWarnings", self.webhooks.clone().into()),
             ("topology", Value::from(topology)),
+            ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("troubles", troubles.to_vec().into()),
         ];
         let parts = parts
@@ -270,6 +276,7 @@ impl Report {
         let certificates = certificates.filter_map(|one| certificates::troubles(one, self.now));
         let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
         let parts = members.chain(self.unopened.clone()).chain(masters);
+        let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
         parts.chain(leaders).chain(certificates).collect()
     }
 

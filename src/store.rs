@@ -78,7 +78,9 @@ pub(crate) async fn start(
     );
     tokio::select! {
         started = Member::start_placed(config, record, placement, seams) => {
-            Ok(Some(started.context("the store member did not start")?))
+            let member = started.context("the store member did not start")?;
+            crate::upgrade::follow::start(&member);
+            Ok(Some(member))
         }
         signal = signals.next() => {
             tracing::info!(signal, "stopped before the member had started");

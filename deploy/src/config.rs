@@ -13,6 +13,7 @@ mod node;
 mod placement;
 mod store;
 pub mod values;
+mod vip;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -34,6 +35,7 @@ pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use placement::REGION_LABEL;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
+pub use vip::VipConfig;
 
 /// The prefix of all variables.
 pub const PREFIX: &str = "TRIREME_";

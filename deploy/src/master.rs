@@ -5,6 +5,7 @@
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
 //! - `names`: certificates that follow the settings.
 //! - `witness`: the directory of a witness.
+//! - `vip`: the virtual IP in the certificate and the kubeconfig.
 
 pub mod address;
 mod authorities;
@@ -12,6 +13,7 @@ mod create;
 mod names;
 mod references;
 pub mod shared;
+mod vip;
 mod witness;
 
 use std::path::{Path, PathBuf};

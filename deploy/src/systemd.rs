@@ -3,7 +3,14 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::files;
+use crate::{files, master};
+
+/// Added to the lists of a master's unit if it may hold a virtual IP.
+const VIP_PRIVILEGES: &str = "\
+# For the virtual IP: adding the address, and ARP or NDP.
+CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
+RestrictAddressFamilies=AF_NETLINK AF_PACKET
+";
 
 /// What a unit runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,8 +45,12 @@ impl Unit {
             Unit::Node => include_str!("../systemd/trireme-node.service"),
             Unit::HollowNode => include_str!("../systemd/trireme-hollow-node.service"),
         };
+        let has_vip = || master::settings(dir).is_ok_and(|config| config.vip.vip.is_some());
         let text = match self {
             Unit::Witness => text.replace("server", "store").replace("master", "witness"),
+            Unit::Master if has_vip() => {
+                text.replace("\n[Install]", &format!("\n{VIP_PRIVILEGES}\n[Install]"))
+            }
             _ => text.to_string(),
         };
         let text = text

@@ -27,6 +27,19 @@ pub(crate) struct ServerArguments {
     api: ApiFlags,
     #[command(flatten)]
     control_plane: ControlPlaneFlags,
+    #[command(flatten)]
+    vip: VipFlags,
+}
+
+#[derive(Debug, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct VipFlags {
+    /// An unused IP address in the masters' subnet, which one ready master holds for the API
+    #[arg(long, value_name = "ADDRESS", help_heading = "Virtual IP")]
+    vip: Option<String>,
+    /// The interface for it [default: the one whose subnet contains it]
+    #[arg(long, value_name = "NAME", help_heading = "Virtual IP")]
+    vip_interface: Option<String>,
 }
 
 impl ServerArguments {
@@ -38,7 +51,7 @@ impl ServerArguments {
             given(&self.certificates),
         ]
         .concat();
-        [serving, given(&self.control_plane)].concat()
+        [serving, given(&self.vip), given(&self.control_plane)].concat()
     }
 }
 

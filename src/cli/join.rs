@@ -73,6 +73,10 @@ pub(crate) struct InitArguments {
     /// whole pki directory of kubeadm or Trireme. Missing ones are generated
     #[arg(long, value_name = "DIR")]
     pub(crate) authorities: Option<PathBuf>,
+    /// An unused IP address in the masters' subnet, which one ready master holds for the API, so that
+    /// no load balancer is needed
+    #[arg(long, value_name = "ADDRESS")]
+    pub(crate) vip: Option<std::net::IpAddr>,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
 }

@@ -3,16 +3,19 @@
 use anyhow::Result;
 use futures::future::{select_ok, try_join_all};
 use raft_store::pb::etcdserverpb::{Member, StatusResponse};
+use raft_store::release::Release;
 use raft_store::{Error, Store};
 use serde_json::{Value, json};
 
 use crate::client::Client;
 use crate::output::size;
+use crate::upgrade::survey::release_text;
 
 /// What one member says of itself.
 pub(super) struct Report {
     pub(super) endpoint: String,
     answer: Result<StatusResponse, Error>,
+    release: Option<Release>,
     /// How its answer contradicts another member's.
     conflict: Option<String>,
 }
@@ -37,9 +40,13 @@ pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
 
 async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
     let asked = endpoints.iter().map(async |endpoint| {
-        let answer = client.of_one(endpoint)?.store.status().await;
+        let store = client.of_one(endpoint)?.store;
+        let (answer, releases) = tokio::join!(store.status(), store.releases());
+        let own = answer.as_ref().ok().map(id);
+        let mut releases = releases.into_iter().flatten();
         anyhow::Ok(Report {
             endpoint: endpoint.clone(),
+            release: releases.find(|release| Some(release.member) == own),
             answer,
             conflict: None,
         })
@@ -101,9 +108,9 @@ async fn current_members(client: &Client) -> Result<Vec<Member>> {
     Ok(select_ok(asked).await?.0)
 }
 
-pub(super) const HEAD: [&str; 12] = [
+pub(super) const HEAD: [&str; 13] = [
     "ENDPOINT", "ID", "ROLE", "VERSION", "DISK", "LIVE", "QUOTA", "TERM", "INDEX", "APPLIED",
-    "LAG", "BEHIND",
+    "LAG", "BEHIND", "RELEASE",
 ];
 
 /// A row of the table; `leader` is what [`leader_index`] found.
@@ -124,6 +131,7 @@ pub(super) fn row(report: &Report, leader: Option<u64>) -> Vec<String> {
         status.raft_applied_index.to_string(),
         lag(status).to_string(),
         behind(status, leader).map_or(String::new(), |entries| entries.to_string()),
+        report.release.as_ref().map_or(String::new(), release_text),
     ]
 }
 
@@ -137,6 +145,8 @@ pub(super) fn document(report: &Report, leader: Option<u64>) -> Value {
             "role": role(status),
             "leader": format!("{:016x}", status.leader),
             "version": status.version,
+            "release": report.release.as_ref().and_then(|release| release.version.as_ref()),
+            "formatLevel": report.release.as_ref().map(|release| release.newest_level),
             "revision": status.header.as_ref().map_or(0, |header| header.revision),
             "diskBytes": status.db_size,
             "liveBytes": status.db_size_in_use,
@@ -224,6 +234,7 @@ mod tests {
         Report {
             endpoint: "https://a:1".into(),
             answer: Ok(status),
+            release: None,
             conflict: None,
         }
     }
@@ -236,6 +247,7 @@ mod tests {
         let down = Report {
             endpoint: "x".into(),
             answer: Err(Error::Timeout),
+            release: None,
             conflict: None,
         };
         assert_eq!(troubles(&down).len(), 1);
@@ -280,7 +292,7 @@ mod tests {
         let all = [at(8, 90, 80), at(7, 100, 100)];
         let leader = leader_index(&all);
         assert_eq!(leader, Some(100));
-        assert_eq!(row(&all[0], leader)[10..], ["10", "10"]);
+        assert_eq!(row(&all[0], leader)[10..12], ["10", "10"]);
         assert_eq!(document(&all[1], leader)["behindLeader"], 0);
         assert_eq!(row(&all[0], leader_index(&all[..1]))[11], "");
     }

@@ -340,6 +340,9 @@ pub struct ServerConfig {
     /// The controllers and the scheduler.
     #[serde(flatten)]
     pub control_plane: ControlPlaneConfig,
+    /// The virtual IP address of the API.
+    #[serde(flatten)]
+    pub vip: super::VipConfig,
 }
 
 impl Settings for ServerConfig {
@@ -377,6 +380,7 @@ impl Settings for ServerConfig {
             key: "witness",
             message: "a witness has no API server: run it with `trireme store`".into(),
         }));
+        control_plane.extend(self.vip.problems(&self.api));
         [self.store.problems(), self.api.problems(), control_plane].concat()
     }
 }

@@ -173,8 +173,10 @@ impl Master {
         if let (None, Some(url)) = (&self.control_plane, &shared.control_plane) {
             master.control_plane = Some(url.parse().map_err(MasterError::Settings)?);
         }
+        master.use_vip(self, shared)?;
         let host = master.control_plane.as_ref().map(|url| &url.host);
-        let is_new = |name: &&String| !self.names.contains(name) && Some(*name) != host;
+        let own = master.names.clone();
+        let is_new = |name: &&String| !own.contains(name) && Some(*name) != host;
         master
             .names
             .extend(shared.names.iter().filter(is_new).cloned());

@@ -106,6 +106,7 @@ fn api_names(config: &ServerConfig) -> Vec<String> {
     let service = ranges.filter_map(|range| service_address(range.trim().parse().ok()?));
     let names = API_NAMES.into_iter().map(String::from);
     let names = names.chain(service.map(|address| address.to_string()));
+    let names = names.chain(config.vip.vip.map(|vip| vip.to_string()));
     unique(names.chain(config.tls_san.iter().cloned()))
 }
 

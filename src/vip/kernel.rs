@@ -1,0 +1,103 @@
+//! The kernel's part in the virtual IP: an address that expires unless it is refreshed, and a filter on the listener.
+
+use std::io;
+use std::net::IpAddr;
+use std::os::fd::OwnedFd;
+use std::time::Duration;
+
+use rtnetlink::Handle;
+use rtnetlink::packet_route::address::{
+    AddressAttribute, AddressHeaderFlags, AddressMessage, CacheInfo,
+};
+use socket2::{SockFilter, SockRef};
+use tokio::time::{Instant, timeout};
+
+const NETLINK_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Adds or refreshes a host address that the kernel removes after `lifetime_seconds`, also if this process is dead or
+/// stopped by then. Returns false, with the address absent, if that was not done by `deadline`.
+pub(super) async fn add_address(
+    interface: u32,
+    address: IpAddr,
+    lifetime_seconds: u32,
+    deadline: Instant,
+) -> io::Result<bool> {
+    connected(async |handle| {
+        let mut request = handle.address().add(interface, address, prefix(address));
+        let message = request.message_mut();
+        *message = host_address(&handle, interface, address);
+        // The preferred lifetime is zero, so outgoing connections do not use the address.
+        let mut lifetimes = CacheInfo::default();
+        lifetimes.ifa_valid = lifetime_seconds;
+        let lifetimes = AddressAttribute::CacheInfo(lifetimes);
+        message.attributes.push(lifetimes);
+        if address.is_ipv6() {
+            message.header.flags = AddressHeaderFlags::Nodad;
+        }
+        if Instant::now() <= deadline {
+            request.replace().execute().await.map_err(io_error)?;
+        }
+        let is_in_time = Instant::now() <= deadline;
+        if !is_in_time {
+            remove(&handle, interface, address).await?;
+        }
+        Ok(is_in_time)
+    })
+    .await
+}
+
+/// Removes the address, unless it has expired.
+pub(super) async fn remove_address(interface: u32, address: IpAddr) -> io::Result<()> {
+    connected(async |handle| remove(&handle, interface, address).await).await
+}
+
+/// Makes a listening socket ignore SYNs. Its connections inherit the filter, and are not affected by it.
+pub(super) fn drop_new_connections(listener: &OwnedFd) -> io::Result<()> {
+    const LOAD_BYTE: u16 = 0x30;
+    const JUMP_IF_SET: u16 = 0x45;
+    const RETURN: u16 = 0x06;
+    const TCP_FLAGS_OFFSET: u32 = 13;
+    const SYN: u32 = 0x02;
+    SockRef::from(listener).attach_filter(&[
+        SockFilter::new(LOAD_BYTE, 0, 0, TCP_FLAGS_OFFSET),
+        SockFilter::new(JUMP_IF_SET, 0, 1, SYN),
+        SockFilter::new(RETURN, 0, 0, 0),
+        SockFilter::new(RETURN, 0, 0, u32::MAX),
+    ])
+}
+
+async fn remove(handle: &Handle, interface: u32, address: IpAddr) -> io::Result<()> {
+    let message = host_address(handle, interface, address);
+    let removed = handle.address().del(message).execute().await;
+    match removed.map_err(io_error) {
+        Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => Ok(()),
+        result => result,
+    }
+}
+
+fn host_address(handle: &Handle, interface: u32, address: IpAddr) -> AddressMessage {
+    let mut request = handle.address().add(interface, address, prefix(address));
+    let mut message = request.message_mut().clone();
+    let is_broadcast = |found: &AddressAttribute| matches!(found, AddressAttribute::Broadcast(_));
+    message.attributes.retain(|found| !is_broadcast(found));
+    message
+}
+
+fn prefix(address: IpAddr) -> u8 {
+    if address.is_ipv4() { 32 } else { 128 }
+}
+
+async fn connected<T>(requests: impl AsyncFnOnce(Handle) -> io::Result<T>) -> io::Result<T> {
+    let (connection, handle, _notifications) = rtnetlink::new_connection()?;
+    tokio::select! {
+        result = timeout(NETLINK_TIMEOUT, requests(handle.clone())) => result?,
+        () = connection => Err(io::Error::other("the netlink connection closed")),
+    }
+}
+
+fn io_error(error: rtnetlink::Error) -> io::Error {
+    match error {
+        rtnetlink::Error::NetlinkError(message) => message.to_io(),
+        other => io::Error::other(other.to_string()),
+    }
+}
