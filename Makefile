@@ -86,6 +86,7 @@ bench-store: setup-test ## the store against Debian's etcd, in one run on this m
 
 .PHONY: soak
 soak: setup-soak ## the long repetitions, large data and endurance runs that `make test` leaves out
+	OLD_TRIREME="$${OLD_TRIREME:-$$(deploy/old-release.sh)}"; export OLD_TRIREME; \
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked --release --profile soak --run-ignored only -E "$$filter" $(ARGS)
 	cargo build --release --locked --package trireme --package bench
 	"$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --only kill-leader,stop-leader --rounds 1 --failovers 100

@@ -5,7 +5,8 @@
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
-# `needs_kubeadm`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`. The module `drills` is such a name too.
+# `needs_kubeadm`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`. The module `drills` is
+# such a name too.
 set -euo pipefail
 
 filter="all()"
@@ -43,6 +44,7 @@ skip needs_kube_apiserver "KUBE_APISERVER names no kube-apiserver of upstream" t
 skip needs_kubeadm "they need etcd, etcdctl and the programs that KUBEADM and KUBE_APISERVER name" \
     test -x "${KUBEADM:-}" -a -x "${KUBE_APISERVER:-}" -a -x "$(command -v etcd)" -a -x "$(command -v etcdctl)"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
+skip needs_old_release "OLD_TRIREME names no binary of the oldest supported release (make soak builds it)" test -x "${OLD_TRIREME:-}"
 skip needs_shared "../shared, with upstream's fixtures, is not beside the repository" \
     test -d "$(dirname "$0")/../../shared"
 skip needs_upstream_api "UPSTREAM_API names no copy of upstream's api folder" test -d "${UPSTREAM_API:-}"

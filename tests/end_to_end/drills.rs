@@ -14,6 +14,8 @@ mod needs_kubeadm;
 mod regions;
 mod reset;
 mod restore;
+mod upgrade;
+mod vip;
 
 use host::Host;
 use load::Load;

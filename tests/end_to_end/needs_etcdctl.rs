@@ -2,6 +2,7 @@
 
 mod backups;
 mod exits;
+mod format_level;
 mod keys;
 mod leases;
 mod membership;
