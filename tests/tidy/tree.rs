@@ -7,9 +7,15 @@ use std::path::Path;
 use toml::Table;
 
 /// Directories that hold no source of ours.
-const SKIPPED: [&str; 2] = ["target", "proptest-regressions"];
+const SKIPPED: [&str; 5] = [
+    "target",
+    "proptest-regressions",
+    "node_modules",
+    "dist",
+    "test-results",
+];
 
-/// A repository: relative paths with `/`, and the text of each file (binary files are left out).
+/// A repository: relative paths with `/`, and the text of each file (empty for a binary file).
 pub(crate) struct Tree {
     files: BTreeMap<String, String>,
 }
@@ -88,10 +94,8 @@ fn read_into(files: &mut BTreeMap<String, String>, dir: &Path, prefix: &str) {
             if name != ".git" && !SKIPPED.contains(&name.as_str()) {
                 read_into(files, &entry.path(), &format!("{path}/"));
             }
-        } else if kind.is_file()
-            && let Ok(text) = fs::read_to_string(entry.path())
-        {
-            files.insert(path, text);
+        } else if kind.is_file() {
+            files.insert(path, fs::read_to_string(entry.path()).unwrap_or_default());
         }
     }
 }
