@@ -1,0 +1,55 @@
+import { readFile, writeFile } from "node:fs/promises";
+import { join } from "node:path";
+import type { TokenRequest } from "kubernetes-types/authentication/v1";
+import { parse, stringify } from "yaml";
+import { api, button, CLUSTER_DIR, expect, LINK, rows, test, visit } from "./fixtures";
+import { workload } from "./objects";
+import { startConsole } from "./processes";
+
+/** Writes a kubeconfig for a service account with the role `view` in one namespace. */
+async function viewerKubeconfig(namespace: string): Promise<string> {
+  const path = join(CLUSTER_DIR, "viewer.kubeconfig");
+  await api("POST", `/apis/rbac.authorization.k8s.io/v1/namespaces/${namespace}/rolebindings`, {
+    metadata: { name: "view" },
+    roleRef: { kind: "ClusterRole", name: "view" },
+    subjects: [{ kind: "ServiceAccount", name: "default", namespace }],
+  });
+  const { status } = await api<TokenRequest>("POST", `/api/v1/namespaces/${namespace}/serviceaccounts/default/token`, {
+    spec: {},
+  });
+  const config = parse(await readFile(join(CLUSTER_DIR, "kubeconfig"), "utf8")) as { users: { user: object }[] };
+  for (const entry of config.users) entry.user = { token: status?.token };
+  await writeFile(path, stringify(config));
+  return path;
+}
+
+test("a viewer cannot delete; forbidden and disconnected are not shown as empty", async ({ page, namespace }) => {
+  const deployments = `/apis/apps/v1/namespaces/${namespace}/deployments`;
+  await api("POST", deployments, workload("web", 0));
+  const viewer = await startConsole(["--kubeconfig", await viewerKubeconfig(namespace)]);
+  try {
+    await visit(page, `/resources/deployments.apps/${namespace}/web`, viewer.line);
+    await expect(button(page, "Delete")).toHaveAttribute("title", `You may not delete deployments in ${namespace}.`);
+    await expect(button(page, "Delete")).toBeDisabled();
+    await expect(api("DELETE", `${deployments}/web`, undefined, viewer.line)).rejects.toThrow(/403.*cannot delete/);
+
+    await page.getByRole("link", { name: "Secrets" }).click();
+    await expect(page.getByRole("alert")).toContainText("Forbidden");
+    await page.getByRole("link", { name: "Deployments" }).click();
+    await expect(rows(page, "Deployments")).toHaveText([/web/]);
+  } finally {
+    await viewer.stop();
+  }
+  await expect(page.getByText("Disconnected. Showing the last known state.")).toBeVisible();
+  await expect(rows(page, "Deployments")).toHaveText([/web/]);
+  await page.getByRole("link", { name: "Pods" }).click();
+  await expect(page.getByRole("alert")).toContainText("Disconnected");
+});
+
+test("the token leaves the address bar, and a stale one is reported", async ({ page }) => {
+  await page.goto(LINK);
+  await expect(page).toHaveURL(new URL("/control-plane", LINK).href);
+  await page.evaluate(() => localStorage.setItem("trireme.token", "stale"));
+  await page.reload();
+  await expect(page.getByRole("alert")).toContainText("This link has expired");
+});

@@ -1,0 +1,196 @@
+/** Lists a resource, follows its watch, and publishes snapshots at a bounded rate. */
+import { Collection, type ColumnDefinition, type Row } from "../core/collection";
+import { Failure } from "../core/failure";
+import type { KubeObject } from "../core/object";
+import { apiPath, withQuery, type ResourcePath } from "../core/resource";
+import { fieldEquals } from "../core/selector";
+import { backoff } from "../core/time";
+import { getIfFound, isAborted, kube, sleep } from "./http";
+import { watch } from "./watches";
+
+const PAGE_SIZE = 1000;
+/** Bounds the memory of a tab. */
+const MAX_ROWS = 100_000;
+const PUBLISH_INTERVAL_MS = 200;
+/** For resources that the user may list but not watch, and for errors that no retry will fix soon. */
+const POLL_INTERVAL_MS = 5000;
+/** A watch that lasted this long was healthy, so the backoff starts again. */
+const HEALTHY_WATCH_MS = 3000;
+/** A failover takes a retry or two. It is not reported as a disconnect. */
+const TOLERATED_FAILURES = 2;
+
+const TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
+
+export interface Query {
+  resource: ResourcePath;
+  namespace?: string;
+  /** Follows one object, for which the permission to get it is enough. */
+  name?: string;
+  labels?: string;
+  fields?: string;
+  /** Asks for the server's Table, with this much of each object. */
+  table?: "Metadata" | "Object";
+}
+
+export interface Snapshot<T = KubeObject> {
+  rows: Row<T>[];
+  columns: ColumnDefinition[];
+  /** Whether `rows` is a complete list. It is out of date while there is a failure. */
+  loaded: boolean;
+  failure?: Failure;
+}
+
+export const LOADING: Snapshot<never> = { rows: [], columns: [], loaded: false };
+
+export class Informer {
+  snapshot: Snapshot = LOADING;
+  private collection = new Collection();
+  private loaded = false;
+  private failure: Failure | undefined;
+  private readonly listeners = new Set<() => void>();
+  private running: AbortController | undefined;
+  private publishTimer: number | undefined;
+  private publishedAt = -Infinity;
+  /** When the current watch, or the wait for the next poll, began. */
+  private openedAt: number | undefined;
+
+  constructor(private readonly query: Query) {}
+
+  get isIdle(): boolean {
+    return this.listeners.size === 0;
+  }
+
+  /** Runs while it has subscribers. A later subscriber resumes the watch instead of listing again. */
+  readonly subscribe = (listener: () => void): (() => void) => {
+    if (this.isIdle) {
+      this.running = new AbortController();
+      void this.run(this.running.signal);
+    }
+    this.listeners.add(listener);
+    return () => {
+      this.listeners.delete(listener);
+      if (this.isIdle) this.running?.abort();
+    };
+  };
+
+  private async run(signal: AbortSignal): Promise<void> {
+    let failures = 0;
+    while (!signal.aborted) {
+      this.openedAt = undefined;
+      let failure: Failure | undefined;
+      try {
+        if (!this.loaded || !this.collection.resourceVersion) await this.list(signal);
+        await this.follow(signal);
+      } catch (error) {
+        failure = Failure.from(error);
+      }
+      if (isAborted(signal)) return;
+      failures = this.wasHealthy() ? 1 : failures + 1;
+      const isPermanent = failure && !failure.isTransient && failure.code !== 410;
+      // Only a list can replace an expired resourceVersion, or one from before a restore (504).
+      if (isPermanent || failure?.code === 410 || failure?.code === 504) this.collection.resourceVersion = "";
+      if (isPermanent) this.replace(new Collection(), false);
+      if (failure && (isPermanent || failures > TOLERATED_FAILURES)) this.setFailure(failure);
+      await sleep(isPermanent ? POLL_INTERVAL_MS : backoff(failures), signal);
+    }
+  }
+
+  private wasHealthy(): boolean {
+    return this.openedAt !== undefined && performance.now() - this.openedAt >= HEALTHY_WATCH_MS;
+  }
+
+  private path(parameters: Record<string, string | number | boolean>): string {
+    const { resource, namespace, name, labels, fields, table } = this.query;
+    return withQuery(apiPath(resource, namespace), {
+      labelSelector: labels,
+      fieldSelector: name ? fieldEquals("metadata.name", name) : fields,
+      includeObject: table,
+      ...parameters,
+    });
+  }
+
+  private get accept(): string {
+    return this.query.table ? TABLE : "application/json";
+  }
+
+  private async list(signal: AbortSignal): Promise<void> {
+    const { resource, namespace, name } = this.query;
+    const fresh = new Collection();
+    try {
+      let next = "";
+      do {
+        next = fresh.addPage(
+          await kube(this.path({ limit: PAGE_SIZE, continue: next }), { accept: this.accept, signal }),
+        );
+        if (fresh.rows.size > MAX_ROWS) throw tooMany();
+        // The first list is shown as it arrives. A later one replaces the old rows when it is complete.
+        if (next && !this.loaded) this.replace(fresh, false);
+      } while (next);
+    } catch (error) {
+      if (!name || Failure.from(error).kind !== "forbidden") throw error;
+      fresh.addPage({ items: [await getIfFound(apiPath(resource, namespace, name), signal)] });
+    }
+    this.replace(fresh, true);
+    this.setFailure(undefined);
+  }
+
+  /** Watches until the watch ends. Where there is no watch, waits for the next poll. */
+  private async follow(signal: AbortSignal): Promise<void> {
+    const { collection } = this;
+    try {
+      if (collection.resourceVersion) {
+        await watch(
+          {
+            path: () => this.path({ watch: 1, allowWatchBookmarks: true, resourceVersion: collection.resourceVersion }),
+            accept: this.accept,
+            onOpen: () => {
+              this.openedAt ??= performance.now();
+              this.setFailure(undefined);
+            },
+            onEvent: (event) => {
+              if (collection.rows.size > MAX_ROWS) this.setFailure(tooMany());
+              else if (collection.apply(event)) this.publish();
+            },
+          },
+          signal,
+        );
+        return;
+      }
+    } catch (error) {
+      if (![403, 405].includes(Failure.from(error).code)) throw error;
+    }
+    collection.resourceVersion = "";
+    this.openedAt = performance.now();
+    await sleep(POLL_INTERVAL_MS, signal);
+  }
+
+  private replace(collection: Collection, loaded: boolean): void {
+    this.collection = collection;
+    this.loaded = loaded;
+    this.publish();
+  }
+
+  private setFailure(failure: Failure | undefined): void {
+    if (failure?.message === this.failure?.message) return;
+    this.failure = failure;
+    this.publish();
+  }
+
+  private publish(): void {
+    const delay = Math.max(this.publishedAt + PUBLISH_INTERVAL_MS - performance.now(), 0);
+    this.publishTimer ??= window.setTimeout(() => {
+      this.publishTimer = undefined;
+      this.publishedAt = performance.now();
+      const { rows, columns } = this.collection;
+      this.snapshot = { rows: [...rows.values()], columns, loaded: this.loaded, failure: this.failure };
+      for (const listener of this.listeners) listener();
+    }, delay);
+  }
+}
+
+function tooMany(): Failure {
+  return new Failure(
+    413,
+    `There are more than ${MAX_ROWS.toLocaleString("en")} objects. Choose a namespace or labels.`,
+  );
+}

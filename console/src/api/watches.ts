@@ -1,0 +1,106 @@
+/**
+ * Multiplexes all watches of a tab over one request, because browsers allow six connections to a host.
+ * When the set of watches changes, the request is replaced, and every watch resumes from its resourceVersion.
+ */
+import type { WatchEvent } from "../core/collection";
+import { Failure } from "../core/failure";
+import { streamLines } from "./http";
+
+/** The limit of the server. */
+const MAX_WATCHES = 32;
+/** Far above the largest object that the store accepts. */
+const MAX_LINE_LENGTH = 32 << 20;
+/** The server sends a keep-alive every five seconds. */
+const SILENCE_TIMEOUT_MS = 20_000;
+/** Lets the watches of a new view share one request. */
+const CONNECT_DELAY_MS = 20;
+
+export interface Watch {
+  /** Called for each request, so that it can name the latest resourceVersion. */
+  path: () => string;
+  accept: string;
+  onOpen: () => void;
+  onEvent: (event: WatchEvent) => void;
+}
+
+interface Entry extends Watch {
+  end: (failure?: Failure) => void;
+}
+
+interface Message {
+  id: string;
+  open?: boolean;
+  event?: WatchEvent;
+  end?: { code: number; message?: string };
+}
+
+const entries = new Map<string, Entry>();
+let nextId = 0;
+let connection: AbortController | undefined;
+let connectTimer: number | undefined;
+
+/** Resolves when the watch ends normally or the signal aborts, and rejects when it fails. */
+export function watch(options: Watch, signal: AbortSignal): Promise<void> {
+  if (signal.aborted) return Promise.resolve();
+  if (entries.size >= MAX_WATCHES) return Promise.reject(new Failure(429, "This page has too many watches."));
+  return new Promise((resolve, reject) => {
+    const id = String(nextId++);
+    const end = (failure?: Failure) => {
+      entries.delete(id);
+      signal.removeEventListener("abort", cancel);
+      if (failure) reject(failure);
+      else resolve();
+    };
+    const cancel = () => {
+      end();
+      reconnect();
+    };
+    signal.addEventListener("abort", cancel);
+    entries.set(id, { ...options, end });
+    reconnect();
+  });
+}
+
+function reconnect(): void {
+  connectTimer ??= window.setTimeout(() => {
+    connectTimer = undefined;
+    connection?.abort();
+    // Hidden tabs leave the connections to the visible ones.
+    if (entries.size === 0 || document.hidden) return;
+    connection = new AbortController();
+    void serve(connection.signal);
+  }, CONNECT_DELAY_MS);
+}
+
+document.addEventListener("visibilitychange", reconnect);
+
+async function serve(replaced: AbortSignal): Promise<void> {
+  const body = [...entries].map(([id, { path, accept }]) => ({ id, path: path(), accept }));
+  const own = new AbortController();
+  const signal = AbortSignal.any([replaced, own.signal]);
+  const startSilenceTimer = () => setTimeout(() => own.abort(), SILENCE_TIMEOUT_MS);
+  let silence = startSilenceTimer();
+  let failure = new Failure(0, "The connection to trireme console was closed.");
+  try {
+    for await (const lines of streamLines("/console/watch", MAX_LINE_LENGTH, { body, signal })) {
+      if (replaced.aborted) break;
+      clearTimeout(silence);
+      silence = startSilenceTimer();
+      for (const line of lines) if (line) dispatch(JSON.parse(line) as Message);
+    }
+  } catch (error) {
+    failure = error instanceof Failure ? error : new Failure(502, "The watch stream is malformed.");
+  }
+  clearTimeout(silence);
+  own.abort();
+  if (!replaced.aborted) for (const { id } of body) entries.get(id)?.end(failure);
+}
+
+function dispatch({ id, open, event, end }: Message): void {
+  const entry = entries.get(id);
+  if (open) entry?.onOpen();
+  if (event?.type === "ERROR")
+    entry?.end(Failure.fromStatus((event.object as { code?: number }).code ?? 500, event.object));
+  else if (event) entry?.onEvent(event);
+  if (end) entry?.end(end.code === 200 ? undefined : Failure.fromStatus(end.code, end));
+}

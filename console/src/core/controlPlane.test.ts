@@ -1,0 +1,81 @@
+import { expect, test } from "vitest";
+import { mastersOf, seriesOf, tenuresOf, toleranceOf, verdictOf } from "./controlPlane";
+import type { ClusterStatus, ConsoleStatus, StoreMember } from "./status";
+
+const member = (id: string, role: StoreMember["role"], term = 2): StoreMember => ({
+  endpoint: id,
+  id,
+  role,
+  term,
+  errors: [],
+});
+
+function status(members: StoreMember[], troubles: string[] = []): ClusterStatus {
+  const placements = ["a", "b", "c"].map((id) => ({
+    id,
+    name: `master-${id}`,
+    region: null,
+    zone: null,
+    role: "voter",
+    up: members.some((one) => one.id === id),
+  }));
+  const topology = { members: placements, roundTrips: [], losses: [], warnings: [] };
+  const leaders = [
+    { lease: "kube-scheduler", holder: "master-b_1f", secondsSinceRenewal: 1, leaseDurationSeconds: 15 },
+  ];
+  return { members, topology, troubles, leaders, apiServers: [], certificates: [], webhookWarnings: [] };
+}
+
+const report = (rest: Partial<ConsoleStatus>): ConsoleStatus => ({
+  status: null,
+  error: null,
+  time: 0,
+  elections: [],
+  traffic: [],
+  processes: [],
+  ...rest,
+});
+
+test("a member that does not respond keeps its name, and no further loss is survived", () => {
+  const degraded = status(
+    [member("a", "leader"), member("b", "follower"), { endpoint: "c", errors: ["refused"] }],
+    ["c: refused"],
+  );
+  expect(mastersOf(report({ status: degraded }))).toMatchObject([
+    { name: "master-a", state: "Leader", leases: [] },
+    { name: "master-b", state: "Follower", leases: ["kube-scheduler"] },
+    { name: "master-c", state: "Unreachable" },
+  ]);
+  expect(verdictOf(report({ status: degraded })).label).toBe("Degraded");
+  expect(toleranceOf(degraded)?.label).toBe("No member");
+});
+
+test("a leader of an old term does not count", () => {
+  expect(verdictOf(report({ status: status([member("a", "leader", 1), member("b", "follower")]) })).label).toBe(
+    "Unavailable",
+  );
+});
+
+test("with all masters down their processes are still listed", () => {
+  const processes = ["master-1", "node-1"].map((name) => ({ name, running: false, partitioned: false }));
+  expect(mastersOf(report({ error: "refused", processes }))).toMatchObject([{ name: "master-1", state: "Down" }]);
+});
+
+test("a tenure ends where the next begins", () => {
+  const elections = [1, 5].map((time) => ({ time, role: "store", leader: `m${time}`, term: time }));
+  expect(tenuresOf(elections, 9).get("store")).toEqual([
+    { leader: "m1", from: 1, to: 5 },
+    { leader: "m5", from: 5, to: 9 },
+  ]);
+});
+
+test("a pause in sampling is a gap in the plot", () => {
+  const samples = [0, 1000, 60_000].map((time) => ({
+    time,
+    requestsPerSecond: 7,
+    errorsPerSecond: 0,
+    p50Seconds: null,
+    p99Seconds: null,
+  }));
+  expect(seriesOf(samples, ["requestsPerSecond"])[1]).toEqual([7, 7, null, 7]);
+});

@@ -1,0 +1,96 @@
+import { useMutation, useQuery } from "@tanstack/react-query";
+import { useEffect, useRef, useState, type ReactNode } from "react";
+import { drain, observeNode } from "../../api/drain";
+import { planDrain, type DrainOptions, type DrainStep } from "../../core/drain";
+import { keyOf, nameOf } from "../../core/object";
+import { State } from "../../ui/Badge";
+import { Button } from "../../ui/Button";
+import { PlainTable } from "../../ui/Card";
+import { Dialog } from "../../ui/Dialog";
+import { Checkbox } from "../../ui/Fields";
+import { ErrorNotice, Loading, Notice } from "../../ui/States";
+import type { ActionProps } from "../subject";
+
+const PLANNED = {
+  evict: <State tone="busy" state="Evict" />,
+  skip: <State tone="neutral" state="Stays" />,
+  block: <State tone="bad" state="Blocks the drain" />,
+};
+
+function stepRow({ pod, action, note }: DrainStep, progress: string | undefined): ReactNode[] {
+  if (!progress) return [keyOf(pod), PLANNED[action], note];
+  const [state = "", ...reason] = progress.split(": ");
+  return [keyOf(pod), <State key="state" state={state} tone={state === "Gone" ? "good" : "warn"} />, reason.join(": ")];
+}
+
+/** Shows the plan of a drain, and then its progress. Closing the dialog stops the drain. */
+export function DrainDialog({ object, onClose }: ActionProps): ReactNode {
+  const node = nameOf(object);
+  const [options, setOptions] = useState<DrainOptions>({ force: false, deleteEmptyDirData: false });
+  const [progress, setProgress] = useState<Record<string, string>>({});
+  const running = useRef<AbortController>(null);
+  useEffect(() => () => running.current?.abort(), []);
+
+  const observed = useQuery({
+    queryKey: ["drain", node],
+    queryFn: ({ signal }) => observeNode(node, signal),
+    gcTime: 0,
+    staleTime: Infinity,
+  });
+  const steps = observed.data && planDrain(observed.data.pods, observed.data.daemonSets, options);
+  const run = useMutation({
+    mutationFn: () => {
+      running.current = new AbortController();
+      return drain(
+        node,
+        options,
+        (pod, state) => setProgress((before) => ({ ...before, [pod]: state })),
+        running.current.signal,
+      );
+    },
+    onError: () => observed.refetch(),
+  });
+  const isPlanning = !run.isPending && !run.isSuccess;
+
+  return (
+    <Dialog className="wide" title={`Drain ${node}`} onClose={onClose}>
+      <p>The node is cordoned, then its pods are evicted as their PodDisruptionBudgets allow.</p>
+      {observed.isPending && <Loading />}
+      {steps?.length === 0 && <Notice tone="neutral">The node has no pods.</Notice>}
+      {steps && steps.length > 0 && (
+        <div className="framed">
+          <PlainTable
+            head={["Pod", "Action", "Note"]}
+            rows={steps.map((step) => stepRow(step, progress[keyOf(step.pod)]))}
+          />
+        </div>
+      )}
+      <fieldset disabled={!isPlanning}>
+        <Checkbox checked={options.force} onChange={(force) => setOptions({ ...options, force })}>
+          Also evict pods without a controller
+        </Checkbox>
+        <Checkbox
+          checked={options.deleteEmptyDirData}
+          onChange={(deleteEmptyDirData) => setOptions({ ...options, deleteEmptyDirData })}
+        >
+          Also evict pods with emptyDir data
+        </Checkbox>
+      </fieldset>
+      <ErrorNotice error={run.error ?? observed.error} />
+      {run.isSuccess && <Notice tone="good">{node} is drained.</Notice>}
+      <footer>
+        <Button onClick={onClose}>{run.isPending ? "Stop draining" : run.isSuccess ? "Close" : "Cancel"}</Button>
+        {!run.isSuccess && (
+          <Button
+            variant="danger"
+            disabled={run.isPending || !steps || steps.some(({ action }) => action === "block")}
+            aria-busy={run.isPending}
+            onClick={() => run.mutate()}
+          >
+            Drain
+          </Button>
+        )}
+      </footer>
+    </Dialog>
+  );
+}

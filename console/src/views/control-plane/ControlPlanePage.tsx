@@ -1,0 +1,119 @@
+import type { ReactNode } from "react";
+import { useStatus } from "../../api/queries";
+import { leaderName, roleName, storeLeader, toleranceOf, verdictOf } from "../../core/controlPlane";
+import { Failure } from "../../core/failure";
+import type { Tone } from "../../core/health";
+import type { ClusterStatus, ConsoleStatus } from "../../core/status";
+import { Badge } from "../../ui/Badge";
+import { Page } from "../../ui/Page";
+import { Failed, Loading, Stale } from "../../ui/States";
+import { Elections } from "./Elections";
+import { Alarms, ApiServers, Backups, Certificates } from "./Inventory";
+import { Masters } from "./Masters";
+import { RoundTrips, Survival } from "./Topology";
+import { Traffic } from "./Traffic";
+
+export function ControlPlanePage(): ReactNode {
+  const { data, error } = useStatus(1000);
+  const verdict = data && !error && verdictOf(data);
+  return (
+    <Page title="Control plane" detail={verdict && <Badge tone={verdict.tone}>{verdict.label}</Badge>}>
+      {data && <Stale error={error} />}
+      <div className="scroll stack">
+        {data ? <Dashboard report={data} /> : error ? <Failed error={error} /> : <Loading />}
+      </div>
+    </Page>
+  );
+}
+
+/** The members come first and alarms after them, so that no button moves when a master fails. */
+function Dashboard({ report }: { report: ConsoleStatus }): ReactNode {
+  const { status, error } = report;
+  return (
+    <>
+      {status ? (
+        <Leaders status={status} />
+      ) : error ? (
+        <Failed error={new Failure(503, error, "Disconnected")} />
+      ) : (
+        <Loading />
+      )}
+      <Masters report={report} />
+      {status && <Alarms status={status} />}
+      <Traffic samples={report.traffic} />
+      <Elections report={report} />
+      {status && (
+        <>
+          {status.topology && (
+            <div className="halves">
+              <RoundTrips topology={status.topology} />
+              <Survival topology={status.topology} />
+            </div>
+          )}
+          <div className="halves">
+            <ApiServers status={status} />
+            <Certificates status={status} />
+          </div>
+          {status.backups && <Backups backups={status.backups} />}
+        </>
+      )}
+    </>
+  );
+}
+
+interface TileProps {
+  label: string;
+  value: string;
+  note: string;
+  tone?: Tone;
+}
+
+function Tile({ label, value, note, tone = "good" }: TileProps): ReactNode {
+  return (
+    <div className={`tile tone-${tone}`} role="group" aria-label={label}>
+      <span className="muted">{label}</span>
+      <strong title={value}>{value}</strong>
+      <span className="faint clip" title={note}>
+        {note}
+      </span>
+    </div>
+  );
+}
+
+function storeTile(status: ClusterStatus): Omit<TileProps, "label"> {
+  if (status.members.length === 0) return { value: "Unknown", note: "needs the store's credentials", tone: "neutral" };
+  const leader = storeLeader(status);
+  if (!leader) return { value: "No leader", note: "writes are not accepted", tone: "bad" };
+  return {
+    value: leaderName(status, leader.endpoint),
+    note: `term ${leader.term ?? 0}, revision ${(leader.revision ?? 0).toLocaleString("en")}`,
+  };
+}
+
+function leaseTile(status: ClusterStatus, name: string): Omit<TileProps, "label"> {
+  const lease = status.leaders.find((candidate) => candidate.lease === name);
+  if (!lease || lease.error)
+    return { value: "Unknown", note: lease?.error ?? "no Lease could be read", tone: "neutral" };
+  const { holder, secondsSinceRenewal = 0, leaseDurationSeconds = 0 } = lease;
+  if (!holder) return { value: "No leader", note: "the Lease is free", tone: "warn" };
+  const tone = secondsSinceRenewal > leaseDurationSeconds ? "bad" : "good";
+  return { value: leaderName(status, holder), note: `Lease renewed ${secondsSinceRenewal} s ago`, tone };
+}
+
+function Leaders({ status }: { status: ClusterStatus }): ReactNode {
+  const tolerance = toleranceOf(status);
+  return (
+    <div className="tiles">
+      <Tile label="Store leader" {...storeTile(status)} />
+      {["kube-controller-manager", "kube-scheduler"].map((lease) => (
+        <Tile key={lease} label={roleName(lease)} {...leaseTile(status, lease)} />
+      ))}
+      <Tile
+        label="Survives the loss of"
+        value={tolerance?.label ?? "Unknown"}
+        tone={tolerance?.tone ?? "neutral"}
+        note={tolerance ? "with the members that are up" : "needs the store's credentials"}
+      />
+    </div>
+  );
+}

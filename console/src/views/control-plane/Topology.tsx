@@ -1,0 +1,48 @@
+import type { ReactNode } from "react";
+import { roundTrip } from "../../core/controlPlane";
+import { plural } from "../../core/quantity";
+import type { Topology } from "../../core/status";
+import { formatLatency } from "../../core/time";
+import { None, State } from "../../ui/Badge";
+import { Card, PlainTable } from "../../ui/Card";
+
+export function RoundTrips({ topology }: { topology: Topology }): ReactNode {
+  const names = topology.members.map(({ name }) => name).sort();
+  const cell = (from: string, to: string) => {
+    if (from === to) return null;
+    const milliseconds = roundTrip(topology, from, to);
+    if (milliseconds === null) return <State tone="bad" state="no link" />;
+    return milliseconds === undefined ? <None /> : formatLatency(milliseconds / 1000);
+  };
+  return (
+    <Card title="Round trips" flush>
+      <PlainTable head={["From", ...names]} rows={names.map((from) => [from, ...names.map((to) => cell(from, to))])} />
+    </Card>
+  );
+}
+
+const outcome = (survives: boolean) => (
+  <State tone={survives ? "good" : "bad"} state={survives ? "survives" : "stops"} />
+);
+
+export function Survival({ topology: { members, losses } }: { topology: Topology }): ReactNode {
+  const voters = members.filter(({ role }) => role !== "learner");
+  const survives = (left: number) => left > voters.length / 2;
+  const up = voters.filter((voter) => voter.up).length;
+  const counts = Array.from({ length: Math.ceil(voters.length / 2) }, (_, index) => index + 1);
+  return (
+    <Card title="Losses" flush>
+      <PlainTable
+        head={["If this is lost", "With all members", "Now"]}
+        rows={[
+          ...counts.map((count) => [
+            `Any ${plural(count, "member")}`,
+            outcome(survives(voters.length - count)),
+            outcome(survives(up - count)),
+          ]),
+          ...losses.map((loss) => [`The ${loss.kind} ${loss.name}`, outcome(loss.survives), outcome(loss.survivesNow)]),
+        ]}
+      />
+    </Card>
+  );
+}
