@@ -56,6 +56,19 @@ test: setup-test ## everything that must hold before a change is merged
 	cargo check --locked --package trireme
 	! cargo tree --locked --edges normal,features --package trireme --invert raft-store | grep mutants
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked -E "$$filter" $(ARGS)
+	$(if $(ARGS),,$(MAKE) --no-print-directory test-console)
+
+.PHONY: console
+console: setup-build ## the web console, which the binary embeds; needs Node.js
+	@console/build.sh
+run install package test: console
+
+.PHONY: test-console
+test-console: setup-test console ## the web console's linters, unit tests and browser tests
+	shellcheck console/build.sh console/e2e/run.sh
+	cd console && npm run lint && npm test
+	cargo nextest run --workspace --locked --no-run
+	TRIREME="$$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh $(ARGS)
 
 .PHONY: bench
 bench: bench-store bench-api bench-control-plane bench-node ## every measurement

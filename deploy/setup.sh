@@ -72,6 +72,8 @@ if [ "$level" != build ]; then
     want busybox-static "the contents of the demo image" has_static_busybox
 fi
 if is_testing; then
+    want npm "builds and tests the web console" has npm
+    want chromium "the browser of the console's tests" has chromium
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
     want kubernetes-client "kubectl, which the tests run against the API" has kubectl
@@ -125,6 +127,12 @@ if [ ${#packages[@]} -gt 0 ]; then
 fi
 
 [ "$level" != nodes ] || exit 0
+
+# Only the web console needs Node.js, so a build goes on without it.
+if ! has npm && has apt-get && root true 2>/dev/null; then
+    say "installing with apt-get: nodejs npm (they build the web console)"
+    (install_packages nodejs npm) >&2 || true
+fi
 
 # These packages are unpacked, not installed: a kernel would change how this machine boots, and qemu would
 # remove a qemu-utils of another version.
