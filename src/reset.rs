@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, bail};
 use deploy::config::{self, NodeConfig, Sources, StoreConfig};
-use deploy::master::{self, CONFIG_FILE};
+use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
 use node::agent::reset;
 use seams::Seams;
 
@@ -26,9 +26,10 @@ use member::Member;
 const NODE_FILE: &str = "node.yaml";
 
 /// The files and directories that `init`, `join` and the roles write, in the order of deletion.
-const FILES: [&str; 10] = [
+const FILES: [&str; 12] = [
     "trireme-server.service",
     "trireme-node.service",
+    "trireme-store.service",
     "admin.kubeconfig",
     "node.kubeconfig",
     "node.pem",
@@ -36,6 +37,7 @@ const FILES: [&str; 10] = [
     "pki",
     "unfinished",
     NODE_FILE,
+    WITNESS_FILE,
     CONFIG_FILE,
 ];
 
@@ -85,7 +87,8 @@ impl Plan {
         let dir = absolute(&arguments.dir).context("cannot find the current directory")?;
         let present = entries(&dir)?;
         let has = |name: &str| present.contains(&dir.join(name));
-        if has("store.yaml") {
+        let is_witness = master::is_witness(&dir);
+        if has(WITNESS_FILE) && !is_witness {
             bail!(
                 "{} holds a standalone store, which `trireme init` did not set up",
                 dir.display()
@@ -102,6 +105,9 @@ impl Plan {
             true => plan
                 .unless_forced(master::settings(&dir).map_err(Into::into))?
                 .map(|config| config.store),
+            false if is_witness => {
+                plan.unless_forced(master::witness_settings(&dir).map_err(Into::into))?
+            }
             false => None,
         };
         // The data of a master whose settings are gone. The default data directory belongs to the default directory.
@@ -130,9 +136,14 @@ impl Plan {
             plan.node = plan.unless_forced(settings.map_err(Into::into))?;
         }
         // `pki` and `files` are common names: they are ours only beside one of our files.
-        let is_master = [CONFIG_FILE, "unfinished", "pki/certificates.yaml"]
-            .iter()
-            .any(|name| dir.join(name).exists());
+        let is_master = [
+            CONFIG_FILE,
+            WITNESS_FILE,
+            "unfinished",
+            "pki/certificates.yaml",
+        ]
+        .iter()
+        .any(|name| dir.join(name).exists());
         if is_master || has(NODE_FILE) || has("node.pem") {
             let is_record = |path: &&PathBuf| path.extension().is_some_and(|it| it == "member");
             plan.files.extend(present.iter().filter(is_record).cloned());
@@ -174,7 +185,7 @@ impl Plan {
         if !self.files.is_empty() {
             steps.push(format!("delete {}", list(&self.files)));
         }
-        if self.files.contains(&self.dir.join("pki")) {
+        if self.files.contains(&self.dir.join("pki")) && !master::is_witness(&self.dir) {
             steps.push("keep backups, but not their secret: save the output of `trireme backup secret` first".into());
         }
         steps
@@ -191,6 +202,7 @@ impl Plan {
         }
         progress.step("stopping the master");
         service::stop("server", &self.dir.join(CONFIG_FILE)).await?;
+        service::stop("store", &self.dir.join(WITNESS_FILE)).await?;
         if let Some(member) = &self.member {
             member.delete_data().await?;
         }

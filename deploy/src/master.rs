@@ -34,7 +34,7 @@ pub(crate) use authorities::alternative_names;
 pub use create::Start;
 pub use names::{follow_settings, set_address};
 pub use shared::Shared;
-pub use witness::{WITNESS_FILE, witness_settings};
+pub use witness::{WITNESS_FILE, is_witness, witness_settings};
 
 /// Why the files of a master could not be made.
 #[derive(Debug, Error)]

@@ -89,6 +89,12 @@ impl Member {
         if identity.retired == Some(raft_store::member::identity::Retired::Removed) {
             return Ok(Cluster::None);
         }
+        if deploy::master::is_witness(&self.dir) {
+            bail!(
+                "a witness has no credentials for that: run `trireme member remove {:x}` on a master, and let the witness run until it exits",
+                identity.member_id
+            );
+        }
         let client = match self.lock()? {
             None => ThisMaster::open(&self.dir)?.store()?,
             Some(lock) => {

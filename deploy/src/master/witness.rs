@@ -18,6 +18,8 @@ use crate::pki::{AUTHORITY_LIFE, Authority, Pair, Request, Usage};
 
 /// The settings in a witness's directory.
 pub const WITNESS_FILE: &str = "store.yaml";
+/// Its first line, which tells it from the file of a standalone store.
+const HEADER: &str = "# Written by `trireme join --witness`, once.";
 
 /// The settings of a master that concern clients of the store.
 const CLIENT_SETTINGS: [&str; 5] = [
@@ -42,7 +44,7 @@ impl Master {
         self.check(&start)?;
         let settings = self.witness_settings(&bundle.shared, start.clone())?;
         let text = serde_yaml_ng::to_string(&settings).map_err(unwritable)?;
-        let text = format!("# Written by `trireme join --witness`, once.\n{text}");
+        let text = format!("{HEADER}\n{text}");
         self.all_or_nothing(&start, |created| {
             self.certify_witness(&bundle.shared)?;
             files::replace(&path, text.as_bytes(), files::PUBLIC)
@@ -102,6 +104,11 @@ impl Shared {
     pub fn has_encryption(&self) -> bool {
         self.files.contains_key(&format!("pki/{ENCRYPTION_FILE}"))
     }
+}
+
+/// Whether `join` has made a witness in `dir`.
+pub fn is_witness(dir: &Path) -> bool {
+    std::fs::read_to_string(dir.join(WITNESS_FILE)).is_ok_and(|text| text.starts_with(HEADER))
 }
 
 /// The settings in the file of the witness in `dir`.

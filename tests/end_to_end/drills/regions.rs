@@ -74,5 +74,17 @@ fn soak_two_masters_and_a_witness_survive_the_loss_of_a_region() {
         .concat();
         kubectl.prints(&holder, "m2");
         assert_eq!(status(&m2)["topology"]["members"][2]["role"], "learner");
+
+        m1.start();
+        m1.wait_ready();
+        assert!(
+            witness
+                .fails("trireme reset --yes")
+                .contains("trireme member remove")
+        );
+        m2.sh("trireme member remove w");
+        assert_eq!(witness.wait_exit(), Some(4));
+        witness.sh("trireme reset --yes");
+        assert_eq!(witness.sh("find /etc/trireme /var/lib/trireme -type f"), "");
     });
 }
