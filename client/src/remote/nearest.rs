@@ -209,7 +209,12 @@ impl Ring {
                 link.release();
             }
         }
-        (!Arc::ptr_eq(chosen, &before)).then(|| chosen.authority().clone())
+        if Arc::ptr_eq(chosen, &before) {
+            return None;
+        }
+        // Drops the connections that broke when the client left, which would make the next request leave again.
+        chosen.has_ended();
+        Some(chosen.authority().clone())
     }
 }
 
