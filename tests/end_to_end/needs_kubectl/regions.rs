@@ -110,7 +110,7 @@ fn soak_a_node_uses_the_nearest_master_of_the_cluster_that_is_ready() {
         &base,
         "--hollow=1",
         "--regions=a,b,c",
-        "--rtt=70ms,30ms,80ms",
+        "--rtt=40ms,15ms,45ms",
     ];
     // Then only the node watches pods.
     let quiet = [
@@ -141,7 +141,13 @@ fn soak_a_node_uses_the_nearest_master_of_the_cluster_that_is_ready() {
     node_is_at(1, &[2, 3]);
     ask(&dev, &["partition", "master-1"]);
     node_is_at(3, &[2]);
+    let moves = || {
+        let log = std::fs::read_to_string(dir.path().join("node-1/log")).unwrap();
+        log.matches("moved to a nearer API server").count()
+    };
+    let before = moves();
     ask(&dev, &["heal"]);
     node_is_at(1, &[2, 3]);
+    assert_eq!(moves(), before + 1);
     dev.stop();
 }
