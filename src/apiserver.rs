@@ -103,6 +103,7 @@ fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<Remo
 pub(crate) struct Serving {
     tasks: Tasks,
     api: Arc<Api>,
+    encryption: Option<Arc<Encryption>>,
     delay: Duration,
     listener: Option<OwnedFd>,
 }
@@ -116,6 +117,11 @@ impl Serving {
     /// A duplicate of the listening socket, which keeps it open.
     pub(crate) fn listener(&self) -> Option<OwnedFd> {
         self.listener.as_ref()?.try_clone().ok()
+    }
+
+    /// Its encryption at rest, for the rotation of keys.
+    pub(crate) fn encryption(&self) -> Option<Arc<Encryption>> {
+        self.encryption.clone()
     }
 
     /// How long [`Self::leave`] takes.
@@ -158,7 +164,8 @@ pub(crate) async fn start(
     let listener = seams.net.listen(&address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
     let mut parts = parts(config, name, seams, &tasks)?;
-    parts.encryption = encryption(config, seams, &tasks)?;
+    let encryption = encryption(config, seams, &tasks)?;
+    parts.encryption.clone_from(&encryption);
     let api = Api::start(store, parts, seams, &tasks);
     let socket = listener.socket().map(|socket| socket.try_clone_to_owned());
     let socket = socket.transpose()?;
@@ -170,6 +177,7 @@ pub(crate) async fn start(
         api,
         delay,
         listener: socket,
+        encryption,
     })
 }
 
@@ -223,11 +231,9 @@ fn webhook_credentials(config: &ApiConfig, seams: &Seams) -> Result<WebhookCrede
 
 /// Who issues tokens of service accounts, if there is a key.
 fn issuer(config: &ApiConfig, address: &str, seams: &Seams) -> Result<Option<Arc<Issuer>>> {
-    let Some(path) = &config.service_account_key_file else {
+    let Some((signing, others)) = token_keys(config, seams)? else {
         return Ok(None);
     };
-    let pem = read(path, seams)?;
-    let signing = SigningKey::from_pem(&pem).map_err(|why| wrong(path, why))?;
     let settings = service_account_tokens::Config {
         issuer: config.service_account_issuer.clone(),
         api_audiences: vec![config.service_account_issuer.clone()],
@@ -236,14 +242,27 @@ fn issuer(config: &ApiConfig, address: &str, seams: &Seams) -> Result<Option<Arc
         jwks_uri: None,
         external_address: address.to_string(),
     };
-    let others = PublicKey::from_pem(&pem).unwrap_or_default();
     Ok(Some(Arc::new(Issuer::new(settings, signing, others))))
+}
+
+/// The key that signs service account tokens and those that verify them, as the files have them now.
+pub(crate) fn token_keys(
+    config: &ApiConfig,
+    seams: &Seams,
+) -> Result<Option<(SigningKey, Vec<PublicKey>)>> {
+    let Some(path) = &config.service_account_key_file else {
+        return Ok(None);
+    };
+    let pem = read(path, seams)?;
+    let signing = SigningKey::from_pem(&pem).map_err(|why| wrong(path, why))?;
+    let others = PublicKey::from_pem(&pem).unwrap_or_default();
+    Ok(Some((signing, others)))
 }
 
 /// What is encrypted at rest.
 fn encryption(config: &ApiConfig, seams: &Seams, tasks: &Tasks) -> Result<Option<Arc<Encryption>>> {
     let Some(path) = &config.encryption_provider_config else {
-        return Ok(None);
+        return crate::keys::agent::pending_encryption(config, seams, tasks);
     };
     let loaded = Encryption::load(path.clone(), seams, tasks);
     Ok(Some(loaded.map_err(|why| anyhow!("{why}"))?))

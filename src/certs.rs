@@ -27,6 +27,9 @@ pub(crate) fn run(arguments: &CertsArguments) -> Result<()> {
         );
     }
     match &arguments.action {
+        CertsCommand::Rotation(command) => {
+            crate::run::command(crate::keys::authorities::run(&arguments.dir, command))
+        }
         CertsCommand::List { output } => list(&Ledger::open(&pki)?, *output),
         CertsCommand::Renew { force } => {
             let dir = &arguments.dir;

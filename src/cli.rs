@@ -6,6 +6,7 @@ mod console;
 mod control_plane;
 mod explain;
 mod join;
+mod keys;
 mod node;
 mod region;
 mod store;
@@ -31,6 +32,7 @@ pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
     ResetArguments, TokenArguments, TokenCommand,
 };
+pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
@@ -133,8 +135,13 @@ pub(crate) enum Command {
     Reset(ResetArguments),
     /// Create, list and delete bootstrap tokens
     Token(TokenArguments),
-    /// List and renew this machine's certificates
+    /// List and renew this machine's certificates; rotate the cluster's authorities
     Certs(CertsArguments),
+    /// Encrypt Secrets at rest, and rotate their key
+    ///
+    /// Run it on any master. All masters take part without a restart, and continue if the command
+    /// is interrupted.
+    Secrets(SecretsArguments),
     /// List and change the members of the store
     ///
     /// MEMBER is a name or an ID as `trireme member list` shows them.

@@ -7,6 +7,7 @@
 //!   that reach the API from outside.
 //! - How they move: [`address`], [`migrate`].
 //! - How machines come together: [`init`], [`join`], [`token`], [`reset`], [`certs`].
+//! - [`keys`]: the rotation of encryption keys and authorities.
 //! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
 //!   [`explain`], [`region`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
@@ -34,6 +35,7 @@ mod exit;
 mod explain;
 mod init;
 mod join;
+mod keys;
 mod man;
 mod manifests;
 mod member;
@@ -91,6 +93,7 @@ fn main() -> ExitCode {
         Command::Reset(arguments) => run::command(reset::run(arguments)),
         Command::Token(arguments) => run::command(token::run(arguments)),
         Command::Certs(arguments) => certs::run(&arguments),
+        Command::Secrets(arguments) => run::command(keys::secrets::run(arguments)),
         Command::Member(arguments) => run::command(member::run(arguments)),
         Command::Backup(arguments) => run::command(backup::run(arguments)),
         Command::Migrate(arguments) => run::command(migrate::run(arguments)),

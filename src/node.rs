@@ -1,7 +1,9 @@
 //! `trireme node`: a real node or hollow nodes, and the announcer of load balancers. [`agent`] has the
-//! configuration of a real node; [`certificate`] renews the client certificate of a node that joined.
+//! configuration of a real node; [`certificate`] renews the client certificate of a node that joined,
+//! and [`authorities`] follows their rotation.
 
 pub(crate) mod agent;
+mod authorities;
 pub(crate) mod certificate;
 
 use std::path::Path;
@@ -13,6 +15,7 @@ use deploy::config::values::Span;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources};
 use deploy::kubeconfig;
 use node::announcer::Announcer;
+use node::config::KeyUpdates;
 use node::hollow::{self, Agent, Behaviour, Voices};
 use regex::Regex;
 use serde_json::{Value, json};
@@ -41,9 +44,11 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
             let ends = tasks.clone();
             tasks.core("announcer", async move { announcer.run(&ends).await });
         }
+        let key_updates = follow_authorities(&config, process)?;
         if let (Some(mut real), Some(kubeconfig)) = (real, &config.process.kubeconfig) {
             let file = config.agent.client_ca_file.as_deref();
             real.client_ca = agent::client_ca(file, kubeconfig, &*seams.disk)?;
+            real.key_updates = key_updates;
             node::agent::start(real, client, seams, tasks).await?;
         } else if config.hollow > 0 {
             let voices = match config.impersonate {
@@ -61,6 +66,16 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         }
         Ok(())
     })
+}
+
+/// Follows rotations if the kubeconfig is the node's own.
+fn follow_authorities(config: &NodeConfig, process: &Process) -> Result<KeyUpdates> {
+    let (Some(name), Some(path)) = (&config.hostname_override, &config.process.kubeconfig) else {
+        return Ok(KeyUpdates::default());
+    };
+    let client_ca_file = config.agent.client_ca_file.as_deref();
+    let follower = authorities::Follower::new(name, path, client_ca_file, process)?;
+    follower.map_or_else(|| Ok(KeyUpdates::default()), authorities::Follower::start)
 }
 
 /// Keeps the masters that there are in a node's own kubeconfig, for its next start.

@@ -115,6 +115,8 @@ fn access(
         .as_deref()
         .context("kubeconfig is not set")?;
     let mut remote = remote::Config::kubeconfig(path, None, &*seams.disk)?;
+    // A joined node updates its kubeconfig when the authorities are rotated.
+    remote.ca_kubeconfig = crate::node::certificate::own_file(&remote).map(|_| path.into());
     remote.servers = match config.servers.as_slice() {
         [] => {
             let named = kubeconfig::servers(path, None)?.into_iter();

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use deploy::config::{self, ServerConfig, Sources};
+use deploy::keys::local::Local;
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
 
@@ -12,6 +13,7 @@ use crate::apiserver;
 use crate::certs;
 use crate::cli::ServerArguments;
 use crate::control_plane::ControlPlane;
+use crate::keys::agent::Master;
 use crate::run::{self, Signals};
 use crate::store;
 use crate::telemetry;
@@ -37,7 +39,8 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
         }
         crate::address::follow_settings(&config);
         crate::backup::ensure_secret(&config);
-        serve(&config, record).await
+        let keys = Local::of(&config, arguments.config.as_deref());
+        serve(&config, record, keys).await
     })
 }
 
@@ -50,7 +53,11 @@ fn member(config: &ServerConfig) -> member::Config {
     member
 }
 
-async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()> {
+async fn serve(
+    config: &ServerConfig,
+    record: member::RecordConfig,
+    keys: Option<Local>,
+) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = run::seams().await?;
     let placement = store::placement(&config.store);
@@ -66,6 +73,16 @@ async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()
         return Ok(());
     };
     let tasks = seams.tasks();
+    let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));
+    if let Some(keys) = keys.as_ref().filter(|_| !config.store.join.is_empty()) {
+        tokio::select! {
+            () = keys.catch_up() => {}
+            told = store::until_told(&member, &mut signals) => {
+                member.shutdown().await;
+                return told;
+            }
+        }
+    }
     certs::renew(config.api.tls_cert_file.as_deref(), &seams, &tasks);
     let serving = apiserver::start(
         &config.api,
@@ -95,6 +112,9 @@ async fn serve(config: &ServerConfig, record: member::RecordConfig) -> Result<()
         }
     };
     let vip = Vip::start(&config.vip, &member, &serving, &tasks);
+    if let Some(keys) = keys {
+        keys.follow(&serving, &config.api);
+    }
     store::until_told(&member, &mut signals).await?;
     let bound = config.store.shutdown_timeout.0 + serving.delay();
     let drain = async {

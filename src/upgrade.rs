@@ -34,7 +34,6 @@ pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
 }
 
 /// Fails unless the cluster allows this release's formats. `feature` is the subject of the error message.
-#[allow(dead_code, reason = "for commands that need the newest formats")]
 pub(crate) async fn require_finalized(store: &dyn Store, feature: &str) -> Result<()> {
     let level = release::level(store).await?;
     ensure!(

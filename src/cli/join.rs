@@ -207,6 +207,7 @@ pub(crate) enum TokenCommand {
 #[command(after_help = "\
 Examples:
   trireme certs list
+  trireme certs rotate
   trireme certs renew")]
 pub(crate) struct CertsArguments {
     #[command(subcommand)]
@@ -235,4 +236,6 @@ pub(crate) enum CertsCommand {
         #[arg(long)]
         force: bool,
     },
+    #[command(flatten)]
+    Rotation(super::RotationCommand),
 }

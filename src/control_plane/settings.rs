@@ -1,7 +1,6 @@
 //! The settings of controllers and scheduler, as these take them.
 
 use std::path::Path;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow};
 use api::codec::json;
@@ -65,6 +64,7 @@ pub(super) fn controllers(
         controllers: config.controllers.clone(),
         cluster_name: config.cluster_name.clone(),
         root_ca,
+        root_ca_file: config.root_ca_file.clone(),
         terminated_pod_threshold: config.terminated_pod_gc_threshold,
         token_signer: key.map(|path| token_signer(path, seams)).transpose()?,
         node_ipam: node_ipam(config)?,
@@ -73,12 +73,17 @@ pub(super) fn controllers(
     })
 }
 
+/// The key is read for each token: it may have been rotated, and tokens in Secrets are rare.
 fn token_signer(path: &Path, seams: &Seams) -> Result<TokenSigner> {
-    let key = SigningKey::from_pem(&read(path, seams)?);
-    let key = Arc::new(key.map_err(|why| anyhow!("{}: {why}", path.display()))?);
+    let (path, seams) = (path.to_path_buf(), seams.clone());
+    let key = move || {
+        let key = SigningKey::from_pem(&read(&path, &seams)?);
+        key.map_err(|why| anyhow!("{}: {why}", path.display()))
+    };
+    key()?;
     Ok(TokenSigner::new(move |claims| {
         let claims = json::parse(claims.as_bytes().to_vec()).map_err(|error| error.to_string())?;
-        key.sign(&claims)
+        key().map_err(|error| format!("{error:#}"))?.sign(&claims)
     }))
 }
 

@@ -84,9 +84,8 @@ async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
 /// [`obtain`] keeps. Clients read the file again by themselves.
 pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<()> {
     let seams = process.seams.clone();
-    let shown = Config::kubeconfig(kubeconfig, None, &*seams.disk)?.certificate;
-    let Some((Source::File(file), _)) = shown.filter(|(certificate, key)| certificate == key)
-    else {
+    let config = Config::kubeconfig(kubeconfig, None, &*seams.disk)?;
+    let Some(file) = own_file(&config).map(Path::to_path_buf) else {
         return Ok(());
     };
     let renewal = Renewal {
@@ -105,6 +104,16 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         }
     });
     Ok(())
+}
+
+/// The file with both certificate and key, as [`obtain`] writes it, if the configuration names one.
+pub(crate) fn own_file(config: &Config) -> Option<&Path> {
+    match &config.certificate {
+        Some((Source::File(certificate), Source::File(key))) if certificate == key => {
+            Some(certificate)
+        }
+        _ => None,
+    }
 }
 
 struct Renewal {

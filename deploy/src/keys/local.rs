@@ -171,10 +171,31 @@ impl Local {
             if matches!(ring.phase, Phase::Drop | Phase::Idle) {
                 held.keys.retain(|id, _| ring.keys.contains(id));
             }
+            if ring.phase == Phase::Drop {
+                self.remove_leftovers()?;
+            }
             held.installed = Some(ring.clone());
             Keyring::save(&self.pki, kind, held)?;
         }
         Ok(changed)
+    }
+
+    /// Removes the temporary files of writes that a crash cut off: they may hold previous keys.
+    fn remove_leftovers(&self) -> Result<(), KeyError> {
+        let remove = || {
+            for entry in std::fs::read_dir(&self.pki)? {
+                let path = entry?.path();
+                if path.extension().is_some_and(|extension| extension == "tmp") {
+                    files::gone(std::fs::remove_file(path))?;
+                }
+            }
+            Ok(())
+        };
+        remove().map_err(|source| KeyError::File {
+            action: "write",
+            path: self.pki.clone(),
+            source,
+        })
     }
 
     /// The ring with which a restored or recovered cluster continues; `None` if its keys were never rotated. The one
