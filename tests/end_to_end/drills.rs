@@ -10,6 +10,7 @@ mod load;
 mod site;
 
 mod install;
+mod keys;
 mod needs_kubeadm;
 mod regions;
 mod reset;

@@ -8,4 +8,5 @@ mod joining;
 mod needs_qemu;
 mod outside;
 mod restoring;
+mod rotation;
 mod stories;

@@ -15,7 +15,6 @@ use tokio::time::{sleep, timeout};
 use super::Host;
 use crate::support::until;
 
-const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 const PREFIX: &str = "load-";
 /// The pause between writes, which leaves the CPU to the cluster.
 const PAUSE: Duration = Duration::from_millis(50);
@@ -31,6 +30,8 @@ pub(crate) struct Load {
 
 #[derive(Debug, Default)]
 pub(crate) struct History {
+    /// Whether the objects are Secrets instead of ConfigMaps.
+    are_secrets: bool,
     /// The acknowledged writes, in order.
     pub(crate) writes: Vec<Write>,
     /// Writes that a server rejected or that no server responded to. They may have taken effect.
@@ -53,8 +54,18 @@ impl Load {
         Load::start_at(masters[0], &addresses)
     }
 
+    /// The same with Secrets.
+    pub(crate) fn of_secrets(masters: &[&Host]) -> Load {
+        let addresses: Vec<&str> = masters.iter().map(|host| host.address.as_str()).collect();
+        Load::spawn(masters[0], &addresses, true)
+    }
+
     /// Writes to these addresses, with the admin credentials of a master.
     pub(crate) fn start_at(master: &Host, addresses: &[&str]) -> Load {
+        Load::spawn(master, addresses, false)
+    }
+
+    fn spawn(master: &Host, addresses: &[&str], are_secrets: bool) -> Load {
         let kubeconfig = master.path("/etc/trireme/admin.kubeconfig");
         let config = Config::kubeconfig(&kubeconfig, None, &*Seams::real().disk).unwrap();
         let at = |address| Config {
@@ -62,7 +73,10 @@ impl Load {
             ..config.clone()
         };
         let configs: Vec<Config> = addresses.iter().map(at).collect();
-        let history = Arc::<Mutex<History>>::default();
+        let history = Arc::new(Mutex::new(History {
+            are_secrets,
+            ..History::default()
+        }));
         let is_stopped = Arc::<AtomicBool>::default();
         let shared = (history.clone(), is_stopped.clone());
         let writer = thread::spawn(move || {
@@ -98,9 +112,10 @@ impl Load {
     #[track_caller]
     pub(crate) fn stored(master: &Host) -> BTreeSet<String> {
         let server = format!("--server=https://{}:6443", master.address);
-        let names = master
-            .kubectl()
-            .path(&["configmaps", &server], "{.items[*].metadata.name}");
+        let names = master.kubectl().path(
+            &["configmaps,secrets", &server],
+            "{.items[*].metadata.name}",
+        );
         let names = names
             .split_whitespace()
             .filter(|name| name.starts_with(PREFIX));
@@ -143,13 +158,17 @@ async fn write(configs: &[Config], history: &Mutex<History>, is_stopped: &Atomic
         access.client(&Identity::Component, None)
     };
     let mut clients: Vec<kube::Client> = configs.iter().map(connect).collect();
+    let kind = match history.lock().unwrap().are_secrets {
+        true => "Secret",
+        false => "ConfigMap",
+    };
     while !is_stopped.load(Ordering::Relaxed) {
         let sent = SystemTime::now();
         let name = format!(
             "{PREFIX}{}",
             SystemTime::UNIX_EPOCH.elapsed().unwrap().as_micros()
         );
-        match create(&mut clients, &name).await {
+        match create(&mut clients, kind, &name).await {
             Ok(object) => {
                 let revision = object["metadata"]["resourceVersion"].as_str().unwrap();
                 history.lock().unwrap().writes.push(Write {
@@ -170,21 +189,22 @@ async fn write(configs: &[Config], history: &Mutex<History>, is_stopped: &Atomic
 }
 
 /// Tries each server once, and leaves the one that responded in front.
-async fn create(clients: &mut [kube::Client], name: &str) -> Result<Value, String> {
-    let object = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name}});
+async fn create(clients: &mut [kube::Client], kind: &str, name: &str) -> Result<Value, String> {
+    let object = json!({"apiVersion": "v1", "kind": kind, "metadata": {"name": name}});
+    let collection = format!("/api/v1/namespaces/default/{}s", kind.to_lowercase());
     let mut errors = Vec::new();
     for _ in 0..clients.len() {
         let client = &clients[0];
         let attempt = async {
             let request =
-                http::Request::post(CONFIG_MAPS).header("content-type", "application/json");
+                http::Request::post(&collection).header("content-type", "application/json");
             match client
                 .request(request.body(object.to_string().into_bytes()).unwrap())
                 .await
             {
                 // An attempt whose response was lost has created it.
                 Err(kube::Error::Api(status)) if status.code == 409 => {
-                    let request = http::Request::get(format!("{CONFIG_MAPS}/{name}"));
+                    let request = http::Request::get(format!("{collection}/{name}"));
                     client.request(request.body(Vec::new()).unwrap()).await
                 }
                 created => created,
