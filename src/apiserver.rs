@@ -1,6 +1,7 @@
 //! `trireme apiserver`, and the API server within `trireme server`.
 
 mod access;
+mod options;
 
 use std::os::fd::OwnedFd;
 use std::path::Path;
@@ -10,7 +11,6 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use apiserver::admission::WebhookCredentials;
 use apiserver::aggregation::ProxyCertificate;
-use apiserver::allocation;
 use apiserver::audit;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::discovery::{Addresses, Build};
@@ -34,6 +34,7 @@ use crate::cli::ApiServerArguments;
 use crate::notify;
 use crate::run::{self, Signals};
 use crate::telemetry;
+pub(crate) use options::tls_policy;
 
 /// How long a webhook may take to answer.
 const WEBHOOK_PATIENCE: Duration = Duration::from_secs(30);
@@ -151,13 +152,14 @@ pub(crate) async fn start(
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<Serving> {
+    telemetry::notices(config.options.notices());
     let tasks = tasks.child();
     let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
         return Err(anyhow!(
             "tls-cert-file and tls-private-key-file are not set"
         ));
     };
-    let tls = Tls::load(cert, key, &*seams.disk)
+    let tls = Tls::load_with(cert, key, tls_policy(&config.options.common), &*seams.disk)
         .with_context(|| format!("cannot use {} and {}", cert.display(), key.display()))?;
     tls.watch(seams.disk.clone(), &tasks);
     let address = config.listen_api_url.authority();
@@ -206,8 +208,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         backends: backends(config, seams)?,
         proxy_certificate: proxy_certificate(config, seams)?,
         webhook_credentials: webhook_credentials(config, seams)?,
-        services: allocation::Settings::of_blocks(&config.service_cluster_ip_range)
-            .map_err(|why| anyhow!("service-cluster-ip-range: {why}"))?,
+        services: options::services(config)?,
         build: build(),
         settings: config::listed(config),
         goaway_chance: config.goaway_chance,
@@ -217,7 +218,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
-        options: apiserver::start::Options::default(),
+        options: options::api(&config.options),
     })
 }
 
@@ -236,7 +237,7 @@ fn issuer(config: &ApiConfig, address: &str, seams: &Seams) -> Result<Option<Arc
     };
     let settings = service_account_tokens::Config {
         issuer: config.service_account_issuer.clone(),
-        api_audiences: vec![config.service_account_issuer.clone()],
+        api_audiences: config.audiences(),
         max_expiration_seconds: None,
         extends_expiration: true,
         jwks_uri: None,
@@ -250,12 +251,13 @@ pub(crate) fn token_keys(
     config: &ApiConfig,
     seams: &Seams,
 ) -> Result<Option<(SigningKey, Vec<PublicKey>)>> {
-    let Some(path) = &config.service_account_key_file else {
+    let Some(path) = config.signing_key_file() else {
         return Ok(None);
     };
     let pem = read(path, seams)?;
     let signing = SigningKey::from_pem(&pem).map_err(|why| wrong(path, why))?;
-    let others = PublicKey::from_pem(&pem).unwrap_or_default();
+    let mut others = PublicKey::from_pem(&pem).unwrap_or_default();
+    others.extend(options::verifying_keys(config, seams)?);
     Ok(Some((signing, others)))
 }
 

@@ -11,6 +11,7 @@ mod node;
 mod region;
 mod store;
 mod upgrade;
+mod upstream;
 
 use std::net::IpAddr;
 use std::path::PathBuf;

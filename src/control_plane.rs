@@ -37,14 +37,19 @@ use tokio::time::sleep;
 
 use crate::cli::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 use crate::manifests::Manifests;
-use crate::process::{self, Process};
+use crate::process::{self, Process, https};
 use crate::run;
+use crate::telemetry;
 
 /// Components: their Leases, and whose changes objects say theirs are.
 const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 const CLOUD_CONTROLLER_MANAGER: &str = "cloud-controller-manager";
 const SCHEDULER: &str = "kube-scheduler";
 const MANIFESTS: &str = "trireme-manifests";
+
+/// Upstream's HTTPS ports.
+const CONTROLLER_MANAGER_PORT: u16 = 10257;
+const SCHEDULER_PORT: u16 = 10259;
 
 /// A master that the store's leader has not heard of for so long counts as dead to those who wait for
 /// its Leases. Above the store's own election timeout: whoever is mistaken costs a change of leaders.
@@ -68,11 +73,28 @@ pub(crate) fn run_controllers(arguments: Box<ControllerManagerArguments>) -> Res
         flags: arguments.flags(),
     })?;
     settings::check(CONTROLLERS, &config.controllers.controllers)?;
-    process::run(&config.process, CONTROLLER_MANAGER, |process| {
-        let settings = settings::controllers(&config.controllers, None, &process.seams)?;
-        Candidate::of(process, &config.election).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
-        Ok(())
-    })
+    let services = settings::blocks("service-cluster-ip-range", &config.service_cluster_ip_range)?;
+    process::run_async(
+        &config.process,
+        CONTROLLER_MANAGER,
+        async |process: &Process| {
+            telemetry::notices(config.options.notices());
+            if !config.use_service_account_credentials {
+                tracing::warn!(
+                    "use-service-account-credentials=false has no effect: each controller has its own"
+                );
+            }
+            let mut settings = settings::controllers(&config.controllers, None, &process.seams)?;
+            settings.node_ipam.services = services;
+            https::serve(&config.options, CONTROLLER_MANAGER_PORT, process).await?;
+            Candidate::of(process, &config.election).control(
+                CONTROLLERS,
+                CONTROLLER_MANAGER,
+                settings,
+            );
+            Ok(())
+        },
+    )
 }
 
 /// `trireme cloud-controller-manager`.
@@ -98,8 +120,10 @@ pub(crate) fn run_scheduler(arguments: Box<SchedulerArguments>) -> Result<()> {
         environment: run::environment(),
         flags: arguments.flags(),
     })?;
-    process::run(&config.process, SCHEDULER, |process| {
+    process::run_async(&config.process, SCHEDULER, async |process: &Process| {
+        telemetry::notices(config.options.notices());
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
+        https::serve(&config.options, SCHEDULER_PORT, process).await?;
         Candidate::of(process, &config.election).schedule(scheduling)
     })
 }
@@ -122,10 +146,18 @@ impl ControlPlane {
         let control_plane = &config.control_plane;
         settings::check(CONTROLLERS, &control_plane.controllers.controllers)?;
         let dead = dead(member, &tasks);
+        if !control_plane.election.leader_elect {
+            tracing::warn!(
+                "leader-elect=false has no effect on a master, since others can join at any time"
+            );
+        }
         let candidate = |component| Candidate {
             process: member.name().to_string(),
             access: in_process(component, api),
-            election: control_plane.election.clone(),
+            election: ElectionConfig {
+                leader_elect: true,
+                ..control_plane.election.clone()
+            },
             dead: Some(dead.clone()),
             api: Some(api.clone()),
             seams: seams.clone(),
@@ -194,6 +226,13 @@ impl Candidate {
         let (access, seams) = (self.access.clone(), &self.seams);
         let manager = Arc::new(Manager::new(rows, access, settings, seams, &self.tasks));
         manager.warm();
+        if !self.election.leader_elect {
+            self.tasks.supervise("controllers", move |tasks| {
+                let manager = manager.clone();
+                async move { manager.run(None, &tasks).await }
+            });
+            return;
+        }
         let elector = self.elector(election::Config::new(lease, &self.process));
         self.compete("controllers", elector, move |term| {
             let manager = manager.clone();
@@ -244,6 +283,7 @@ impl Candidate {
                 leader_elect_lease_duration: Span(times.lease_duration),
                 leader_elect_renew_deadline: Span(times.renew_deadline),
                 leader_elect_retry_period: Span(times.retry_period),
+                ..self.election
             };
         }
         let (namespace, name) = config.lease.clone();
@@ -251,7 +291,7 @@ impl Candidate {
             namespace,
             ..election::Config::new(&name, &self.process)
         };
-        let is_alone = !config.leader_elect;
+        let is_alone = !config.leader_elect || !self.election.leader_elect;
         let extenders = extenders::reach(&config.extenders, &self.seams)?;
         let (access, seams) = (self.access.clone(), &self.seams);
         let metrics = Metrics::default();

@@ -1,5 +1,7 @@
 //! What processes beside masters share: their way to the API, their end, and where they are looked at.
 
+pub(crate) mod https;
+
 use std::future::ready;
 use std::time::Duration;
 
@@ -137,6 +139,18 @@ fn machine() -> String {
 async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
     let listener = TcpListener::bind(address).await;
     let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+    let (router, ends) = (router(tasks), tasks.token());
+    tasks.spawn("probes", async move {
+        let serving = axum::serve(listener, router);
+        let served = serving.with_graceful_shutdown(ends.cancelled_owned()).await;
+        if let Err(error) = served {
+            tracing::warn!(%error, "the health and metrics server stopped");
+        }
+    });
+    Ok(())
+}
+
+fn router(tasks: &Tasks) -> Router {
     let (counted, checked) = (tasks.clone(), tasks.clone());
     let figures = move || {
         let mut text = String::new();
@@ -156,13 +170,5 @@ async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
     for path in ["/healthz", "/livez"] {
         router = router.route(path, get(|| async { "ok" }));
     }
-    let ends = tasks.token();
-    tasks.spawn("probes", async move {
-        let serving = axum::serve(listener, router);
-        let served = serving.with_graceful_shutdown(ends.cancelled_owned()).await;
-        if let Err(error) = served {
-            tracing::warn!(%error, "the health and metrics server stopped");
-        }
-    });
-    Ok(())
+    router
 }

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use deploy::config::values::Url;
-use deploy::config::{self, AutoCompaction, Sources, StoreConfig};
+use deploy::config::{self, AutoCompaction, Sources, StandaloneStoreConfig, StoreConfig};
 use raft_store::consensus::raft::Timings;
 use raft_store::member::config as member;
 use raft_store::member::{Member, Placement};
@@ -20,13 +20,15 @@ use crate::telemetry;
 
 /// Runs a member until it is told to stop.
 pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
-    let config: StoreConfig = config::load(&Sources {
+    let config: StandaloneStoreConfig = config::load(&Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
     })?;
+    let (notices, config) = (config.notices(), config.store);
     let settings = telemetry::Settings::for_store(&config);
     run::serving(run::runtime()?, &settings, async {
+        telemetry::notices(notices);
         serve(&config, arguments.config.as_deref())
             .await
             .map_err(|error| {

@@ -126,6 +126,13 @@ impl Telemetry {
     }
 }
 
+/// Logs the settings that are accepted without effect.
+pub(crate) fn notices(notices: Vec<String>) {
+    for notice in notices {
+        tracing::warn!("{notice}");
+    }
+}
+
 /// A level alone is meant for everything; a filter that names some modules leaves the libraries
 /// quiet, unless it names them too. Spans of requests cost something, and are for traces alone.
 fn filter(level: &str, is_traced: bool) -> Result<EnvFilter> {

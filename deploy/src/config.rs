@@ -12,6 +12,7 @@ mod memory_limit;
 mod node;
 mod placement;
 mod store;
+mod upstream;
 pub mod values;
 mod vip;
 
@@ -35,6 +36,9 @@ pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use placement::REGION_LABEL;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
+pub use upstream::{
+    ApiOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneStoreConfig,
+};
 pub use vip::VipConfig;
 
 /// The prefix of all variables.

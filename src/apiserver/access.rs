@@ -27,7 +27,7 @@ pub(super) fn authentication(
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<authentication::Config> {
-    let audiences = vec![config.service_account_issuer.clone()];
+    let audiences = config.audiences();
     let trust = |path: &Option<std::path::PathBuf>| match path {
         None => Ok(None),
         Some(path) => trust(path, seams, tasks).map(Some),
@@ -74,13 +74,13 @@ pub(super) fn authentication(
     let oidc = providers.map(|provider| start_provider(provider, seams, tasks));
     let oidc = oidc.collect::<Result<_>>()?;
     Ok(authentication::Config {
-        api_audiences: audiences.clone(),
+        api_audiences: audiences,
         front_proxy,
         client_ca: trust(&config.api_client_ca_file)?,
         static_tokens,
-        service_account_issuers: audiences,
+        service_account_issuers: vec![config.service_account_issuer.clone()],
         service_account_keys: issuer.map(|issuer| issuer.keys()),
-        bootstrap_tokens: true,
+        bootstrap_tokens: config.options.enable_bootstrap_token_auth,
         oidc,
         webhook,
         anonymous,

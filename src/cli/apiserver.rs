@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::control_plane::ControlPlaneFlags;
 use super::store::{StoreFlags, given};
+use super::upstream::ApiOptionFlags;
 
 /// `trireme server`.
 #[derive(Debug, Args)]
@@ -84,6 +85,14 @@ struct ApiServerFlags {
     /// The server's name; unique in the cluster [default: default]
     #[arg(long, value_name = "NAME", help_heading = "Server")]
     name: Option<String>,
+    /// The same as --api-client-ca-file
+    #[arg(
+        long,
+        value_name = "FILE",
+        conflicts_with = "api_client_ca_file",
+        help_heading = "API"
+    )]
+    client_ca_file: Option<String>,
     /// Client URLs of the store, or of etcd [default: https://127.0.0.1:2379]
     #[arg(long, value_name = "URL,...", help_heading = "Store")]
     etcd_servers: Vec<String>,
@@ -279,4 +288,7 @@ struct ApiFlags {
     /// Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP; InternalIP first in a master]
     #[arg(long, value_name = "TYPE,...", help_heading = "API")]
     kubelet_preferred_address_types: Vec<String>,
+    #[command(flatten)]
+    #[serde(flatten)]
+    options: ApiOptionFlags,
 }

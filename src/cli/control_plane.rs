@@ -7,6 +7,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::store::given;
+use super::upstream::{ComponentFlags, ControllerManagerFlags};
 
 /// `trireme controller-manager`.
 #[derive(Debug, Args)]
@@ -24,14 +25,23 @@ pub(crate) struct ControllerManagerArguments {
     #[command(flatten)]
     controllers: ControllersFlags,
     #[command(flatten)]
+    own: ControllerManagerFlags,
+    #[command(flatten)]
+    options: ComponentFlags,
+    #[command(flatten)]
     election: ElectionFlags,
 }
 
 impl ControllerManagerArguments {
     /// The flags that were given, by key.
     pub(crate) fn flags(&self) -> Vec<(String, Vec<String>)> {
-        let own = [given(&self.process), given(&self.controllers)].concat();
-        [own, given(&self.election)].concat()
+        let own = [
+            given(&self.process),
+            given(&self.controllers),
+            given(&self.own),
+        ]
+        .concat();
+        [own, given(&self.options), given(&self.election)].concat()
     }
 }
 
@@ -50,13 +60,15 @@ pub(crate) struct SchedulerArguments {
     #[command(flatten)]
     own: SchedulerFlags,
     #[command(flatten)]
+    options: ComponentFlags,
+    #[command(flatten)]
     election: ElectionFlags,
 }
 
 impl SchedulerArguments {
     /// The flags that were given, by key.
     pub(crate) fn flags(&self) -> Vec<(String, Vec<String>)> {
-        let own = [given(&self.process), given(&self.own)].concat();
+        let own = [given(&self.process), given(&self.own), given(&self.options)].concat();
         [own, given(&self.election)].concat()
     }
 }
@@ -160,6 +172,9 @@ pub(super) struct ControllersFlags {
     /// Prefix length of a node's IPv6 podCIDR [default: 64]
     #[arg(long, value_name = "BITS", help_heading = "Controllers")]
     node_cidr_mask_size_ipv6: Option<String>,
+    /// Time without a heartbeat after which a node is marked unreachable [default: 50s]
+    #[arg(long, value_name = "TIME", help_heading = "Controllers")]
+    node_monitor_grace_period: Option<String>,
 }
 
 /// Of the scheduler.
@@ -204,6 +219,9 @@ struct CloudFlags {
 #[derive(Debug, Args, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) struct ElectionFlags {
+    /// Acquire the leader lease before acting; a master always does [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Election")]
+    leader_elect: Option<String>,
     /// How long candidates wait after the last renewal before taking the leader lease [default: 15s]
     #[arg(long, value_name = "TIME", help_heading = "Election")]
     leader_elect_lease_duration: Option<String>,

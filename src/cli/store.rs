@@ -6,6 +6,8 @@ use clap::Args;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::upstream::EtcdFlags;
+
 /// `trireme store`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -19,12 +21,14 @@ pub(crate) struct StoreArguments {
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     settings: StoreFlags,
+    #[command(flatten)]
+    etcd: EtcdFlags,
 }
 
 impl StoreArguments {
     /// The flags that were given, by key.
     pub(crate) fn flags(&self) -> Vec<(String, Vec<String>)> {
-        given(&self.settings)
+        [given(&self.settings), given(&self.etcd)].concat()
     }
 }
 
@@ -179,7 +183,7 @@ pub(super) struct StoreFlags {
 mod tests {
     use crate::cli::Cli;
     use clap::{CommandFactory, Parser};
-    use deploy::config::{self, StoreConfig};
+    use deploy::config::{self, StandaloneStoreConfig};
 
     use super::*;
 
@@ -202,7 +206,7 @@ mod tests {
             .filter_map(|argument| argument.get_long());
         let mut flags: Vec<String> = flags.map(str::to_string).collect();
         flags.retain(|flag| !["config", "help", "version"].contains(&flag.as_str()));
-        let mut keys = config::keys::<StoreConfig>();
+        let mut keys = config::keys::<StandaloneStoreConfig>();
         flags.sort();
         keys.sort();
         assert_eq!(flags, keys);
@@ -211,7 +215,7 @@ mod tests {
     #[test]
     fn every_setting_is_documented() {
         let documented = include_str!("../../docs/settings.md");
-        for key in config::keys::<StoreConfig>() {
+        for key in config::keys::<StandaloneStoreConfig>() {
             assert!(
                 documented.contains(&format!("| `{key}` |")),
                 "docs/settings.md lacks {key}"

@@ -34,7 +34,7 @@ pub(super) fn master_controllers(
     api: &Api,
     seams: &Seams,
 ) -> Result<Settings> {
-    let key = config.api.service_account_key_file.as_deref();
+    let key = config.api.signing_key_file().map(AsRef::as_ref);
     let mut settings = controllers(&config.control_plane.controllers, key, seams)?;
     settings.controllers = controller::wanted_in_master(CONTROLLERS, &settings.controllers);
     settings.node_ipam.services = api.allocator.settings().blocks.clone();
@@ -68,6 +68,7 @@ pub(super) fn controllers(
         terminated_pod_threshold: config.terminated_pod_gc_threshold,
         token_signer: key.map(|path| token_signer(path, seams)).transpose()?,
         node_ipam: node_ipam(config)?,
+        node_monitor_grace_period: config.node_monitor_grace_period.0,
         signer,
         ..Settings::default()
     })
@@ -92,7 +93,7 @@ fn node_ipam(config: &ControllersConfig) -> Result<node_ipam::Settings, ConfigEr
     if !config.allocate_node_cidrs {
         return Ok(settings);
     }
-    for block in blocks(&config.cluster_cidr)? {
+    for block in blocks("cluster-cidr", &config.cluster_cidr)? {
         let bits = match block.is_v6() {
             true => config.node_cidr_mask_size_ipv6,
             false => config.node_cidr_mask_size_ipv4,
@@ -105,12 +106,12 @@ fn node_ipam(config: &ControllersConfig) -> Result<node_ipam::Settings, ConfigEr
     }
 }
 
-fn blocks(cluster_cidr: &[String]) -> Result<Vec<Cidr>, ConfigError> {
+pub(super) fn blocks(key: &'static str, cidrs: &[String]) -> Result<Vec<Cidr>, ConfigError> {
     let block = |text: &String| {
         let block = Cidr::parse(text);
-        block.ok_or_else(|| wrong("cluster-cidr", format!("`{text}` is not a CIDR")))
+        block.ok_or_else(|| wrong(key, format!("`{text}` is not a CIDR")))
     };
-    cluster_cidr.iter().map(block).collect()
+    cidrs.iter().map(block).collect()
 }
 
 /// Of the controllers that know the place.
@@ -137,7 +138,7 @@ pub(super) fn cloud(config: &CloudConfig) -> Result<Settings, ConfigError> {
     Ok(Settings {
         controllers: config.controllers.clone(),
         cluster_name: config.cluster_name.clone(),
-        pod_networks: blocks(&config.cluster_cidr)?,
+        pod_networks: blocks("cluster-cidr", &config.cluster_cidr)?,
         cloud,
         ..Settings::default()
     })

@@ -2,6 +2,7 @@
 
 mod commands;
 mod failover;
+mod flags;
 mod ha;
 mod joining;
 mod load_balancers;

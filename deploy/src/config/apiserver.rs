@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use super::store::CLIENT_PORT;
 use super::values::{LogFormat, Span, Url, text, texts};
-use super::{ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
+use super::{ApiOptions, ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
 
 /// By which of their addresses nodes are reached, the preferred ones first.
 const ADDRESS_TYPES: [&str; 5] = [
@@ -173,6 +173,9 @@ pub struct ApiConfig {
     /// `InternalIP` comes first.
     #[serde(with = "texts")]
     pub kubelet_preferred_address_types: Vec<String>,
+    /// Further flags of kube-apiserver.
+    #[serde(flatten)]
+    pub options: ApiOptions,
 }
 
 impl Default for ApiConfig {
@@ -237,6 +240,7 @@ impl Default for ApiConfig {
             kubelet_client_key: None,
             kubelet_certificate_authority: None,
             kubelet_preferred_address_types: ADDRESS_TYPES.map(str::to_string).to_vec(),
+            options: ApiOptions::default(),
         }
     }
 }
@@ -281,6 +285,7 @@ impl ApiConfig {
             });
         }
         problems.extend(self.access_problems());
+        problems.extend(self.option_problems());
         if !self.listen_api_url.secure {
             problems.push(Problem {
                 key: "listen-api-url",
@@ -350,6 +355,10 @@ impl Settings for ServerConfig {
     /// masters get them with an upgrade.
     fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
         let (api, controllers) = (&mut self.api, &mut self.control_plane.controllers);
+        api.set_urls(is_given);
+        api.options
+            .common
+            .set_log_level(&mut self.store.log_level, is_given);
         // Certificates that are verified against the dialed address may name the hostname only.
         if !is_given("kubelet-preferred-address-types")
             && api.kubelet_certificate_authority.is_none()
@@ -372,6 +381,7 @@ impl Settings for ServerConfig {
 
     fn resolve(&mut self) {
         self.store.resolve();
+        self.control_plane.controllers.resolve();
     }
 
     fn problems(&self) -> Vec<Problem> {
@@ -381,6 +391,7 @@ impl Settings for ServerConfig {
             message: "a witness has no API server: run it with `trireme store`".into(),
         }));
         control_plane.extend(self.vip.problems(&self.api));
+        control_plane.extend(self.api.options.master_problems(&self.control_plane));
         [self.store.problems(), self.api.problems(), control_plane].concat()
     }
 }
@@ -432,6 +443,17 @@ impl Default for ApiServerConfig {
 }
 
 impl Settings for ApiServerConfig {
+    const ALIASES: &'static [(&'static str, &'static str)] =
+        &[("client-ca-file", "api-client-ca-file")];
+
+    fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        self.api.set_urls(is_given);
+        self.api
+            .options
+            .common
+            .set_log_level(&mut self.log_level, is_given);
+    }
+
     fn problems(&self) -> Vec<Problem> {
         let mut problems = self.api.problems();
         if self.etcd_servers.is_empty() {

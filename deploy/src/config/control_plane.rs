@@ -2,16 +2,20 @@
 //! processes of their own. Named as the flags of kube-controller-manager and kube-scheduler.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::values::{CloudProvider, LogFormat, Span, Url, text, texts};
-use super::{Problem, Settings, StoreConfig};
+use super::{ComponentOptions, GoDuration, Problem, Settings, StoreConfig};
 
 /// What is elected, and how fast.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct ElectionConfig {
+    /// Whether a standalone process waits for its Lease before it acts. Default: true.
+    #[serde(with = "text")]
+    pub leader_elect: bool,
     /// For so long after its last renewal others leave a leader's Lease alone. Default: 15 s.
     #[serde(with = "text")]
     pub leader_elect_lease_duration: Span,
@@ -26,6 +30,7 @@ pub struct ElectionConfig {
 impl Default for ElectionConfig {
     fn default() -> Self {
         Self {
+            leader_elect: true,
             leader_elect_lease_duration: Span::from_millis(15_000),
             leader_elect_renew_deadline: Span::from_millis(10_000),
             leader_elect_retry_period: Span::from_millis(2_000),
@@ -92,6 +97,9 @@ pub struct ControllersConfig {
     /// The same of IPv6. Default: 64.
     #[serde(with = "text")]
     pub node_cidr_mask_size_ipv6: u8,
+    /// A node without a heartbeat for this long is marked unreachable. Default: 50 s.
+    #[serde(with = "text")]
+    pub node_monitor_grace_period: GoDuration,
 }
 
 impl Default for ControllersConfig {
@@ -109,17 +117,36 @@ impl Default for ControllersConfig {
             cluster_cidr: Vec::new(),
             node_cidr_mask_size_ipv4: 24,
             node_cidr_mask_size_ipv6: 64,
+            node_monitor_grace_period: GoDuration(Duration::from_secs(50)),
         }
     }
 }
 
 impl ControllersConfig {
+    /// kubeadm passes empty paths where the CA is external.
+    pub(super) fn resolve(&mut self) {
+        for file in [
+            &mut self.cluster_signing_cert_file,
+            &mut self.cluster_signing_key_file,
+        ] {
+            file.take_if(|path| path.as_os_str().is_empty());
+        }
+    }
+
     pub(super) fn problems(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         if self.cluster_signing_cert_file.is_some() != self.cluster_signing_key_file.is_some() {
             problems.push(Problem {
                 key: "cluster-signing-cert-file",
                 message: "set both this and cluster-signing-key-file, or neither".into(),
+            });
+        }
+        if self.node_monitor_grace_period.0.is_zero() {
+            problems.push(Problem {
+                key: "node-monitor-grace-period",
+                message:
+                    "must be several times the interval of node heartbeats, which is 10s by default"
+                        .into(),
             });
         }
         if self.allocate_node_cidrs && self.cluster_cidr.is_empty() {
@@ -237,9 +264,18 @@ impl ProcessConfig {
 }
 
 /// `trireme controller-manager`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
 pub struct ControllerManagerConfig {
+    /// The Service network, which no node's podCIDR may overlap.
+    #[serde(with = "texts")]
+    pub service_cluster_ip_range: Vec<String>,
+    /// Each controller has its own service account, whatever this says.
+    #[serde(with = "text")]
+    pub use_service_account_credentials: bool,
+    /// The HTTPS port, feature gates and verbosity.
+    #[serde(flatten)]
+    pub options: ComponentOptions,
     /// How it reaches the API and is looked at.
     #[serde(flatten)]
     pub process: ProcessConfig,
@@ -251,10 +287,33 @@ pub struct ControllerManagerConfig {
     pub election: ElectionConfig,
 }
 
+impl Default for ControllerManagerConfig {
+    fn default() -> Self {
+        Self {
+            service_cluster_ip_range: Vec::new(),
+            use_service_account_credentials: true,
+            options: ComponentOptions::default(),
+            process: ProcessConfig::default(),
+            controllers: ControllersConfig::default(),
+            election: ElectionConfig::default(),
+        }
+    }
+}
+
 impl Settings for ControllerManagerConfig {
+    fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        self.options
+            .common
+            .set_log_level(&mut self.process.log_level, is_given);
+    }
+
+    fn resolve(&mut self) {
+        self.controllers.resolve();
+    }
+
     fn problems(&self) -> Vec<Problem> {
         let own = [self.process.problems(), self.controllers.problems()].concat();
-        [own, self.election.problems()].concat()
+        [own, self.election.problems(), self.options.problems()].concat()
     }
 }
 
@@ -262,6 +321,9 @@ impl Settings for ControllerManagerConfig {
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
 pub struct SchedulerConfig {
+    /// The HTTPS port, feature gates and verbosity.
+    #[serde(flatten)]
+    pub options: ComponentOptions,
     /// How it reaches the API and is looked at.
     #[serde(flatten)]
     pub process: ProcessConfig,
@@ -273,8 +335,19 @@ pub struct SchedulerConfig {
 }
 
 impl Settings for SchedulerConfig {
+    fn set_defaults(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        self.options
+            .common
+            .set_log_level(&mut self.process.log_level, is_given);
+    }
+
     fn problems(&self) -> Vec<Problem> {
-        [self.process.problems(), self.election.problems()].concat()
+        [
+            self.process.problems(),
+            self.election.problems(),
+            self.options.problems(),
+        ]
+        .concat()
     }
 }
 

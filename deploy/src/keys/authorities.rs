@@ -73,6 +73,7 @@ pub fn refusal(pki: &Path, config: &ServerConfig) -> Option<String> {
         &config.api,
         &config.control_plane.controllers,
     );
+    let signing_key = api.signing_key_file().cloned();
     let required = [
         ("cert-file", &store.cert_file, "store.crt"),
         ("trusted-ca-file", &store.trusted_ca_file, "ca.crt"),
@@ -90,7 +91,7 @@ pub fn refusal(pki: &Path, config: &ServerConfig) -> Option<String> {
         ),
         (
             "service-account-key-file",
-            &api.service_account_key_file,
+            &signing_key,
             SERVICE_ACCOUNT_KEY,
         ),
     ];

@@ -1,0 +1,224 @@
+//! The flags of kube-apiserver that select what the API serves and admits.
+
+use std::net::IpAddr;
+use std::ops::RangeInclusive;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use api::resources::resources;
+use serde::{Deserialize, Serialize};
+
+use super::gates::{self, PLUGIN_GATES};
+use super::runtime::{self, Switch};
+use super::values::{GoDuration, PortRange, optional};
+use super::{CommonOptions, plugins, problem};
+use crate::config::values::{Url, text, texts};
+use crate::config::{ApiConfig, ControlPlaneConfig, Problem};
+
+/// The scheduler places no pod until it has listed these.
+const SCHEDULER_INPUTS: &str = "pods bindings nodes namespaces services replicationcontrollers replicasets \
+    statefulsets poddisruptionbudgets persistentvolumeclaims persistentvolumes storageclasses csinodes csidrivers \
+    csistoragecapacities volumeattachments resourceclaims resourceslices deviceclasses";
+
+/// The store's limit for a lease, less the time for which Events share one.
+const EVENT_TTL_MAX: Duration = Duration::from_secs(8_999_999_000);
+
+/// Part of [`ApiConfig`]. `docs/settings.md` has the defaults and meanings.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct ApiOptions {
+    /// The settings that all components have.
+    #[serde(flatten)]
+    pub common: CommonOptions,
+    #[serde(with = "optional")]
+    advertise_address: Option<IpAddr>,
+    /// The key that signs service account tokens; `service-account-key-file` then only verifies them.
+    pub service_account_signing_key_file: Option<PathBuf>,
+    #[serde(with = "texts")]
+    api_audiences: Vec<String>,
+    /// Whether bootstrap tokens authenticate.
+    #[serde(with = "text")]
+    pub enable_bootstrap_token_auth: bool,
+    /// Whether containers may be privileged.
+    #[serde(with = "text")]
+    pub allow_privileged: bool,
+    /// Admission plugins that run in addition to the defaults.
+    #[serde(with = "texts")]
+    pub enable_admission_plugins: Vec<String>,
+    #[serde(with = "texts")]
+    disable_admission_plugins: Vec<String>,
+    #[serde(with = "texts")]
+    runtime_config: Vec<Switch>,
+    #[serde(with = "text")]
+    service_node_port_range: PortRange,
+    /// The time to live of Events; zero keeps them forever.
+    #[serde(with = "text")]
+    pub event_ttl: GoDuration,
+}
+
+impl Default for ApiOptions {
+    fn default() -> Self {
+        Self {
+            common: CommonOptions::default(),
+            advertise_address: None,
+            service_account_signing_key_file: None,
+            api_audiences: Vec::new(),
+            enable_bootstrap_token_auth: true,
+            allow_privileged: true,
+            enable_admission_plugins: Vec::new(),
+            disable_admission_plugins: Vec::new(),
+            runtime_config: Vec::new(),
+            service_node_port_range: PortRange::default(),
+            event_ttl: GoDuration(Duration::from_secs(3600)),
+        }
+    }
+}
+
+impl ApiOptions {
+    /// The names of the admission plugins that are implemented.
+    pub fn admission_plugins() -> impl Iterator<Item = &'static str> {
+        plugins::IMPLEMENTED.split_whitespace()
+    }
+
+    /// The ports for NodePort Services.
+    pub fn node_ports(&self) -> RangeInclusive<i64> {
+        self.service_node_port_range.0.clone()
+    }
+
+    /// The admission plugins that are disabled, by name or by their feature gate.
+    pub fn disabled_admission_plugins(&self) -> Vec<String> {
+        let gated = PLUGIN_GATES
+            .iter()
+            .filter(|(gate, _)| gates::is_turned_off(&self.common.feature_gates, gate));
+        let gated = gated.map(|(_, plugin)| plugin.to_string());
+        self.disable_admission_plugins
+            .iter()
+            .cloned()
+            .chain(gated)
+            .collect()
+    }
+
+    /// The built-in resources that are not served, by group, version and name.
+    pub fn disabled_resources(&self) -> Vec<[&'static str; 3]> {
+        let has_policies =
+            !gates::is_turned_off(&self.common.feature_gates, "MutatingAdmissionPolicy");
+        let disabled = resources().iter().filter(|of| {
+            let is_gated = !has_policies && of.kind.starts_with("MutatingAdmissionPolicy");
+            is_gated || !runtime::is_served(&self.runtime_config, of)
+        });
+        disabled.map(|of| [of.group, of.version, of.name]).collect()
+    }
+
+    /// Lines to log at start, about values that have no effect.
+    pub fn notices(&self) -> Vec<String> {
+        let mut notices = self.common.notices();
+        notices.extend(plugins::notices(&self.enable_admission_plugins));
+        notices.extend(runtime::notices(&self.runtime_config));
+        notices
+    }
+
+    /// Rejects a `runtime-config` that would stall the master's own controllers or scheduler.
+    pub(crate) fn master_problems(&self, control_plane: &ControlPlaneConfig) -> Vec<Problem> {
+        let elects = control_plane.enable_controllers || control_plane.enable_scheduler;
+        let is_needed = |name: &&str| {
+            (elects && *name == "leases")
+                || (control_plane.enable_scheduler
+                    && SCHEDULER_INPUTS
+                        .split_whitespace()
+                        .any(|input| input == *name))
+        };
+        let disabled = self
+            .disabled_resources()
+            .into_iter()
+            .map(|[_, _, name]| name);
+        let needed: Vec<&str> = disabled.filter(is_needed).collect();
+        let message = format!(
+            "the scheduler or the controllers need {}: enable these, or set enable-scheduler and \
+             enable-controllers to false",
+            needed.join(", ")
+        );
+        Vec::from_iter((!needed.is_empty()).then(|| problem("runtime-config", message)))
+    }
+}
+
+impl ApiConfig {
+    /// The audiences that the API accepts in tokens.
+    pub fn audiences(&self) -> Vec<String> {
+        match self.options.api_audiences.is_empty() {
+            true => vec![self.service_account_issuer.clone()],
+            false => self.options.api_audiences.clone(),
+        }
+    }
+
+    /// The file with the key that signs service account tokens.
+    pub fn signing_key_file(&self) -> Option<&PathBuf> {
+        let own = self.options.service_account_signing_key_file.as_ref();
+        own.or(self.service_account_key_file.as_ref())
+    }
+
+    /// Derives the URLs from `bind-address`, `secure-port` and `advertise-address`, unless they are given.
+    pub(crate) fn set_urls(&mut self, is_given: &dyn Fn(&str) -> bool) {
+        let (common, listen) = (&self.options.common, &mut self.listen_api_url);
+        if !is_given("listen-api-url") {
+            listen.port = common.secure_port.unwrap_or(listen.port);
+            if let Some(address) = common.bind_address {
+                listen.host = address.to_string();
+            }
+        }
+        if let Some(address) = self
+            .options
+            .advertise_address
+            .filter(|address| !address.is_unspecified())
+            && !is_given("advertise-api-urls")
+        {
+            self.advertise_api_urls = vec![Url {
+                host: address.to_string(),
+                ..listen.clone()
+            }];
+        }
+    }
+
+    pub(crate) fn option_problems(&self) -> Vec<Problem> {
+        let (options, listen) = (&self.options, &self.listen_api_url);
+        let mut problems = options.common.problems();
+        problems.extend(plugins::problems(
+            &options.enable_admission_plugins,
+            &options.disable_admission_plugins,
+        ));
+        problems.extend(runtime::problems(&options.runtime_config));
+        let conflict = format!("conflicts with listen-api-url {listen}: set only one of them");
+        match options.common.secure_port {
+            Some(0) => problems.push(problem(
+                "secure-port",
+                "must be between 1 and 65535, inclusive. It cannot be turned off with 0",
+            )),
+            Some(port) if port != listen.port => problems.push(problem("secure-port", &conflict)),
+            _ => {}
+        }
+        if options
+            .common
+            .bind_address
+            .is_some_and(|address| listen.ip() != Some(address))
+        {
+            problems.push(problem("bind-address", conflict));
+        }
+        let advertised = self.advertise_api_urls.first().and_then(Url::ip);
+        if options
+            .advertise_address
+            .is_some_and(|address| !address.is_unspecified() && advertised != Some(address))
+        {
+            problems.push(problem(
+                "advertise-address",
+                "conflicts with advertise-api-urls: set only one of them",
+            ));
+        }
+        let ttl = options.event_ttl.0;
+        if !ttl.is_zero() && !(Duration::from_secs(1)..=EVENT_TTL_MAX).contains(&ttl) {
+            problems.push(problem(
+                "event-ttl",
+                "use from 1s to 285 years, or 0 to keep Events forever",
+            ));
+        }
+        problems
+    }
+}

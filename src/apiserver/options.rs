@@ -1,0 +1,70 @@
+//! The settings that follow kube-apiserver's flags, as the library takes them.
+
+use anyhow::{Result, anyhow};
+use apiserver::admission::Selection;
+use apiserver::allocation;
+use apiserver::authentication::jwt::PublicKey;
+use apiserver::start::Options;
+use apiserver::tls::Policy;
+use deploy::config::{ApiConfig, ApiOptions, CommonOptions};
+use seams::Seams;
+
+use super::{read, wrong};
+
+pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
+    Policy {
+        requires_tls13: options.requires_tls13(),
+        cipher_suites: options.cipher_suites(),
+    }
+}
+
+pub(super) fn api(options: &ApiOptions) -> Options {
+    Options {
+        admission: Selection {
+            enabled: options.enable_admission_plugins.clone(),
+            disabled: options.disabled_admission_plugins(),
+            rejects_privileged: !options.allow_privileged,
+        },
+        disabled_resources: options.disabled_resources(),
+        event_ttl: options.event_ttl.0,
+    }
+}
+
+pub(super) fn services(config: &ApiConfig) -> Result<allocation::Settings> {
+    let settings = allocation::Settings::of_blocks(&config.service_cluster_ip_range);
+    Ok(allocation::Settings {
+        node_ports: config.options.node_ports(),
+        ..settings.map_err(|why| anyhow!("service-cluster-ip-range: {why}"))?
+    })
+}
+
+/// The keys of `service-account-key-file`, if another file has the signing key.
+pub(super) fn verifying_keys(config: &ApiConfig, seams: &Seams) -> Result<Vec<PublicKey>> {
+    match (
+        &config.service_account_key_file,
+        &config.options.service_account_signing_key_file,
+    ) {
+        (Some(path), Some(_)) => {
+            PublicKey::from_pem(&read(path, seams)?).map_err(|why| wrong(path, why))
+        }
+        _ => Ok(Vec::new()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_accepted_admission_plugin_can_be_enabled_and_disabled() {
+        for name in ApiOptions::admission_plugins() {
+            let (mut on, mut off) = (Selection::default(), Selection::default());
+            on.enabled.push(name.to_string());
+            off.disabled.push(name.to_string());
+            assert!(
+                on.names().contains(&name) && !off.names().contains(&name),
+                "{name}"
+            );
+        }
+    }
+}
