@@ -28,7 +28,7 @@ pub(crate) use backup::{
 };
 pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
-pub(crate) use explain::{ExplainArguments, ExplainPod, ExplainSubject};
+pub(crate) use explain::ExplainArguments;
 pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
     ResetArguments, TokenArguments, TokenCommand,
@@ -176,7 +176,10 @@ pub(crate) enum Command {
     /// rest through the kubeconfig. With none of these it shows your `trireme dev` cluster, or else the
     /// cluster that this machine is a master of.
     Status(StatusArguments),
-    /// Explain a scheduling decision
+    /// Explain why a pod is pending, a rollout is stuck, or an object is still Terminating
+    ///
+    /// For a pod it also runs the scheduler's plugins against every node. It changes nothing and works
+    /// with any cluster.
     Explain(ExplainArguments),
     /// Serve the web console on this machine
     ///

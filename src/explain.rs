@@ -1,117 +1,172 @@
-//! `trireme explain`: why something is as it is. The scheduler's own plugins are run here, on what the API
-//! holds now; nobody's process is asked.
+//! `trireme explain`: why an object is pending, stuck in its rollout, or still Terminating. It only reads the API, with
+//! the user's credentials, so it works with any cluster.
+//!
+//! - [`discovery`] and [`observe`] read the [`facts`]
+//! - [`terminating`], [`rollout`] and [`pods`] derive a [`report`] from them, without IO
+//! - [`scheduling`] runs the scheduler's plugins on a pod
+
+mod discovery;
+mod facts;
+mod observe;
+mod pods;
+mod report;
+mod rollout;
+mod scheduling;
+mod terminating;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, anyhow, bail};
-use client::{clock, errors};
-use scheduler::explain::{Explanation, NodeVerdict, live};
-use serde_json::{Value, json};
+use anyhow::{Context, Result, bail};
+use scheduler::config::Config;
+use scheduler::explain::Explanation;
+use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::access::{self, Cluster};
-use crate::cli::{ExplainArguments, ExplainPod, ExplainSubject};
+use crate::cli::ExplainArguments;
 use crate::control_plane::settings;
-use crate::output::{Format, say, table};
+use crate::output::{Format, chain, say};
+use discovery::Wanted;
+use facts::Facts;
+use report::{Finding, Report, State};
 
-/// For reading everything that plugins look at.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// For all the requests of one explanation.
+const DEADLINE: Duration = Duration::from_secs(60);
+
+/// A report, and for a pod the verdicts of the scheduler's plugins.
+struct Answer {
+    report: Report,
+    scheduling: Option<Explanation>,
+}
 
 /// Runs the command.
 pub(crate) async fn run(arguments: ExplainArguments) -> Result<()> {
-    match arguments.subject {
-        ExplainSubject::Pod(pod) => explain_pod(pod).await,
-    }
-}
-
-async fn explain_pod(arguments: ExplainPod) -> Result<()> {
-    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
-    let context = arguments.context.as_deref();
-    let cluster = Cluster::open(&paths, context).await?;
-    let config = settings::scheduler(arguments.scheduler_config.as_deref(), &cluster.seams)?;
-    let namespace = arguments.namespace;
-    let namespace = namespace.or_else(|| cluster.namespace.clone());
-    let namespace = namespace.unwrap_or_else(|| "default".into());
-    let now = clock::now(&*cluster.seams.clock);
-    let client = cluster.client()?;
-    let asked = live(&client, &config, &namespace, &arguments.name, now);
-    let answer = timeout(PATIENCE, asked).await;
-    let answer =
-        answer.with_context(|| format!("the API server did not respond within {PATIENCE:?}"))?;
-    let answer = answer.map_err(|error| anyhow!(errors::message(&error)));
-    let Some(explanation) = answer.context("cannot list the objects that scheduling depends on")?
-    else {
-        bail!("pods {:?} not found", arguments.name);
+    let (resource, name) = match (arguments.resource.split_once('/'), &arguments.name) {
+        (Some(both), None) => both,
+        (None, Some(name)) => (&*arguments.resource, &**name),
+        _ => bail!("name the object as TYPE NAME or TYPE/NAME, such as `deployment web`"),
     };
+    let paths = access::kubeconfig(arguments.kubeconfig.as_deref())?;
+    let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
+    let config = settings::scheduler(arguments.scheduler_config.as_deref(), &cluster.seams)?;
+    let namespace = arguments.namespace.as_deref();
+    let answer = Answer::of(&cluster, &config, Wanted::Name(resource), namespace, name).await?;
     match arguments.output {
-        Format::Table => say(&text(&explanation)),
-        Format::Json => say(&document(&explanation).to_string()),
+        Format::Table => say(&answer.text()),
+        Format::Json => say(&answer.document().to_string()),
     }
     Ok(())
 }
 
-const HEAD: [&str; 4] = ["NODE", "VERDICT", "PLUGIN", "REASON"];
-
-fn text(explanation: &Explanation) -> String {
-    let (pod, scheduler) = (&explanation.pod, &explanation.scheduler);
-    let state = match &explanation.bound_to {
-        Some(node) => format!("is bound to {node}; if it were pending:"),
-        None => "is pending:".to_string(),
-    };
-    let mut parts = vec![
-        format!("pod {pod} (scheduler {scheduler}) {state}"),
-        explanation.summary.clone(),
-    ];
-    let rows: Vec<_> = explanation.nodes.iter().flat_map(rows).collect();
-    if !rows.is_empty() {
-        parts.push(format!("\n{}", table(&HEAD, &rows)));
-    }
-    let told = explanation.told.as_ref();
-    if let Some(told) = told.filter(|told| !told.is_empty() && **told != explanation.summary) {
-        parts.push(format!("\nIts PodScheduled condition says:\n{told}"));
-    }
-    parts.join("\n")
+/// The explanation of any object, as the command prints it. Without a namespace, that of the context is meant.
+pub(crate) async fn text(
+    cluster: &Cluster,
+    api_version: &str,
+    kind: &str,
+    namespace: Option<&str>,
+    name: &str,
+) -> Result<String> {
+    let wanted = Wanted::Kind { api_version, kind };
+    Ok(
+        Answer::of(cluster, &Config::default(), wanted, namespace, name)
+            .await?
+            .text(),
+    )
 }
 
-/// A row for every plugin that says no, or one with the scores.
-fn rows(verdict: &NodeVerdict) -> Vec<Vec<String>> {
-    let row = |verdict: &NodeVerdict, word: &str, plugin: &str, why: &str| {
-        vec![verdict.node.clone(), word.into(), plugin.into(), why.into()]
-    };
-    if verdict.rejections.is_empty() {
-        let scores = verdict.scores.iter();
-        let scores = scores.map(|(plugin, score)| format!("{plugin} {score}"));
-        let scores = scores.collect::<Vec<_>>().join(", ");
-        let why = format!("score {}: {scores}", verdict.total());
-        return vec![row(verdict, "fits", "", &why)];
+impl Answer {
+    async fn of(
+        cluster: &Cluster,
+        config: &Config,
+        wanted: Wanted<'_>,
+        namespace: Option<&str>,
+        name: &str,
+    ) -> Result<Answer> {
+        let namespace = namespace.filter(|namespace| !namespace.is_empty());
+        let namespace = namespace
+            .or(cluster.namespace.as_deref())
+            .unwrap_or("default");
+        let answer = async {
+            let facts = observe::facts(cluster, wanted, namespace, name).await?;
+            let (mut report, mut scheduling) = (report(&facts), None);
+            if facts.subject.is("", "Pod") {
+                match scheduling::explain(cluster, config, namespace, name).await {
+                    Ok(explanation) => scheduling = Some(explanation),
+                    Err(error) if report.state == State::Pending => return Err(error),
+                    Err(error) => report.unreadable.push(chain(&error)),
+                }
+            }
+            Ok(Answer { report, scheduling })
+        };
+        let answer = timeout(DEADLINE, answer).await;
+        answer.with_context(|| format!("the API server did not respond within {DEADLINE:?}"))?
     }
-    let rejections = verdict.rejections.iter();
-    let rows = rejections.map(|(plugin, why)| row(verdict, "does not fit", plugin.name(), why));
-    rows.collect()
+
+    fn text(&self) -> String {
+        let report = self.report.text();
+        match (
+            self.scheduling.as_ref().map(scheduling::text),
+            self.report.state,
+        ) {
+            (None, _) | (_, State::Terminating) => report,
+            (Some(verdicts), State::Pending | State::Healthy) => verdicts,
+            (Some(verdicts), _) => format!("{report}\n\n{verdicts}"),
+        }
+    }
+
+    fn document(&self) -> Value {
+        let mut document = self.report.document();
+        if let Some(Value::Object(verdicts)) = self.scheduling.as_ref().map(scheduling::document) {
+            for (key, value) in verdicts {
+                document[key] = value;
+            }
+        }
+        document
+    }
 }
 
-fn document(explanation: &Explanation) -> Value {
-    let node = |verdict: &NodeVerdict| {
-        let rejections = verdict.rejections.iter();
-        let rejections =
-            rejections.map(|(plugin, why)| json!({"plugin": plugin.name(), "reason": why}));
-        let scores = verdict.scores.iter();
-        let scores = scores.map(|(plugin, score)| (plugin.name().to_string(), json!(score)));
-        json!({
-            "node": verdict.node,
-            "fits": verdict.rejections.is_empty(),
-            "rejections": rejections.collect::<Vec<_>>(),
-            "score": verdict.total(),
-            "scores": scores.collect::<serde_json::Map<_, _>>(),
-        })
+/// Picks the explanation that fits the subject.
+fn report(facts: &Facts) -> Report {
+    let subject = &facts.subject;
+    let mut report = if subject.is_terminating() {
+        terminating::report(facts)
+    } else if subject.is("", "Pod") {
+        pods::report(facts)
+    } else if rollout::applies(subject) {
+        rollout::report(facts)
+    } else {
+        other(facts)
     };
-    json!({
-        "pod": explanation.pod,
-        "scheduler": explanation.scheduler,
-        "boundTo": explanation.bound_to,
-        "summary": explanation.summary,
-        "overall": explanation.overall,
-        "condition": explanation.told,
-        "nodes": explanation.nodes.iter().map(node).collect::<Vec<_>>(),
-    })
+    report.unreadable.clone_from(&facts.unreadable);
+    report
+}
+
+/// An object of any other kind, by the conventional conditions and its Warning events.
+fn other(facts: &Facts) -> Report {
+    let subject = &facts.subject;
+    let failing = subject
+        .conditions()
+        .filter(|condition| match condition.kind {
+            "Ready" | "Available" | "Established" => condition.status != "True",
+            "Failed" | "Degraded" | "Stalled" | "ReplicaFailure" => condition.status == "True",
+            _ => false,
+        });
+    let mut findings: Vec<Finding> = failing
+        .map(|condition| Finding::new(subject, condition.to_string()))
+        .collect();
+    let (state, summary) = match findings.is_empty() {
+        true => (
+            State::Healthy,
+            "is not being deleted, and no condition reports a failure",
+        ),
+        false => (State::Unhealthy, "reports a failure"),
+    };
+    findings.extend(
+        facts
+            .warning(subject)
+            .map(|warning| Finding::new(subject, warning)),
+    );
+    Report::new(subject, state, summary, findings)
 }

@@ -2,36 +2,28 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 
 use crate::output::Format;
 
 /// `trireme explain`.
 #[derive(Debug, Args)]
-#[command(after_help = "\
+#[command(
+    arg_required_else_help = true,
+    after_help = "\
 Examples:
-  trireme explain pod web-0
-  trireme explain pod web-0 -n shop -o json
-  trireme explain pod web-0 --kubeconfig k --scheduler-config profiles.yaml")]
+  trireme explain pod web-0 -n shop          why it is pending or not ready
+  trireme explain deployment/web -o json     why its rollout is stuck
+  trireme explain namespace shop             why it is still Terminating
+  trireme explain widgets.example.com blue   the same for any object
+  trireme explain pod web-0 --kubeconfig k --scheduler-config profiles.yaml"
+)]
 pub(crate) struct ExplainArguments {
-    #[command(subcommand)]
-    pub(crate) subject: ExplainSubject,
-}
-
-#[derive(Debug, Subcommand)]
-pub(crate) enum ExplainSubject {
-    /// Explain why a pod is pending: each scheduler plugin's result for each node
-    ///
-    /// Lists pods, nodes and the other scheduling inputs, and runs the filter and score plugins
-    /// locally. It changes nothing and works with any cluster.
-    Pod(ExplainPod),
-}
-
-/// `trireme explain pod`.
-#[derive(Debug, Args)]
-pub(crate) struct ExplainPod {
-    /// The name of the pod
-    pub(crate) name: String,
+    /// The resource type, as kubectl names it, or TYPE/NAME
+    #[arg(value_name = "TYPE")]
+    pub(crate) resource: String,
+    /// The name of the object
+    pub(crate) name: Option<String>,
     /// Its namespace [default: the context's, else default]
     #[arg(short, long, value_name = "NAME")]
     pub(crate) namespace: Option<String>,
@@ -44,7 +36,7 @@ pub(crate) struct ExplainPod {
     /// Kubeconfig context [default: the current one]
     #[arg(long, value_name = "NAME")]
     pub(crate) context: Option<String>,
-    /// The KubeSchedulerConfiguration of the scheduler [default: upstream's defaults]
+    /// For a pod: the KubeSchedulerConfiguration of the scheduler [default: upstream's defaults]
     #[arg(long, value_name = "FILE")]
     pub(crate) scheduler_config: Option<PathBuf>,
 }
