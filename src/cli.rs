@@ -10,6 +10,7 @@ mod keys;
 mod node;
 mod region;
 mod store;
+mod support_bundle;
 mod upgrade;
 mod upstream;
 
@@ -37,6 +38,7 @@ pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
+pub(crate) use support_bundle::SupportBundleArguments;
 pub(crate) use upgrade::{UpgradeArguments, UpgradeCommand};
 
 /// A highly available, Kubernetes-compatible cluster in one binary.
@@ -194,6 +196,10 @@ Examples:
         /// The directory for the pages
         dir: PathBuf,
     },
+    /// Collect logs, settings, status and objects into one archive, without secrets
+    ///
+    /// Works when the cluster is down: errors.txt in the archive names what could not be read.
+    SupportBundle(SupportBundleArguments),
     /// Print a shell completion script
     #[command(after_help = "\
 Examples:

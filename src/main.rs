@@ -13,6 +13,7 @@
 //!   [`progress`] is the status line of long commands.
 //! - [`console`]: the server of the web console.
 //! - [`upgrade`]: releases and the format level; [`vip`]: the API's virtual IP address; both use [`store_key`].
+//! - [`support_bundle`]: an archive for bug reports; [`store_metrics`]: the store on a master's `/metrics`.
 //! - [`telemetry`]: logs and traces; [`notify`] and [`exit`]: what the service manager hears.
 //!
 //! It composes and nothing else: what a role does is in its crate.
@@ -53,6 +54,8 @@ mod server;
 mod status;
 mod store;
 mod store_key;
+mod store_metrics;
+mod support_bundle;
 mod telemetry;
 mod this_master;
 mod token;
@@ -105,6 +108,7 @@ fn main() -> ExitCode {
         Command::Explain(arguments) => run::command(explain::run(arguments)),
         Command::Console(arguments) => run::command(console::run(arguments)),
         Command::Man { dir } => man::run(&dir),
+        Command::SupportBundle(arguments) => run::command(support_bundle::run(arguments)),
         Command::Completion { shell } => {
             let mut script = Vec::new();
             clap_complete::generate(shell, &mut Cli::command(), "trireme", &mut script);

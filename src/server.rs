@@ -16,6 +16,7 @@ use crate::control_plane::ControlPlane;
 use crate::keys::agent::Master;
 use crate::run::{self, Signals};
 use crate::store;
+use crate::store_metrics::StoreMetrics;
 use crate::telemetry;
 use crate::vip::Vip;
 
@@ -72,6 +73,7 @@ async fn serve(
     else {
         return Ok(());
     };
+    let _metrics = StoreMetrics::publish(&member);
     let tasks = seams.tasks();
     let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));
     if let Some(keys) = keys.as_ref().filter(|_| !config.store.join.is_empty()) {
