@@ -77,6 +77,7 @@ if is_testing; then
     want etcd-client "etcdctl, which the tests run against the store" has etcdctl
     want etcd-server "etcd, the reference that the contract suite compares with" has etcd
     want kubernetes-client "kubectl, which the tests run against the API" has kubectl
+    want prometheus "promtool, which checks the alert rules" has promtool
     want shellcheck "lints the scripts of the tests" has shellcheck
     want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
@@ -111,7 +112,7 @@ install_packages() {
     if [ -d /run/systemd/system ]; then
         for package in "$@"; do
             case "$package" in
-            etcd-server | containerd) root systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true ;;
+            etcd-server | containerd | prometheus) root systemctl disable --now "${package%-server}" >/dev/null 2>&1 || true ;;
             esac
         done
     fi

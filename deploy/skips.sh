@@ -5,8 +5,8 @@
 # A test (or its module) that needs more than every build machine has carries it in its name:
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
-# `needs_kubeadm`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`. The module `drills` is
-# such a name too.
+# `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`.
+# The module `drills` is such a name too.
 set -euo pipefail
 
 filter="all()"
@@ -37,6 +37,7 @@ skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
 skip drills "they need root, namespaces and kubectl 1.30" hosts
+skip needs_promtool "promtool is missing (apt-get install prometheus)" command -v promtool
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
 skip needs_qemu "they need /dev/net/tun and the virtual machine of deploy/setup.sh soak" \
     test -c /dev/net/tun -a -d "${VM_PACKAGES_DIR:-}"

@@ -9,6 +9,7 @@
 //! - [`needs_kubectl`]: whole masters, looked at through an unmodified kubectl; likewise.
 //! - [`needs_containerd`]: real nodes that run containers; likewise.
 //! - [`needs_kube_apiserver`]: upstream's own API server on our store; likewise.
+//! - [`needs_promtool`]: the alert rules and the dashboard's queries, checked by Prometheus's own tool; likewise.
 #![allow(
     clippy::disallowed_methods,
     clippy::unwrap_used,
@@ -22,4 +23,5 @@ mod needs_containerd;
 mod needs_etcdctl;
 mod needs_kube_apiserver;
 mod needs_kubectl;
+mod needs_promtool;
 mod support;

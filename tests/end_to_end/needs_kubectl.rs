@@ -1,6 +1,7 @@
 //! Whole masters, looked at through an unmodified kubectl of another release.
 
 mod commands;
+mod diagnosis;
 mod failover;
 mod flags;
 mod ha;

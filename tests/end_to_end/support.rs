@@ -12,6 +12,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
 pub(crate) mod machine;
+pub(crate) mod monitoring;
 pub(crate) mod sandbox;
 pub(crate) mod stories;
 

@@ -1,0 +1,47 @@
+//! Finding out what is wrong: `trireme explain`, the alerts and the dashboard, and `trireme support-bundle`.
+
+mod explain;
+mod monitoring;
+mod support_bundle;
+
+use crate::support::stories::tell;
+use crate::support::{Dev, port_base};
+
+#[test]
+fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
+    let (dir, elsewhere) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+    let base = port_base().to_string();
+    let backups = format!(
+        "backup-target={}",
+        elsewhere.path().join("backups").display()
+    );
+    let options = [
+        "--masters",
+        "3",
+        "--port-base",
+        &base,
+        "--hollow",
+        "2",
+        "--set",
+        &backups,
+    ];
+    let dev = Dev::run(dir.path(), &options);
+    tell(
+        &dev.kubectl(),
+        &[
+            (
+                "namespaces",
+                explain::a_namespace_waits_for_a_custom_resource,
+            ),
+            ("deployments", explain::a_deployment_is_stuck),
+            ("statefulsets", explain::a_stateful_set_keeps_a_broken_pod),
+            ("daemonsets", explain::a_daemon_set_lacks_a_quota),
+            ("dependents", explain::objects_wait_for_others),
+            ("mistakes", explain::mistakes_are_named),
+            ("secrets", support_bundle::plant_in_objects),
+        ],
+    );
+    monitoring::every_metric_and_label_is_served(&dev.kubectl());
+    explain::a_namespace_waits_for_an_aggregated_api(&dev.kubectl());
+    support_bundle::has_no_secrets_and_needs_no_cluster(dev, elsewhere.path());
+}

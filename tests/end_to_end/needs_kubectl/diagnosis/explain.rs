@@ -1,0 +1,257 @@
+//! `trireme explain` on objects that are really stuck. Its advice is followed, and must help.
+
+use std::process::{Command, Output};
+use std::time::{Duration, Instant};
+
+use crate::support::{BOUND, Kubectl, succeeded, text, trireme};
+
+const HOLD: &str = "example.com/hold";
+
+fn explain(kubectl: &Kubectl, line: &str) -> Output {
+    let mut command = trireme(&["explain"]);
+    command
+        .args(line.split(' '))
+        .env("KUBECONFIG", kubectl.kubeconfig());
+    command.output().unwrap()
+}
+
+/// Waits until the explanation has all parts, and returns it.
+#[track_caller]
+fn says(kubectl: &Kubectl, line: &str, parts: &[&str]) -> String {
+    let started = Instant::now();
+    loop {
+        let output = explain(kubectl, line);
+        let said = text(&output.stdout);
+        if output.status.success() && parts.iter().all(|part| said.contains(part)) {
+            return said;
+        }
+        assert!(
+            started.elapsed() < BOUND,
+            "explain {line} lacks one of {parts:?}:\n{said}{}",
+            text(&output.stderr)
+        );
+        std::thread::sleep(Duration::from_millis(200));
+    }
+}
+
+/// Runs the first kubectl command of an explanation in a shell.
+#[track_caller]
+fn follow(kubectl: &Kubectl, explanation: &str) {
+    let line = explanation
+        .lines()
+        .find(|line| line.starts_with("  kubectl "))
+        .unwrap();
+    let cache = kubectl.kubeconfig().with_file_name("kubectl-cache");
+    let mut shell = Command::new("sh");
+    shell
+        .args(["-c", line])
+        .env("KUBECONFIG", kubectl.kubeconfig())
+        .env("KUBECACHEDIR", cache);
+    succeeded(line, &shell.output().unwrap());
+}
+
+fn workload(kind: &str, image: &str, more: &str) -> String {
+    format!(
+        "apiVersion: apps/v1\nkind: {kind}\nmetadata: {{name: web}}\nspec:\n  selector: {{matchLabels: {{app: web}}}}
+  template:\n    metadata: {{labels: {{app: web}}}}
+    spec: {{terminationGracePeriodSeconds: 1, containers: [{{name: web, image: {image}}}]}}\n  {more}"
+    )
+}
+
+pub(super) fn a_namespace_waits_for_a_custom_resource(kubectl: &Kubectl) {
+    kubectl.apply(
+        "apiVersion: apiextensions.k8s.io/v1\nkind: CustomResourceDefinition\nmetadata: {name: widgets.example.com}
+spec:\n  group: example.com\n  scope: Namespaced\n  names: {plural: widgets, kind: Widget, shortNames: [wd]}
+  versions: [{name: v1, served: true, storage: true, schema: {openAPIV3Schema: {type: object}}}]",
+    );
+    let widget = format!(
+        "apiVersion: example.com/v1\nkind: Widget\nmetadata: {{name: blue, finalizers: [{HOLD}]}}"
+    );
+    kubectl.must(&[
+        "wait",
+        "--for=condition=Established",
+        "crd/widgets.example.com",
+    ]);
+    kubectl.feed(&["create", "--field-manager=operator", "-f", "-"], &widget);
+    says(
+        kubectl,
+        "wd blue -n namespaces",
+        &["widget.example.com/blue in namespace namespaces is not being deleted"],
+    );
+
+    kubectl.must(&[
+        "delete",
+        "namespace/namespaces",
+        "crd/widgets.example.com",
+        "--wait=false",
+    ]);
+    let cause = "widget.example.com/blue: finalizer example.com/hold, added by operator, has not been removed";
+    says(
+        kubectl,
+        "crd widgets.example.com",
+        &["waits for the deletion of widget.example.com/blue", cause],
+    );
+    says(
+        kubectl,
+        "widgets.example.com/blue -n namespaces -o json",
+        &[r#""state":"Terminating""#, HOLD],
+    );
+    follow(
+        kubectl,
+        &says(
+            kubectl,
+            "ns namespaces",
+            &["has been Terminating for", cause],
+        ),
+    );
+    kubectl.is_gone("namespace/namespaces");
+}
+
+pub(super) fn a_namespace_waits_for_an_aggregated_api(kubectl: &Kubectl) {
+    kubectl.must(&["create", "namespace", "aggregated"]);
+    kubectl.apply(
+        "apiVersion: apiregistration.k8s.io/v1\nkind: APIService\nmetadata: {name: v1.gone.example.com}
+spec: {group: gone.example.com, version: v1, groupPriorityMinimum: 1, versionPriority: 1, service: {namespace: default, name: gone}}",
+    );
+    kubectl.shows(
+        &["apiservice/v1.gone.example.com"],
+        "{.status.conditions[0].status}",
+        "False",
+    );
+    kubectl.must(&["delete", "namespace/aggregated", "--wait=false"]);
+    follow(
+        kubectl,
+        &says(
+            kubectl,
+            "namespace/aggregated",
+            &["the API gone.example.com/v1 is unavailable"],
+        ),
+    );
+    kubectl.is_gone("apiservice/v1.gone.example.com");
+}
+
+pub(super) fn a_deployment_is_stuck(kubectl: &Kubectl) {
+    let line = "deploy web -n deployments";
+    kubectl.apply(&workload("Deployment", "web", "replicas: 2"));
+    says(
+        kubectl,
+        line,
+        &["is rolled out: 2 of 2 pods are updated, 2 are available"],
+    );
+    kubectl.must(&["rollout", "pause", "deployment/web"]);
+    kubectl.must(&["set", "resources", "deployment/web", "--requests=cpu=1000"]);
+    follow(
+        kubectl,
+        &says(kubectl, line, &["is stuck", "the rollout is paused"]),
+    );
+    says(
+        kubectl,
+        line,
+        &[
+            "is stuck: 1 of 2 pods are updated",
+            "cannot be scheduled: 0/2 nodes are available: 2 Insufficient cpu",
+        ],
+    );
+}
+
+pub(super) fn a_stateful_set_keeps_a_broken_pod(kubectl: &Kubectl) {
+    let line = "sts web -n statefulsets";
+    kubectl.apply(&workload("StatefulSet", "'webserver:404'", "replicas: 1"));
+    says(
+        kubectl,
+        line,
+        &["is stuck", "pod/web-0: container web is in", "ImagePull"],
+    );
+    says(
+        kubectl,
+        "pod web-0 -n statefulsets",
+        &["is not ready", "ImagePull", "is bound to node-"],
+    );
+    kubectl.apply(&workload("StatefulSet", "web", "replicas: 1"));
+    follow(
+        kubectl,
+        &says(kubectl, line, &["does not replace an outdated pod"]),
+    );
+    says(kubectl, line, &["is rolled out"]);
+}
+
+pub(super) fn a_daemon_set_lacks_a_quota(kubectl: &Kubectl) {
+    kubectl.must(&["create", "quota", "one", "--hard=pods=1"]);
+    kubectl.shows(&["quota/one"], "{.status.used.pods}", "0");
+    kubectl.apply(&workload("DaemonSet", "web", ""));
+    says(
+        kubectl,
+        "daemonsets.v1.apps web -n daemonsets",
+        &[
+            "is stuck: 1 of 2 pods",
+            "FailedCreate",
+            "exceeded quota: one",
+        ],
+    );
+}
+
+pub(super) fn objects_wait_for_others(kubectl: &Kubectl) {
+    kubectl.apply(
+        "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}
+spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Mi}}, storageClassName: ''}",
+    );
+    kubectl.must(&["create", "configmap", "owner"]);
+    let uid = kubectl.path(&["configmap/owner"], "{.metadata.uid}");
+    kubectl.apply(&format!(
+        "apiVersion: v1\nkind: Pod\nmetadata:\n  name: user\n  finalizers: [{HOLD}]
+  ownerReferences: [{{apiVersion: v1, kind: ConfigMap, name: owner, uid: {uid}, blockOwnerDeletion: true}}]
+spec:\n  nodeName: node-1\n  terminationGracePeriodSeconds: 0\n  containers: [{{name: c, image: web}}]
+  volumes: [{{name: data, persistentVolumeClaim: {{claimName: data}}}}]"
+    ));
+    kubectl.must(&["delete", "pvc/data", "--wait=false"]);
+    says(
+        kubectl,
+        "pvc data -n dependents",
+        &[
+            "pvc-protection waits for the deletion of pod/user",
+            "pod/user: is not deleted yet",
+        ],
+    );
+    kubectl.must(&[
+        "delete",
+        "configmap/owner",
+        "--cascade=foreground",
+        "--wait=false",
+    ]);
+    says(
+        kubectl,
+        "pod user -n dependents",
+        &["has been Terminating", HOLD],
+    );
+    follow(
+        kubectl,
+        &says(
+            kubectl,
+            "cm owner -n dependents",
+            &[
+                "foregroundDeletion waits for the deletion of pod/user",
+                HOLD,
+            ],
+        ),
+    );
+    kubectl.is_gone("configmap/owner");
+    kubectl.is_gone("pvc/data");
+}
+
+pub(super) fn mistakes_are_named(kubectl: &Kubectl) {
+    for (line, expected) in [
+        (
+            "gadget a",
+            "the server doesn't have a resource type \"gadget\"",
+        ),
+        ("deployment a?b", "deployments.apps \"a?b\" not found"),
+        ("deployment", "TYPE NAME or TYPE/NAME"),
+        ("pod ../secrets", "invalid resource name"),
+    ] {
+        let output = explain(kubectl, line);
+        assert!(
+            !output.status.success() && text(&output.stderr).contains(expected),
+            "{line}: {output:?}"
+        );
+    }
+}

@@ -1,0 +1,123 @@
+//! The files of `deploy/monitoring`, as Prometheus reads and evaluates them.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::support::monitoring::queries;
+use crate::support::sandbox::system;
+
+const DIR: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/monitoring");
+
+#[test]
+fn the_configuration_and_all_queries_are_valid() {
+    system(
+        "promtool",
+        &[
+            "check",
+            "config",
+            "--syntax-only",
+            &format!("{DIR}/prometheus.yaml"),
+        ],
+    );
+    system(
+        "promtool",
+        &[
+            "check",
+            "rules",
+            "--lint-fatal",
+            &format!("{DIR}/alerts.yaml"),
+        ],
+    );
+    let rules = queries().into_iter().enumerate();
+    let rules: Value = rules
+        .map(|(at, query)| json!({"record": format!("query{at}"), "expr": query.expression}))
+        .collect();
+    promtool(
+        "check",
+        &json!({"groups": [{"name": "all", "rules": rules}]}),
+    );
+}
+
+#[test]
+fn alerts_fire_for_their_faults_alone() {
+    let healthy = [
+        ("up", "", "1x30"),
+        ("etcd_server_has_leader", "", "1x30"),
+        (
+            "leader_election_master_status",
+            "name='kube-scheduler'",
+            "1x30",
+        ),
+        (
+            "leader_election_master_status",
+            "name='kube-controller-manager'",
+            "1x30",
+        ),
+        ("apiserver_request_total", "code='200'", "0+600x30"),
+        ("etcd_server_quota_backend_bytes", "", "100x30"),
+        ("trireme_backup_interval_seconds", "", "60x30"),
+        ("etcd_server_proposals_committed_total", "", "200000x30"),
+    ];
+    type Series<'a> = (&'a str, &'a str, &'a str);
+    let cases: [(Series<'_>, &[&str]); 9] = [
+        (("process_open_fds", "", "1x30"), &[]),
+        (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            ("etcd_server_has_leader", "", "0x30"),
+            &["TriremeMemberWithoutLeader", "TriremeNoQuorum"],
+        ),
+        (
+            (
+                "leader_election_master_status",
+                "name='kube-scheduler'",
+                "1 stale",
+            ),
+            &["TriremeNoScheduler"],
+        ),
+        (
+            ("apiserver_request_total", "code='503'", "0+60x30"),
+            &["TriremeAPIErrors"],
+        ),
+        (
+            ("etcd_mvcc_db_total_size_in_use_in_bytes", "", "81x30"),
+            &["TriremeStoreNearQuota"],
+        ),
+        (
+            ("etcd_server_proposals_applied_total", "", "5x30"),
+            &["TriremeMemberLagging"],
+        ),
+        (
+            ("trireme_backup_age_seconds", "", "0+60x30"),
+            &["TriremeBackupOld"],
+        ),
+        (
+            ("trireme_archive_lag_seconds", "", "31x30"),
+            &["TriremeArchiveLagging"],
+        ),
+    ];
+    let tests = cases.map(|(fault, alerts)| {
+        let others = healthy.into_iter().filter(|one| (one.0, one.1) != (fault.0, fault.1));
+        let series = others.chain([fault]).map(|(name, labels, values)| {
+            json!({"series": format!("{name}{{job='trireme',instance='a',{labels}}}"), "values": values})
+        });
+        let firing = alerts.iter().map(|alert| json!({"labels": format!("{{alertname='{alert}'}}"), "value": 1}));
+        let query = "count by (alertname) (ALERTS{alertstate='firing'})";
+        json!({
+            "interval": "1m",
+            "input_series": Value::from_iter(series),
+            "promql_expr_test": [{"expr": query, "eval_time": "30m", "exp_samples": Value::from_iter(firing)}],
+        })
+    });
+    promtool(
+        "test",
+        &json!({"rule_files": [format!("{DIR}/alerts.yaml")], "tests": tests}),
+    );
+}
+
+#[track_caller]
+fn promtool(verb: &str, document: &Value) {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    fs::write(&file, document.to_string()).unwrap();
+    system("promtool", &[verb, "rules", file.path().to_str().unwrap()]);
+}

@@ -1,0 +1,35 @@
+//! The queries in `deploy/monitoring`.
+
+use serde_json::Value;
+
+/// A PromQL expression, with the legend or the annotations that use its labels.
+pub(crate) struct Query {
+    pub(crate) expression: String,
+    pub(crate) text: String,
+}
+
+/// Those of the alerts, then those of the dashboard.
+pub(crate) fn queries() -> Vec<Query> {
+    let alerts: Value =
+        serde_yaml_ng::from_str(include_str!("../../../deploy/monitoring/alerts.yaml")).unwrap();
+    let dashboard: Value =
+        serde_json::from_str(include_str!("../../../deploy/monitoring/dashboard.json")).unwrap();
+    let mut queries = Vec::new();
+    for (parents, children, text) in [
+        (&alerts["groups"], "rules", "annotations"),
+        (&dashboard["panels"], "targets", "legendFormat"),
+    ] {
+        let found = parents
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter_map(|parent| parent[children].as_array());
+        let before = queries.len();
+        queries.extend(found.flatten().map(|one| Query {
+            expression: one["expr"].as_str().unwrap().to_string(),
+            text: one[text].to_string(),
+        }));
+        assert!(queries.len() > before, "no {children}");
+    }
+    queries
+}
