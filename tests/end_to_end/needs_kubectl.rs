@@ -2,6 +2,7 @@
 
 mod commands;
 mod diagnosis;
+mod console;
 mod failover;
 mod flags;
 mod ha;
