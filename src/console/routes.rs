@@ -1,6 +1,7 @@
 //! The console's routes, behind its guard.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
@@ -15,6 +16,7 @@ use http::header::{
 use http::{HeaderValue, StatusCode, Uri};
 use serde::Deserialize;
 use serde_json::{Value, json};
+use tokio::time::timeout;
 
 use super::guard::Grant;
 use super::proxy::{self, Failure};
@@ -25,6 +27,8 @@ type App = State<Arc<Shared>>;
 
 /// The prefix of the Kubernetes API.
 const API: &str = "/k8s";
+/// For the list of processes. The supervisor does not answer while it stops one.
+const SUPERVISOR_TIMEOUT: Duration = Duration::from_secs(2);
 const REJECTION: &str = "Open the link that `trireme console` printed.";
 
 pub(super) fn router(shared: Arc<Shared>) -> Router {
@@ -34,6 +38,7 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
         .route("/console/info", get(info))
         .route("/console/status", get(status))
         .route("/console/dev", post(dev))
+        .route("/console/{*other}", any(StatusCode::NOT_FOUND))
         .route_layer(middleware::from_fn(require_token));
     api.fallback(get(file))
         .layer(middleware::from_fn_with_state(shared.clone(), admit))
@@ -101,8 +106,12 @@ async fn info(State(shared): App) -> Json<Value> {
 }
 
 async fn status(State(shared): App) -> Json<Value> {
-    let mut report = shared.monitor.report().await;
-    report["processes"] = json!([]);
+    let processes = async {
+        let asked = control::processes(shared.local.dev()?);
+        timeout(SUPERVISOR_TIMEOUT, asked).await.ok()?.ok()
+    };
+    let (mut report, processes) = tokio::join!(shared.monitor.report(), processes);
+    report["processes"] = json!(processes.unwrap_or_default());
     Json(report)
 }
 
@@ -110,6 +119,9 @@ async fn status(State(shared): App) -> Json<Value> {
 #[serde(tag = "action", content = "name", rename_all = "kebab-case")]
 enum DevAction {
     Start(String),
+    Kill(String),
+    Partition(String),
+    Heal(String),
 }
 
 async fn dev(State(shared): App, Json(action): Json<DevAction>) -> Result<Json<Value>, Failure> {
@@ -117,6 +129,9 @@ async fn dev(State(shared): App, Json(action): Json<DevAction>) -> Result<Json<V
     let dir = dir.ok_or_else(|| Failure::bad_request("this is not a cluster of `trireme dev`"))?;
     let request = match action {
         DevAction::Start(name) => control::Request::Start(vec![name]),
+        DevAction::Kill(name) => control::Request::Kill(vec![name]),
+        DevAction::Partition(name) => control::Request::Partition(vec![name]),
+        DevAction::Heal(name) => control::Request::Heal(vec![name]),
     };
     let lines = control::ask(dir, &request).await;
     Ok(Json(json!({"lines": lines.map_err(Failure::bad_request)?})))

@@ -60,7 +60,10 @@ fn the_console_admits_only_its_user_and_outlives_a_master() {
 
     let (code, page) = console.raw(&format!("/nodes?token={}", console.token), &[]);
     let nonce = page.split(['>', '<']).nth(2).unwrap();
-    assert!(code == 200 && page.contains(&format!("'nonce-{nonce}'")), "{page}");
+    assert!(
+        code == 200 && page.contains(&format!("'nonce-{nonce}'")),
+        "{page}"
+    );
     let cookie = page.split("set-cookie: ").nth(1).unwrap();
     let cookie = format!("Cookie: {}", cookie.split(';').next().unwrap());
     let token = format!("X-Console-Token: {}", console.token);
@@ -71,7 +74,10 @@ fn the_console_admits_only_its_user_and_outlives_a_master() {
         (MAPS, vec!["-H", &cookie]),
         ("/console/status", vec!["-H", &cookie]),
         (MAPS, vec!["-H", &token, "-H", "Host: rebound.example"]),
-        (MAPS, vec!["-H", &token, "-H", "Origin: http://other.example"]),
+        (
+            MAPS,
+            vec!["-H", &token, "-H", "Origin: http://other.example"],
+        ),
     ] {
         assert_eq!(console.raw(path, &options).0, 403, "{path} {options:?}");
     }
@@ -101,7 +107,13 @@ fn the_console_admits_only_its_user_and_outlives_a_master() {
 
     let missing = other.path().join("missing");
     let assets = other.path().to_str().unwrap();
-    let said = refused(&["console", "--assets", assets, "--kubeconfig", missing.to_str().unwrap()]);
+    let said = refused(&[
+        "console",
+        "--assets",
+        assets,
+        "--kubeconfig",
+        missing.to_str().unwrap(),
+    ]);
     assert!(said.contains("missing"), "{said}");
     dev.stop();
 }
