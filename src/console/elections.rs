@@ -14,6 +14,7 @@ pub(super) struct Election {
     time: i64,
     /// `store`, or the name of a Lease.
     role: String,
+    /// A member's endpoint, or a Lease's holder.
     leader: Option<String>,
     term: Option<u64>,
 }
@@ -36,7 +37,7 @@ impl Elections {
             // A deposed leader that is cut off may still claim its term.
             let leaders = members.iter().filter(|member| member["role"] == "leader");
             let leader = leaders.max_by_key(|member| member["term"].as_u64());
-            let name = leader.and_then(|one| one["name"].as_str().or(one["endpoint"].as_str()));
+            let name = leader.and_then(|member| member["endpoint"].as_str());
             let term = leader.and_then(|member| member["term"].as_u64());
             self.record(time, "store", name, term);
         }

@@ -89,7 +89,9 @@ fn the_console_admits_only_its_user_and_outlives_a_master() {
         won.map(|one| one["leader"].clone()).collect()
     };
     let first = eventually("the store has a leader", || store_leaders().pop());
-    let kill = json!({"action": "kill", "name": first});
+    let endpoints = dev.etcdctl().endpoints();
+    let index = endpoints.iter().position(|url| first == *url).unwrap();
+    let kill = json!({"action": "kill", "name": format!("master-{}", index + 1)});
     let (code, answer) = console.call("/console/dev", Some(kill));
     assert_eq!(code, 200, "{answer}");
     eventually("another master leads", || {
