@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Request, State};
+use axum::extract::{Query, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
@@ -38,6 +38,7 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
         .route("/console/info", get(info))
         .route("/console/status", get(status))
         .route("/console/dev", post(dev))
+        .route("/console/explain", get(explain))
         .route("/console/{*other}", any(StatusCode::NOT_FOUND))
         .route_layer(middleware::from_fn(require_token));
     api.fallback(get(file))
@@ -135,4 +136,25 @@ async fn dev(State(shared): App, Json(action): Json<DevAction>) -> Result<Json<V
     };
     let lines = control::ask(dir, &request).await;
     Ok(Json(json!({"lines": lines.map_err(Failure::bad_request)?})))
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Subject {
+    api_version: String,
+    kind: String,
+    namespace: Option<String>,
+    name: String,
+}
+
+async fn explain(State(shared): App, Query(of): Query<Subject>) -> Result<Json<Value>, Failure> {
+    let namespace = of.namespace.as_deref().filter(|name| !name.is_empty());
+    let text = crate::explain::text(
+        &shared.cluster,
+        &of.api_version,
+        &of.kind,
+        namespace,
+        &of.name,
+    );
+    Ok(Json(json!({"text": text.await?})))
 }

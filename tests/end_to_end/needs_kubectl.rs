@@ -1,8 +1,8 @@
 //! Whole masters, looked at through an unmodified kubectl of another release.
 
 mod commands;
-mod diagnosis;
 mod console;
+mod diagnosis;
 mod failover;
 mod flags;
 mod ha;
