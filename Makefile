@@ -20,6 +20,12 @@ export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 # Where `make install` puts things: make install PREFIX=$HOME/.local
 PREFIX ?= /usr/local
 
+# The Cargo profile of `make run`. For an optimized build: make run PROFILE=release
+PROFILE := quick
+
+# Where `make package` puts the packages.
+DIST ?= $(CARGO_TARGET_DIR)/dist
+
 # Further arguments for the program that a target runs: make run ARGS="--data /tmp/cluster".
 ARGS ?=
 
@@ -32,25 +38,31 @@ CAN_RUN_PODS := $(shell [ "$$(id -u)" = 0 ] && unshare --net --pid --mount --for
 
 .PHONY: run
 run: setup-build ## 3 masters and 2 nodes (without root: hollow nodes) on this machine, ready for kubectl; Ctrl-C stops them
-	cargo build --release --locked --bin trireme
+	cargo build --profile $(PROFILE) --locked --bin trireme
 ifdef CAN_RUN_PODS
 	@deploy/setup.sh nodes
-	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --nodes 2 --console $(ARGS)
+	exec "$$CARGO_TARGET_DIR/$(PROFILE)/trireme" dev --masters 3 --nodes 2 --console $(ARGS)
 else
-	@echo "The nodes are hollow and run no containers. Real ones need root: sudo deploy/setup.sh nodes && sudo $$CARGO_TARGET_DIR/release/trireme dev --nodes 2" >&2
-	exec "$$CARGO_TARGET_DIR/release/trireme" dev --masters 3 --hollow 3 --console $(ARGS)
+	@echo "The nodes are hollow and run no containers. Real ones need root: sudo deploy/setup.sh nodes && sudo $$CARGO_TARGET_DIR/$(PROFILE)/trireme dev --nodes 2" >&2
+	exec "$$CARGO_TARGET_DIR/$(PROFILE)/trireme" dev --masters 3 --hollow 3 --console $(ARGS)
 endif
 
 .PHONY: install
-install: setup-build ## puts trireme and its shell completions into /usr/local, or another PREFIX
+install: setup-build ## puts trireme with its units, completions and manual pages into /usr/local, or another PREFIX
 	cargo build --release --locked --bin trireme
 	deploy/install.sh "$$CARGO_TARGET_DIR/release/trireme" "$(PREFIX)"
+
+.PHONY: package
+package: setup-package ## a .deb and a tarball with checksums, in DIST
+	cargo build --release --locked --bin trireme
+	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
 
 .PHONY: test
 test: setup-test ## everything that must hold before a change is merged
 	cargo fmt --all --check
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
+	shellcheck deploy/install.sh deploy/package.sh
 	cargo test --workspace --doc --locked --quiet
 	@# Tests are built with the planted bugs of raft-store: the binary is built without.
 	cargo check --locked --package trireme
@@ -122,6 +134,10 @@ lint: setup-build ## format check, clippy, and cargo-deny where it is installed
 .PHONY: setup-build
 setup-build:
 	@deploy/setup.sh build
+
+.PHONY: setup-package
+setup-package:
+	@deploy/setup.sh package
 
 .PHONY: setup-test
 setup-test:

@@ -1,23 +1,44 @@
 #!/usr/bin/env bash
-# Puts the program and its shell completions below a directory: `install.sh PROGRAM /usr/local`. What does
-# not belong to the user is written with sudo.
+# Installs the stripped program with its units, completions, manual pages, examples and monitoring files:
+# `install.sh PROGRAM /usr/local`. With DESTDIR set, they go below that directory, to be packaged. A prefix that
+# does not belong to the user is written with sudo.
 set -euo pipefail
 
-program=$1
-prefix=$2
+if [ $# != 2 ]; then
+    echo "usage: $0 PROGRAM PREFIX" >&2
+    exit 2
+fi
+program=$(realpath --canonicalize-existing "$1")
+prefix=$(realpath --canonicalize-missing --no-symlinks "$2")
+target=${DESTDIR:-}$prefix
+here=$(dirname "$0")
 
-mkdir -p "$prefix/bin" 2>/dev/null || true
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+mkdir -p "$target/bin" 2>/dev/null || true
 owner=()
-[ -w "$prefix/bin" ] || owner=(sudo)
+[ -w "$target/bin" ] || owner=(sudo)
 
-put() { # MODE FILE, from standard input
-    "${owner[@]}" install -D -m "$1" /dev/stdin "$prefix/$2"
+put() { # FILE, from standard input
+    cat >"$work/file"
+    "${owner[@]}" install -D -m 644 "$work/file" "$target/$1"
 }
-put 755 bin/trireme <"$program"
-"$program" completion bash | put 644 share/bash-completion/completions/trireme
-"$program" completion zsh | put 644 share/zsh/site-functions/_trireme
-"$program" completion fish | put 644 share/fish/vendor_completions.d/trireme.fish
+"${owner[@]}" install -D -m 755 --strip "$program" "$target/bin/trireme"
+"$program" completion bash | put share/bash-completion/completions/trireme
+"$program" completion zsh | put share/zsh/site-functions/_trireme
+"$program" completion fish | put share/fish/vendor_completions.d/trireme.fish
+"$program" man "$work/man"
+gzip --best --no-name "$work"/man/*
+"${owner[@]}" install -D -m 644 -t "$target/share/man/man1" "$work"/man/*
+for unit in "$here"/systemd/trireme-{server,node,store}.service; do
+    text=$(<"$unit")
+    echo "${text//\/usr\/local\/bin\//"$prefix/bin/"}" | put "lib/systemd/system/${unit##*/}"
+done
+"${owner[@]}" install -D -m 644 -t "$target/share/trireme/examples" "$here"/examples/* "$here/systemd/store.yaml"
+"${owner[@]}" install -D -m 644 -t "$target/share/trireme/monitoring" "$here"/monitoring/*
+put share/doc/trireme/copyright <"$here/../LICENSE"
 
+[ -z "${DESTDIR:-}" ] || exit 0
 echo "installed $prefix/bin/trireme"
 case ":$PATH:" in
 *":$prefix/bin:"*) ;;

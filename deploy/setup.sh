@@ -1,14 +1,15 @@
 #!/usr/bin/env bash
-# Installs what is needed to build (`setup.sh build`), to run real nodes (`setup.sh nodes`), to do both
-# and test (`setup.sh test`), or also to run the long tests (`setup.sh soak`) on Debian 12, as root or with
-# sudo. It needs neither where nothing is missing. Building needs a Rust toolchain.
+# Installs what is needed to build (`setup.sh build`) and package (`setup.sh package`), to run real nodes
+# (`setup.sh nodes`), to do all that and test (`setup.sh test`), or also to run the long tests (`setup.sh soak`)
+# on Debian 12, as root or with sudo. It needs neither where nothing is missing.
+# Building needs a Rust toolchain.
 set -euo pipefail
 
 level=${1:-build}
 case "$level" in
-build | nodes | test | soak) ;;
+build | package | nodes | test | soak) ;;
 *)
-    echo "usage: $0 build|nodes|test|soak" >&2
+    echo "usage: $0 build|package|nodes|test|soak" >&2
     exit 2
     ;;
 esac
@@ -62,7 +63,10 @@ if [ "$level" != nodes ]; then
     want pkg-config "finds system libraries" has pkg-config
     want git "stamps the commit into the binary" has git
 fi
-if [ "$level" != build ]; then
+if [ "$level" = package ] || [ "$level" = soak ]; then
+    want dpkg-dev "finds the libraries that the package depends on" has dpkg-shlibdeps
+fi
+if [ "$level" = nodes ] || is_testing; then
     want containerd "the container runtime of real nodes" has containerd
     want runc "starts containers for containerd" has runc
     want containernetworking-plugins "connects pods to the network" has_cni_plugins
@@ -81,6 +85,7 @@ if is_testing; then
     want shellcheck "lints the scripts of the tests" has shellcheck
     want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
+    want openssl "creates keys as kubeadm has them" has openssl
     want procps "finds and measures processes" has ps
 fi
 # The virtual machine runs this machine's /usr. It is an amd64 machine.

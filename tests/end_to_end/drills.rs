@@ -12,6 +12,7 @@ mod site;
 mod install;
 mod keys;
 mod needs_kubeadm;
+mod packages;
 mod regions;
 mod reset;
 mod restore;

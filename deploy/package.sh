@@ -1,0 +1,72 @@
+#!/usr/bin/env bash
+# Packages a program as a .deb (for /usr) and a tarball (for /usr/local), with their checksums in SHA256SUMS:
+# `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9. The same program gives the same bytes.
+set -euo pipefail
+
+if [ $# != 2 ]; then
+    echo "usage: $0 PROGRAM DIR" >&2
+    exit 2
+fi
+program=$(realpath --canonicalize-existing "$1")
+mkdir -p "$2"
+out=$(realpath "$2")
+here=$(realpath "$(dirname "$0")")
+level=${COMPRESSION:-6}
+umask 022
+
+# `trireme 0.1.0 (0a1b2c3d4e 2026-11-21)` becomes 0.1.0+20261121.0a1b2c3d4e, which sorts by date.
+read -r name version commit day < <("$program" --version | tr -d '()')
+if [ "$name" != trireme ]; then
+    echo "$program is not trireme" >&2
+    exit 1
+fi
+if [[ $day =~ ^[0-9]{4}-[0-9]{2}-[0-9]{2}$ ]]; then
+    version+="+${day//-/}.$commit"
+    : "${SOURCE_DATE_EPOCH:=$(date --utc --date="$day" +%s)}"
+fi
+export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(date +%s)}
+architecture=$(dpkg --print-architecture)
+deb=trireme_${version}_$architecture.deb
+folder=trireme-$version-linux-$architecture
+
+work=$(mktemp -d "$out/work-XXXX")
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+
+DESTDIR=$work/tar "$here/install.sh" "$program" /usr/local
+mv tar/usr/local "$folder"
+tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$folder" |
+    gzip "-$level" --no-name >"$folder.tar.gz"
+rm -r "$folder"
+
+DESTDIR=$work/deb "$here/install.sh" "$program" /usr
+# Debian's zsh does not look in site-functions below /usr.
+mv deb/usr/share/zsh/{site-functions,vendor-completions}
+mkdir debian deb/DEBIAN
+touch debian/control
+depends=$(dpkg-shlibdeps -O --warnings=0 deb/usr/bin/trireme)
+cat >deb/DEBIAN/control <<CONTROL
+Package: trireme
+Version: $version
+Architecture: $architecture
+Maintainer: The Trireme project
+Section: admin
+Priority: optional
+Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f1)
+Depends: ${depends#shlibs:Depends=}
+Suggests: containerd, containernetworking-plugins, nftables, iptables
+Description: Kubernetes and etcd in one binary
+ A highly available Kubernetes cluster: the store, API server, controllers,
+ scheduler and node agent. Installing or upgrading it starts and restarts nothing.
+CONTROL
+# Services are left alone: the operator restarts masters one at a time.
+for script in postinst postrm; do
+    printf '#!/bin/sh\nset -e\n[ ! -d /run/systemd/system ] || systemctl daemon-reload\n' >"deb/DEBIAN/$script"
+    chmod 755 "deb/DEBIAN/$script"
+done
+(cd deb && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
+dpkg-deb --build --root-owner-group -Zgzip "-z$level" deb "$deb" >/dev/null
+
+sha256sum "$deb" "$folder.tar.gz" >SHA256SUMS
+mv "$deb" "$folder.tar.gz" SHA256SUMS "$out/"
+printf '%s\n' "$out/$deb" "$out/$folder.tar.gz" "$out/SHA256SUMS"
