@@ -162,6 +162,13 @@ if needs_vm && [ ! -d "${VM_PACKAGES_DIR:?says where to unpack the virtual machi
     unpack_vm "$VM_PACKAGES_DIR" >&2
 fi
 
+# Debian has no S3 server. Without one, its tests are skipped.
+if [ "$level" = soak ] && [[ ${SEAWEEDFS:-} == */seaweedfs/bin/weed ]] && [ ! -e "${SEAWEEDFS%/bin/weed}" ] && has micromamba; then
+    say "installing seaweedfs with micromamba into ${SEAWEEDFS%/bin/weed}"
+    micromamba create --yes --quiet --prefix "${SEAWEEDFS%/bin/weed}" --channel conda-forge seaweedfs >&2 ||
+        say "seaweedfs could not be installed"
+fi
+
 if ! cargo fmt --version >/dev/null 2>&1 || ! cargo clippy --version >/dev/null 2>&1; then
     has rustup || fail "cargo fmt and cargo clippy are missing; install these components of your Rust toolchain"
     say "installing rustfmt and clippy with rustup"

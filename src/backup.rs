@@ -19,6 +19,7 @@ use raft_store::member::format::MemberFiles;
 use seams::Seams;
 use serde_json::json;
 
+use crate::archive::{self, PlainFile};
 use crate::cli::{BackupArguments, BackupCommand};
 use crate::output::{Format, chain, say};
 use crate::this_master::ThisMaster;
@@ -58,6 +59,7 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
             verify(&file, secret_file.as_deref(), &seams)
         }
         BackupCommand::Status { file, output } => {
+            PlainFile::open(&file, None)?;
             let summary = saved::verify(&*seams.disk, &file, &mut progress())?;
             let keys = SealedKeys::of_file(&file)?;
             say(&match output {
@@ -66,13 +68,17 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
             });
             Ok(())
         }
+        BackupCommand::List(arguments) => archive::list(&arguments).await,
+        BackupCommand::Restore(arguments) if archive::is_requested(&arguments) => {
+            archive::restore(&arguments).await
+        }
         BackupCommand::Restore(arguments) => {
-            let (summary, mut source) =
-                saved::open(&*seams.disk, &arguments.file, &mut progress())?;
+            let plain = PlainFile::open(&arguments.file, arguments.secret_file.as_deref())?;
+            let (summary, mut source) = saved::open(&*seams.disk, &plain.path, &mut progress())?;
             if let FileFormat::Etcd(report) = &summary.format {
                 restore::warn(report);
             }
-            let keys = SealedKeys::of_file(&arguments.file)?;
+            let keys = SealedKeys::of_file(&plain.path)?;
             restore::run(&mut *source, summary.hash, keys, &arguments)
         }
         BackupCommand::Import {
@@ -91,10 +97,11 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
 }
 
 fn verify(file: &Path, secret_file: Option<&Path>, seams: &Seams) -> Result<()> {
-    let summary = saved::verify(&*seams.disk, file, &mut progress())?;
-    let keys = SealedKeys::of_file(file)?;
+    let plain = PlainFile::open(file, secret_file)?;
+    let summary = saved::verify(&*seams.disk, &plain.path, &mut progress())?;
+    let keys = SealedKeys::of_file(&plain.path)?;
     let mut verdict = format!("{} is complete and undamaged", file.display());
-    if let Some(path) = secret_file {
+    if let Some(path) = secret_file.filter(|_| plain.path == file) {
         let keys = keys.as_ref().context("the backup holds no keys")?;
         keys.open(&Secret::read(path)?)?;
         verdict.push_str(", and the secret opens its keys");

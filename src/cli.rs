@@ -1,6 +1,7 @@
 //! The command line. Every subcommand explains itself with examples, which a test parses.
 
 mod apiserver;
+mod archive;
 mod backup;
 mod console;
 mod control_plane;
@@ -23,6 +24,7 @@ use clap_complete::Shell;
 use crate::output::Format;
 
 pub(crate) use apiserver::{ApiServerArguments, ServerArguments};
+pub(crate) use archive::{ArchiveArguments, ListArguments, S3Arguments};
 pub(crate) use backup::{
     BackupArguments, BackupCommand, DEFAULT_MEMBER, FromKubeadmArguments, MigrateArguments,
     MigrateCommand, NewCluster, ReconnectArguments, RestoreArguments, SetAddressArguments,

@@ -8,7 +8,7 @@
 //! - How they move: [`address`], [`migrate`].
 //! - How machines come together: [`init`], [`join`], [`token`], [`reset`], [`certs`].
 //! - [`keys`]: the rotation of encryption keys and authorities.
-//! - Commands: [`member`], [`status`], [`backup`], [`recover`], through [`client`], to [`output`];
+//! - Commands: [`member`], [`status`], [`backup`], [`archive`], [`recover`], through [`client`], to [`output`];
 //!   [`explain`], [`region`] and [`status`] through [`access`] to the API. [`this_master`] finds the master on this machine, and
 //!   [`progress`] is the status line of long commands.
 //! - [`console`]: the server of the web console.
@@ -25,6 +25,7 @@
 mod access;
 mod address;
 mod apiserver;
+mod archive;
 mod backup;
 mod certs;
 mod cli;

@@ -1,9 +1,11 @@
 //! `trireme server`: a master, which is a member of the store, an API server, controllers and scheduler
 //! in one process.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Result;
+use deploy::archive;
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::keys::local::Local;
 use deploy::pki::front_proxy;
@@ -41,7 +43,7 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
         crate::address::follow_settings(&config);
         crate::backup::ensure_secret(&config);
         let keys = Local::of(&config, arguments.config.as_deref());
-        serve(&config, record, keys).await
+        serve(&config, arguments.config.as_deref(), record, keys).await
     })
 }
 
@@ -56,6 +58,7 @@ fn member(config: &ServerConfig) -> member::Config {
 
 async fn serve(
     config: &ServerConfig,
+    file: Option<&Path>,
     record: member::RecordConfig,
     keys: Option<Local>,
 ) -> Result<()> {
@@ -85,6 +88,15 @@ async fn serve(
             }
         }
     }
+    let backups =
+        archive::Service::start(&config.backup, file, run::environment(), &member, &tasks);
+    let backups = match backups {
+        Ok(backups) => backups,
+        Err(error) => {
+            member.shutdown().await;
+            return Err(error.into());
+        }
+    };
     certs::renew(config.api.tls_cert_file.as_deref(), &seams, &tasks);
     let serving = apiserver::start(
         &config.api,
@@ -128,6 +140,9 @@ async fn serve(
         match vip {
             Some(vip) => vip.hand_over(serving.shutdown()).await,
             None => serving.shutdown().await,
+        }
+        if let Some(backups) = backups {
+            backups.shutdown().await;
         }
         member.shutdown().await;
         tasks.shutdown().await;

@@ -3,10 +3,12 @@
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives
+//! - [`backups`]: the age of the last good one, and the lag of the archive
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
 
+mod backups;
 mod certificates;
 mod leaders;
 mod masters;
@@ -73,6 +75,8 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         Format::Table => {
             say(&report.tables().join("\n\n"));
             let warnings = report.masters.iter().flat_map(masters::warnings);
+            warnings.for_each(|warning| complain(&warning));
+            let warnings = report.backups.iter().flat_map(backups::warnings);
             warnings.for_each(|warning| complain(&warning));
             let layout = report.regions.iter().flat_map(regions::Report::warnings);
             for problem in report.webhooks.iter().cloned().chain(layout) {
@@ -154,6 +158,7 @@ struct Report {
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
     certificates: Vec<Certificate>,
+    backups: Vec<backups::Report>,
     /// Problems of webhooks, which do not make the control plane unhealthy.
     webhooks: Vec<String>,
     /// `None` without a quorum.
@@ -183,7 +188,13 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let leaders = leaders.filter(|_| masters.iter().any(masters::answers));
     let mut certificates: Vec<Certificate> = shown.into_iter().flatten().collect();
     certificates.extend(masters::certificates(&masters));
+    let urls = masters
+        .iter()
+        .filter(|one| masters::answers(one))
+        .map(masters::url);
+    let backups = OptionFuture::from(cluster.map(|cluster| backups::ask(cluster, urls))).await;
     Ok(Report {
+        backups: backups.unwrap_or_default(),
         members,
         regions,
         masters,
@@ -213,7 +224,7 @@ impl Report {
         let members = self.members.iter().map(|one| members::row(one, leader));
         let certificates = self.certificates.iter();
         let certificates = certificates.map(|one| certificates::row(one, self.now));
-        let parts: [(&[&str], Vec<Vec<String>>); 4] = [
+        let parts: [(&[&str], Vec<Vec<String>>); 5] = [
             (&members::HEAD, members.collect()),
             (
                 &masters::HEAD,
@@ -224,6 +235,10 @@ impl Report {
                 self.leaders.iter().map(leaders::row).collect(),
             ),
             (&certificates::HEAD, certificates.collect()),
+            (
+                &backups::HEAD,
+                self.backups.iter().map(backups::row).collect(),
+            ),
         ];
         let there = parts.iter().filter(|(_, rows)| !rows.is_empty());
         let regions = self.regions.iter().flat_map(regions::Report::tables);
@@ -253,6 +268,7 @@ impl Report {
                 self.leaders.iter().map(leaders::document).collect(),
             ),
             ("certificates", certificates.collect()),
+            ("backups", serde_json::json!(self.backups)),
             ("webhookWarnings", self.webhooks.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),

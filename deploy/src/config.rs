@@ -7,6 +7,7 @@
 //! would be right.
 
 mod apiserver;
+mod backup;
 mod control_plane;
 mod memory_limit;
 mod node;
@@ -28,6 +29,8 @@ use thiserror::Error;
 use crate::yaml;
 
 pub use apiserver::{ApiConfig, ApiServerConfig, ServerConfig};
+pub use backup::{BackupConfig, BackupLocation};
+pub(crate) use backup::{check_endpoint, sibling};
 pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,

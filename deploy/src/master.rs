@@ -300,6 +300,14 @@ pub fn settings(dir: &Path) -> Result<ServerConfig, ConfigError> {
     config::load(&sources(dir)?)
 }
 
+/// The variables in the environment file of the master in `dir`.
+///
+/// # Errors
+/// If the file cannot be read.
+pub fn environment(dir: &Path) -> Result<Vec<(String, String)>, ConfigError> {
+    Ok(sources(dir)?.environment)
+}
+
 fn sources(dir: &Path) -> Result<Sources, ConfigError> {
     let path = dir.join(ENVIRONMENT_FILE);
     let text = match std::fs::read_to_string(&path) {

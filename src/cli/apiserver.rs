@@ -29,6 +29,8 @@ pub(crate) struct ServerArguments {
     #[command(flatten)]
     control_plane: ControlPlaneFlags,
     #[command(flatten)]
+    backup: super::archive::BackupFlags,
+    #[command(flatten)]
     vip: VipFlags,
 }
 
@@ -52,7 +54,13 @@ impl ServerArguments {
             given(&self.certificates),
         ]
         .concat();
-        [serving, given(&self.vip), given(&self.control_plane)].concat()
+        [
+            serving,
+            given(&self.vip),
+            given(&self.control_plane),
+            given(&self.backup),
+        ]
+        .concat()
     }
 }
 

@@ -7,7 +7,7 @@ use clap::{ArgGroup, Args, Subcommand};
 use deploy::config::values::Url;
 use serde::Serialize;
 
-use super::{Connection, MACHINE_DIR, MachineArguments};
+use super::{ArchiveArguments, Connection, ListArguments, MACHINE_DIR, MachineArguments};
 use crate::output::Format;
 
 /// `trireme backup`.
@@ -18,6 +18,8 @@ Examples:
   trireme backup save /backups/monday.backup
   trireme backup verify /backups/monday.backup
   trireme backup restore /backups/monday.backup --secret-file backup.secret --address 10.0.1.1
+  trireme backup list
+  trireme backup restore /mnt/backups --at 2027-01-31T14:05:00Z --secret-file backup.secret --address 10.0.1.1
   trireme backup restore /backups/monday.backup --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380
   trireme backup import /backups/etcd.snapshot --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380")]
 pub(crate) struct BackupArguments {
@@ -45,6 +47,8 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         connection: Connection,
     },
+    /// List the scheduled backups in a target, and the ranges that can be restored
+    List(ListArguments),
     /// Check that a backup is complete and undamaged
     Verify {
         /// The backup
@@ -98,8 +102,10 @@ pub(crate) const DEFAULT_MEMBER: &str = "default";
     mut_arg("initial_cluster", |argument| argument.conflicts_with("address"))
 )]
 pub(crate) struct RestoreArguments {
-    /// The backup
+    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX
     pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArguments,
     /// A file with the secret that `trireme backup secret` printed; /dev/stdin reads it from a pipe
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,

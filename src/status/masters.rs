@@ -141,6 +141,10 @@ async fn listed(cluster: &Cluster) -> Vec<Server> {
     urls.into_iter().map(server).collect()
 }
 
+pub(super) fn url(report: &Report) -> &str {
+    &report.server.url
+}
+
 /// Whether the server says anything at all.
 pub(super) fn answers(report: &Report) -> bool {
     report.live.is_ok()

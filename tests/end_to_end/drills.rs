@@ -9,6 +9,7 @@ mod host;
 mod load;
 mod site;
 
+mod archive;
 mod install;
 mod keys;
 mod needs_kubeadm;

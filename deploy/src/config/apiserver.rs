@@ -348,6 +348,9 @@ pub struct ServerConfig {
     /// The virtual IP address of the API.
     #[serde(flatten)]
     pub vip: super::VipConfig,
+    /// Scheduled backups and the continuous archive.
+    #[serde(flatten)]
+    pub backup: super::BackupConfig,
 }
 
 impl Settings for ServerConfig {
@@ -392,6 +395,7 @@ impl Settings for ServerConfig {
         }));
         control_plane.extend(self.vip.problems(&self.api));
         control_plane.extend(self.api.options.master_problems(&self.control_plane));
+        control_plane.extend(self.backup.problems(&self.store.data_dir));
         [self.store.problems(), self.api.problems(), control_plane].concat()
     }
 }

@@ -1,0 +1,220 @@
+//! The settings of a master's scheduled backups and continuous archive.
+
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::Problem;
+use super::values::{Span, text};
+
+/// The value of `backup-target` that turns backups off.
+const NONE: &str = "none";
+const HOUR_MILLIS: u64 = 3_600_000;
+/// The longest interval and history; it keeps date arithmetic in range.
+const SPAN_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+
+/// Scheduled backups and the continuous archive.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+pub struct BackupConfig {
+    /// An absolute directory, `s3://BUCKET/PREFIX` or `none`. Default: `DATA-DIR-backups` on a master that
+    /// `init` or `join` set up, otherwise `none`.
+    pub backup_target: Option<String>,
+    /// The time between backups. Default: 12h.
+    #[serde(with = "text")]
+    pub backup_interval: Span,
+    /// The number of backups to keep. Default: 5.
+    #[serde(with = "text")]
+    pub backup_retention: u32,
+    /// How far back any point in time can be restored; 0 turns the continuous archive off. Default: 24h.
+    #[serde(with = "text")]
+    pub backup_history: Span,
+    /// The backup secret of a master that `init` or `join` did not set up.
+    pub backup_secret_file: Option<PathBuf>,
+    /// The URL of the S3 service. Default: Amazon's.
+    pub backup_s3_endpoint: Option<String>,
+    /// The region of the bucket. Default: `AWS_REGION`, or `us-east-1`.
+    pub backup_s3_region: Option<String>,
+    /// The CA bundle that verifies the S3 service. Default: the machine's.
+    pub backup_s3_ca_file: Option<PathBuf>,
+}
+
+impl Default for BackupConfig {
+    fn default() -> Self {
+        Self {
+            backup_target: None,
+            backup_interval: Span::from_millis(12 * HOUR_MILLIS),
+            backup_retention: 5,
+            backup_history: Span::from_millis(24 * HOUR_MILLIS),
+            backup_secret_file: None,
+            backup_s3_endpoint: None,
+            backup_s3_region: None,
+            backup_s3_ca_file: None,
+        }
+    }
+}
+
+impl BackupConfig {
+    /// The target of a master with this data directory; `None` if backups are off.
+    ///
+    /// # Errors
+    /// If `backup-target` is malformed.
+    pub fn location(&self, data_dir: &Path) -> Result<Option<BackupLocation>, String> {
+        match self.backup_target.as_deref() {
+            None => Ok(Some(BackupLocation::beside(data_dir))),
+            Some(NONE) => Ok(None),
+            Some(target) => target.parse().map(Some),
+        }
+    }
+
+    pub(super) fn problems(&self, data_dir: &Path) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut reject = |key, message: &str| {
+            let message = message.to_string();
+            problems.push(Problem { key, message });
+        };
+        match self.location(data_dir) {
+            Err(message) => reject("backup-target", &message),
+            Ok(Some(BackupLocation::Directory(dir))) if dir.starts_with(data_dir) => {
+                reject("backup-target", "must be outside the data directory");
+            }
+            Ok(_) => {}
+        }
+        if !(Duration::from_secs(1)..=SPAN_MAX).contains(&self.backup_interval.0) {
+            let message =
+                "must be between 1s and 10 years; `backup-target: none` turns backups off";
+            reject("backup-interval", message);
+        }
+        if self.backup_history.0 > SPAN_MAX {
+            reject("backup-history", "must be at most 10 years");
+        }
+        if self.backup_retention == 0 {
+            reject("backup-retention", "must be at least 1");
+        }
+        if let Some(Err(message)) = self.backup_s3_endpoint.as_deref().map(check_endpoint) {
+            reject("backup-s3-endpoint", &message);
+        }
+        problems
+    }
+}
+
+/// Validates the URL of an S3 service.
+pub(crate) fn check_endpoint(endpoint: &str) -> Result<(), String> {
+    let is_valid = endpoint.parse::<http::Uri>().is_ok_and(|uri| {
+        let has_user = uri.authority().is_some_and(|at| at.as_str().contains('@'));
+        matches!(uri.scheme_str(), Some("http" | "https")) && !has_user && uri.query().is_none()
+    });
+    match is_valid {
+        true => Ok(()),
+        false => Err("the S3 endpoint must be a URL such as https://s3.example.com:9000".into()),
+    }
+}
+
+/// A directory or a bucket that holds backups.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum BackupLocation {
+    /// An absolute directory.
+    Directory(PathBuf),
+    /// A prefix in an S3 bucket.
+    S3 {
+        /// The bucket.
+        bucket: String,
+        /// The prefix, without slashes at its ends; may be empty.
+        prefix: String,
+    },
+}
+
+impl BackupLocation {
+    /// The default: beside the data directory, so that it outlives a reset or restore.
+    fn beside(data_dir: &Path) -> Self {
+        Self::Directory(sibling(data_dir, "-backups"))
+    }
+}
+
+/// The absolute path of `dir` with a suffix appended to its name.
+pub(crate) fn sibling(dir: &Path, suffix: &str) -> PathBuf {
+    let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
+    let mut path = PathBuf::from_iter(absolute.components()).into_os_string();
+    path.push(suffix);
+    path.into()
+}
+
+impl FromStr for BackupLocation {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let wrong = || format!("`{text}` is not an absolute directory, s3://BUCKET/PREFIX or none");
+        let Some(rest) = text.strip_prefix("s3://") else {
+            let dir = PathBuf::from_iter(Path::new(text).components());
+            let is_valid = object_store::path::Path::from_absolute_path(&dir).is_ok();
+            return is_valid.then_some(Self::Directory(dir)).ok_or_else(wrong);
+        };
+        let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
+        if bucket.is_empty() || !bucket.chars().all(is_allowed) {
+            return Err(wrong());
+        }
+        let prefix = object_store::path::Path::parse(prefix).map_err(|_| wrong())?;
+        Ok(Self::S3 {
+            bucket: bucket.to_string(),
+            prefix: prefix.to_string(),
+        })
+    }
+}
+
+impl fmt::Display for BackupLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Directory(dir) => dir.display().fmt(f),
+            Self::S3 { bucket, prefix } if prefix.is_empty() => write!(f, "s3://{bucket}"),
+            Self::S3 { bucket, prefix } => write!(f, "s3://{bucket}/{prefix}"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::{ServerConfig, Sources, load};
+    use super::*;
+
+    fn location(target: Option<&str>) -> Result<Option<String>, String> {
+        let config = BackupConfig {
+            backup_target: target.map(String::from),
+            ..BackupConfig::default()
+        };
+        let location = config.location(Path::new("/data/store/"))?;
+        Ok(location.map(|location| location.to_string()))
+    }
+
+    #[test]
+    fn targets_are_parsed() {
+        assert_eq!(location(None).unwrap().unwrap(), "/data/store-backups");
+        assert_eq!(location(Some("none")), Ok(None));
+        assert_eq!(location(Some("/mnt/a b/")).unwrap().unwrap(), "/mnt/a b");
+        assert_eq!(location(Some("s3://b/")).unwrap().unwrap(), "s3://b");
+        assert_eq!(
+            location(Some("s3://b/x/y/")).unwrap().unwrap(),
+            "s3://b/x/y"
+        );
+        for wrong in ["", "off", "gs://b", "s3://", "s3://k:s@b", "s3://b/../x"] {
+            assert!(location(Some(wrong)).is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn unusable_settings_are_named() {
+        for (key, value) in [
+            ("backup-target", "/var/lib/trireme/store/backups"),
+            ("backup-interval", "0"),
+            ("backup-history", "9999999h"),
+            ("backup-retention", "0"),
+            ("backup-s3-endpoint", "s3.example.com"),
+        ] {
+            let error = load::<ServerConfig>(&Sources::of_flags(&[(key, value)])).unwrap_err();
+            assert!(error.to_string().contains(&format!("{key}: ")), "{error}");
+        }
+    }
+}

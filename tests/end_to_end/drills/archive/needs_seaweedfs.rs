@@ -1,0 +1,103 @@
+//! Backups in S3. SeaweedFS runs on the loopback interface of the drill's only host.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+
+use super::{list, status, wait_archived, wait_for_warning};
+use crate::drills::{Host, Load, drill};
+use crate::support::{Talk, signal, until};
+
+const TARGET: &str = "s3://backups/production";
+const ENDPOINT: &str = "https://127.0.0.1:8443";
+const CREDENTIALS: &str = "AWS_ACCESS_KEY_ID=drill\nAWS_SECRET_ACCESS_KEY=right\n";
+const IDENTITIES: &str = r#"{"identities": [{"name": "drill", "actions": ["Admin", "Read", "Write", "List"],
+    "credentials": [{"accessKey": "drill", "secretKey": "right"}]}]}"#;
+
+/// Starts the server with a self-signed certificate in `s3.crt`, and creates the bucket.
+fn start_s3(host: &Host) -> Talk {
+    let weed = std::env::var("SEAWEEDFS").expect("SEAWEEDFS names the `weed` program");
+    let pair = rcgen::generate_simple_self_signed(["127.0.0.1".to_string()]).unwrap();
+    fs::write(host.path("s3.crt"), pair.cert.pem()).unwrap();
+    fs::write(host.path("s3.key"), pair.signing_key.serialize_pem()).unwrap();
+    fs::write(host.path("s3.json"), IDENTITIES).unwrap();
+    let server = host.spawn(&format!(
+        "mkdir s3; mount -t tmpfs tmpfs s3; exec {weed} server -dir=s3 -ip=127.0.0.1 -ip.bind=127.0.0.1 \
+         -master.telemetry=false -master.volumeSizeLimitMB=64 -master.electionTimeout=1s -volume.max=30 \
+         -filer.localSocket=/run/filer.sock -s3 -s3.config=s3.json -s3.localSocket=/run/s3.sock -s3.port.iceberg=0 \
+         -s3.port.https=8443 -s3.cert.file=s3.crt -s3.key.file=s3.key > s3.log 2>&1"
+    ));
+    until("the bucket is created", || {
+        host.succeeds(
+            "curl -fs -X PUT --aws-sigv4 aws:amz:us-east-1:s3 --user drill:right \
+             -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:8333/backups",
+        )
+    });
+    server
+}
+
+#[test]
+#[ignore = "half a minute: make soak"]
+fn soak_a_master_is_restored_from_s3() {
+    drill(|site| {
+        let master = site.host("m1");
+        let s3 = start_s3(&master);
+        let address = &master.address;
+        master.sh(&format!(
+            "trireme init --address {address} --set backup-target={TARGET} --set backup-s3-endpoint={ENDPOINT} \
+             --set backup-s3-ca-file=$PWD/s3.crt"
+        ));
+        let variables = master.path("/etc/trireme/server.env");
+        fs::write(&variables, CREDENTIALS.replace("right", "wrong")).unwrap();
+        master.start();
+        master.wait_ready();
+        wait_for_warning(&master, "SignatureDoesNotMatch");
+
+        // The backup takes several parts.
+        fs::write(master.path("large"), "x".repeat(900_000)).unwrap();
+        let large = format!("--from-file={}", master.path("large").display());
+        for number in 0..10 {
+            let name = format!("large-{number}");
+            master
+                .kubectl()
+                .must(&["create", "configmap", &name, &large]);
+        }
+        fs::write(&variables, CREDENTIALS).unwrap();
+        master.restart();
+        until("there is a backup", || {
+            status(&master)["bytes"].as_u64() > Some(9_000_000)
+        });
+
+        // A target that hangs delays no write, and the archive catches up.
+        let load = Load::start(&[&master]);
+        signal(s3.child.id(), Signal::SIGSTOP);
+        until("the archive lags", || {
+            status(&master)["archiveLagSeconds"].as_f64() > Some(6.0)
+        });
+        load.wait_for(20);
+        signal(s3.child.id(), Signal::SIGCONT);
+        let history = load.stop();
+        wait_archived(&master, &history);
+        // Among them would be one about conditional writes.
+        assert_eq!(status(&master)["warnings"].to_string(), "[]");
+
+        master.sh("trireme backup secret > backup.secret");
+        master.kill();
+        master.sh("find /etc/trireme /var/lib/trireme -mindepth 1 -delete");
+        let export = format!("export {}", CREDENTIALS.replace('\n', " "));
+        let restore = format!(
+            "{export}; trireme backup restore {TARGET} --s3-endpoint {ENDPOINT} --secret-file backup.secret \
+             --address {address}"
+        );
+        let untrusted = master.fails(&restore);
+        assert!(untrusted.contains("certificate"), "{untrusted}");
+        master.sh(&format!("{restore} --s3-ca-file s3.crt"));
+        fs::write(&variables, CREDENTIALS).unwrap();
+        master.start();
+        master.wait_ready();
+        history.assert_kept(&master);
+        until("the restored cluster has its own folder", || {
+            list(&master, "").len() == 2
+        });
+    });
+}
