@@ -297,3 +297,43 @@ fn soak_authorities_are_rotated_with_a_kill_in_every_phase() {
             .for_each(|master| assert_gone(master, site.dir()));
     });
 }
+
+#[test]
+#[ignore = "soak: takes minutes"]
+fn soak_a_restored_cluster_continues_its_rotations() {
+    drill(|site: &Site| {
+        let (m1, r1) = (&site.cluster(1, "")[0], site.host("r1"));
+        let token = Taken::from(m1, m1, site.dir()).token;
+        at(m1).must(&["create", "secret", "generic", "kept"]);
+        let dir = site.dir().display();
+        m1.sh("trireme secrets rotate; trireme certs rotate");
+        m1.sh(&format!(
+            "cd {dir}; trireme backup save all.backup; trireme backup secret > saved.secret"
+        ));
+        m1.wipe();
+        r1.sh(&format!(
+            "cd {dir}; trireme backup restore all.backup --secret-file saved.secret --address {}",
+            r1.address
+        ));
+        r1.start();
+        r1.wait_ready();
+
+        let server = format!("--server=https://{}:6443", r1.address);
+        let earlier = Kubectl::of(site.dir().join("admin.kubeconfig")).with(&[&server]);
+        until("a kubeconfig from before the rotation works", || {
+            earlier.succeeds(&["get", "secret", "kept"])
+        });
+        let taken = Taken {
+            dir: site.dir(),
+            server: &r1,
+            token,
+        };
+        assert!(taken.has_token(&taken.token));
+        assert_eq!(status(&r1, "secrets")["keys"].as_array().unwrap().len(), 2);
+        r1.sh("trireme secrets retire; trireme certs retire --force");
+        assert_eq!(status(&r1, "secrets")["keys"].as_array().unwrap().len(), 1);
+        assert!(!taken.has_certificate());
+        assert_gone(&r1, site.dir());
+        at(&r1).must(&["get", "secret", "kept"]);
+    });
+}

@@ -3,6 +3,9 @@
 use std::collections::BTreeSet;
 use std::fs;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::super::{Host, Load, Site, drill};
 use super::{at, interrupted, status, wait_settled};
 
@@ -32,8 +35,12 @@ fn assert_reads(master: &Host, name: &str) {
     );
 }
 
+/// Whether the store's files hold a text, as it is or in base64, as stored objects have the data of Secrets.
 fn is_on_disk(master: &Host, text: &str) -> bool {
-    master.succeeds(&format!("grep -rqaF {text} /var/lib/trireme"))
+    let encoded = STANDARD.encode(text);
+    master.succeeds(&format!(
+        "grep -rqaF -e {text} -e {encoded} /var/lib/trireme"
+    ))
 }
 
 /// The state of each key that a master knows, and whether a Secret needs it.
