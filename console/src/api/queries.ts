@@ -2,6 +2,7 @@
 import { QueryClient, useQuery, type UseQueryResult } from "@tanstack/react-query";
 import type { SelfSubjectReview } from "kubernetes-types/authentication/v1";
 import type { SelfSubjectAccessReview } from "kubernetes-types/authorization/v1";
+import { withMemberNames } from "../core/controlPlane";
 import { Failure } from "../core/failure";
 import { groupOf, keyOf } from "../core/object";
 import { apiPath, parseDiscovery, withQuery, type Catalog, type DiscoveryList, type Resource } from "../core/resource";
@@ -45,10 +46,13 @@ export function useInfo(): UseQueryResult<Info> {
   });
 }
 
+const memberNames = new Map<string, string>();
+
 export function useStatus(interval: number): UseQueryResult<ConsoleStatus> {
   return useQuery({
     queryKey: ["status"],
-    queryFn: ({ signal }) => request<ConsoleStatus>("/console/status", { signal }),
+    queryFn: async ({ signal }) =>
+      withMemberNames(await request<ConsoleStatus>("/console/status", { signal }), memberNames),
     refetchInterval: every(interval),
   });
 }

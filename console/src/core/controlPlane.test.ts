@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { mastersOf, seriesOf, tenuresOf, toleranceOf, verdictOf } from "./controlPlane";
+import { leaderName, mastersOf, seriesOf, tenuresOf, toleranceOf, verdictOf, withMemberNames } from "./controlPlane";
 import type { ClusterStatus, ConsoleStatus, StoreMember } from "./status";
 
 const member = (id: string, role: StoreMember["role"], term = 2): StoreMember => ({
@@ -48,6 +48,13 @@ test("a member that does not respond keeps its name, and no further loss is surv
   ]);
   expect(verdictOf(report({ status: degraded })).label).toBe("Degraded");
   expect(toleranceOf(degraded)?.label).toBe("No member");
+});
+
+test("a dead leader keeps its name in the timeline", () => {
+  const names = new Map<string, string>();
+  withMemberNames(report({ status: status([member("a", "leader")]) }), names);
+  const later = withMemberNames(report({ status: status([{ endpoint: "a", errors: ["refused"] }]) }), names);
+  expect(leaderName(later.status, "a")).toBe("master-a");
 });
 
 test("a leader of an old term does not count", () => {

@@ -38,10 +38,21 @@ export const roleName = (role: string): string => ROLES[role] ?? role;
 /** A Lease holder is a name and a random suffix. */
 export const holderName = (holder: string): string => holder.replace(/_[^_]*$/, "");
 
-/** The name of the member with this ID or endpoint; any other text is taken for a Lease holder. */
+/** Names the members. One that does not respond has only an endpoint, so `names` remembers its name by that. */
+export function withMemberNames(report: ConsoleStatus, names: Map<string, string>): ConsoleStatus {
+  const { status } = report;
+  if (!status) return report;
+  for (const { id, endpoint } of status.members) {
+    const name = status.topology?.members.find((member) => member.id === id)?.name;
+    if (name) names.set(endpoint, name);
+  }
+  const members = status.members.map((member) => ({ ...member, name: names.get(member.endpoint) }));
+  return { ...report, status: { ...status, members } };
+}
+
+/** The name of the member with this endpoint; any other text is taken for a Lease holder. */
 export function leaderName(status: ClusterStatus | null, leader: string): string {
-  const id = status?.members.find(({ endpoint }) => endpoint === leader)?.id ?? leader;
-  return status?.topology?.members.find((member) => member.id === id)?.name ?? holderName(leader);
+  return status?.members.find(({ endpoint }) => endpoint === leader)?.name ?? holderName(leader);
 }
 
 /** A leader that was cut off may not know yet that it has a successor. */
@@ -92,7 +103,9 @@ export function mastersOf({ status, processes }: ConsoleStatus): Master[] {
             placement,
           ),
         )
-      : members.filter(({ role }) => role ?? processes.length === 0).map((member) => master(member.endpoint, member));
+      : members
+          .filter(({ role }) => role ?? processes.length === 0)
+          .map((member) => master(member.name ?? member.endpoint, member));
   // Without a response from any member, the processes are still there to be started.
   const unlisted = processes.filter(
     ({ name }) => !name.startsWith("node-") && !masters.some((known) => known.name === name),

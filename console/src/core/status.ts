@@ -3,6 +3,8 @@
 export interface StoreMember {
   endpoint: string;
   errors: string[];
+  /** Added by `withMemberNames`. */
+  name?: string;
   /** This and the following fields are absent if the member does not respond. */
   id?: string;
   role?: "leader" | "follower" | "learner";

@@ -1,7 +1,7 @@
 /** A sortable table that renders only its visible rows. Arrow keys move between rows. */
 import { useVirtualizer } from "@tanstack/react-virtual";
 import { ArrowDown, ArrowUp } from "lucide-react";
-import { useCallback, useMemo, useRef, type KeyboardEvent, type ReactNode } from "react";
+import { memo, useCallback, useMemo, useRef, type KeyboardEvent, type ReactNode } from "react";
 import { ErrorBoundary } from "react-error-boundary";
 import { sortRows, type Sort, type SortValue } from "../core/rows";
 import { None } from "./Badge";
@@ -54,6 +54,21 @@ function Cell<T>({ row, column }: { row: T; column: Column<T> }): ReactNode {
   const text = String(column.value(row) ?? "");
   return text === "" || text === "<none>" ? <None /> : <span title={text}>{text}</span>;
 }
+
+function Cells<T extends { key: string }>({ row, columns }: { row: T; columns: Column<T>[] }): ReactNode {
+  return (
+    <ErrorBoundary resetKeys={[row]} fallback={<div role="cell">{row.key} (malformed)</div>}>
+      {columns.map((column, position) => (
+        <div key={position} role="cell">
+          <Cell row={row} column={column} />
+        </div>
+      ))}
+    </ErrorBoundary>
+  );
+}
+
+/** Scrolling renders only the rows that come into view. */
+const MemoCells = memo(Cells) as typeof Cells;
 
 export function DataTable<T extends { key: string }>({ label, rows, columns, sort, onSort }: Props<T>): ReactNode {
   const scroller = useRef<HTMLDivElement>(null);
@@ -135,13 +150,7 @@ export function DataTable<T extends { key: string }>({ label, rows, columns, sor
               data-index={index}
               style={{ gridTemplateColumns, top: start }}
             >
-              <ErrorBoundary resetKeys={[row]} fallback={<div role="cell">{row.key} (malformed)</div>}>
-                {columns.map((column, position) => (
-                  <div key={position} role="cell">
-                    <Cell row={row} column={column} />
-                  </div>
-                ))}
-              </ErrorBoundary>
+              <MemoCells row={row} columns={columns} />
             </div>
           );
         })}

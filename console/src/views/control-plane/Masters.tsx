@@ -12,7 +12,7 @@ import { Notice } from "../../ui/States";
 
 export function Masters({ report }: { report: ConsoleStatus }): ReactNode {
   const masters = mastersOf(report);
-  const regions = [...new Set(masters.map(({ region }) => region))].sort();
+  const regions = [...new Set(masters.map(({ region }) => region))];
   if (masters.length === 0) {
     return (
       report.status && (
