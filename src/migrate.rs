@@ -6,7 +6,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result, bail};
 use deploy::kubeadm::{Export, Import, Stored};
-use deploy::master::Shared;
+use deploy::master::{MasterError, Shared};
 use raft_store::backup::import::EtcdSnapshot;
 use seams::Seams;
 
@@ -41,7 +41,7 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
     let mut snapshot = open()?;
     restore::warn(snapshot.report());
     let fingerprint = snapshot.fingerprint();
-    restore::first_master(
+    let created = restore::first_master(
         &mut snapshot,
         fingerprint,
         import.shared,
@@ -53,7 +53,13 @@ fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
                  lacks: pass the right one with --set encryption-provider-config=FILE"
             )
         },
-    )
+    );
+    created.map_err(|error| match error.downcast_ref() {
+        Some(MasterError::Config(_)) => {
+            error.context("a flag is not supported (--skip-flags NAME leaves it out)")
+        }
+        _ => error,
+    })
 }
 
 async fn to_kubeadm(master: &ThisMaster, target: &Path) -> Result<()> {

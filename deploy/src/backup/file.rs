@@ -124,7 +124,9 @@ mod tests {
         for chunk in [5, HASH_BYTES, PAGE_BYTES, snapshot.len()] {
             let file = attach(&snapshot, chunk, &keys).unwrap();
             let (body, hash) = file.split_at(3 * PAGE_BYTES);
-            assert!(body.starts_with(&database));
+            let length = (keys.as_bytes().len() as u64).to_le_bytes();
+            let block = [keys.as_bytes(), &length, b"TRIRBLK1"].concat();
+            assert!(body.starts_with(&database) && body.ends_with(&block));
             assert_eq!(digest(&SHA256, body).as_ref(), hash);
             std::fs::write(&stored, file).unwrap();
             let found = SealedKeys::of_file(stored.path()).unwrap();

@@ -120,6 +120,9 @@ mod tests {
     fn masters_of_one_cluster_agree_on_a_secret_that_outlives_the_ca() {
         let (first, second, other) = (master_with("a"), master_with("a\n"), master_with("b"));
         let secret = Secret::ensure(first.path()).unwrap();
+        // Masters of different releases must derive the same one.
+        let derived = "88a1cb0ffde32e38f6f8661d543b21cab0c66bedb2cf2dc8c276fb94c9145d8d";
+        assert_eq!(secret.to_string(), derived);
         assert_eq!(Secret::ensure(second.path()).unwrap(), secret);
         assert_ne!(Secret::ensure(other.path()).unwrap(), secret);
         fs::write(first.path().join("pki/peer-ca.key"), "rotated").unwrap();

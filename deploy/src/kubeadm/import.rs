@@ -32,7 +32,6 @@ const WIRING: &[&str] = &[
     "etcd-servers",
     "kubeconfig",
     "leader-elect",
-    "secure-port",
     "service-account-key-file",
     "service-account-signing-key-file",
     "use-service-account-credentials",
@@ -167,6 +166,10 @@ impl Import {
                 continue;
             }
             seen.push(name);
+            // A master's port is `--api-port`, so any but the default is reported.
+            if name == "secure-port" && flags.get(name) == Some(&*DEFAULT_API_PORT.to_string()) {
+                continue;
+            }
             let key = setting_of(component, name, flags);
             let mut values = flags.all(name);
             let left_out = |value: &str| format!("{} --{name}={value}", component.program());

@@ -36,6 +36,9 @@ fn kubeadm_dir() -> TempDir {
     let dir = tempfile::tempdir().unwrap();
     Authority::open_or_create(&dir.path().join("pki"), "ca", "kubernetes").unwrap();
     pki::ensure_key(&dir.path().join("pki/sa.key")).unwrap();
+    // An external etcd's.
+    Authority::open_or_create(&dir.path().join("pki/etcd"), "ca", "etcd").unwrap();
+    fs::remove_file(dir.path().join("pki/etcd/ca.key")).unwrap();
     fs::create_dir(dir.path().join("manifests")).unwrap();
     dir
 }

@@ -63,7 +63,9 @@ impl Shared {
         let read = |path: &Path| fs::read(path).map_err(failed("read", path));
         for (theirs, ours) in layout.authorities {
             let pair = Pair::at(dir, theirs);
-            if *ours != "api-ca" && !pair.cert.exists() && !pair.key.exists() {
+            // With an external etcd, kubeadm has that authority's certificate alone.
+            let is_absent = !pair.key.exists() && (!pair.cert.exists() || *theirs == "etcd/ca");
+            if *ours != "api-ca" && is_absent {
                 continue;
             }
             let certificate = read(&pair.cert)?;

@@ -16,7 +16,7 @@ fn soak_pods_keep_running_through_a_restore() {
         "restoring::soak_pods_keep_running_through_a_restore",
         |dir| {
             let old = Machine::new(dir, "old", "192.0.2.1");
-            let server = old.start_master(&old.must(&["init".into()]));
+            let server = old.start(&old.must(&["init".into()]));
             // A local cluster supplies the machine, with containerd and images.
             let lender = Cluster::start(
                 &dir.join("lender"),
@@ -53,7 +53,7 @@ fn soak_pods_keep_running_through_a_restore() {
             let new = Machine::new(dir, "new", "192.0.2.2");
             let secret = old.file("pki/backup.secret");
             let restore = ["backup", "restore", &backup, "--secret-file", &secret];
-            let _server = new.start_master(&new.must(&restore.map(String::from)));
+            let _server = new.start(&new.must(&restore.map(String::from)));
             let kubectl = new.is_served();
             let kubeconfig = format!("--kubeconfig={node}/node.kubeconfig");
             let reconnect = ["reconnect", "https://192.0.2.2:6443", &kubeconfig].map(String::from);
