@@ -166,7 +166,9 @@ impl Report {
         let mut warnings = survival::warnings(&self.members);
         let timeouts = self.views.iter().map(|view| view.election_timeout_millis);
         if let Some((timeout, (time, from, to))) = timeouts.min().zip(self.longest()) {
-            let ends = format!("{} and {}", from.name, to.name);
+            let mut ends = [from.name.as_str(), to.name.as_str()];
+            ends.sort_unstable();
+            let ends = ends.join(" and ");
             warnings.extend(survival::timeout_warning(timeout, time, &ends));
         }
         warnings
@@ -199,7 +201,7 @@ impl Report {
             // Both ends measure, and queueing only adds.
             let back = self.link(to, from).and_then(|back| back.round_trip_micros);
             let micros = link.round_trip_micros?.min(back.unwrap_or(u64::MAX));
-            Some((Duration::from_micros(micros), to, from))
+            Some((Duration::from_micros(micros), from, to))
         });
         times.max_by_key(|(time, ..)| *time)
     }
