@@ -10,6 +10,7 @@ use node::announcer::Segment;
 use raft_store::member::Member;
 use seams::Tasks;
 use tokio::sync::watch;
+use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::kernel;
@@ -35,6 +36,8 @@ pub(super) struct Keeper {
     api: Arc<Api>,
     lease: Lease,
     state: State,
+    /// At most one announcement is in flight.
+    announcing: Option<JoinHandle<()>>,
     is_held: watch::Sender<bool>,
 }
 
@@ -62,6 +65,7 @@ impl Keeper {
             member,
             api,
             state: State::Standby,
+            announcing: None,
             is_held,
         }
     }
@@ -157,17 +161,22 @@ impl Keeper {
         let added = kernel::add_address(index, self.address, lifetime, renewal.deadline).await;
         if !added.context("cannot add the address, which needs CAP_NET_ADMIN")? {
             *renewals = 0;
+            self.lease.missed_deadline();
             return Ok(Duration::ZERO);
         }
-        let next = Instant::now() + RENEW_INTERVAL;
-        if *renewals < FIRST_ANNOUNCEMENTS || *renewals % RENEWALS_PER_ANNOUNCEMENT == 0 {
-            let segment = segment.clone();
-            // Opening and closing a packet socket blocks for tens of milliseconds.
-            let announced = self.member.tasks().blocking(move || segment.announce());
-            announced.await.context("cannot announce the address")?;
+        let is_due = *renewals < FIRST_ANNOUNCEMENTS || *renewals % RENEWALS_PER_ANNOUNCEMENT == 0;
+        if is_due && self.announcing.as_ref().is_none_or(JoinHandle::is_finished) {
+            let (segment, tasks) = (segment.clone(), self.member.tasks());
+            // Opening and closing a packet socket blocks, and must not delay the next renewal.
+            let announced = tasks.blocking(move || segment.announce());
+            self.announcing = Some(tasks.spawn("virtual IP announcement", async move {
+                if let Err(error) = announced.await {
+                    tracing::warn!(%error, "cannot announce the virtual IP");
+                }
+            }));
         }
         *renewals += 1;
-        Ok(next - Instant::now())
+        Ok(RENEW_INTERVAL)
     }
 
     /// The address may have expired, and neighbors may have forgotten it.

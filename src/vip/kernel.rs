@@ -15,7 +15,7 @@ use tokio::time::{Instant, timeout};
 const NETLINK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Adds or refreshes a host address that the kernel removes after `lifetime_seconds`, also if this process is dead or
-/// stopped by then. Returns false, with the address absent, if that was not done by `deadline`.
+/// stopped by then. Returns false if that was not done by `deadline`; a late refresh is undone.
 pub(super) async fn add_address(
     interface: u32,
     address: IpAddr,
@@ -34,9 +34,10 @@ pub(super) async fn add_address(
         if address.is_ipv6() {
             message.header.flags = AddressHeaderFlags::Nodad;
         }
-        if Instant::now() <= deadline {
-            request.replace().execute().await.map_err(io_error)?;
+        if Instant::now() > deadline {
+            return Ok(false);
         }
+        request.replace().execute().await.map_err(io_error)?;
         let is_in_time = Instant::now() <= deadline;
         if !is_in_time {
             remove(&handle, interface, address).await?;

@@ -16,8 +16,10 @@ const EXPIRY_LAG: Duration = Duration::from_millis(350);
 /// The slack doubles while the store is too slow for it: the address then moves later, but stays available.
 const SLACK_MIN: Duration = Duration::from_millis(200);
 pub(super) const SLACK_MAX: Duration = Duration::from_millis(3200);
+/// The slack is halved again after this many fast renewals in a row.
+const FAST_RENEWALS: u32 = 16;
 /// Above any duration that a holder announces; assumed for a record that cannot be decoded.
-const DURATION_MAX: Duration = Duration::from_secs(10);
+const DURATION_MAX: Duration = Duration::from_secs(12);
 
 /// The value in the store. Fields may be added.
 #[derive(Debug, Serialize, Deserialize)]
@@ -37,6 +39,7 @@ pub(super) struct Lease {
     /// `None` while the key is absent.
     seen: Option<Seen>,
     slack: Duration,
+    fast_renewals: u32,
     /// When the kernel will have removed the address that this master added last.
     address_gone: Option<Instant>,
 }
@@ -64,6 +67,7 @@ impl Lease {
             incarnation,
             seen: None,
             slack: SLACK_MIN,
+            fast_renewals: 0,
             address_gone: None,
         }
     }
@@ -98,7 +102,8 @@ impl Lease {
         if seen.is_some_and(|seen| !seen.is_own && now < seen.expires) {
             return None;
         }
-        let lifetime_seconds = (RENEW_INTERVAL + self.slack).as_secs() + 1;
+        // The address outlives one late renewal.
+        let lifetime_seconds = (RENEW_INTERVAL + 2 * self.slack).as_secs() + 1;
         let duration = self.slack + Duration::from_secs(lifetime_seconds) + EXPIRY_LAG;
         // If the response is lost, the previous lifetime stays in force, and it may be the longer one.
         let remaining = self.address_gone.map(|gone| gone - now);
@@ -120,17 +125,26 @@ impl Lease {
     pub(super) fn renewed(&mut self, renewal: &Renewal, revision: i64, now: Instant) -> bool {
         self.observe(Some((revision, &renewal.value)), now);
         if now > renewal.deadline {
-            self.slack = (self.slack * 2).min(SLACK_MAX);
+            self.missed_deadline();
             return false;
         }
         let latency = self.slack.saturating_sub(renewal.deadline - now);
-        if latency < self.slack / 4 {
-            self.slack = (self.slack / 2).max(SLACK_MIN);
+        self.fast_renewals = match latency < self.slack / 4 {
+            true => self.fast_renewals + 1,
+            false => 0,
+        };
+        if self.fast_renewals == FAST_RENEWALS {
+            (self.slack, self.fast_renewals) = ((self.slack / 2).max(SLACK_MIN), 0);
         }
         let lifetime = Duration::from_secs(renewal.lifetime_seconds.into());
         let gone = renewal.deadline + lifetime + EXPIRY_LAG;
         self.address_gone = self.address_gone.max(Some(gone));
         true
+    }
+
+    /// Allows the next renewals more time.
+    pub(super) fn missed_deadline(&mut self) {
+        (self.slack, self.fast_renewals) = ((self.slack * 2).min(SLACK_MAX), 0);
     }
 }
 
