@@ -82,10 +82,10 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
         let create = |master: &Host, path: &str, object: &str| {
             kubectl(master).feed(&["create", "--raw", path, "-f", "-"], object)
         };
-        // The old release stores no CRDs, so there are none to take over.
-        let error =
-            kubectl(m1).feed_refused(&["create", "--raw", DEFINITIONS, "-f", "-"], &definition());
-        assert!(error.contains("NotFound"), "{error}");
+        // The old release stores CRDs, but does not serve their resources.
+        let is_served = |master: &Host| kubectl(master).succeeds(&["get", "--raw", WIDGETS]);
+        create(m1, DEFINITIONS, &definition());
+        assert!(!is_served(m1));
         let load = Load::start(&[m1, m2, m3]);
 
         replace(m1, new, &load);
@@ -113,8 +113,6 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
             "/api/v1/namespaces/default/configmaps",
             &large.to_string(),
         );
-        create(m1, DEFINITIONS, &definition());
-        let is_served = |master: &Host| kubectl(master).succeeds(&["get", "--raw", WIDGETS]);
         until("widgets are served", || is_served(m1));
         let widget =
             r#"{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"name":"kept"}}"#;
