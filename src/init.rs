@@ -33,6 +33,16 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         master.settings.push(("vip".into(), vip.to_string()));
     }
     crate::vip::preflight(&master.settings)?;
+    // The server checks this one only when it starts.
+    for (_, range) in master
+        .settings
+        .iter()
+        .filter(|(key, _)| key == "service-cluster-ip-range")
+    {
+        if let Err(why) = apiserver::allocation::Settings::of_blocks(range) {
+            bail!("service-cluster-ip-range: {why}");
+        }
+    }
     let mut shared = Shared::default();
     let master = master.inheriting(&shared)?;
     if let Some(dir) = &arguments.authorities {

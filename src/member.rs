@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep};
 use crate::cli::{MemberArguments, MemberCommand};
 use crate::client::{Client, describe, find};
 use crate::output::{Format, say, table};
+use crate::progress::Progress;
 
 /// Between two looks at a member that is to catch up.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -194,6 +195,7 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
         "waiting up to {} s until it has caught up and is a voter",
         wait.as_secs()
     ));
+    let progress = Progress::start("waiting for the new member to start");
     let started_at = Instant::now();
     loop {
         let members = client.members().await?;
@@ -202,6 +204,9 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
         };
         if started(now) && !now.is_learner {
             break;
+        }
+        if started(now) {
+            progress.step("waiting for the new member to catch up");
         }
         if started_at.elapsed() > wait {
             let state = if started(now) {

@@ -7,10 +7,11 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use deploy::config::StoreConfig;
 use deploy::config::values::Url;
-use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE};
+use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
 use raft_store::backup::recover;
 use raft_store::member::Identity;
 use raft_store::pb::etcdserverpb;
+use raft_store::wal::{Wal, WalConfig};
 use seams::Seams;
 use tokio::time::{Instant, sleep};
 
@@ -22,6 +23,9 @@ use crate::this_master::ThisMaster;
 /// How long a removed member may take to notice it and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The kind of the log records that hold a membership.
+const MEMBERSHIP_KIND: u8 = 2;
+const READ_BYTES: usize = 4 << 20;
 
 /// A member with data on this machine.
 pub(super) struct Member {
@@ -55,7 +59,7 @@ impl Member {
             return Ok(None);
         }
         // A wrong --data-dir must not cost anything else.
-        if ![IDENTITY_FILE, LOCK_FILE, "wal"]
+        if ![IDENTITY_FILE, LOCK_FILE, WAL_DIR]
             .iter()
             .any(|name| data.contains(&data_dir.join(name)))
             || dir.starts_with(&data_dir)
@@ -133,10 +137,35 @@ impl Member {
         let files = crate::backup::directories(&seams);
         let dirs = std::slice::from_ref(&self.data_dir);
         let plan = recover::plan(dirs, &seams, &*files.format, &files)?;
-        Ok(plan
-            .absent
-            .iter()
-            .flat_map(|member| member.peer_urls.clone())
+        let mut members = plan.absent.clone();
+        let own = &plan.candidates[plan.chosen];
+        // After a crash the applied state is older than the log, which may hold later memberships.
+        let (log, _) =
+            Wal::open_to_read(&self.data_dir.join(WAL_DIR), &seams, WalConfig::default())?;
+        let mut next = own.standing.applied.map_or(0, |applied| applied.index + 1);
+        let end = log.last().map_or(0, |last| last.index + 1);
+        while next < end {
+            let records = log.read(next, end, READ_BYTES)?;
+            next = records
+                .last()
+                .context("the Raft log ends early")?
+                .position
+                .index
+                + 1;
+            if let Some(record) = records
+                .iter()
+                .rfind(|record| record.kind == MEMBERSHIP_KIND)
+            {
+                members = files
+                    .format
+                    .decode_membership(&record.payload)
+                    .map_err(|why| anyhow!(why))?;
+            }
+        }
+        members.retain(|member| member.id != own.identity.member_id);
+        Ok(members
+            .into_iter()
+            .flat_map(|member| member.peer_urls)
             .collect())
     }
 

@@ -25,6 +25,10 @@ fn init_rejects_bad_input_and_writes_nothing() {
             ("--set goaway-chanse=0", "did you mean `goaway-chance`"),
             ("--set goaway-chance=1", "a fraction from 0 to 0.02"),
             ("--set token-auth-file=absent.csv", "absent.csv"),
+            (
+                "--set service-cluster-ip-range=10.43",
+                "service-cluster-ip-range: ",
+            ),
             ("--config named.yaml", "use --name"),
             ("--config broken.yaml", "broken.yaml"),
             ("--authorities empty", "empty/ca.crt"),

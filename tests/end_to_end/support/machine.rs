@@ -140,6 +140,8 @@ impl Machine {
     pub(crate) fn set(&self, line: &str) {
         let config = self.dir.join("server.yaml");
         let text = fs::read_to_string(&config).unwrap();
+        // A joining master may have received it.
+        let text = text.replace(&format!("\n{line}\n"), "\n");
         fs::write(config, format!("{text}{line}\n")).unwrap();
     }
 
