@@ -33,7 +33,11 @@ const HOST_FILES: [&str; 5] = [
 ];
 const SETTINGS_FILES: [&str; 3] = ["server", "store", "node"];
 /// Settings that name a file of credentials.
-const CREDENTIAL_SETTINGS: [&str; 2] = ["token-auth-file", "encryption-provider-config"];
+const CREDENTIAL_SETTINGS: [&str; 3] = [
+    "backup-secret-file",
+    "token-auth-file",
+    "encryption-provider-config",
+];
 
 pub(super) async fn collect(bundle: &mut Bundle, dir: Option<&Path>) {
     let version = format!(

@@ -15,6 +15,9 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
         "backup-target={}",
         elsewhere.path().join("backups").display()
     );
+    let secret = elsewhere.path().join("backup.secret");
+    std::fs::write(&secret, "5e".repeat(32)).unwrap();
+    let secret = format!("backup-secret-file={}", secret.display());
     let options = [
         "--masters",
         "3",
@@ -24,6 +27,8 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
         "2",
         "--set",
         &backups,
+        "--set",
+        &secret,
     ];
     let dev = Dev::run(dir.path(), &options);
     tell(
