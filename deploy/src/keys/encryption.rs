@@ -31,6 +31,10 @@ const SECRET: &str = "        secret: ";
 
 /// The state of a master's encryption configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "short-lived, and never stored in a collection"
+)]
 pub enum Found {
     /// Trireme manages it. Without keys, nothing is encrypted yet.
     Managed(Ring, Held),

@@ -26,6 +26,10 @@ pub struct Local {
 
 /// A master's position regarding one ring.
 #[derive(Debug)]
+#[allow(
+    clippy::large_enum_variant,
+    reason = "short-lived, and never stored in a collection"
+)]
 pub enum Position {
     /// It cannot take part, for this reason.
     Refuses(String),
