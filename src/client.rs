@@ -9,6 +9,7 @@ use raft_store::pb::etcdserverpb::Member;
 use raft_store::remote::{RemoteConfig, RemoteStore};
 use raft_store::server::tls::{ClientFiles, ClientTls};
 use seams::{Seams, Tasks};
+use tokio_util::sync::DropGuard;
 
 use crate::cli::Connection;
 use crate::run;
@@ -101,6 +102,14 @@ impl Client {
             }
         }
         Client::from_parts(config, self.seams.clone(), self.tasks.clone())
+    }
+
+    /// A client whose connections, and those of the clients made from it, end with the guard.
+    pub(crate) fn scoped(&self) -> Result<(Client, DropGuard)> {
+        let tasks = self.tasks.child();
+        let guard = tasks.token().drop_guard();
+        let client = Client::from_parts(self.config.clone(), self.seams.clone(), tasks)?;
+        Ok((client, guard))
     }
 
     /// A connection that does not wait long for what is dead.

@@ -89,9 +89,10 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     report.verdict(&troubles)
 }
 
-/// The document of `trireme status -o json`.
+/// The document of `trireme status -o json`. It leaves no connection open, so it can be polled.
 pub(crate) async fn document(store: Option<&Client>, cluster: &Cluster) -> Result<Value> {
-    let report = ask(store, Some(cluster)).await?;
+    let scoped = store.map(Client::scoped).transpose()?;
+    let report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
     Ok(report.document(&report.troubles()))
 }
 

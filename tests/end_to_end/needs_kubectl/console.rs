@@ -10,7 +10,7 @@ use crate::support::{Dev, Talk, eventually, refused, succeeded, trireme};
 const MAPS: &str = "/k8s/api/v1/namespaces/default/configmaps";
 
 struct Console {
-    _process: Talk,
+    process: Talk,
     origin: String,
     token: String,
 }
@@ -25,7 +25,7 @@ impl Console {
         Console {
             origin: origin.into(),
             token: token.into(),
-            _process: process,
+            process,
         }
     }
 
@@ -105,6 +105,11 @@ fn the_console_admits_only_its_user_and_outlives_a_master() {
         let report = console.call("/console/status", None).1;
         let rate = report["traffic"].as_array()?.last()?["requestsPerSecond"].as_f64();
         rate.filter(|rate| *rate > 0.0)
+    });
+
+    eventually("past samples have closed their connections", || {
+        let open = std::fs::read_dir(format!("/proc/{}/fd", console.process.pid()));
+        (open.unwrap().count() < 25).then_some(())
     });
 
     let missing = other.path().join("missing");
