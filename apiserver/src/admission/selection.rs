@@ -45,7 +45,7 @@ impl Selection {
             self.rejects_privileged.then_some(privileged),
             on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
             off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
-            on(Box::new(limit_ranger::LimitRanger::default())),
+            on(Box::<limit_ranger::LimitRanger>::default()),
             on(Box::new(service_account::ServiceAccount)),
             on(Box::new(node_restriction::NodeRestriction)),
             on(Box::new(taint_nodes::TaintNodesByCondition)),
@@ -81,7 +81,7 @@ impl Selection {
             on(Box::new(policy::ValidatingAdmissionPolicy)),
             on(Box::new(webhook::ValidatingAdmissionWebhook)),
             // Last, because it holds the namespace's turn until the write is committed.
-            on(Box::new(resource_quota::ResourceQuota::default())),
+            on(Box::<resource_quota::ResourceQuota>::default()),
         ];
         plugins.into_iter().flatten().collect()
     }
