@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::{Request, StatusCode};
+use http::{Method, Request, StatusCode};
 use hyper::body::Incoming;
 
 use super::connection::Peer;
@@ -15,8 +15,14 @@ pub(super) async fn handle(
     peer: &Peer,
     request: Request<Incoming>,
 ) -> Response {
+    let is_head = request.method() == Method::HEAD;
     let response = try_handle(server, peer, request).await;
-    response.unwrap_or_else(HttpError::into_response)
+    let response = response.unwrap_or_else(HttpError::into_response);
+    match is_head {
+        // Over HTTP/2 hyper would send the body, which is a protocol error.
+        true => response.map(|_| full(TEXT, "").into_body()),
+        false => response,
+    }
 }
 
 async fn try_handle(
