@@ -35,14 +35,6 @@ impl Call<'_> {
     /// Whatever stands against it.
     pub async fn create(&self, mut doc: Doc, tracks_itself: bool) -> Outcome<Object> {
         self.check_identity(&mut doc)?;
-        let revision = text(&doc, "resourceVersion").parse::<u64>();
-        if revision.is_ok_and(|revision| revision != 0) {
-            return Err(Box::new(Status {
-                code: 500,
-                message: "resourceVersion should not be set on objects to be created".to_string(),
-                ..Status::default()
-            }));
-        }
         self.check_limits(&doc, None)?;
         self.row.strategy.decoded(&mut doc);
         self.drop_repeated_owners(&mut doc);
@@ -119,6 +111,8 @@ impl Call<'_> {
         admission
             .validate(&mut attempt, Some(&doc), None, &mut along)
             .await?;
+        // After admission, as upstream, where it is the storage's check.
+        reject_resource_version(&doc)?;
         self.accompany(Some(&doc), None, reads, &mut along);
         let key = self.key(&naming.name)?;
         let mut value = self.encode(doc).await?;
@@ -142,6 +136,17 @@ impl Call<'_> {
             let name = generate_name(prefix, self.random(("name", naming.collisions)));
             doc.set_path(&["metadata", "name"], &name);
         }
+    }
+}
+
+fn reject_resource_version(doc: &Doc) -> Outcome<()> {
+    match text(doc, "resourceVersion").parse::<u64>() {
+        Ok(0) | Err(_) => Ok(()),
+        Ok(_) => Err(Box::new(Status {
+            code: 500,
+            message: "resourceVersion should not be set on objects to be created".to_string(),
+            ..Status::default()
+        })),
     }
 }
 
