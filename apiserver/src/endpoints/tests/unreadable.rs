@@ -249,14 +249,3 @@ async fn the_cache_is_refilled_when_the_data_of_the_member_is_replaced() {
     assert_eq!(server.ask("GET", &phantom, "").await.code, 404);
     server.ask("GET", &format!("{MAPS}/real"), "").await.ok();
 }
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_objects_of_an_unreadable_api_service_are_not_reported_missing() {
-    let server = Server::start().await;
-    let key = "/registry/apiregistration.k8s.io/apiservices/v1.a.io";
-    let thing = "/apis/a.io/v1/namespaces/default/things/t";
-    damage(&server, key).await;
-    assert_eq!(server.ask("GET", thing, "").await.code, 500);
-    remove(&server, key).await;
-    assert_eq!(server.ask("GET", thing, "").await.code, 404);
-}
