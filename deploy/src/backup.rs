@@ -33,7 +33,7 @@ pub enum BackupError {
     /// A file could not be read or written.
     #[error("cannot {action} {path}")]
     File {
-        /// What was tried.
+        /// The operation that failed.
         action: &'static str,
         /// The file.
         path: PathBuf,
@@ -53,7 +53,7 @@ pub enum BackupError {
     WrongSecret {
         /// The ID in the backup.
         needed: String,
-        /// The ID of the secret that was tried.
+        /// The ID of the given secret.
         given: String,
     },
     /// The sealed keys are in an unknown format.
