@@ -66,9 +66,9 @@ test: setup-test ## everything that must hold before a change is merged
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck deploy/install.sh deploy/package.sh
 	cargo test --workspace --doc --locked --quiet
-	@# Tests are built with the planted bugs of raft-store: the binary is built without.
+	@# Tests are built with the planted bugs: the binary is built without.
 	cargo check --locked --package trireme
-	! cargo tree --locked --edges normal,features --package trireme --invert raft-store | grep mutants
+	! cargo tree --locked --edges normal,features --package trireme --invert raft-store --invert seams | grep mutants
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked -E "$$filter" $(ARGS)
 	$(if $(ARGS),,$(MAKE) --no-print-directory test-console)
 

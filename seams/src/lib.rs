@@ -8,6 +8,7 @@
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
 //! - [`ports`]: ports for the servers of tests and benchmarks.
+//! - `mutants`: planted bugs, for tests of the checkers.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
 
@@ -17,6 +18,7 @@ pub mod disk;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
 pub mod lock;
+mod mutants;
 pub mod net;
 pub mod panics;
 pub mod ports;
@@ -33,6 +35,7 @@ pub use disk::{Disk, File, Open, RealDisk};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;
 pub use lock::lock;
+pub use mutants::Mutant;
 pub use net::{BoxedStream, Listener, Net, RealNet, Stream};
 pub use panics::{Panic, Panics, TaskPanics};
 pub use ports::reserve_ports;

@@ -1,0 +1,85 @@
+//! Planted bugs of the components above the store, which the checkers of `chaos/` must detect.
+//!
+//! They exist only with the feature `mutants`, which only tests enable. The variable `TRIREME_MUTANT` then selects one
+//! for the whole process. Without the feature, [`Mutant::is_planted`] is constant and the compiler removes the bugs.
+
+/// A planted bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Mutant {
+    /// The watch cache serves consistent reads before it has caught up with the store.
+    CacheReadyBeforeSync,
+    /// A bookmark names a revision whose events the watcher has not received yet.
+    BookmarkAhead,
+    /// A restore does not raise the revision.
+    RestoreWithoutBump,
+    /// The API server ignores the fence of a leader's write.
+    FenceOff,
+    /// The ReplicaSet controller creates pods without waiting to observe its earlier creates.
+    CreateWithoutExpectation,
+    /// A binding replaces the node of a pod that has one.
+    NoBindPrecondition,
+    /// Quota is checked and charged in separate steps.
+    QuotaInTwoSteps,
+    /// The garbage collector takes an owner that its cache lacks for deleted.
+    CollectorTrustsCache,
+    /// The garbage collector takes any 404 for proof that the owner is deleted.
+    CollectorTrustsNotFound,
+    /// The API server admits requests before it has loaded the admission policies.
+    AdmissionBeforePolicies,
+    /// The node agent starts the pods of a list that may be stale.
+    AgentStartsFromStaleList,
+    /// A master whose disk was wiped founds an empty cluster.
+    WipedMasterServesEmpty,
+}
+
+impl Mutant {
+    /// The environment variable that selects a bug by its name.
+    pub const VARIABLE: &str = "TRIREME_MUTANT";
+
+    /// Every bug with its name.
+    pub const ALL: &[(Mutant, &str)] = &[
+        (Self::CacheReadyBeforeSync, "cache-ready-before-sync"),
+        (Self::BookmarkAhead, "bookmark-ahead"),
+        (Self::RestoreWithoutBump, "restore-without-bump"),
+        (Self::FenceOff, "fence-off"),
+        (Self::CreateWithoutExpectation, "create-without-expectation"),
+        (Self::NoBindPrecondition, "no-bind-precondition"),
+        (Self::QuotaInTwoSteps, "quota-in-two-steps"),
+        (Self::CollectorTrustsCache, "collector-trusts-cache"),
+        (Self::CollectorTrustsNotFound, "collector-trusts-not-found"),
+        (Self::AdmissionBeforePolicies, "admission-before-policies"),
+        (
+            Self::AgentStartsFromStaleList,
+            "agent-starts-from-stale-list",
+        ),
+        (Self::WipedMasterServesEmpty, "wiped-master-serves-empty"),
+    ];
+
+    /// The bug with this name.
+    pub fn named(name: &str) -> Option<Mutant> {
+        let found = Self::ALL.iter().find(|(_, known)| *known == name);
+        found.map(|(mutant, _)| *mutant)
+    }
+
+    /// Whether this process runs with this bug.
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        selected() == Some(self)
+    }
+}
+
+#[cfg(feature = "mutants")]
+fn selected() -> Option<Mutant> {
+    static SELECTED: std::sync::LazyLock<Option<Mutant>> = std::sync::LazyLock::new(|| {
+        let mutant = Mutant::named(&std::env::var(Mutant::VARIABLE).ok()?)?;
+        tracing::warn!(?mutant, "running with a planted bug");
+        Some(mutant)
+    });
+    *SELECTED
+}
+
+#[cfg(not(feature = "mutants"))]
+#[inline]
+const fn selected() -> Option<Mutant> {
+    None
+}
