@@ -293,6 +293,15 @@ pub(crate) struct DevArguments {
     /// Round-trip times between the regions: one for all pairs, or one each for a-b, a-c, b-c and so on
     #[arg(long, value_name = "TIME,...", value_delimiter = ',')]
     pub(crate) rtt: Vec<deploy::config::values::Span>,
+    /// Three regions at typical distances: metro (2, 5, 7 ms), continent (30, 70, 100 ms) or world (80, 150, 220 ms)
+    #[arg(long, value_name = "PROFILE", conflicts_with = "rtt")]
+    pub(crate) wan: Option<deploy::local::network::Wan>,
+    /// Delay each packet between regions by a further random time up to this; needs root
+    #[arg(long, value_name = "TIME")]
+    pub(crate) jitter: Option<deploy::config::values::Span>,
+    /// Drop this share of the packets between regions, such as 1%; needs root
+    #[arg(long, value_name = "PERCENT")]
+    pub(crate) loss: Option<deploy::local::network::Loss>,
     /// Master N takes the ports from P+10*N on [default: 2369, so that master-1 has etcd's ports]
     #[arg(long, value_name = "P")]
     pub(crate) port_base: Option<u16>,

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use deploy::kubeconfig;
 use deploy::local::control::{self, Request};
+use deploy::local::network::Impairment;
 use deploy::local::{Event, Launch, Layout, Options, Supervisor, temporary};
 use tokio_util::sync::CancellationToken;
 
@@ -14,6 +15,9 @@ use crate::cli::{DevArguments, DevRequest};
 use crate::output::{chain, complain, say};
 use crate::run::{self, Signals};
 use crate::{access, console};
+
+/// The regions of `--wan` without `--regions`.
+const WAN_REGIONS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a cluster, or asks the one that runs.
 pub(crate) fn run(arguments: DevArguments) -> Result<()> {
@@ -64,8 +68,17 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         node_settings: arguments.node_set.into_iter().collect(),
         manifests: arguments.manifests,
         advertise_address: arguments.advertise_address,
-        regions: arguments.regions,
-        rtt: arguments.rtt,
+        regions: match arguments.wan.is_some() && arguments.regions.is_empty() {
+            true => WAN_REGIONS.map(String::from).into(),
+            false => arguments.regions,
+        },
+        rtt: arguments
+            .wan
+            .map_or(arguments.rtt, |wan| wan.round_trips().into()),
+        impairment: Impairment {
+            jitter: arguments.jitter.map(|time| time.0).unwrap_or_default(),
+            loss: arguments.loss.unwrap_or_default(),
+        },
     };
     let mut signals = Signals::new()?;
     let merged = arguments

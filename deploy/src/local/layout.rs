@@ -70,6 +70,8 @@ pub struct Options {
     pub regions: Vec<String>,
     /// Round-trip times between the regions: one for all pairs, or one each for a-b, a-c, b-c and so on. Default: none.
     pub rtt: Vec<Span>,
+    /// Jitter and loss between the regions, for this start only.
+    pub impairment: super::network::Impairment,
 }
 
 /// A process of a local cluster.

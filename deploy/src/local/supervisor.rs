@@ -164,7 +164,7 @@ impl Supervisor {
                 listening.map_err(LocalError::listening(&address))?;
             }
         }
-        let (switch, warning) = Switch::start(&layout, &tasks);
+        let (switch, warning) = Switch::start(&layout, options.impairment, &tasks);
         let mut supervisor = Supervisor {
             layout,
             launch,

@@ -12,9 +12,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-use seams::Tasks;
+use seams::{RealRng, Tasks};
 use tokio_util::sync::CancellationToken;
 
+use super::Impairment;
 use crate::local::namespaces::Namespaces;
 
 /// The device's address.
@@ -40,7 +41,7 @@ pub(super) fn address(round_trip_millis: u16) -> Ipv4Addr {
 pub(super) struct PacketDelay(Namespaces);
 
 impl PacketDelay {
-    pub(super) fn start(tasks: &Tasks) -> io::Result<Self> {
+    pub(super) fn start(impairment: Impairment, tasks: &Tasks) -> io::Result<Self> {
         let namespace = Namespaces::new_network()?;
         let device = namespace.within(|| {
             let mut config = tun::Configuration::default();
@@ -49,10 +50,9 @@ impl PacketDelay {
         })?;
         let (device, stop) = (Arc::new(device), tasks.token());
         let (reader, (sender, packets)) = (device.clone(), sync_channel(PACKETS_MAX));
-        tasks.worker(
-            "tun reader",
-            async move { receive(&reader, &sender, &stop) },
-        );
+        tasks.worker("tun reader", async move {
+            receive(&reader, impairment, &sender, &stop)
+        });
         tasks.worker("tun writer", async move { send(&device, &packets) });
         Ok(Self(namespace))
     }
@@ -62,7 +62,12 @@ impl PacketDelay {
     }
 }
 
-fn receive(device: &tun::Device, packets: &SyncSender<Packet>, stop: &CancellationToken) {
+fn receive(
+    device: &tun::Device,
+    impairment: Impairment,
+    packets: &SyncSender<Packet>,
+    stop: &CancellationToken,
+) {
     let mut buffer = [0; MTU as usize];
     while !stop.is_cancelled() {
         let packet = match device.recv_timeout(&mut buffer, IDLE) {
@@ -73,9 +78,9 @@ fn receive(device: &tun::Device, packets: &SyncSender<Packet>, stop: &Cancellati
                 continue;
             }
         };
-        if let Some(delay) = reflect(packet) {
+        if let Some((delay, jitter)) = reflect(packet).zip(impairment.draw(&RealRng)) {
             // TCP retransmits a packet that is dropped, here as in `send`.
-            let _ = packets.try_send((Instant::now() + delay, packet.to_vec()));
+            let _ = packets.try_send((Instant::now() + delay + jitter, packet.to_vec()));
         }
     }
 }

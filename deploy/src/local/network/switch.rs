@@ -13,7 +13,7 @@ use tokio::net::UnixStream;
 use tokio::time::timeout;
 
 use super::packet_delay::PacketDelay;
-use super::{Route, Routes, VARIABLE};
+use super::{Impairment, Route, Routes, VARIABLE};
 use crate::local::{Layout, Unit};
 
 /// A process that is starting on a busy machine confirms its routes within this time.
@@ -33,13 +33,23 @@ pub(in crate::local) struct Switch {
 
 impl Switch {
     /// Also returns a warning for the user if packets cannot be delayed.
-    pub(in crate::local) fn start(layout: &Layout, tasks: &Tasks) -> (Self, Option<String>) {
-        let packets = layout.has_delays().then(|| PacketDelay::start(tasks));
+    pub(in crate::local) fn start(
+        layout: &Layout,
+        impairment: Impairment,
+        tasks: &Tasks,
+    ) -> (Self, Option<String>) {
+        let packets = layout
+            .has_delays()
+            .then(|| PacketDelay::start(impairment, tasks));
         let (packets, warning) = match packets.transpose() {
+            Ok(None) if impairment != Impairment::default() => {
+                let warning = "--jitter and --loss have no effect without --rtt or --wan";
+                (None, Some(warning.into()))
+            }
             Ok(packets) => (packets, None),
             Err(error) => {
                 let warning = format!(
-                    "delaying TCP streams, since delaying IP packets needs root and /dev/net/tun: {error}"
+                    "delaying TCP streams, without jitter or loss, since delaying IP packets needs root and /dev/net/tun: {error}"
                 );
                 (None, Some(warning))
             }
