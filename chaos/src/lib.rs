@@ -11,6 +11,7 @@
 //! - [`client`] and [`workloads`]: who asks; [`cluster`] and [`sandbox`]: who is asked, and where;
 //!   [`pki`] for their certificates; [`faults`]: what happens to them.
 //! - [`scenarios`]: the table of all that; [`run`]: one row of it; [`dice`]: its randomness.
+//! - [`report`]: a run as an HTML page.
 #![allow(
     clippy::disallowed_methods,
     reason = "it drives real processes in real time; nothing here is ever simulated"
@@ -28,6 +29,7 @@ pub mod mutations;
 pub mod ops;
 pub mod pki;
 pub mod plants;
+pub mod report;
 pub mod run;
 pub mod sandbox;
 pub mod scenarios;
