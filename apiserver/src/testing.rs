@@ -361,7 +361,7 @@ fn config(dir: PathBuf) -> Config {
 }
 
 /// A new key that signs tokens, in PEM.
-fn key() -> String {
+pub fn key() -> String {
     let random = ring::rand::SystemRandom::new();
     let kind = &ring::signature::ECDSA_P256_SHA256_FIXED_SIGNING;
     let key = ring::signature::EcdsaKeyPair::generate_pkcs8(kind, &random).unwrap();
@@ -369,7 +369,8 @@ fn key() -> String {
     format!("-----BEGIN PRIVATE KEY-----\n{key}\n-----END PRIVATE KEY-----\n")
 }
 
-fn parts(name: &str, address: &str, key: &str) -> Parts {
+/// The settings of a server that accepts [`ADMIN_TOKEN`] and signs tokens with `key`.
+pub fn parts(name: &str, address: &str, key: &str) -> Parts {
     let issuing = service_account_tokens::Config {
         issuer: ISSUER.to_string(),
         api_audiences: vec![ISSUER.to_string()],
