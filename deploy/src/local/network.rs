@@ -11,7 +11,7 @@
 
 mod endpoint;
 mod gate;
-mod packet_delay;
+pub mod packet_delay;
 mod stream_delay;
 mod switch;
 mod wan;

@@ -19,7 +19,7 @@ use super::Impairment;
 use crate::local::namespaces::Namespaces;
 
 /// The device's address.
-pub(super) const LOCAL: Ipv4Addr = Ipv4Addr::new(10, 0, 255, 254);
+pub const LOCAL: Ipv4Addr = Ipv4Addr::new(10, 0, 255, 254);
 const NETMASK: Ipv4Addr = Ipv4Addr::new(255, 255, 0, 0);
 const MTU: u16 = 1500;
 /// Packets beyond this are dropped, as by a router.
@@ -32,16 +32,17 @@ const ERROR_PAUSE: Duration = Duration::from_millis(10);
 type Packet = (Instant, Vec<u8>);
 
 /// The address that leads to [`LOCAL`] with this round-trip time.
-pub(super) fn address(round_trip_millis: u16) -> Ipv4Addr {
+pub fn address(round_trip_millis: u16) -> Ipv4Addr {
     let [high, low] = round_trip_millis.to_be_bytes();
     Ipv4Addr::new(10, 0, high, low)
 }
 
 /// The namespace. Its packets are relayed until the tasks end.
-pub(super) struct PacketDelay(Namespaces);
+pub struct PacketDelay(Namespaces);
 
 impl PacketDelay {
-    pub(super) fn start(impairment: Impairment, tasks: &Tasks) -> io::Result<Self> {
+    /// Creates the namespace, which needs root and `/dev/net/tun`.
+    pub fn start(impairment: Impairment, tasks: &Tasks) -> io::Result<Self> {
         let namespace = Namespaces::new_network()?;
         let device = namespace.within(|| {
             let mut config = tun::Configuration::default();
@@ -57,7 +58,8 @@ impl PacketDelay {
         Ok(Self(namespace))
     }
 
-    pub(super) fn namespace(&self) -> PathBuf {
+    /// The file by which this and other processes enter it.
+    pub fn namespace(&self) -> PathBuf {
         self.0.path().into()
     }
 }
