@@ -6,7 +6,7 @@
 //! - [`types`]: the type configuration and the conversions to log records and messages.
 //! - [`log_store`]: the Raft log on the write-ahead log; [`state_machine`]: the applied state.
 //! - [`network`]: what a member sends to its peers; [`peer_server`]: what it answers;
-//!   `appends`: the connections that carry entries;
+//!   `appends`: the connections that carry entries; `frames`: their codecs; `compression`: between regions;
 //!   `outgoing`: what waits for other things to go with it; `traffic`: how much of it all;
 //!   `reach`: what the log says of peers that do not answer.
 //! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
@@ -20,6 +20,7 @@
 
 mod acknowledged;
 pub(crate) mod appends;
+mod compression;
 mod connections;
 mod contact;
 pub(crate) mod control;
@@ -27,6 +28,7 @@ pub mod databases;
 mod failover;
 mod followers;
 mod forward;
+mod frames;
 mod heartbeats;
 pub(crate) mod leading;
 pub mod log_store;

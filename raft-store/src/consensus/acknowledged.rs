@@ -4,10 +4,11 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use openraft::errors::{RPCError, Unreachable};
-use openraft::raft::{StreamAppendError, StreamAppendResult};
+use openraft::raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult};
 
 use super::types::{LogId, TypeConfig, Vote};
 
+type Request = AppendEntriesRequest<TypeConfig>;
 type Rpc<T> = Result<T, RPCError<TypeConfig>>;
 
 /// Each peer's acknowledgement to this leadership, as its vote and the index.
@@ -34,6 +35,22 @@ impl Acknowledged {
     pub(super) fn has_any(&self, target: u64, vote: Vote) -> bool {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         peers.get(&target).is_some_and(|(to, _)| *to == vote)
+    }
+
+    /// Returns a function that removes from requests the entries which the peer has acknowledged by now. After a
+    /// donor's snapshot, openraft continues from the leader's own, which may be much older.
+    pub(super) fn trimmer(&self, target: u64, vote: Vote) -> impl Fn(Request) -> Request + use<> {
+        let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let had = peers.get(&target).filter(|(to, _)| *to == vote);
+        let had = had.map(|(_, index)| *index);
+        move |mut request| {
+            let entries = &mut request.entries;
+            let held = entries.partition_point(|entry| Some(entry.log_id.index) <= had);
+            if let Some(last) = entries.drain(..held).next_back() {
+                request.prev_log_id = Some(last.log_id);
+            }
+            request
+        }
     }
 
     /// Whether a peer has acknowledged all entries up to this one.

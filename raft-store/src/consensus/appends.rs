@@ -6,12 +6,11 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::marker::PhantomData;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use futures::{FutureExt, Sink, SinkExt, Stream, StreamExt};
 use http::header::{CONNECTION, UPGRADE};
 use http::{HeaderMap, HeaderValue, Request, Response, StatusCode};
@@ -19,26 +18,25 @@ use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper::upgrade::{self, Upgraded};
 use hyper_util::rt::TokioIo;
-use prost::Message;
 use seams::BoxedStream;
 use tokio::time::{Instant, Sleep, sleep};
-use tokio_util::codec::{Decoder, Encoder, Framed};
+use tokio_util::codec::Framed;
 use tonic::Status;
 
+use super::compression;
+use super::frames::{FollowerCodec, LeaderCodec};
 use crate::pb::peer::{AppendReply, AppendRequest};
 
 /// What the upgrade is called.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("trireme-append");
-/// An answer has a few numbers.
-const REPLY_MAX: usize = 1 << 10;
 /// A connection with requests under way and no answer for this long is given up. Longer than a slow fsync, so that
 /// a slow disk is not mistaken for a dead link.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 
 /// The leader's side of a connection.
-pub(super) type Leading = Framed<TokioIo<Upgraded>, Messages<AppendRequest, AppendReply>>;
+pub(super) type Leading = Framed<TokioIo<Upgraded>, LeaderCodec>;
 /// The follower's side.
-pub(super) type Following = Framed<TokioIo<Upgraded>, Messages<AppendReply, AppendRequest>>;
+pub(super) type Following = Framed<TokioIo<Upgraded>, FollowerCodec>;
 
 /// Whether a request asks for a connection for appends.
 pub(crate) fn are_asked_for<B>(request: &Request<B>) -> bool {
@@ -63,11 +61,9 @@ pub(super) async fn ask(stream: BoxedStream, address: HeaderMap) -> Result<Leadi
         let told = Status::from_header_map(response.headers());
         return Err(told.unwrap_or_else(|| Status::unimplemented(response.status().to_string())));
     }
+    let codec = LeaderCodec::new(compression::is_named(response.headers()));
     let upgraded = upgrade::on(response).await.map_err(broken)?;
-    Ok(Framed::new(
-        TokioIo::new(upgraded),
-        Messages::new(REPLY_MAX),
-    ))
+    Ok(Framed::new(TokioIo::new(upgraded), codec))
 }
 
 fn broken(error: hyper::Error) -> Status {
@@ -75,10 +71,13 @@ fn broken(error: hyper::Error) -> Status {
 }
 
 /// Answers who asked for a connection. [`take_over`] gets it once this is sent.
-pub(super) fn granted<B: Default>() -> Response<B> {
+pub(super) fn granted<B: Default>(is_compressed: bool) -> Response<B> {
     let mut response = Response::new(B::default());
     *response.status_mut() = StatusCode::SWITCHING_PROTOCOLS;
     name_protocol(response.headers_mut());
+    if is_compressed {
+        compression::accept(response.headers_mut());
+    }
     response
 }
 
@@ -87,62 +86,13 @@ fn name_protocol(headers: &mut HeaderMap) {
     headers.insert(UPGRADE, PROTOCOL);
 }
 
-/// The connection of a request that asked for it, for messages of at most so many bytes.
-pub(super) async fn take_over<B>(request: Request<B>, most: usize) -> hyper::Result<Following> {
+/// The connection of a request that asked for it.
+pub(super) async fn take_over<B>(
+    request: Request<B>,
+    codec: FollowerCodec,
+) -> hyper::Result<Following> {
     let upgraded = upgrade::on(request).await?;
-    Ok(Framed::new(TokioIo::new(upgraded), Messages::new(most)))
-}
-
-/// Sends messages of one kind and receives those of another.
-pub(super) struct Messages<Out, In> {
-    most: usize,
-    kinds: PhantomData<(Out, In)>,
-}
-
-/// Before each message stands its length.
-const LENGTH: usize = size_of::<u32>();
-
-impl<Out, In> Messages<Out, In> {
-    fn new(most: usize) -> Self {
-        Self {
-            most,
-            kinds: PhantomData,
-        }
-    }
-}
-
-impl<Out: Message, In> Encoder<Out> for Messages<Out, In> {
-    type Error = io::Error;
-
-    fn encode(&mut self, message: Out, out: &mut BytesMut) -> io::Result<()> {
-        let length = message.encoded_len();
-        let prefix = u32::try_from(length).map_err(io::Error::other)?;
-        out.reserve(LENGTH + length);
-        out.put_u32(prefix);
-        Ok(message.encode(out)?)
-    }
-}
-
-impl<Out, In: Message + Default> Decoder for Messages<Out, In> {
-    type Item = In;
-    type Error = io::Error;
-
-    fn decode(&mut self, input: &mut BytesMut) -> io::Result<Option<In>> {
-        let Some(prefix) = input.first_chunk::<LENGTH>() else {
-            return Ok(None);
-        };
-        let length = u32::from_be_bytes(*prefix) as usize;
-        if length > self.most {
-            let text = format!("a message of {length} bytes: the limit is {}", self.most);
-            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-        }
-        if let Some(missing) = (LENGTH + length).checked_sub(input.len() + 1) {
-            input.reserve(missing + 1);
-            return Ok(None);
-        }
-        input.advance(LENGTH);
-        Ok(Some(In::decode(input.split_to(length).freeze())?))
-    }
+    Ok(Framed::new(TokioIo::new(upgraded), codec))
 }
 
 /// Appends under way to one peer: sends what the input brings, and yields each answer with the time at which its
@@ -247,14 +197,14 @@ mod tests {
     use super::*;
     use crate::pb::peer::{Entry, LogId};
 
-    type Leader = Framed<DuplexStream, Messages<AppendRequest, AppendReply>>;
-    type Follower = Framed<DuplexStream, Messages<AppendReply, AppendRequest>>;
+    type Leader = Framed<DuplexStream, LeaderCodec>;
+    type Follower = Framed<DuplexStream, FollowerCodec>;
 
     fn connection(most: usize) -> (Leader, Follower) {
         let (near, far) = duplex(64);
         (
-            Framed::new(near, Messages::new(REPLY_MAX)),
-            Framed::new(far, Messages::new(most)),
+            Framed::new(near, LeaderCodec::new(true)),
+            Framed::new(far, FollowerCodec::new(most, true)),
         )
     }
 

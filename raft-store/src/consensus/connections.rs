@@ -60,6 +60,13 @@ impl Connections {
         self.with(target, node, |open| open.client.clone())
     }
 
+    /// The ID, the URLs and the shared channel of every peer.
+    pub(super) fn all(&self) -> Vec<(u64, Vec<String>, Client)> {
+        let all = lock(&self.open);
+        let peer = |(id, open): (&u64, &Open)| (*id, open.urls.clone(), open.client.clone());
+        all.iter().map(peer).collect()
+    }
+
     /// The URLs of a peer and the channel to them, if they are no longer those of `known`.
     pub(super) fn moved(&self, target: u64, known: &Node) -> Option<(Vec<String>, Client)> {
         let all = lock(&self.open);

@@ -187,6 +187,12 @@ impl LogStore {
         self.wal.last() == Some(position(id))
     }
 
+    /// Whether this log holds an entry while `vote` still stands.
+    pub(super) fn holds(&self, vote: &Vote, id: &LogId) -> bool {
+        let found = self.bounded_batch(*vote.leader_id(), id.index, id.index.saturating_add(1));
+        found.is_ok_and(|found| found.first().is_some_and(|entry| entry.log_id == *id))
+    }
+
     /// One append's worth of the entries after `last`; `None` unless this log holds `last` and `vote` still stands.
     pub(super) fn continuation(&self, vote: &Vote, last: &LogId) -> Option<Vec<Entry>> {
         let next = last.index + 1;

@@ -39,7 +39,8 @@ use super::peers::{Client, Peers};
 use super::probing::Hints;
 use super::raft::Parts;
 use super::reach::{self, Reach};
-use super::snapshot::{SnapshotDir, sending};
+use super::snapshot::SnapshotDir;
+use super::snapshot::donors::Transfer;
 use super::state_machine::Snapshot;
 use super::tie_break::TieBreak;
 use super::types::{
@@ -48,6 +49,7 @@ use super::types::{
 };
 use crate::error::Error;
 use crate::metrics::{Histogram, Metrics, To};
+use crate::mvcc::Mvcc;
 use crate::pb::peer;
 use crate::server::status::status;
 use locate::Search;
@@ -67,6 +69,7 @@ pub struct Network {
     from: u64,
     metrics: Arc<Metrics>,
     log: LogStore,
+    mvcc: Mvcc,
     reach: Arc<Reach>,
     acknowledged: Arc<Acknowledged>,
     awaited: Awaited,
@@ -95,6 +98,7 @@ impl Network {
             from: parts.id,
             metrics: parts.metrics.clone(),
             log: parts.log.clone(),
+            mvcc: parts.mvcc.clone(),
             reach: Arc::default(),
             acknowledged: Arc::default(),
             awaited,
@@ -405,7 +409,8 @@ impl RaftNetworkV2<TypeConfig> for Link {
             };
             let spare = Arc::<Spare>::default();
             let input = outgoing::paced(input, &self.network.awaited, spare.clone(), is_known);
-            let requests = input.map(append_to_pb).boxed();
+            let trim = self.network.acknowledged.trimmer(target, vote);
+            let requests = input.map(trim).map(append_to_pb).boxed();
             let answers = self.append(vote, requests, spare).await?;
             let answers = stream::unfold(
                 Some(answers),
@@ -459,11 +464,19 @@ impl RaftNetworkV2<TypeConfig> for Link {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.follow_peer_urls();
-        let last = snapshot.meta.last_log_id;
-        let tasks = self.network.tasks.clone();
-        // On a connection of its own: it must not delay heartbeats.
-        let client = self.network.peers.client(self.target, &self.node);
-        let sending = sending::send(client, vote, snapshot, tasks);
+        let network = &self.network;
+        let transfer = Transfer {
+            target: self.target,
+            // On a connection of its own: it must not delay heartbeats.
+            receiver: network.peers.client(self.target, &self.node),
+            vote,
+            peers: &network.peers,
+            connections: &network.connections,
+            log: &network.log,
+            mvcc: &network.mvcc,
+            tasks: &network.tasks,
+        };
+        let sending = Box::pin(transfer.run(snapshot));
         let mut quarantined = self.network.quarantined.clone();
         // Wrong data goes to nobody, whoever is to lead next.
         let sending = async {
@@ -479,7 +492,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 self.figures.snapshots[usize::from(sent.is_ok())].inc();
                 self.figures.snapshot_time.observe_duration(begun.elapsed());
                 match sent {
-                    Ok(reply) => {
+                    Ok((reply, last)) => {
                         let granted = vote_from_pb(reply.vote);
                         if granted == vote {
                             let acknowledged = &self.network.acknowledged;

@@ -15,16 +15,17 @@ use seams::Tasks;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::appends;
+use super::frames::FollowerCodec;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
 use super::raft::{Attempt, Consensus};
+use super::snapshot::pulling;
 use super::snapshot::receiving::Inbox;
-use super::snapshot::sending::chunks;
+use super::snapshot::sending::{chunks, held_of};
 use super::types::{
     TypeConfig, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position, vote_from_pb,
     vote_to_pb,
 };
-use super::{forward, heartbeats};
+use super::{appends, compression, forward, heartbeats};
 use crate::error::Error;
 use crate::pb::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -154,10 +155,13 @@ impl PeerService {
         if let Err(status) = self.check_target(request.headers()) {
             return status.into_http();
         }
+        let region = self.consensus.peers.region.as_deref();
+        let is_compressed = compression::is_wanted(request.headers(), region);
+        let codec = FollowerCodec::new(most, is_compressed);
         let this = self.clone();
         self.tasks.spawn("appends", async move {
             let serving = async {
-                match appends::take_over(request, most).await {
+                match appends::take_over(request, codec).await {
                     Ok(connection) => this.serve_appends(connection).await,
                     Err(error) => tracing::debug!(%error, "could not upgrade a peer connection"),
                 }
@@ -167,7 +171,7 @@ impl PeerService {
                 () = this.tasks.cancelled() => {}
             }
         });
-        appends::granted()
+        appends::granted(is_compressed)
     }
 
     async fn serve_appends(&self, connection: appends::Following) {
@@ -450,7 +454,7 @@ impl Peer for PeerService {
     ) -> Result<Response<Self::FetchSnapshotStream>, Status> {
         self.check(&request)?;
         self.local.check_data().map_err(|error| status(&error))?;
-        let at_least = request.into_inner().at_least;
+        let peer::SnapshotFetch { at_least, held } = request.into_inner();
         let deadline = self.consensus.deadline();
         self.consensus
             .wait_applied(at_least, deadline)
@@ -462,8 +466,19 @@ impl Peer for PeerService {
         let vote = self.consensus.view(|metrics| metrics.vote);
         let offer = made.snapshot.offer(&vote, &made.meta, &self.tasks).await;
         let offer = offer.map_err(io_status)?;
-        let chunks = chunks(made.snapshot, offer, Vec::new(), self.tasks.clone()).map(Ok);
-        Ok(Response::new(Box::pin(chunks)))
+        let held = held_of(&offer, &held);
+        let chunks = chunks(made.snapshot, offer, held, self.tasks.clone());
+        let throttle = self.consensus.peers.throttle.clone();
+        Ok(Response::new(Box::pin(throttle.limit(chunks).map(Ok))))
+    }
+
+    async fn pull_snapshot(
+        &self,
+        request: Request<peer::SnapshotPull>,
+    ) -> Result<Response<peer::SnapshotPullReply>, Status> {
+        self.check(&request)?;
+        let offer = pulling::pull(&self.consensus.peers, &self.inbox, request.into_inner()).await;
+        Ok(Response::new(peer::SnapshotPullReply { offer }))
     }
 
     async fn propose(

@@ -18,7 +18,10 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use super::appends::{self, Leading};
+use super::compression;
 use super::round_trips::RoundTrips;
+use super::snapshot::donors::LogHolds;
+use super::snapshot::throttle::Throttle;
 use super::traffic;
 use super::types::Node;
 use crate::metrics::Metrics;
@@ -72,6 +75,10 @@ pub struct Peers {
     /// Where is counted, on behalf of which member.
     metrics: Option<(Arc<Metrics>, u64)>,
     pub(crate) round_trips: RoundTrips,
+    /// This member's own region.
+    pub(super) region: Option<Arc<str>>,
+    pub(super) throttle: Throttle,
+    pub(crate) log_holds: LogHolds,
 }
 
 impl Peers {
@@ -82,6 +89,18 @@ impl Peers {
             dial,
             metrics: None,
             round_trips: RoundTrips::default(),
+            region: None,
+            throttle: Throttle::new(None),
+            log_holds: LogHolds::default(),
+        }
+    }
+
+    /// Sets this member's region, and the bytes per second at which it sends snapshots.
+    pub(crate) fn with_traffic(self, region: Option<&str>, snapshot_rate: Option<u64>) -> Self {
+        Self {
+            region: region.map(Arc::from),
+            throttle: Throttle::new(snapshot_rate),
+            ..self
         }
     }
 
@@ -112,10 +131,12 @@ impl Peers {
         );
         let mut address = MetadataMap::new();
         self.address(Some(target)).write(&mut address);
+        let mut headers = address.into_headers();
+        compression::offer(&mut headers, self.region.as_deref());
         async move {
             let stream = dialing.await;
             let stream = stream.map_err(|error| Status::unavailable(error.to_string()))?;
-            appends::ask(stream, address.into_headers()).await
+            appends::ask(stream, headers).await
         }
     }
 

@@ -6,9 +6,13 @@
 //!
 //! - `sending`: from the offer to the last chunk; [`receiving`]: into a directory that is checked and
 //!   durable before Raft gets it.
+//! - `donors` and `pulling`: a member nearer than the leader supplies the files; `throttle`: the rate limit.
 
+pub(super) mod donors;
+pub(super) mod pulling;
 pub mod receiving;
 pub(crate) mod sending;
+pub(super) mod throttle;
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -203,7 +203,7 @@ pub(crate) fn members_of(membership: &Membership) -> Vec<etcdserverpb::Member> {
 
 /// The kinds of log records, on disk and between members.
 const BLANK: u8 = 0;
-const COMMAND: u8 = 1;
+pub(super) const COMMAND: u8 = 1;
 const MEMBERSHIP: u8 = 2;
 
 pub(crate) fn entry_to_record(entry: &Entry) -> LogRecord {

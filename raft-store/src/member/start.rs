@@ -270,7 +270,9 @@ async fn start(
         log: LogStore::new(wal.clone()),
         state_machine,
         mvcc: mvcc.clone(),
-        peers: Peers::new(identity.cluster_id, dial).counted(metrics.clone(), identity.member_id),
+        peers: Peers::new(identity.cluster_id, dial)
+            .counted(metrics.clone(), identity.member_id)
+            .with_traffic(placement.region.as_deref(), None),
         metrics: metrics.clone(),
         timings: config.timings.clone(),
         log_entries_kept: config.limits.log_entries_kept,

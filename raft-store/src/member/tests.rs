@@ -172,7 +172,7 @@ async fn a_quarantined_member_gives_nothing_away_and_its_clients_go_elsewhere() 
     let peer_urls = &wrong.config().advertise_peer;
     let peers = &cluster.member(leader).consensus().peers;
     let mut peer = peers.client_of_urls(Some(wrong.id()), peer_urls);
-    let fetched = peer.fetch_snapshot(SnapshotFetch { at_least: 0 }).await;
+    let fetched = peer.fetch_snapshot(SnapshotFetch::default()).await;
     let refused = fetched.map(|_| ()).unwrap_err();
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
 

@@ -30,6 +30,8 @@ const PUBLISH_RETRY: Duration = Duration::from_millis(100);
 const PUBLISH_TICK: Duration = Duration::from_secs(3);
 /// How often the size of the log is looked at.
 const SIZE_TICK: Duration = Duration::from_secs(1);
+/// While a snapshot goes to another region, the log may grow to this multiple of `checkpoint_log_bytes`.
+const LOG_HOLD_FACTOR: u64 = 8;
 /// Between two looks for garbage when there is none, and between two steps when there is: the
 /// pause keeps collection from taking the disk from writes.
 const GARBAGE_IDLE: Duration = Duration::from_secs(1);
@@ -258,6 +260,11 @@ impl Member {
         let Some(covered) = self.consensus().checkpointed() else {
             return;
         };
+        let may_hold = self.0.wal.disk_bytes() / LOG_HOLD_FACTOR < limits.checkpoint_log_bytes
+            && !self.0.disk_short.load(Ordering::Relaxed);
+        if may_hold && self.consensus().peers.log_holds.any() {
+            return;
+        }
         let by_count = covered.index.checked_sub(limits.log_entries_kept);
         let by_size = match self.0.wal.disk_bytes() > limits.checkpoint_log_bytes {
             true => self.0.wal.behind(limits.checkpoint_log_bytes),
@@ -355,7 +362,10 @@ impl Member {
         let path = self.config().data_dir.join(SNAPSHOTS_DIR).join("resync");
         let inbox = Inbox::new(path, self.0.seams.disk.clone(), self.tasks().clone());
         let fetch = |at_least| async move {
-            let fetch = client.fetch_snapshot(SnapshotFetch { at_least });
+            let fetch = client.fetch_snapshot(SnapshotFetch {
+                at_least,
+                held: Vec::new(),
+            });
             let chunks = timeout(RESYNC_PREPARATION, fetch)
                 .await
                 .map_err(|_| io::Error::from(io::ErrorKind::TimedOut))?

@@ -19,7 +19,7 @@ use tonic::Streaming;
 use super::{SnapshotDir, checksum, meta_of};
 use crate::consensus::state_machine::Snapshot;
 use crate::consensus::types::{Vote, vote_from_pb};
-use crate::pb::peer::{SnapshotChunk, SnapshotOffer};
+use crate::pb::peer::{PartialFile, SnapshotChunk, SnapshotOffer};
 
 /// A sender from which nothing comes for this long is given up.
 const STALL_MAX: Duration = Duration::from_secs(30);
@@ -59,20 +59,50 @@ impl Inbox {
         self.open(offer).await?.held()
     }
 
-    /// Takes in the rest of a snapshot, from its offer to the last chunk: every file is as it was offered and
-    /// durable then. Tells whose vote came with it.
-    pub(crate) async fn receive(
-        &self,
-        mut chunks: Streaming<SnapshotChunk>,
-    ) -> io::Result<(Vote, Snapshot)> {
+    /// The files of an interrupted transfer, whichever offer they belong to.
+    pub(super) async fn partial_files(&self) -> io::Result<Vec<PartialFile>> {
+        let (disk, marker) = (self.disk.clone(), self.path.join(OFFER_FILE));
+        let offer = self
+            .tasks
+            .blocking(move || known_offer(disk.as_ref(), &marker));
+        let offer = offer.await?;
+        let held = self.held(offer.clone()).await?;
+        let files = offer.files.into_iter().map(Some).zip(held);
+        Ok(files
+            .map(|(file, bytes)| PartialFile { file, bytes })
+            .collect())
+    }
+
+    /// Writes the rest of a snapshot and returns its offer. The files stay in the inbox, unverified.
+    pub(super) async fn fill(&self, chunks: Streaming<SnapshotChunk>) -> io::Result<SnapshotOffer> {
+        let partial = self.write(chunks).await?;
+        let offer = partial.offer.clone();
+        let held = self.tasks.blocking(move || partial.held()).await?;
+        match offer.files.iter().map(|file| file.size).eq(held) {
+            true => Ok(offer),
+            false => Err(io::ErrorKind::UnexpectedEof.into()),
+        }
+    }
+
+    async fn write(&self, mut chunks: Streaming<SnapshotChunk>) -> io::Result<Partial> {
         let offer = next(&mut chunks).await?.and_then(|chunk| chunk.offer);
         let offer = offer.ok_or_else(|| invalid("beginning of a snapshot".to_owned()))?;
-        let (vote, meta) = (vote_from_pb(offer.vote), meta_of(&offer)?);
         let mut partial = self.open(offer).await?;
         while let Some(chunk) = next(&mut chunks).await? {
             let write = move || partial.write(&chunk).map(|()| partial);
             partial = self.tasks.blocking(write).await?;
         }
+        Ok(partial)
+    }
+
+    /// Takes in the rest of a snapshot, from its offer to the last chunk: every file is as it was offered and
+    /// durable then. Tells whose vote came with it.
+    pub(crate) async fn receive(
+        &self,
+        chunks: Streaming<SnapshotChunk>,
+    ) -> io::Result<(Vote, Snapshot)> {
+        let partial = self.write(chunks).await?;
+        let (vote, meta) = (vote_from_pb(partial.offer.vote), meta_of(&partial.offer)?);
         // Under a name of its own it waits for Raft, whatever is received meanwhile.
         let serial = self.serial.fetch_add(1, Ordering::Relaxed);
         let mut complete = self.path.clone().into_os_string();
@@ -103,6 +133,14 @@ async fn next(chunks: &mut Streaming<SnapshotChunk>) -> io::Result<Option<Snapsh
         .map_err(io::Error::other)
 }
 
+/// The offer that the partial files belong to; an empty one if there are none.
+fn known_offer(disk: &dyn Disk, marker: &Path) -> io::Result<SnapshotOffer> {
+    Ok(match disk.exists(marker) {
+        true => SnapshotOffer::decode(&*disk.read(marker)?).unwrap_or_default(),
+        false => SnapshotOffer::default(),
+    })
+}
+
 /// The partial files of one offer.
 struct Partial {
     path: PathBuf,
@@ -131,10 +169,7 @@ impl Partial {
             ..self.offer.clone()
         };
         let marker = self.path.join(OFFER_FILE);
-        let known = match self.disk.exists(&marker) {
-            true => SnapshotOffer::decode(&*self.disk.read(&marker)?).unwrap_or_default(),
-            false => SnapshotOffer::default(),
-        };
+        let known = known_offer(self.disk.as_ref(), &marker)?;
         if known == identity {
             return Ok(());
         }

@@ -9,11 +9,12 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 use tonic::Status;
 
+use super::throttle::Throttle;
 use super::{CHUNK_BYTES, SnapshotDir};
 use crate::consensus::peers::Client;
 use crate::consensus::state_machine::Snapshot;
 use crate::consensus::types::{LogId, Vote};
-use crate::pb::peer::{SnapshotChunk, SnapshotOffer, SnapshotReply};
+use crate::pb::peer::{PartialFile, SnapshotChunk, SnapshotOffer, SnapshotReply};
 
 /// A peer that takes nothing for this long is given up. One whose machine died is noticed sooner.
 const STALL_MAX: Duration = Duration::from_secs(120);
@@ -26,6 +27,7 @@ pub(crate) async fn send(
     mut peer: Client,
     vote: Vote,
     snapshot: Snapshot,
+    throttle: Throttle,
     tasks: Tasks,
 ) -> Result<SnapshotReply, Status> {
     let dir = snapshot.snapshot.clone();
@@ -46,7 +48,8 @@ pub(crate) async fn send(
         "sending a snapshot"
     );
     let (patience, mut limit) = watch::channel(STALL_MAX);
-    let chunks = chunks(dir, offer, held, tasks).inspect(move |chunk| {
+    let chunks = throttle.limit(chunks(dir, offer, held, tasks));
+    let chunks = chunks.inspect(move |chunk| {
         left = left.saturating_sub(chunk.data.len() as u64);
         let installation = match left {
             0 => Duration::from_secs(bytes / INSTALLED_PER_SECOND),
@@ -63,6 +66,34 @@ pub(crate) async fn send(
             () = sleep(patience) => return Err(Status::deadline_exceeded("sending a snapshot")),
         }
     }
+}
+
+/// Has a peer install a snapshot whose files it holds already.
+pub(super) async fn install(
+    mut peer: Client,
+    offer: SnapshotOffer,
+) -> Result<SnapshotReply, Status> {
+    let bytes = offer
+        .files
+        .iter()
+        .fold(0, |sum, file| file.size.saturating_add(sum));
+    let limit = STALL_MAX + Duration::from_secs(bytes / INSTALLED_PER_SECOND);
+    let only = SnapshotChunk {
+        offer: Some(offer),
+        ..Default::default()
+    };
+    let sent = timeout(limit, peer.send_snapshot(stream::iter([only]))).await;
+    let sent = sent.map_err(|_| Status::deadline_exceeded("installing a snapshot"))?;
+    sent.map(tonic::Response::into_inner)
+}
+
+/// Bytes held of each file of an offer, in its order, by a peer that has these partial files.
+pub(crate) fn held_of(offer: &SnapshotOffer, partial: &[PartialFile]) -> Vec<u64> {
+    let held = offer.files.iter().map(|file| {
+        let same = partial.iter().find(|held| held.file.as_ref() == Some(file));
+        same.map_or(0, |held| held.bytes)
+    });
+    held.collect()
 }
 
 /// The messages of a transfer: the offer first, then the missing bytes of each file.
