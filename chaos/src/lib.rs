@@ -11,6 +11,7 @@
 //! - [`client`] and [`workloads`]: who asks; [`cluster`] and [`sandbox`]: who is asked, and where;
 //!   [`pki`] for their certificates; [`faults`]: what happens to them.
 //! - [`scenarios`]: the table of all that; [`run`]: one row of it; [`dice`]: its randomness.
+//! - [`kubernetes`]: the same for a whole control plane.
 //! - [`report`]: a run as an HTML page.
 #![allow(
     clippy::disallowed_methods,
@@ -24,6 +25,7 @@ pub mod dice;
 pub mod evidence;
 pub mod faults;
 pub mod history;
+pub mod kubernetes;
 pub mod model;
 pub mod mutations;
 pub mod ops;

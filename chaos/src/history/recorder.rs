@@ -158,8 +158,15 @@ impl Recorder {
         );
     }
 
+    /// Records an observation of a named process, without an invocation.
+    pub fn note(&self, process: &str, f: &str, value: Value) {
+        let process = Process::Named(process.to_owned());
+        self.record(Kind::Ok, &process, f, value, None, None, None);
+    }
+
+    /// Appends a record of any kind.
     #[expect(clippy::too_many_arguments, reason = "the columns of a record")]
-    fn record(
+    pub fn record(
         &self,
         kind: Kind,
         process: &Process,

@@ -1,0 +1,23 @@
+//! Workloads and checkers for a whole Kubernetes control plane. They use only the API.
+//!
+//! In reading order:
+//!
+//! - [`resource`] and [`request`]: requests and their outcomes; [`servers`] sends them and [`client`] records them.
+//! - [`oracle`] collects every change of the objects under test; [`log`] orders them by revision.
+//! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them.
+//! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records.
+
+#[cfg(test)]
+mod canned;
+pub mod checkers;
+pub mod client;
+pub mod evidence;
+pub mod load;
+pub mod log;
+pub mod operation;
+pub mod oracle;
+pub mod request;
+pub mod resource;
+pub mod servers;
+pub mod workload;
+pub mod workloads;
