@@ -104,7 +104,8 @@ impl<S: Replicated> Controller for Replication<S> {
         let Some(set) = self.sets.get(&key.namespace, &key.name) else {
             return Ok(Again::Done);
         };
-        let is_current = self.control.is_seen(&*set, &self.pods);
+        let is_hasty = seams::Mutant::CreateWithoutExpectation.is_planted();
+        let is_current = is_hasty || self.control.is_seen(&*set, &self.pods);
         let candidates = adoption::candidates(&self.by_controller, &*set);
         let is_match = |pod: &Pod| set.selector().matches(pod.metadata.labels.as_ref());
         let is_leaving = |pod: &Pod| {
@@ -122,6 +123,10 @@ impl<S: Replicated> Controller for Replication<S> {
         };
         if wait.is_none() && !set.is_deleted() {
             managed = self.manage(&set, &active).await;
+            // The status write below would give the informer time to catch up.
+            if is_hasty && is_short && managed.is_ok() {
+                return Ok(Again::After(std::time::Duration::ZERO));
+            }
         }
         let now = self.context.now();
         let status = plan::status(

@@ -250,10 +250,10 @@ fn commit(
     for charge in &charges {
         let local = keys::local(attempt.namespace(), &charge.name);
         let key = format!("{prefix}{local}");
-        along.needs(
-            key.clone(),
-            i64::try_from(charge.before).unwrap_or(i64::MAX),
-        );
+        if !seams::Mutant::QuotaInTwoSteps.is_planted() {
+            let before = i64::try_from(charge.before).unwrap_or(i64::MAX);
+            along.needs(key.clone(), before);
+        }
         along.puts(key, charge.value.clone());
     }
     attempt.afterwards(move |revision| {

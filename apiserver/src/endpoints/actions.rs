@@ -138,7 +138,7 @@ impl Change for Bind {
             ));
         }
         let assigned = root.text(&["spec", "nodeName"]);
-        if !assigned.is_empty() {
+        if !assigned.is_empty() && !seams::Mutant::NoBindPrecondition.is_planted() {
             return conflict(format!(
                 "pod {name} is already assigned to node {assigned:?}"
             ));

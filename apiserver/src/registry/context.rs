@@ -85,7 +85,9 @@ impl Context {
             along.stamp = [&along.stamp, format!("\0{fence}").as_bytes()]
                 .concat()
                 .into();
-            along.needs(fence.key, fence.revision);
+            if !seams::Mutant::FenceOff.is_planted() {
+                along.needs(fence.key, fence.revision);
+            }
         }
         Ok(())
     }

@@ -350,6 +350,9 @@ impl Cache {
                     pair.mod_revision.unsigned_abs(),
                     &pair.value,
                 );
+                if is_dropped(&object) {
+                    return;
+                }
                 let objects = found.entry(source.prefix.clone()).or_default();
                 objects.push((local.into(), object));
             }
@@ -478,6 +481,9 @@ impl Cache {
                 EventType::Delete => None,
                 EventType::Put => Some(read(&source, key, revision, &pair.value)),
             };
+            if now.as_deref().is_some_and(is_dropped) {
+                continue;
+            }
             let place = (source.is_custom(), &pair.key[..source.prefix.len()]);
             let (_, updates) = updates.entry(place).or_insert((source, Vec::new()));
             updates.push(Update { revision, key, now });
@@ -554,6 +560,11 @@ impl Drop for Rest<'_> {
         let later = Instant::now() + Duration::from_secs(1);
         self.0.ring_due(later);
     }
+}
+
+/// A planted bug: an unreadable object is left out, so requests for it get 404.
+fn is_dropped(object: &Object) -> bool {
+    seams::Mutant::CollectorTrustsNotFound.is_planted() && !object.is_readable()
 }
 
 /// The object of a stored value, or a placeholder. `local` is its key below the resource's prefix.

@@ -58,7 +58,8 @@ async fn observe(
     while owner.run_until_cancelled(sleep(LOOK)).await.is_some() {
         let is_there = cache.applied() != seen
             || owner.run_until_cancelled(commits(&*store)).await != Some(false)
-            || cache.applied() != seen;
+            || cache.applied() != seen
+            || seams::Mutant::AgentStartsFromStaleList.is_planted();
         seen = cache.applied();
         let was_there = !current.borrow().is_cancelled();
         match (was_there, is_there) {

@@ -92,6 +92,11 @@ impl Source {
             }
             Ask::List { .. } => {}
         }
+        if seams::Mutant::AgentStartsFromStaleList.is_planted()
+            && matches!(ask, Ask::Stream | Ask::List { after: None })
+        {
+            query.append_pair("resourceVersion", "0");
+        }
         let accept = match (self.is_metadata_only, ask) {
             (false, _) => "application/json",
             (true, Ask::List { .. }) => METADATA_LIST,
