@@ -11,6 +11,7 @@
 //!   `reach`: what the log says of peers that do not answer.
 //! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
 //!   `probing`: a follower's position; `acknowledged`: what it holds; `failover`: calls to a silent leader.
+//! - `election_timeout`: fixed, or derived from the round trips.
 //! - [`snapshot`]: checkpoints as directories, and their resumable transfer.
 //! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
 //!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
@@ -25,6 +26,7 @@ mod connections;
 mod contact;
 pub(crate) mod control;
 pub mod databases;
+mod election_timeout;
 mod failover;
 mod followers;
 mod forward;
@@ -34,7 +36,7 @@ pub(crate) mod leading;
 pub mod log_store;
 pub mod network;
 mod outgoing;
-mod pace;
+pub(crate) mod pace;
 pub mod peer_server;
 pub mod peers;
 mod probing;

@@ -1,6 +1,6 @@
 //! One member of a cluster: disk, consensus, applied state and services, composed.
 //!
-//! - [`config`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
+//! - [`config`] and [`options`]: what it is started with; [`identity`]: who it is; [`format`]: both as backups
 //!   see them.
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
@@ -26,6 +26,7 @@ pub mod lessor;
 mod measured;
 pub mod membership;
 mod monitor;
+mod options;
 mod pause;
 mod peering;
 mod placement;
@@ -56,6 +57,7 @@ pub use crate::consensus::standing::Standing;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use identity::Identity;
+pub use options::Options;
 pub use placement::{Placement, Topology, TopologyMember};
 
 use crate::consensus::raft::Consensus;
@@ -297,6 +299,11 @@ impl Member {
     /// The measured round-trip time to the farthest peer; zero before the first measurement.
     pub fn round_trip(&self) -> std::time::Duration {
         self.consensus().peers.round_trips.longest()
+    }
+
+    /// The election timeout in effect; see [`Options::adaptive_election_timeout`].
+    pub fn election_timeout(&self) -> std::time::Duration {
+        self.consensus().election_timeout()
     }
 
     /// The current term.

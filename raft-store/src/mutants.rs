@@ -22,4 +22,8 @@ pub struct Mutants {
     pub purge_before_flush: bool,
     /// A founding member whose disk was wiped does not ask whether it has been here before.
     pub wiped_member_keeps_identity: bool,
+    /// Each vote and pre-vote is sent on a new connection.
+    pub dial_per_vote: bool,
+    /// A witness never campaigns.
+    pub witness_refuses_to_lead: bool,
 }

@@ -2,27 +2,47 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::ops::Range;
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use futures::future::LocalBoxFuture;
 use raft_store::Store;
-use raft_store::engine::{MemoryEngine, OpenEngine};
+use raft_store::consensus::raft::Timings;
+use raft_store::engine::MemoryEngine;
 use raft_store::error::Error;
-use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
+use raft_store::member::{Member, Options};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use seams::Seams;
 use seams::sim::SimDisk;
 use tokio::sync::mpsc;
+use turmoil::Sim;
 
-use crate::plan::Plan;
+use crate::wan::{MeteredNet, Traffic};
 
 pub const PEER_PORT: u16 = 2380;
 pub const CLIENT_PORT: u16 = 2379;
+/// The binary's default on one LAN; the adaptive timeout starts from it.
+pub const ELECTION_TIMEOUT: Duration = Duration::from_millis(450);
+
+/// Changes the settings of the member on a host.
+pub type Configure = dyn Fn(usize, &mut Config, &mut Options);
+
+/// How the members of one simulation are started.
+pub struct Setup {
+    pub seed: u64,
+    /// The first so many hosts found the cluster.
+    pub founders: usize,
+    pub hosts: usize,
+    pub sync_latency_ms: Range<u64>,
+    /// If set, traffic is counted here and dialing takes as long as with TLS.
+    pub traffic: Option<Arc<Mutex<Traffic>>>,
+    pub configure: Box<Configure>,
+}
 
 /// What the nemesis asks of a member's process.
-#[derive(Debug, Clone, Copy)]
 pub enum Command {
     /// Hand leadership to another member.
     Transfer(u64),
@@ -32,6 +52,8 @@ pub enum Command {
     Compact(i64),
     /// Stop in good order.
     Stop,
+    /// Run this on the host.
+    Run(Box<dyn FnOnce(Member) -> LocalBoxFuture<'static, ()>>),
 }
 
 /// How the next life of a host begins.
@@ -73,13 +95,13 @@ pub struct Slots {
 /// Shared by the simulation's hosts, which run on one thread.
 pub type Shared = Rc<RefCell<Slots>>;
 
-/// Hosts for the plan's members and one more that may join.
-pub fn hosts(plan: &Plan) -> Shared {
-    let slots = (0..=plan.members).map(|at| Slot {
+/// So many hosts, of which those after the founders may join.
+pub fn hosts(founders: usize, count: usize) -> Shared {
+    let slots = (0..count).map(|at| Slot {
         member: None,
         disk: None,
         commands: None,
-        begin: if at < plan.members {
+        begin: if at < founders {
             Begin::Found
         } else {
             Begin::Absent
@@ -103,16 +125,16 @@ fn peer_url(at: usize) -> String {
     format!("http://m{at}:{PEER_PORT}")
 }
 
-fn config(plan: &Plan, at: usize, slot: &Slot) -> Config {
+fn config(setup: &Setup, at: usize, slot: &Slot) -> Config {
     let start = match slot.begin {
         Begin::Found | Begin::Absent => Start::New {
-            members: (0..plan.members)
+            members: (0..setup.founders)
                 .map(|at| (host_name(at), vec![peer_url(at)]))
                 .collect(),
             token: "simulation".to_owned(),
         },
         Begin::Join { learner } => Start::Join {
-            peers: (0..=plan.members)
+            peers: (0..setup.hosts)
                 .filter(|peer| *peer != at)
                 .map(peer_url)
                 .collect(),
@@ -125,21 +147,28 @@ fn config(plan: &Plan, at: usize, slot: &Slot) -> Config {
     config.listen_client = vec![format!("0.0.0.0:{CLIENT_PORT}")];
     config.advertise_peer = vec![peer_url(at)];
     config.advertise_client = vec![format!("http://m{at}:{CLIENT_PORT}")];
-    config.limits.log_entries_kept = plan.log_entries_kept;
-    config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;
-    config.limits.log_segment_bytes = plan.log_segment_bytes;
-    config.limits.log_cache_bytes = plan.log_cache_bytes;
-    config.limits.ring_bytes = plan.ring_bytes;
-    config.watch_progress_interval = Duration::from_millis(500);
-    config.hash_check_interval = Duration::from_secs(2);
-    config.lease_checkpoint_interval = Duration::from_millis(1100);
-    config.mutants = plan.mutants;
+    config.timings = Timings {
+        heartbeat: ELECTION_TIMEOUT / 3,
+        election_min: ELECTION_TIMEOUT * 3 / 4,
+        election_max: ELECTION_TIMEOUT,
+        ..Timings::default()
+    };
     config
 }
 
+/// Adds the members' hosts to a simulation.
+pub fn register(sim: &mut Sim<'_>, slots: &Shared, setup: &Rc<Setup>) {
+    for at in 0..setup.hosts {
+        let (slots, setup) = (slots.clone(), setup.clone());
+        sim.host(host_name(at), move || {
+            live(slots.clone(), setup.clone(), at)
+        });
+    }
+}
+
 /// One life of a host, until it is crashed or told to stop.
-pub async fn live(slots: Shared, plan: Plan, at: usize) -> turmoil::Result {
-    let (config, seams, mut commands) = {
+async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
+    let (mut config, seams, mut commands) = {
         let mut all = slots.borrow_mut();
         let slot = &mut all.slots[at];
         if slot.begin == Begin::Absent {
@@ -147,21 +176,29 @@ pub async fn live(slots: Shared, plan: Plan, at: usize) -> turmoil::Result {
         }
         slot.lives += 1;
         slot.refused = None;
-        let seed = plan.seed.wrapping_mul(1009) + at as u64 * 101 + slot.lives;
+        let seed = setup.seed.wrapping_mul(1009) + at as u64 * 101 + slot.lives;
         let disk = Arc::new(SimDisk::new(seed));
-        let seams = Seams {
+        disk.set_sync_latency_ms(setup.sync_latency_ms.clone());
+        let mut seams = Seams {
             disk: disk.clone(),
             ..Seams::simulated(seed)
         };
+        if let Some(traffic) = setup.traffic.clone() {
+            seams.net = Arc::new(MeteredNet { at, traffic });
+        }
         slot.disk = Some(disk);
         let (sender, receiver) = mpsc::unbounded_channel();
         slot.commands = Some(sender);
-        (config(&plan, at, slot), seams, receiver)
+        (config(&setup, at, slot), seams, receiver)
     };
     let disk = seams.disk.clone();
-    let open: OpenEngine =
-        Arc::new(move |dir| Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?)));
-    let member = match Member::start_with(config, seams, open).await {
+    let mut options = Options::default();
+    options.adaptive_election_timeout = true;
+    options.engine = Some(Arc::new(move |dir| {
+        Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?))
+    }));
+    (setup.configure)(at, &mut config, &mut options);
+    let member = match Member::start_with_options(config, options, seams).await {
         Ok(member) => member,
         Err(error) => {
             slots.borrow_mut().slots[at].refused = Some(format!("{error}"));
@@ -182,6 +219,7 @@ pub async fn live(slots: Shared, plan: Plan, at: usize) -> turmoil::Result {
                 member.shutdown().await;
                 return Ok(());
             }
+            Command::Run(work) => drop(tokio::task::spawn_local(work(member))),
             Command::Transfer(target) => {
                 tokio::task::spawn_local(async move { member.move_leader(target).await });
             }

@@ -13,7 +13,9 @@
     reason = "a test, not a library"
 )]
 
+mod bed;
 mod cluster;
+mod elections;
 mod invariants;
 mod mutants;
 mod nemesis;
@@ -21,6 +23,7 @@ mod plan;
 mod situations;
 mod trace;
 mod verdict;
+mod wan;
 mod world;
 
 use std::ops::Range;

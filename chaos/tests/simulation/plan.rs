@@ -5,6 +5,9 @@ use std::time::Duration;
 use chaos::dice::Dice;
 use chaos::workloads::{WORKLOADS, Workload};
 
+use crate::cluster::Setup;
+use crate::wan::{Wan, region_name};
+
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Fault {
@@ -78,6 +81,10 @@ pub struct Plan {
     pub torn_writes: bool,
     /// Whether one member stays down when the others must serve again.
     pub one_stays_down: bool,
+    /// The network between the members, if they are in three regions.
+    pub wan: Option<Wan>,
+    /// The host of the witness, if there is one.
+    pub witness: Option<usize>,
     pub mutants: raft_store::mutants::Mutants,
 }
 
@@ -106,6 +113,8 @@ impl Plan {
             ring_bytes: pick(&[2 << 10, 16 << 10, 1 << 20]) as usize,
             torn_writes: pick(&[0, 1, 1]) == 1,
             one_stays_down: pick(&[0, 0, 1]) == 1,
+            wan: None,
+            witness: None,
             mutants: raft_store::mutants::Mutants::default(),
         };
         let share = [20, 40, 70][dice.below(3)];
@@ -115,5 +124,36 @@ impl Plan {
             .filter(|_| dice.chance(share))
             .collect();
         plan
+    }
+
+    /// The region of each host, the spare one included.
+    pub fn regions(&self) -> Vec<usize> {
+        (0..=self.members).map(|at| at % 3).collect()
+    }
+
+    /// How the members are started.
+    pub fn setup(&self) -> Setup {
+        let plan = self.clone();
+        Setup {
+            seed: plan.seed,
+            founders: plan.members,
+            hosts: plan.members + 1,
+            sync_latency_ms: 0..10,
+            traffic: plan.wan.as_ref().map(|_| Default::default()),
+            configure: Box::new(move |at, config, options| {
+                config.limits.log_entries_kept = plan.log_entries_kept;
+                config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;
+                config.limits.log_segment_bytes = plan.log_segment_bytes;
+                config.limits.log_cache_bytes = plan.log_cache_bytes;
+                config.limits.ring_bytes = plan.ring_bytes;
+                config.watch_progress_interval = Duration::from_millis(500);
+                config.hash_check_interval = Duration::from_secs(2);
+                config.lease_checkpoint_interval = Duration::from_millis(1100);
+                config.mutants = plan.mutants;
+                let region = plan.wan.as_ref().map(|_| plan.regions()[at]);
+                options.placement.region = region.map(region_name);
+                options.placement.witness = plan.witness == Some(at);
+            }),
+        }
     }
 }

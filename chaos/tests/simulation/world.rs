@@ -22,6 +22,7 @@ use crate::nemesis::{CLIENTS, Nemesis};
 use crate::plan::Plan;
 use crate::trace::{self, Collector, Detail};
 use crate::verdict::{self, Found};
+use crate::wan::Shaper;
 
 /// Every member must serve so soon after everything was healed.
 const SERVE_WITHIN: Duration = Duration::from_secs(20);
@@ -39,19 +40,24 @@ type Goal = watch::Receiver<Option<Vec<usize>>>;
 
 /// Runs a plan to its end.
 pub fn run(plan: &Plan, detail: Detail) -> Found {
-    trace::note_panics(plan.seed);
+    reset(plan.seed);
+    if detail == Detail::Shown {
+        println!("{plan:?}");
+    }
+    tracing::subscriber::with_default(Collector(detail), || simulate(plan))
+}
+
+/// Prepares this thread for a simulation that depends on its seed alone.
+pub fn reset(seed: u64) {
+    trace::note_panics(seed);
     let _ = (
         trace::take_lines(),
         trace::take_votes(),
         trace::take_said(),
         trace::take_panics(),
     );
-    raft_store::consensus::runtime::seed_thread(plan.seed);
+    raft_store::consensus::runtime::seed_thread(seed);
     align_task_ids();
-    if detail == Detail::Shown {
-        println!("{plan:?}");
-    }
-    tracing::subscriber::with_default(Collector(detail), || simulate(plan))
 }
 
 /// Has every run begin with a task of a round number. The numbers go on through the process, and
@@ -67,14 +73,16 @@ fn align_task_ids() {
 }
 
 fn simulate(plan: &Plan) -> Found {
-    let hosts = cluster::hosts(plan);
-    let mut sim = builder(plan).build();
-    for at in 0..=plan.members {
-        let (hosts, plan) = (hosts.clone(), plan.clone());
-        sim.host(host_name(at), move || {
-            cluster::live(hosts.clone(), plan.clone(), at)
-        });
+    let hosts = cluster::hosts(plan.members, plan.members + 1);
+    let mut builder = builder(plan.seed);
+    builder.max_message_latency(plan.latency_max);
+    if plan.torn_writes {
+        builder.fs().block_size(512);
     }
+    let mut sim = builder.build();
+    cluster::register(&mut sim, &hosts, &Rc::new(plan.setup()));
+    let shape = |wan| Shaper::new(&sim, wan, &plan.regions(), plan.seed);
+    let mut shaper = plan.wan.as_ref().map(shape);
     let recorder = Recorder::in_memory(Arc::new(|| {
         let elapsed = turmoil::sim_elapsed().unwrap_or_default();
         u64::try_from(elapsed.as_nanos()).unwrap_or(u64::MAX)
@@ -104,6 +112,9 @@ fn simulate(plan: &Plan) -> Found {
     let mut finals: Vec<usize> = Vec::new();
     while !done.get() {
         let since = sim.elapsed();
+        if let Some(shaper) = &mut shaper {
+            shaper.step(&sim);
+        }
         if let Err(error) = sim.step() {
             invariants.problems.push(format!("harness: {error}"));
             break;
@@ -185,20 +196,17 @@ fn simulate(plan: &Plan) -> Found {
     found
 }
 
-fn builder(plan: &Plan) -> turmoil::Builder {
+/// A simulation in steps of a millisecond.
+pub fn builder(seed: u64) -> turmoil::Builder {
     let mut builder = turmoil::Builder::new();
     builder
-        .rng_seed(plan.seed)
+        .rng_seed(seed)
         .enable_random_order()
         .epoch(UNIX_EPOCH + Duration::from_secs(EPOCH))
-        .simulation_duration(Duration::from_secs(3600))
+        .simulation_duration(Duration::from_secs(2 * 3600))
         .tick_duration(Duration::from_millis(1))
         .min_message_latency(Duration::from_millis(1))
-        .max_message_latency(plan.latency_max)
         .tcp_capacity(1 << 16);
-    if plan.torn_writes {
-        builder.fs().block_size(512);
-    }
     builder
 }
 

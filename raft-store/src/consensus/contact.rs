@@ -14,6 +14,7 @@ pub(crate) struct Contact(Arc<Mutex<State>>);
 struct State {
     heard: Instant,
     alone: bool,
+    muted: bool,
 }
 
 impl Contact {
@@ -22,6 +23,7 @@ impl Contact {
         Contact(Arc::new(Mutex::new(State {
             heard: Instant::now(),
             alone: false,
+            muted: false,
         })))
     }
 
@@ -33,6 +35,15 @@ impl Contact {
     /// Whether the leader has lost the majority, as far as it was told.
     pub(super) fn is_alone(&self) -> bool {
         self.with(|state| state.alone)
+    }
+
+    /// Suspends or resumes this member's heartbeats; see `pace`.
+    pub(super) fn set_muted(&self, muted: bool) {
+        self.with(|state| state.muted = muted);
+    }
+
+    pub(super) fn is_muted(&self) -> bool {
+        self.with(|state| state.muted)
     }
 
     /// Notes that the leader was heard.

@@ -32,13 +32,13 @@ pub(crate) fn follow(
     let mut raft = consensus.raft.server_metrics();
     let (consensus, metrics, cancelled) = (consensus.clone(), metrics.clone(), tasks.clone());
     tasks.core("leader", async move {
-        let patience = consensus.timings.election_max * PATIENCE;
         let (mut named, mut since) = (None, Instant::now());
         loop {
             let now_named = raft.borrow_and_update().current_leader;
             if now_named != named {
                 (named, since) = (now_named, Instant::now());
             }
+            let patience = consensus.election_timeout() * PATIENCE;
             let left = patience.saturating_sub(since.elapsed().min(silence(&consensus)));
             let leader = named.filter(|_| !left.is_zero());
             if consensus.is_leader() {
@@ -61,7 +61,7 @@ pub(crate) fn follow(
 }
 
 /// For how long this member has not heard the leader, or, where it leads, a majority.
-fn silence(consensus: &Consensus) -> Duration {
+pub(super) fn silence(consensus: &Consensus) -> Duration {
     if !consensus.is_leader() {
         return consensus.contact.silence();
     }

@@ -31,6 +31,7 @@ use super::acknowledged::Acknowledged;
 use super::appends::{Leading, Session};
 use super::connections::{Connections, SETUP_TIMEOUT};
 use super::contact::Contact;
+use super::election_timeout::ElectionTimeout;
 use super::followers::Followers;
 use super::heartbeats::{self, Heartbeats};
 use super::log_store::LogStore;
@@ -65,6 +66,9 @@ pub struct Network {
     peers: Peers,
     connections: Connections,
     tie_break: TieBreak,
+    election_timeout: ElectionTimeout,
+    #[cfg(feature = "mutants")]
+    dials_per_vote: bool,
     hints: Arc<Hints>,
     from: u64,
     metrics: Arc<Metrics>,
@@ -89,11 +93,15 @@ impl Network {
         contact: Contact,
         connections: Connections,
         tie_break: TieBreak,
+        election_timeout: ElectionTimeout,
     ) -> Self {
         Self {
             peers: parts.peers.clone(),
             connections,
             tie_break,
+            election_timeout,
+            #[cfg(feature = "mutants")]
+            dials_per_vote: parts.mutants.dial_per_vote,
             hints: Arc::default(),
             from: parts.id,
             metrics: parts.metrics.clone(),
@@ -246,6 +254,16 @@ impl Link {
             .await
     }
 
+    /// The channel and the deadline of a vote, a pre-vote or a leadership transfer.
+    fn for_election(&self, option: &RPCOption) -> (Client, Duration) {
+        let limit = self.network.election_timeout.deadline(option.hard_ttl());
+        #[cfg(feature = "mutants")]
+        if self.network.dials_per_vote {
+            return (self.network.peers.client(self.target, &self.node), limit);
+        }
+        (self.client.clone(), limit)
+    }
+
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
         RPCError::Timeout(RaftTimeout {
             action,
@@ -345,6 +363,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<AppendEntriesResponse<TypeConfig>> {
+        if self.network.contact.is_muted() {
+            return Err(unreachable("heartbeats are suspended without a quorum"));
+        }
         self.follow_peer_urls();
         let (vote, limit) = (request.vote, option.hard_ttl());
         let message = peer::AppendRequest {
@@ -425,9 +446,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
-        let mut client = self.client.clone();
+        let (mut client, limit) = self.for_election(&option);
         let call = client.vote(vote_request_to_pb(&request));
-        let reply = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        let reply = self.within(RPCTypes::Vote, limit, call).await?;
         let (response, term) = (vote_response(reply), request.vote.leader_id().term);
         self.network
             .hints
@@ -446,10 +467,10 @@ impl RaftNetworkV2<TypeConfig> for Link {
             return Err(deferred());
         }
         let last = request.last_log_id.as_ref().map(position);
-        tie_break.begin((last, Reverse(self.network.from)), option.hard_ttl());
-        let mut client = self.client.clone();
+        let (mut client, limit) = self.for_election(&option);
+        tie_break.begin((last, Reverse(self.network.from)), limit);
         let call = client.pre_vote(vote_request_to_pb(&request));
-        let reply = self.within(RPCTypes::Vote, option.hard_ttl(), call).await?;
+        let reply = self.within(RPCTypes::Vote, limit, call).await?;
         if reply.granted && tie_break.defers() {
             return Err(deferred());
         }
@@ -516,15 +537,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Rpc<TransferLeaderResponse<TypeConfig>> {
         use peer::transfer_leader_reply::Refusal;
-        let mut client = self.client.clone();
+        let (mut client, limit) = self.for_election(&option);
         let call = client.transfer_leader(peer::TransferLeaderRequest {
             from_leader: Some(vote_to_pb(request.from_leader())),
             to: *request.to_node_id(),
             last: request.last_log_id().map(log_id_to_pb),
         });
-        let reply = self
-            .within(RPCTypes::TransferLeader, option.hard_ttl(), call)
-            .await?;
+        let reply = self.within(RPCTypes::TransferLeader, limit, call).await?;
         Ok(match reply.refusal {
             None => Ok(()),
             Some(Refusal::VoteChanged(changed)) => Err(TransferLeaderError::VoteChanged {

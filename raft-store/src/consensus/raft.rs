@@ -4,8 +4,8 @@
 //! proposals travel in batches and are never sent twice once they may have arrived; read
 //! barriers share one round of heartbeats.
 
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -22,6 +22,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 
 use super::connections::Connections;
 use super::contact::Contact;
+use super::election_timeout::ElectionTimeout;
 use super::followers::Followers;
 use super::log_store::{APPEND_ENTRIES_MAX, LogStore};
 use super::network::Network;
@@ -43,7 +44,7 @@ pub struct Timings {
     /// The deadline of a vote, and the shortest wait before another election when one came to nothing; the
     /// longest is `election_max`.
     pub election_min: Duration,
-    /// The leader's lease: for how long it may be silent before others stand for election. It must be the
+    /// The leader's lease: for how long it may be silent before others stand for election. It should be the
     /// same on all members.
     pub election_max: Duration,
     /// A request that did not finish by then is given up; the outcome of a write is unknown.
@@ -82,6 +83,9 @@ pub struct Consensus {
     log: LogStore,
     pub(crate) peers: Peers,
     pub(crate) timings: Timings,
+    pub(crate) election_timeout: ElectionTimeout,
+    /// The place of this member among the candidates; see `pace`.
+    pub(super) precedence: Arc<Mutex<pace::Precedence>>,
     proposals: mpsc::Sender<forward::Proposal>,
     barriers: mpsc::Sender<oneshot::Sender<Result<u64>>>,
     /// What clients of followers wait for, while this member leads.
@@ -147,7 +151,9 @@ impl Consensus {
         let (awaited, followers) = (Awaited::default(), Followers::default());
         let contact = Contact::new();
         let connections = Connections::new(parts.peers.clone());
-        let tie_break = TieBreak::new(parts.timings.election_max);
+        let round_trips = parts.peers.round_trips.clone();
+        let election_timeout = ElectionTimeout::new(parts.timings.clone(), round_trips);
+        let tie_break = TieBreak::new(election_timeout.clone());
         let network = Network::new(
             &parts,
             awaited.clone(),
@@ -155,6 +161,7 @@ impl Consensus {
             contact.clone(),
             connections.clone(),
             tie_break.clone(),
+            election_timeout.clone(),
         );
         let raft = Raft::new(
             parts.id,
@@ -163,7 +170,11 @@ impl Consensus {
             parts.log,
             parts.state_machine,
         );
-        let raft = runtime::owned_by(parts.tasks.clone(), raft)
+        let owner = runtime::Owner {
+            tasks: parts.tasks.clone(),
+            election_timeout: election_timeout.clone(),
+        };
+        let raft = runtime::owned_by(owner, raft)
             .await
             .map_err(|error| Error::Internal(error.to_string()))?;
         let (proposals, queue) = mpsc::channel(forward::QUEUE_MAX);
@@ -176,6 +187,8 @@ impl Consensus {
             log,
             peers: parts.peers,
             timings: parts.timings,
+            election_timeout,
+            precedence: Arc::default(),
             proposals,
             barriers,
             awaited,
@@ -238,6 +251,11 @@ impl Consensus {
     /// The current term.
     pub fn term(&self) -> u64 {
         self.view(|metrics| metrics.current_term)
+    }
+
+    /// The election timeout in effect.
+    pub(crate) fn election_timeout(&self) -> Duration {
+        self.election_timeout.get()
     }
 
     /// The deadline of a request that begins now.
@@ -557,8 +575,8 @@ fn raft_config(parts: &Parts) -> Result<RaftConfig> {
         install_snapshot_timeout: millis(Duration::from_secs(600)),
         max_payload_entries: APPEND_ENTRIES_MAX,
         replication_lag_threshold: parts.log_entries_kept.max(1),
-        // The least that openraft allows: a lease and an election.
-        quorum_loss_probe_interval: Some(millis(timings.election_max * 2)),
+        // `pace` suspends the heartbeats of a leader without a quorum, by the election timeout in effect.
+        quorum_loss_probe_interval: None,
         backoff: "50ms".to_owned(),
         // A leader that comes back in its old term would take the term's first entry for proof
         // that it knows every commit: after all members were killed it served stale reads.

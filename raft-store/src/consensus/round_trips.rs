@@ -8,6 +8,8 @@ use seams::lock;
 
 /// Samples kept per peer: about two minutes of probes.
 const SAMPLES: usize = 64;
+/// Samples that give the current distance: about a quarter of a minute.
+const CURRENT_SAMPLES: usize = 8;
 /// Round trips that a deadline allows: twice those of TCP, TLS and one call.
 const PER_DEADLINE: u32 = 6;
 
@@ -39,6 +41,13 @@ impl RoundTrips {
     /// The shortest recent round trip to one peer: its distance without queueing.
     pub(crate) fn shortest(&self, peer: u64) -> Option<Duration> {
         lock(&self.0).get(&peer)?.iter().min().copied()
+    }
+
+    /// As `shortest`, over the last few samples: it follows a change of the route sooner.
+    pub(super) fn current(&self, peer: u64) -> Option<Duration> {
+        let peers = lock(&self.0);
+        let latest = peers.get(&peer)?.iter().rev().take(CURRENT_SAMPLES);
+        latest.min().copied()
     }
 
     /// The round-trip time to the farthest peer; zero before the first measurement.

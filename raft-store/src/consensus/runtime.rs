@@ -16,25 +16,35 @@ use rand::SeedableRng;
 use rand::rngs::SmallRng;
 use seams::{RealRng, Rng, Tasks};
 
+use super::election_timeout::ElectionTimeout;
+
 thread_local! {
     /// Set only by a simulation, which runs all of its members on one thread.
     static SEED: Cell<Option<u64>> = const { Cell::new(None) };
 }
 
 tokio::task_local! {
-    /// The tasks that fail when this task of openraft, or one that it spawns, panics.
-    static OWNER: Tasks;
+    static OWNER: Owner;
+}
+
+/// The member on whose behalf a task of openraft runs.
+#[derive(Clone)]
+pub(super) struct Owner {
+    /// They fail when the task, or one that it spawns, panics.
+    pub(super) tasks: Tasks,
+    /// It extends the deadline that openraft puts around each vote.
+    pub(super) election_timeout: ElectionTimeout,
 }
 
 /// Runs a future. A panic in a task that openraft spawns from it, directly or not, fails `owner`.
-pub(super) async fn owned_by<F: Future>(owner: Tasks, future: F) -> F::Output {
+pub(super) async fn owned_by<F: Future>(owner: Owner, future: F) -> F::Output {
     OWNER.scope(owner, Box::pin(future)).await
 }
 
-async fn fail_on_panic<F: Future>(owner: Tasks, future: F) -> F::Output {
+async fn fail_on_panic<F: Future>(owner: Owner, future: F) -> F::Output {
     let run = AssertUnwindSafe(owned_by(owner.clone(), future));
     run.catch_unwind().await.unwrap_or_else(|panic| {
-        owner.fail(
+        owner.tasks.fail(
             "Raft panicked, which is a bug: please report it with the log above. Nothing that was \
              acknowledged is lost: start the member again",
         );
@@ -70,7 +80,7 @@ impl AsyncRuntime for Runtime {
         T: Future + OptionalSend + 'static,
         T::Output: OptionalSend + 'static,
     {
-        match OWNER.try_with(Tasks::clone) {
+        match OWNER.try_with(Owner::clone) {
             Ok(owner) => TokioRuntime::spawn(fail_on_panic(owner, Box::pin(future))),
             // The task of one connection, which ends with it.
             Err(_) => TokioRuntime::spawn(future),
@@ -89,7 +99,8 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        TokioRuntime::timeout(duration, future)
+        let extended = OWNER.try_with(|owner| owner.election_timeout.deadline(duration));
+        TokioRuntime::timeout(extended.unwrap_or(duration), future)
     }
 
     fn timeout_at<R, F: Future<Output = R> + OptionalSend>(
@@ -142,10 +153,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_panic_in_a_nested_task_fails_the_owner() {
-        let owner = Tasks::new(Threads::Real);
+        let owner = Owner {
+            tasks: Tasks::new(Threads::Real),
+            election_timeout: ElectionTimeout::new(Default::default(), Default::default()),
+        };
         let core = async { Runtime::spawn(async { panic!("in replication") }).await };
         let ended = owned_by(owner.clone(), async { Runtime::spawn(core).await }).await;
         assert!(ended.unwrap().is_err());
-        assert!(owner.failure().unwrap().contains("Raft panicked"));
+        assert!(owner.tasks.failure().unwrap().contains("Raft panicked"));
     }
 }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use seams::lock;
 use tokio::time::Instant;
 
+use super::election_timeout::ElectionTimeout;
 use crate::position::LogPosition;
 
 /// The time that a candidate needs beyond two round trips: it syncs its own vote first.
@@ -24,7 +25,7 @@ pub(super) type Rank = (Option<LogPosition>, Reverse<u64>);
 /// The state of one member's pre-votes. Clones share it.
 #[derive(Debug, Clone)]
 pub(super) struct TieBreak {
-    election_timeout: Duration,
+    election_timeout: ElectionTimeout,
     state: Arc<Mutex<State>>,
 }
 
@@ -37,7 +38,7 @@ struct State {
 }
 
 impl TieBreak {
-    pub(super) fn new(election_timeout: Duration) -> Self {
+    pub(super) fn new(election_timeout: ElectionTimeout) -> Self {
         Self {
             election_timeout,
             state: Arc::default(),
@@ -59,7 +60,7 @@ impl TieBreak {
     pub(super) fn granted(&self, candidate: Rank, round_trip: Duration) {
         let (mut state, now) = (lock(&self.state), Instant::now());
         let outranks = |(own, end): (Rank, Instant)| now < end && own > candidate;
-        let is_recent = |(since, _)| now - since < self.election_timeout * COOLDOWN;
+        let is_recent = |(since, _)| now - since < self.election_timeout.get() * COOLDOWN;
         if !state.round.is_some_and(outranks) && !state.deferral.is_some_and(is_recent) {
             state.deferral = Some((now, round_trip * 2 + SYNC_ALLOWANCE));
         }
@@ -71,9 +72,18 @@ mod tests {
     use tokio::time::advance;
 
     use super::*;
+    use crate::consensus::raft::Timings;
 
     const TIMEOUT: Duration = Duration::from_millis(450);
     const TRIP: Duration = Duration::from_millis(100);
+
+    fn tie_break() -> TieBreak {
+        let timings = Timings {
+            election_max: TIMEOUT,
+            ..Timings::default()
+        };
+        TieBreak::new(ElectionTimeout::new(timings, Default::default()))
+    }
 
     fn rank(index: u64, id: u64) -> Rank {
         (Some(LogPosition { term: 1, index }), Reverse(id))
@@ -82,7 +92,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn exactly_one_of_two_concurrent_candidates_defers() {
         for (winner, loser) in [(rank(5, 1), rank(5, 2)), (rank(6, 2), rank(5, 1))] {
-            let (one, other) = (TieBreak::new(TIMEOUT), TieBreak::new(TIMEOUT));
+            let (one, other) = (tie_break(), tie_break());
             one.begin(winner, TIMEOUT);
             other.begin(loser, TIMEOUT);
             one.granted(loser, TRIP);
@@ -93,7 +103,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_candidate_that_never_wins_cannot_hold_back_others() {
-        let member = TieBreak::new(TIMEOUT);
+        let member = tie_break();
         member.granted(rank(5, 1), TRIP);
         assert!(member.defers());
         advance(TIMEOUT).await;

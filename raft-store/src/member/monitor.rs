@@ -40,6 +40,7 @@ pub(super) async fn run(member: Member) {
             .connections
             .retain(|id| membership.get_node(&id).is_some());
         let voters: BTreeSet<u64> = membership.voter_ids().collect();
+        consensus.election_timeout.set_voters(&voters);
         let others = membership.nodes().filter(|(id, _)| **id != member.id());
         let probes = others.map(|(id, node)| {
             let may_lead = voters.contains(&member.id());

@@ -83,7 +83,7 @@ impl Member {
         tracing::error!("the disk is full: this member is paused, and the others serve without it");
         self.0.hub.suspend_with(Error::NoLeader);
         // Requests under way still need their entries to be applied here.
-        sleep(self.config().timings.election_max).await;
+        sleep(self.election_timeout()).await;
         self.consensus().set_paused(true);
     }
 

@@ -38,7 +38,7 @@ pub struct Placement {
 pub struct Topology {
     /// The ID of the reporting member, as 16 hexadecimal digits.
     pub id: String,
-    /// Its election timeout.
+    /// Its election timeout in effect.
     pub election_timeout_millis: u64,
     /// All members, itself included.
     pub members: Vec<TopologyMember>,
@@ -169,7 +169,7 @@ impl Member {
         });
         Topology {
             id: format!("{:016x}", self.id()),
-            election_timeout_millis: micros(consensus.timings.election_max) / 1000,
+            election_timeout_millis: micros(consensus.election_timeout()) / 1000,
             members: members.collect(),
         }
     }

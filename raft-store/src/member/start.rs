@@ -14,6 +14,7 @@ use super::config::{Config, RecordConfig, Start};
 use super::first_revision::Agreement;
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::lessor::Lessor;
+use super::options::Options;
 use super::placement::{Placement, Placements};
 use super::{
     Inner, Member, StartError, fatal, founding, joining, measured, probe, record, replacement,
@@ -27,7 +28,7 @@ use crate::consensus::raft::{Consensus, Parts};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::consensus::state_machine::StateMachine;
 use crate::consensus::{appends, leading, recovery};
-use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
+use crate::engine::OpenEngine;
 use crate::lineage::{LINEAGE_FILE, Lineage};
 use crate::metrics::Metrics;
 use crate::mvcc::{self, Mvcc, MvccConfig};
@@ -71,12 +72,12 @@ impl Member {
         placement: Placement,
         seams: Seams,
     ) -> Result<Self, StartError> {
-        let rocks = RocksConfig {
-            memory_bytes: config.limits.engine_bytes,
-            ..RocksConfig::default()
+        let options = Options {
+            record,
+            placement,
+            ..Options::default()
         };
-        let engine: OpenEngine = Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)));
-        Self::start_or_clean_up(config, record, placement, seams, engine).await
+        Self::start_with_options(config, options, seams).await
     }
 
     /// Starts a member on an engine of the caller's choice.
@@ -85,29 +86,21 @@ impl Member {
         seams: Seams,
         open_engine: OpenEngine,
     ) -> Result<Self, StartError> {
-        let (record, placement) = (RecordConfig::default(), Placement::default());
-        Self::start_or_clean_up(config, record, placement, seams, open_engine).await
+        let options = Options {
+            engine: Some(open_engine),
+            ..Options::default()
+        };
+        Self::start_with_options(config, options, seams).await
     }
 
-    async fn start_or_clean_up(
+    /// Starts a member with any of the optional settings.
+    pub async fn start_with_options(
         config: Config,
-        record: RecordConfig,
-        placement: Placement,
+        options: Options,
         seams: Seams,
-        open_engine: OpenEngine,
     ) -> Result<Self, StartError> {
         let (tasks, log_tasks) = (seams.tasks(), seams.tasks());
-        match start(
-            config,
-            record,
-            placement,
-            seams,
-            open_engine,
-            tasks.clone(),
-            log_tasks.clone(),
-        )
-        .await
-        {
+        match start(config, options, seams, tasks.clone(), log_tasks.clone()).await {
             Ok(member) => Ok(member),
             Err(error) => {
                 tasks.shutdown().await;
@@ -120,13 +113,13 @@ impl Member {
 
 async fn start(
     config: Config,
-    record: RecordConfig,
-    placement: Placement,
+    options: Options,
     seams: Seams,
-    open_engine: OpenEngine,
     tasks: Tasks,
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
+    let open_engine = options.open_engine(&config);
+    let (record, placement) = (options.record.clone(), options.placement.clone());
     let data_dir = config.data_dir.clone();
     let disk = seams.disk.clone();
     if !disk.exists(&data_dir.join(IDENTITY_FILE)) {
@@ -284,6 +277,9 @@ async fn start(
     .await?;
 
     consensus.set_witness(placement.witness);
+    if options.adaptive_election_timeout {
+        consensus.election_timeout.adapt();
+    }
     fatal::watch(&consensus, &wal, &data_dir, &tasks, &log_tasks);
     let hub = WatchHub::new(mvcc.ring().clone(), Arc::new(mvcc.clone()), &tasks);
     #[cfg(feature = "mutants")]

@@ -315,7 +315,7 @@ impl Store for Member {
             return Err(Error::LeaseTtlTooLarge);
         }
         // A lease shorter than an election could expire before a new leader can renew it.
-        let election = self.0.config.timings.election_max.as_secs_f64();
+        let election = self.election_timeout().as_secs_f64();
         let ttl_min = (election * 1.5).ceil().max(2.0) as i64;
         let mut id = request.id;
         while id == 0 {

@@ -1,0 +1,34 @@
+//! Optional settings of a member's start.
+
+use std::sync::Arc;
+
+use super::config::{Config, RecordConfig};
+use super::placement::Placement;
+use crate::engine::{OpenEngine, RocksConfig, RocksEngine};
+
+/// Settings beyond [`Config`]. Fields may be added: start from the default and assign those that you need.
+#[derive(Clone, Default)]
+#[non_exhaustive]
+pub struct Options {
+    /// The member record; the default keeps none.
+    pub record: RecordConfig,
+    /// The region, the zone and the witness role.
+    pub placement: Placement,
+    /// The engine; the default is RocksDB.
+    pub engine: Option<OpenEngine>,
+    /// Whether the election timeout grows to five round trips to the farthest voter. That of `Config::timings` is then
+    /// the minimum.
+    pub adaptive_election_timeout: bool,
+}
+
+impl Options {
+    pub(super) fn open_engine(&self, config: &Config) -> OpenEngine {
+        self.engine.clone().unwrap_or_else(|| {
+            let rocks = RocksConfig {
+                memory_bytes: config.limits.engine_bytes,
+                ..RocksConfig::default()
+            };
+            Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?)))
+        })
+    }
+}
