@@ -10,7 +10,7 @@
 //! - [`consensus`]: openraft behind our own types and disk format.
 //! - [`member`]: one member of a cluster, composed of all of these; the in-process `Store`.
 //! - [`server`]: the etcd v3 services over gRPC and HTTP; [`remote`]: a `Store` over any etcd v3
-//!   endpoint.
+//!   endpoint; [`staleness`]: the age of a local copy.
 //! - [`metrics`]: what is counted; [`position`]: places in the log; `mutants`: bugs that tests plant.
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
@@ -31,6 +31,7 @@ pub mod position;
 pub mod release;
 pub mod remote;
 pub mod server;
+pub mod staleness;
 pub mod store;
 pub mod wal;
 pub mod watch;

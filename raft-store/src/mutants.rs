@@ -16,6 +16,8 @@ pub struct Mutants {
     /// A read that arrives while a round of heartbeats is under way is answered with that
     /// round's index, although the round may have begun before a write that the reader knows of.
     pub reused_read_index: bool,
+    /// A learner that asks for a read index counts toward the leader's quorum.
+    pub learner_term_counts: bool,
     /// The leader acknowledges a put once it is in its own log.
     pub ack_before_quorum: bool,
     /// The log is purged up to a checkpoint although the live database was not flushed.

@@ -9,56 +9,99 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::Instant;
+
+/// Confirmations of leadership that may be under way at once.
+pub(super) const OVERLAP_MAX: usize = 16;
+/// Within one data centre a round ends sooner, so reads share the next one and nothing overlaps.
+const SPACING_MIN: Duration = Duration::from_millis(2);
+/// One slow round must not delay the following ones by more.
+const SPACING_MAX: Duration = Duration::from_millis(25);
+
+/// The least time between the starts of overlapping confirmations that take `duration` each.
+pub(super) fn spacing(duration: Duration) -> Duration {
+    (duration / OVERLAP_MAX as u32).clamp(SPACING_MIN, SPACING_MAX)
+}
 
 /// The latest request that each peer has accepted: its term, and when it was sent.
 type Answered = BTreeMap<u64, (u64, Instant)>;
 
 /// Who follows this member.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Followers(Arc<watch::Sender<Answered>>);
+pub(crate) struct Followers {
+    answered: Arc<watch::Sender<Answered>>,
+    /// The arrival of the latest read that needs replies.
+    requested: Arc<watch::Sender<Option<Instant>>>,
+}
 
 impl Followers {
     /// A peer has accepted a request of `term` that was sent then.
     pub(super) fn note(&self, peer: u64, term: u64, sent: Instant) {
-        self.0.send_modify(|answered| {
+        self.answered.send_modify(|answered| {
             let latest = answered.entry(peer).or_insert((term, sent));
             *latest = (*latest).max((term, sent));
         });
     }
 
-    /// Waits until a majority of each set of `voters` has accepted requests of `term` that were sent at
-    /// `since` or later. Member `own`, who sends them, needs none.
+    /// Whether a majority of each set of `voters` has accepted requests of `term` that were sent at `since` or
+    /// later. The members in `known` need none.
+    pub(super) fn has_confirmed(
+        &self,
+        known: &[u64],
+        voters: &[BTreeSet<u64>],
+        term: u64,
+        since: Instant,
+    ) -> bool {
+        is_quorum(&self.answered.borrow(), known, voters, term, since)
+    }
+
+    /// Waits until [`Self::has_confirmed`] holds.
     pub(super) async fn confirm(
         &self,
-        own: u64,
+        known: &[u64],
         voters: &[BTreeSet<u64>],
         term: u64,
         since: Instant,
     ) {
-        let follows = |answered: &Answered, id: u64| {
-            let latest = answered.get(&id);
-            id == own || latest.is_some_and(|latest| latest.0 == term && latest.1 >= since)
-        };
-        let mut answered = self.0.subscribe();
-        let majorities = answered.wait_for(|answered| {
-            let mut sets = voters.iter();
-            sets.all(|set| {
-                let following = set.iter().filter(|id| follows(answered, **id));
-                following.count() > set.len() / 2
-            })
-        });
+        let mut answered = self.answered.subscribe();
+        let quorum = answered.wait_for(|answered| is_quorum(answered, known, voters, term, since));
         // The sender lives as long as this.
-        let _ = majorities.await;
+        let _ = quorum.await;
     }
+
+    /// Asks the links that wait for the reply to a heartbeat older than `since` to send another.
+    pub(super) fn request_heartbeat(&self, since: Instant) {
+        self.requested
+            .send_modify(|latest| *latest = Some(since).max(*latest));
+    }
+
+    /// Waits until a read needs a heartbeat later than the one that was `sent`.
+    pub(super) async fn heartbeat_requested(&self, sent: Instant) {
+        let mut requested = self.requested.subscribe();
+        let _ = requested.wait_for(|since| *since > Some(sent)).await;
+    }
+}
+
+fn is_quorum(
+    answered: &Answered,
+    known: &[u64],
+    voters: &[BTreeSet<u64>],
+    term: u64,
+    since: Instant,
+) -> bool {
+    let follows = |id: &&u64| {
+        let latest = answered.get(id);
+        known.contains(id) || latest.is_some_and(|latest| latest.0 == term && latest.1 >= since)
+    };
+    let mut sets = voters.iter();
+    sets.all(|set| set.iter().filter(follows).count() > set.len() / 2)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use futures::FutureExt;
 
     use super::*;
@@ -70,7 +113,7 @@ mod tests {
         let earlier = Instant::now();
         let since = earlier + Duration::from_secs(1);
         let confirmed = |sets: usize, term| {
-            let confirmed = followers.confirm(1, &voters[..sets], term, since);
+            let confirmed = followers.confirm(&[1], &voters[..sets], term, since);
             confirmed.now_or_never().is_some()
         };
         followers.note(2, 7, earlier);
@@ -82,6 +125,23 @@ mod tests {
         assert!(confirmed(2, 7));
         assert!(!confirmed(1, 6), "led again, but not all the time");
         let alone = [BTreeSet::from([1])];
-        followers.confirm(1, &alone, 9, since).await;
+        followers.confirm(&[1], &alone, 9, since).await;
+    }
+
+    #[test]
+    fn a_peer_that_asks_counts_only_where_it_votes() {
+        let (followers, since) = (Followers::default(), Instant::now());
+        let confirmed = |peer, sets: &[&[u64]]| {
+            let sets = sets.iter().map(|set| set.iter().copied().collect());
+            followers.has_confirmed(&[1, peer], &sets.collect::<Vec<_>>(), 7, since)
+        };
+        assert!(confirmed(2, &[&[1, 2, 3]]));
+        assert!(!confirmed(4, &[&[1, 2, 3]]), "a learner, or removed");
+        assert!(!confirmed(2, &[&[2, 3, 4]]), "the leader is leaving");
+        assert!(!confirmed(2, &[&[1, 2, 3], &[1, 3]]), "joint");
+        assert!(!confirmed(2, &[&[1, 2, 3, 4, 5]]));
+        followers.note(2, 7, since);
+        assert!(!confirmed(2, &[&[1, 2, 3, 4, 5]]), "counted once");
+        assert!(confirmed(3, &[&[1, 2, 3, 4, 5]]));
     }
 }

@@ -13,11 +13,11 @@ use std::time::Duration;
 
 use seams::{Tasks, lock};
 use tokio::sync::{mpsc, watch};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep_until};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::followers::Followers;
+use super::followers::{self, Followers, OVERLAP_MAX};
 use super::peers::Client;
 use super::round_trips::RoundTrips;
 use crate::metrics::Histogram;
@@ -63,7 +63,8 @@ impl Heartbeats {
     }
 
     /// Sends a heartbeat, and returns the next reply that was not returned yet. The caller cancels the call after
-    /// `interval`; the stream stays open then.
+    /// `interval`; the stream stays open then. openraft sends no other heartbeat during the call, so this one is
+    /// repeated for reads that arrive meanwhile.
     pub(super) async fn call(
         &mut self,
         request: AppendRequest,
@@ -78,13 +79,26 @@ impl Heartbeats {
         if is_prompt && lock(&open.unanswered).is_empty() {
             open.latest.mark_unchanged();
         }
-        let term = request.vote.map_or(0, |vote| vote.term);
-        lock(&open.unanswered).push_back((term, Instant::now()));
-        if open.requests.try_send(request).is_err() {
-            self.open = None;
-            return Err(ended());
+        let spacing = followers::spacing(round_trip.unwrap_or_default());
+        loop {
+            let sent = Instant::now();
+            let term = request.vote.map_or(0, |vote| vote.term);
+            lock(&open.unanswered).push_back((term, sent));
+            if open.requests.try_send(request.clone()).is_err() {
+                self.open = None;
+                return Err(ended());
+            }
+            let has_room = lock(&open.unanswered).len() < OVERLAP_MAX;
+            let requested = async {
+                self.target.followers.heartbeat_requested(sent).await;
+                sleep_until(sent + spacing).await;
+            };
+            tokio::select! {
+                biased;
+                replied = open.latest.changed() => break replied.map_err(|_| ended())?,
+                () = requested, if has_room => {}
+            }
         }
-        open.latest.changed().await.map_err(|_| ended())?;
         let latest = open.latest.borrow_and_update().clone();
         latest.map(|(reply, _)| reply)
     }

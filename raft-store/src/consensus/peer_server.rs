@@ -499,7 +499,7 @@ impl Peer for PeerService {
         request: Request<peer::ReadIndexRequest>,
     ) -> Result<Response<peer::ReadIndexReply>, Status> {
         self.check(&request)?;
-        match self.consensus.read_index_here().await {
+        match self.consensus.read_index_for(request.into_inner()).await {
             Ok(index) => {
                 self.consensus.awaited.raise(index);
                 tracing::trace!(index, "read index for another member");

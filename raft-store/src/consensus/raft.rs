@@ -11,11 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt;
 use openraft::async_runtime::WatchReceiver;
-use openraft::errors::{
-    ClientWriteError, ForwardReason, ForwardToLeader, LinearizableReadError, RaftError,
-};
+use openraft::errors::{ClientWriteError, ForwardReason, ForwardToLeader};
 use openraft::impls::ProgressResponder;
-use openraft::{Config as RaftConfig, Raft, RaftMetrics, ReadPolicy, SnapshotPolicy};
+use openraft::{Config as RaftConfig, Raft, RaftMetrics, SnapshotPolicy};
 use seams::Tasks;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -30,7 +28,7 @@ use super::outgoing::Awaited;
 use super::peers::{Client, Peers};
 use super::state_machine::StateMachine;
 use super::tie_break::TieBreak;
-use super::types::{Command, LogId, TypeConfig, position};
+use super::types::{Command, LogId, TypeConfig};
 use super::{forward, pace, read_index, runtime};
 use crate::error::{Error, Result};
 use crate::metrics::Metrics as Figures;
@@ -90,7 +88,7 @@ pub struct Consensus {
     barriers: mpsc::Sender<oneshot::Sender<Result<u64>>>,
     /// What clients of followers wait for, while this member leads.
     pub(crate) awaited: Awaited,
-    followers: Followers,
+    pub(super) followers: Followers,
     quarantined: watch::Receiver<bool>,
     pub(crate) contact: Contact,
     #[cfg(feature = "mutants")]
@@ -380,6 +378,7 @@ impl Consensus {
     ) -> Result<Applied, Attempt> {
         use crate::mvcc::Response;
         use crate::pb::etcdserverpb::{PutResponse, ResponseHeader};
+        use openraft::errors::RaftError;
         use prost::Message;
         let is_put = crate::pb::log::Command::decode(command.clone())
             .is_ok_and(|command| matches!(command.op, Some(crate::pb::log::command::Op::Put(_))));
@@ -452,33 +451,6 @@ impl Consensus {
             .map_err(|_| Error::Timeout)?
             .map_err(|_| Error::Stopped)??;
         self.wait_applied(index, deadline).await
-    }
-
-    /// One ReadIndex round on this member, which must be the leader.
-    pub(crate) async fn read_index_here(&self) -> Result<u64, Attempt> {
-        let since = Instant::now();
-        let read = self.raft.get_read_linearizer(ReadPolicy::ReadIndex).await;
-        // Of the term in which this member led when it was asked.
-        let at = match read {
-            Ok(linearizer) => position(linearizer.read_log_id().log_id()),
-            Err(RaftError::APIError(LinearizableReadError::ForwardToLeader(forward))) => {
-                return Err(Attempt::Retry(not_leader(&forward)));
-            }
-            Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
-                return Err(Attempt::Retry(Error::Timeout));
-            }
-            Err(RaftError::Fatal(_)) => return Err(Attempt::Final(Error::Stopped)),
-        };
-        let voters = self.view(|metrics| {
-            let membership = metrics.membership_config.membership();
-            membership.get_joint_config().clone()
-        });
-        let confirmed = self.followers.confirm(self.id, &voters, at.term, since);
-        let limit = self.peers.round_trips.deadline(self.timings.election_max);
-        match timeout(limit, confirmed).await {
-            Ok(()) => Ok(at.index),
-            Err(_) => Err(Attempt::Retry(Error::LeaderChanged)),
-        }
     }
 
     /// Waits until the entry at `index` is applied here.
