@@ -23,6 +23,8 @@ use std::time::Duration;
 use api::doc::Doc;
 use api::status::Status;
 use api::values::time::Precision;
+use futures::future::BoxFuture;
+use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use tokio::time::{Instant, sleep};
 
 use crate::authorization::bootstrap_policy;
@@ -58,6 +60,8 @@ const INTERVAL: Duration = Duration::from_secs(10);
 const FIRST_RETRY: Duration = Duration::from_millis(100);
 /// How long one write may take.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// Writes that are under way at once. Each takes a round trip between masters, and a new cluster needs about 200.
+const CONCURRENCY: usize = 32;
 
 /// An object that every cluster has.
 struct Wanted {
@@ -104,23 +108,32 @@ async fn ensure(api: &Arc<Api>) -> Outcome<()> {
     let caught_up = api.storage.cache.catch_up(deadline).await;
     caught_up.map_err(|error| crate::failure::of_read(&error))?;
     format_level::initialize(api, deadline).await?;
+    let mut writes = Vec::new();
     for name in NAMESPACES {
-        make(api, "", "namespaces", object("v1", "Namespace", "", name)).await?;
+        writes.push(make(api, "", "namespaces", object("v1", "Namespace", "", name)).boxed());
     }
+    concurrently(writes).await?;
     let is_first = !api.is_bootstrapped.load(Ordering::Acquire);
     if is_first {
         // What an administrator takes out of the policy stays out until a server starts, as upstream has it.
         policy(api).await?;
     }
+    let (mut writes, mut flow_schemas) = (Vec::new(), Vec::new());
     for (name, value, description) in PRIORITY_CLASSES {
         let mut doc = object("scheduling.k8s.io/v1", "PriorityClass", "", name);
         doc.set_path(&["value"], value);
         doc.set_path(&["description"], description);
-        make(api, "scheduling.k8s.io", "priorityclasses", doc).await?;
+        writes.push(make(api, "scheduling.k8s.io", "priorityclasses", doc).boxed());
     }
     for wanted in flow_control::wanted() {
-        keep_spec(api, wanted).await?;
+        match wanted.resource {
+            "flowschemas" => flow_schemas.push(keep_spec(api, wanted).boxed()),
+            _ => writes.push(keep_spec(api, wanted).boxed()),
+        }
     }
+    concurrently(writes).await?;
+    // After their priority levels, or they would be marked as dangling.
+    concurrently(flow_schemas).await?;
     api_services::keep(api, is_first).await?;
     // An address that somebody else has must not keep the API from serving.
     if let Err(status) = reachable(api).await {
@@ -135,19 +148,30 @@ async fn ensure(api: &Arc<Api>) -> Outcome<()> {
     Ok(())
 }
 
+/// Runs independent writes, and stops at the first that fails.
+async fn concurrently(writes: Vec<BoxFuture<'_, Outcome<()>>>) -> Outcome<()> {
+    let writes = stream::iter(writes).buffer_unordered(CONCURRENCY);
+    writes.try_collect().await
+}
+
 async fn policy(api: &Arc<Api>) -> Outcome<()> {
+    let mut writes = Vec::new();
     for step in bootstrap_policy::plan_all(api.objects()) {
-        let group = "rbac.authorization.k8s.io";
-        let mut doc = step.doc;
-        if step.operation == Operation::Recreate {
-            remove(api, group, "v1", step.resource, &step.namespace, &step.name).await?;
-            api::metadata::clear(&mut doc, "resourceVersion");
-            api::metadata::clear(&mut doc, "uid");
-        }
-        let is_new = step.operation != Operation::Update;
-        write(api, group, "v1", step.resource, doc, is_new).await?;
+        writes.push(reconcile(api, step).boxed());
     }
-    Ok(())
+    concurrently(writes).await
+}
+
+async fn reconcile(api: &Arc<Api>, step: bootstrap_policy::Step) -> Outcome<()> {
+    let group = "rbac.authorization.k8s.io";
+    let mut doc = step.doc;
+    if step.operation == Operation::Recreate {
+        remove(api, group, "v1", step.resource, &step.namespace, &step.name).await?;
+        api::metadata::clear(&mut doc, "resourceVersion");
+        api::metadata::clear(&mut doc, "uid");
+    }
+    let is_new = step.operation != Operation::Update;
+    write(api, group, "v1", step.resource, doc, is_new).await
 }
 
 /// Creates an object that is missing.

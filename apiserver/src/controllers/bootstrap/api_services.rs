@@ -5,9 +5,10 @@ use std::sync::Arc;
 
 use api::doc::{Doc, New};
 use api::metadata;
+use futures::FutureExt;
 
 use crate::catalog::priority;
-use crate::controllers::bootstrap::{object, remove, write};
+use crate::controllers::bootstrap::{concurrently, object, remove, write};
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::validation::At;
@@ -43,18 +44,20 @@ async fn sync(
     let mut live: BTreeMap<String, Doc> = live
         .map(|doc| (metadata::text(&doc, "name").to_string(), doc))
         .collect();
+    let mut writes = Vec::new();
     for (group, version) in versions {
         let name = format!("{version}.{group}");
         let doc = local(&name, (group, version), mode);
         match live.remove(&name) {
-            None => write(api, GROUP, "v1", RESOURCE, doc, true).await?,
+            None => writes.push(write(api, GROUP, "v1", RESOURCE, doc, true).boxed()),
             Some(mut found) if is_managed(&found) && spec(&found) != spec(&doc) => {
                 api::edit::keep(&mut found, &doc, &["spec"]);
-                write(api, GROUP, "v1", RESOURCE, found, false).await?;
+                writes.push(write(api, GROUP, "v1", RESOURCE, found, false).boxed());
             }
             Some(_) => {}
         }
     }
+    concurrently(writes).await?;
     for (name, _) in live.iter().filter(|(_, doc)| prunes && is_managed(doc)) {
         remove(api, GROUP, "v1", RESOURCE, "", name).await?;
     }
