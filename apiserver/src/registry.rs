@@ -4,7 +4,7 @@
 //! - `context`: the state that calls share; [`long`]: which calls run off the runtime's threads
 //! - [`call`]: a request to it; [`own`]: one of the server's own
 //! - [`object`] and `metadata`: documents between request and store
-//! - `create`, [`write`](mod@write) with `live` and [`change`], and [`delete`]: the verbs that write
+//! - `create`, [`write`](mod@write) with `live`, `optimistic_create` and [`change`], and [`delete`]: the verbs that write
 //! - `admit` and `retry`: admission and optimistic attempts
 //! - `hooks`: what a row adds to writes, such as `policies` and `event_ttl`
 
@@ -21,6 +21,7 @@ mod live;
 pub mod long;
 mod metadata;
 pub mod object;
+mod optimistic_create;
 pub mod own;
 mod policies;
 mod retry;

@@ -25,16 +25,14 @@ pub(super) struct Live {
 }
 
 impl Call<'_> {
-    /// The object as the cache has it; what the cache lacks is looked up.
-    pub(super) async fn cached(&self) -> Outcome<Option<Live>> {
+    /// The object as the cache has it.
+    pub(super) fn cached(&self) -> Outcome<Option<Live>> {
         let local = keys::local(self.namespace(), &self.info.name);
-        match self.stored()?.collection.get(&local) {
-            Some(object) => Ok(Some(Live {
-                object,
-                is_verified: false,
-            })),
-            None => self.verified().await,
-        }
+        let object = self.stored()?.collection.get(&local);
+        Ok(object.map(|object| Live {
+            object,
+            is_verified: false,
+        }))
     }
 
     /// The object as the store has it.

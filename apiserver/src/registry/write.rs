@@ -1,6 +1,7 @@
 //! Update, whatever the request changes and how, and the steps that all writes share.
 
 use std::borrow::Cow;
+use std::ops::ControlFlow;
 use std::pin::pin;
 
 use api::doc::Doc;
@@ -100,11 +101,21 @@ impl Call<'_> {
     ///
     /// Whatever stands against it.
     pub async fn update(&self, change: &dyn Change) -> Outcome<Written> {
-        let mut live = self.cached().await?;
+        let mut live = self.cached()?;
+        if live.is_none() && !self.is_apply(change) {
+            live = self.verified().await?;
+        }
         let mut backoff = Backoff::default();
         loop {
             let Some(current) = &live else {
-                return self.create_by(change).await;
+                if !self.is_apply(change) {
+                    return self.create_by(change).await;
+                }
+                match self.create_optimistically(change).await? {
+                    ControlFlow::Break(written) => return Ok(written),
+                    ControlFlow::Continue(found) => live = Some(found),
+                }
+                continue;
             };
             let reads = self.read_set();
             match self.update_once(change, current, &reads).await {
@@ -138,7 +149,7 @@ impl Call<'_> {
         }
     }
 
-    async fn create_by(&self, change: &dyn Change) -> Outcome<Written> {
+    pub(super) async fn create_by(&self, change: &dyn Change) -> Outcome<Written> {
         if !change.creates(self) || !self.info.subresource.is_empty() {
             return Err(Status::not_found(self.of(), &self.info.name).into());
         }
