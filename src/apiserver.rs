@@ -218,7 +218,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
-        options: options::api(&config.options),
+        options: options::api(config),
     })
 }
 

@@ -5,12 +5,14 @@
 //! - `decryption`: objects whose key was missing
 //! - `flow_schemas`: the configuration of API Priority and Fairness
 //! - `service_repair`: cluster IPs and node ports
+//! - `staleness`: the age of the watch cache
 
 mod api_services;
 pub mod bootstrap;
 mod decryption;
 mod flow_schemas;
 pub(crate) mod service_repair;
+mod staleness;
 
 use std::sync::Arc;
 
@@ -23,4 +25,5 @@ pub(crate) fn start(api: &Arc<Api>) {
     bootstrap::keep(api);
     api_services::start(api);
     service_repair::keep(api);
+    staleness::keep(api);
 }

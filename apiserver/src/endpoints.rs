@@ -2,7 +2,7 @@
 //!
 //! - [`resource`]: finds the resource, settles the encoding, and hands on to a verb; [`options`]: parameters
 //!   that make no sense; [`deprecated`]: which resources are old
-//! - [`get`], [`list`], [`watch`](mod@watch): the verbs that read, with [`selection`], `views` and [`mod@shape`]
+//! - [`get`], [`list`], [`watch`](mod@watch): the verbs that read, with [`selection`], `views`, `staleness` and [`mod@shape`]
 //! - [`write`](mod@write): the verbs that write, in front of the registry
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
@@ -23,6 +23,7 @@ mod resource_metrics;
 pub mod scale;
 pub mod selection;
 pub mod shape;
+mod staleness;
 pub mod subresource;
 pub mod table;
 mod views;

@@ -84,6 +84,8 @@ pub struct Options {
     pub disabled_resources: Vec<[&'static str; 3]>,
     /// The time to live of Events; zero keeps them forever.
     pub event_ttl: Duration,
+    /// The greatest age of the data that reads with `resourceVersion=0` are answered with.
+    pub max_staleness: Option<Duration>,
 }
 
 impl Default for Options {
@@ -92,6 +94,7 @@ impl Default for Options {
             admission: Selection::default(),
             disabled_resources: Vec::new(),
             event_ttl: Duration::from_secs(3600),
+            max_staleness: None,
         }
     }
 }
@@ -192,6 +195,7 @@ impl Api {
             webhooks,
             metrics,
             encrypted,
+            max_staleness: parts.options.max_staleness,
         };
         let dialer = context.webhooks.dialer().clone();
         let api = Arc::new(Self {

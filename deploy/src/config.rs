@@ -9,6 +9,7 @@
 mod apiserver;
 mod backup;
 mod control_plane;
+mod max_staleness;
 mod memory_limit;
 mod node;
 mod placement;
@@ -35,6 +36,7 @@ pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,
 };
+pub use max_staleness::MaxStaleness;
 pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use placement::REGION_LABEL;

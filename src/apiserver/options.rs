@@ -6,7 +6,7 @@ use apiserver::allocation;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
 use apiserver::tls::Policy;
-use deploy::config::{ApiConfig, ApiOptions, CommonOptions};
+use deploy::config::{ApiConfig, CommonOptions};
 use seams::Seams;
 
 use super::{read, wrong};
@@ -18,7 +18,8 @@ pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
     }
 }
 
-pub(super) fn api(options: &ApiOptions) -> Options {
+pub(super) fn api(config: &ApiConfig) -> Options {
+    let options = &config.options;
     Options {
         admission: Selection {
             enabled: options.enable_admission_plugins.clone(),
@@ -27,6 +28,7 @@ pub(super) fn api(options: &ApiOptions) -> Options {
         },
         disabled_resources: options.disabled_resources(),
         event_ttl: options.event_ttl.0,
+        max_staleness: config.max_staleness.0.map(|span| span.0),
     }
 }
 
@@ -53,6 +55,8 @@ pub(super) fn verifying_keys(config: &ApiConfig, seams: &Seams) -> Result<Vec<Pu
 
 #[cfg(test)]
 mod tests {
+    use deploy::config::ApiOptions;
+
     use super::*;
 
     #[test]

@@ -239,6 +239,9 @@ struct ApiFlags {
     /// Interval between compactions of the store; 0 disables them [default: 5m]
     #[arg(long, value_name = "TIME", help_heading = "API")]
     etcd_compaction_interval: Option<String>,
+    /// Greatest age of the data for reads with resourceVersion=0; older data gets 503 [default: none]
+    #[arg(long, value_name = "TIME", help_heading = "API")]
+    max_staleness: Option<String>,
     /// How long to keep serving, with /readyz failing, after SIGTERM [default: 0]
     #[arg(long, value_name = "TIME", help_heading = "API")]
     shutdown_delay_duration: Option<String>,

@@ -48,7 +48,9 @@ pub fn answer(call: &Call<'_>, object: &Object, shape: Shape, form: Form) -> Rep
 pub async fn find(call: &Call<'_>) -> Outcome<Arc<Object>> {
     let collection = &call.stored()?.collection;
     let cache = &call.context.storage.cache;
+    let is_bounded = super::staleness::enforce(call).await?;
     match call.query.text("resourceVersion") {
+        "" if is_bounded => {}
         "" => {
             let caught_up = cache.catch_up(call.deadline).await;
             caught_up.map_err(|error| failure::of_read(&error))?;

@@ -16,8 +16,8 @@ use tokio::time::Instant;
 
 use super::selection::Selection;
 use super::shape::{self, Shape};
-use super::table;
 use super::views::Reader;
+use super::{staleness, table};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::failure;
@@ -220,6 +220,7 @@ impl Options {
                 })?;
                 return Ok((tree, *revision));
             }
+            Some(_) if staleness::enforce(call).await? => return latest(call),
             Some(_) => {
                 let caught_up = cache.catch_up(call.deadline).await;
                 caught_up.map_err(|error| failure::of_read(&error))?;
@@ -232,7 +233,9 @@ impl Options {
         let wanted = page::resource_version(&self.resource_version).map_err(bad)?;
         let is_exact = self.matches == "Exact"
             || (self.matches.is_empty() && self.limit < usize::MAX && wanted > 0);
+        let is_bounded = !is_exact && staleness::enforce(call).await?;
         match (&*self.resource_version, wanted) {
+            ("", _) if is_bounded => {}
             ("", _) => {
                 let caught_up = cache.catch_up(call.deadline).await;
                 caught_up.map_err(|error| failure::of_read(&error))?;

@@ -22,6 +22,7 @@ const NOT_OLDER: &str = "NotOlderThan";
 pub fn check(call: &Call<'_>) -> Outcome<()> {
     let (query, verb) = (call.query, &*call.info.verb);
     check_name(&call.info.name)?;
+    super::staleness::requested(call)?;
     let timeout = query.text("timeout");
     if !timeout.is_empty() && !call.info.is_long_running() {
         duration::parse(timeout).map_err(|error| {

@@ -17,6 +17,7 @@ mod reach;
 mod reads;
 mod scales;
 mod smallest;
+mod staleness;
 mod unreadable;
 mod updates;
 mod versions;

@@ -98,11 +98,12 @@ pub async fn watch(
 ) -> Outcome<Reply> {
     let asked = (Instant::now(), scope(call.info));
     let selection = Selection::read(call)?;
+    let is_bounded = super::staleness::enforce(call).await?;
     // A server that is cut off has nothing new to tell.
     let scope = api.storage.quorum.regained(call.deadline).await;
     let scope =
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
-    let start = start(call).await?;
+    let start = start(call, is_bounded).await?;
     let collection = call.stored()?.collection.clone();
     let bell = collection.bell(selection.interest(row.resource().namespaced));
     let now = Instant::now();
@@ -192,7 +193,7 @@ struct Start {
     refusal: Option<Box<Status>>,
 }
 
-async fn start(call: &Call<'_>) -> Outcome<Start> {
+async fn start(call: &Call<'_>, is_bounded: bool) -> Outcome<Start> {
     let query = call.query;
     let collection = &call.stored()?.collection;
     let text = query.text("resourceVersion");
@@ -204,7 +205,7 @@ async fn start(call: &Call<'_>) -> Outcome<Start> {
     let sends_initial = sends_initial.or_else(|| starts_anew.then_some(true));
     let cache: &Cache = &call.context.storage.cache;
     match (sends_initial, wanted) {
-        (Some(true), 0) if text.is_empty() => {
+        (Some(true), 0) if text.is_empty() && !is_bounded => {
             let caught_up = cache.catch_up(call.deadline).await;
             caught_up.map_err(|error| failure::of_read(&error))?;
         }

@@ -1,6 +1,7 @@
 //! The state that all calls to the registry share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use api::fence::{self, Fence};
 use api::status::Status;
@@ -47,6 +48,8 @@ pub struct Context {
     pub metrics: Arc<Metrics>,
     /// Encryption at rest, if it is configured.
     pub encrypted: Option<Arc<Encrypted>>,
+    /// The greatest age of the data that reads are answered with, if there is one.
+    pub max_staleness: Option<Duration>,
 }
 
 impl Context {

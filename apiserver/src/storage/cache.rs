@@ -16,6 +16,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use raft_store::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use raft_store::pb::mvccpb::{Event, KeyValue, event::EventType};
+use raft_store::staleness::Staleness;
 use raft_store::{Error, Store, WatchItem};
 use seams::{Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
@@ -87,6 +88,8 @@ pub struct Cache {
     policies: AtomicU64,
     /// How much of the past is told.
     pub horizon: Horizon,
+    /// Its age, which every [`Self::catch_up`] resets.
+    pub staleness: Staleness,
     /// Somebody waits for a revision that the stream has not brought.
     impatient: Notify,
 }
@@ -118,6 +121,7 @@ impl Cache {
             is_invalid: AtomicBool::new(false),
             policies: AtomicU64::new(0),
             horizon: Horizon::new(past),
+            staleness: Staleness::default(),
             impatient: Notify::new(),
         })
     }
@@ -143,6 +147,11 @@ impl Cache {
     ///
     /// If the store does not answer or the deadline passes first.
     pub async fn catch_up(&self, deadline: Instant) -> Result<u64, Behind> {
+        let caught_up = std::pin::pin!(self.wait_for_latest(deadline));
+        self.staleness.catch_up(caught_up).await
+    }
+
+    async fn wait_for_latest(&self, deadline: Instant) -> Result<u64, Behind> {
         let revision = timeout_at(deadline, self.store.progress())
             .await
             .map_err(|_| Behind::Late(self.applied()))?

@@ -5,6 +5,7 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+use super::max_staleness::MaxStaleness;
 use super::store::CLIENT_PORT;
 use super::values::{LogFormat, Span, Url, text, texts};
 use super::{ApiOptions, ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
@@ -127,6 +128,9 @@ pub struct ApiConfig {
     /// others. Default: 5 min.
     #[serde(with = "text")]
     pub etcd_compaction_interval: Span,
+    /// The greatest age of the data for reads with `resourceVersion=0`. Default: `none`.
+    #[serde(with = "text")]
+    pub max_staleness: MaxStaleness,
     /// How long the server goes on, not ready any more, when it is told to stop. Default: 0.
     #[serde(with = "text")]
     pub shutdown_delay_duration: Span,
@@ -222,6 +226,7 @@ impl Default for ApiConfig {
             service_cluster_ip_range: "10.96.0.0/12".into(),
             goaway_chance: 0.0,
             etcd_compaction_interval: Span::from_millis(300_000),
+            max_staleness: MaxStaleness::default(),
             shutdown_delay_duration: Span::from_millis(0),
             max_requests_inflight: 400,
             max_mutating_requests_inflight: 200,
