@@ -85,7 +85,7 @@ test-console: setup-test console ## the web console's linters, unit tests and br
 	TRIREME="$$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh $(ARGS)
 
 .PHONY: bench
-bench: bench-store bench-api bench-control-plane bench-node ## every measurement
+bench: bench-store bench-api bench-control-plane bench-node bench-regions ## every measurement
 
 .PHONY: bench-api
 bench-api: setup-test ## the API of three masters on this machine
@@ -104,6 +104,16 @@ ifdef CAN_RUN_PODS
 	exec "$$CARGO_TARGET_DIR/release/node-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
 else
 	@echo "Skipped: real nodes need root: sudo $$CARGO_TARGET_DIR/release/node-bench --trireme $$CARGO_TARGET_DIR/release/trireme" >&2
+endif
+
+PROFILES = lan,metro,continent,world
+.PHONY: bench-regions
+bench-regions: setup-test ## the store against Debian's etcd between three regions, as root: latency and failover
+	cargo build --release --locked --package trireme --package bench
+ifdef CAN_RUN_PODS
+	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --regions $(PROFILES) $(ARGS)
+else
+	@echo "Skipped: delaying packets needs root: sudo $$CARGO_TARGET_DIR/release/store-bench --trireme $$CARGO_TARGET_DIR/release/trireme --regions $(PROFILES)" >&2
 endif
 
 .PHONY: bench-store

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bench::etcd;
+use deploy::local::network::Wan;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use tempfile::TempDir;
@@ -61,6 +62,8 @@ pub(crate) struct Cluster {
     pub(crate) endpoints: Vec<String>,
     dir: TempDir,
     port_base: u16,
+    /// The distances between the members, if there are any.
+    wan: Option<Wan>,
     /// etcd's members; `None` when one is down.
     members: Vec<Option<Child>>,
     /// Trireme's supervisor.
@@ -79,6 +82,16 @@ impl Cluster {
 
     /// Starts three members on fresh data and waits until all of them serve.
     pub(crate) fn start(system: &System, options: &Options, port_base: u16) -> Result<Cluster> {
+        Cluster::start_apart(system, options, port_base, None)
+    }
+
+    /// As `start`, with each member in a region of its own.
+    pub(crate) fn start_apart(
+        system: &System,
+        options: &Options,
+        port_base: u16,
+        wan: Option<Wan>,
+    ) -> Result<Cluster> {
         let dir = tempfile::Builder::new()
             .prefix("store-bench-")
             .tempdir_in(&options.dir)?;
@@ -90,6 +103,7 @@ impl Cluster {
             endpoints: Vec::new(),
             dir,
             port_base,
+            wan,
             members: Vec::new(),
             supervisor: None,
         };
@@ -102,7 +116,7 @@ impl Cluster {
                     cluster.members.push(Some(child));
                 }
             }
-            Kind::Trireme => cluster.spawn_trireme()?,
+            Kind::Trireme => cluster.spawn_trireme(options)?,
         }
         cluster.wait_serving(&[0, 1, 2])?;
         Ok(cluster)
@@ -114,7 +128,11 @@ impl Cluster {
             .append(true)
             .open(self.dir.path().join(format!("m{member}.log")))?;
         let (path, dir) = (&self.system.path, self.dir.path());
-        let child = etcd::member(path, dir, self.port_base, member as u16)
+        let mut command = match self.wan {
+            Some(wan) => etcd::distant_member(path, dir, self.port_base, member as u16, wan)?,
+            None => etcd::member(path, dir, self.port_base, member as u16),
+        };
+        let child = command
             .stdout(log.try_clone()?)
             .stderr(log)
             .spawn()
@@ -124,11 +142,21 @@ impl Cluster {
     }
 
     /// `trireme dev` starts and supervises the members; see the contract for scripts.
-    fn spawn_trireme(&mut self) -> Result<()> {
+    fn spawn_trireme(&mut self, options: &Options) -> Result<()> {
         let log = File::create(self.dir.path().join("dev.log"))?;
         let data = self.dir.path().join("data");
+        let mut network = Vec::new();
+        if let Some(wan) = self.wan {
+            network.extend([
+                "--regions=a,b,c".to_owned(),
+                format!("--wan={}", wan.name()),
+            ]);
+            network.extend(options.jitter.map(|jitter| format!("--jitter={jitter}")));
+            network.extend(options.loss.as_ref().map(|loss| format!("--loss={loss}")));
+        }
         let mut child = Command::new(&self.system.path)
             .args(["dev", "--store-only", "--masters", "3", "--insecure"])
+            .args(network)
             .arg("--data")
             .arg(&data)
             .args(["--port-base", &self.port_base.to_string()])

@@ -156,6 +156,12 @@ impl Encoder {
         })
     }
 
+    /// Any message, for calls that are rare.
+    pub(crate) fn any(&mut self, message: &impl prost::Message) -> Bytes {
+        let encoded = message.encode_to_vec();
+        self.message(encoded.len(), |buffer| buffer.put_slice(&encoded))
+    }
+
     /// A message without fields.
     pub(crate) fn empty(&mut self) -> Bytes {
         self.message(0, |_| {})

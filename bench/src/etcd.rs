@@ -2,6 +2,12 @@
 
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::{fs, io};
+
+use deploy::local::network::{Wan, packet_delay};
+
+/// etcd's default, in milliseconds; its default election timeout is ten times that.
+const DEFAULT_HEARTBEAT: u16 = 100;
 
 /// How many members there are.
 pub const MEMBERS: u16 = 3;
@@ -13,26 +19,90 @@ pub fn client_port(base: u16, member: u16) -> u16 {
 
 /// The command of a member that keeps its data below `dir`.
 pub fn member(program: &Path, dir: &Path, base: u16, member: u16) -> Command {
-    let url = |member, offset| {
-        let port = client_port(base, member) + offset;
-        format!("http://127.0.0.1:{port}")
-    };
-    let peers: Vec<String> = (0..MEMBERS)
-        .map(|m| format!("m{m}={}", url(m, 1)))
-        .collect();
     let mut command = Command::new(program);
+    configure(&mut command, dir, base, member, "127.0.0.1", |_| {
+        "127.0.0.1".to_owned()
+    });
+    command
+}
+
+/// As [`member`], in region `member` of a profile. It must run in the namespace of a [`packet_delay::PacketDelay`].
+///
+/// There the destination address selects the delay, and etcd advertises one URL to all peers. So the URLs hold names,
+/// and each member resolves them through an `/etc/hosts` of its own.
+pub fn distant_member(
+    program: &Path,
+    dir: &Path,
+    base: u16,
+    member: u16,
+    wan: Wan,
+) -> io::Result<Command> {
+    let millis = wan
+        .round_trips()
+        .map(|span| u16::try_from(span.0.as_millis()).unwrap_or(u16::MAX));
+    let host = |peer| format!("m{peer}.test");
+    let line = |peer: u16| {
+        let address = match peer == member {
+            true => packet_delay::LOCAL,
+            // The pairs 0-1, 0-2 and 1-2, in this order.
+            false => packet_delay::address(millis[usize::from(peer + member - 1)]),
+        };
+        format!("{address} {}\n", host(peer))
+    };
+    let hosts = dir.join(format!("m{member}.hosts"));
+    fs::write(&hosts, (0..MEMBERS).map(line).collect::<String>())?;
+    let mut command = Command::new("unshare");
+    let script = r#"mount --bind "$0" /etc/hosts && exec "$@""#;
+    command
+        .args(["--mount", "sh", "-c", script])
+        .arg(hosts)
+        .arg(program);
+    configure(
+        &mut command,
+        dir,
+        base,
+        member,
+        &packet_delay::LOCAL.to_string(),
+        host,
+    );
+    // etcd's tuning guide: heartbeats at the longest round trip, and an election timeout of at least ten.
+    let heartbeat = millis.into_iter().fold(DEFAULT_HEARTBEAT, u16::max);
+    command
+        .args(["--heartbeat-interval", &heartbeat.to_string()])
+        .args([
+            "--election-timeout",
+            &(u32::from(heartbeat) * 10).to_string(),
+        ]);
+    Ok(command)
+}
+
+fn configure(
+    command: &mut Command,
+    dir: &Path,
+    base: u16,
+    member: u16,
+    listen_peer: &str,
+    peer_host: impl Fn(u16) -> String,
+) {
+    let client_url = format!("http://127.0.0.1:{}", client_port(base, member));
+    let peer_url = |host: &str, member| format!("http://{host}:{}", client_port(base, member) + 1);
+    let peers: Vec<String> = (0..MEMBERS)
+        .map(|m| format!("m{m}={}", peer_url(&peer_host(m), m)))
+        .collect();
     command
         .args(["--name", &format!("m{member}")])
         .arg("--data-dir")
         .arg(dir.join(format!("m{member}")))
-        .args(["--listen-client-urls", &url(member, 0)])
-        .args(["--advertise-client-urls", &url(member, 0)])
-        .args(["--listen-peer-urls", &url(member, 1)])
-        .args(["--initial-advertise-peer-urls", &url(member, 1)])
+        .args(["--listen-client-urls", &client_url])
+        .args(["--advertise-client-urls", &client_url])
+        .args(["--listen-peer-urls", &peer_url(listen_peer, member)])
+        .args([
+            "--initial-advertise-peer-urls",
+            &peer_url(&peer_host(member), member),
+        ])
         .args(["--initial-cluster", &peers.join(",")])
         .args(["--initial-cluster-state", "new"])
         .args(["--quota-backend-bytes", "17179869184"])
         .args(["--logger", "zap", "--log-level", "error"])
         .stdin(Stdio::null());
-    command
 }

@@ -10,6 +10,7 @@
 //! - [`wire`] and [`encode`]: calls; [`load`]: closed loops of clients.
 //! - [`cluster`]: starting, killing and measuring members.
 //! - [`throughput`], [`fanout`], [`failover`], [`big`]: the measurements.
+//! - [`regions`] and [`outage`]: the measurements between regions.
 //! - [`report`]: the table and the JSON file.
 #![allow(
     clippy::disallowed_methods,
@@ -23,6 +24,8 @@ mod encode;
 mod failover;
 mod fanout;
 mod load;
+mod outage;
+mod regions;
 mod report;
 mod throughput;
 mod wire;
@@ -45,6 +48,7 @@ use report::Results;
 ///   store-bench --only put-1,put-100,range-100 --seconds 3 --rounds 1
 ///   store-bench --etcd none --before /tmp/old/trireme --trireme target/release/trireme --seconds 1 --turns 9
 ///   store-bench --only kill-leader,stop-leader --failovers 100
+///   store-bench --trireme target/release/trireme --regions continent --jitter 3ms --loss 1%
 #[derive(Parser, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -72,9 +76,18 @@ pub(crate) struct Options {
     /// How often everything is measured, each time on fresh data.
     #[arg(long, default_value_t = 3)]
     pub(crate) rounds: usize,
-    /// Kills and shutdowns of the leader per round of kill-leader and stop-leader.
+    /// Kills and shutdowns of the leader per round of kill-leader and stop-leader, and per profile of --regions.
     #[arg(long, default_value_t = 5)]
     pub(crate) failovers: usize,
+    /// Measure only latency and failover, once at each of these distances: lan, metro, continent, world. Needs root.
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["only", "rounds"])]
+    pub(crate) regions: Vec<regions::Profile>,
+    /// Delay each packet between regions by a further random time up to this.
+    #[arg(long, requires = "regions")]
+    pub(crate) jitter: Option<deploy::config::values::Span>,
+    /// Drop this share of the packets between regions, such as 1%.
+    #[arg(long, requires = "regions")]
+    pub(crate) loss: Option<String>,
     /// Connections; default a tenth of the clients, at least 1 and at most 100.
     #[arg(long)]
     pub(crate) conns: Option<usize>,
@@ -198,23 +211,31 @@ fn run(options: &Options) -> Result<()> {
         bail!("nothing to measure: neither --etcd nor --trireme");
     }
     let mut results = Results::new(&systems, options);
-    for round in 0..options.rounds {
-        eprintln!("round {} of {}", round + 1, options.rounds);
-        results.fsync(disk::fsync_p50(&options.dir)?);
-        small(&systems, options, &mut results)?;
-    }
-    if options.wants("big") {
-        for system in &systems {
-            eprintln!("big database: {}", system.name);
-            results.fsync(disk::fsync_p50(&options.dir)?);
-            let mut cluster = Cluster::start(system, options, options.port_base)?;
-            big::measure(&mut cluster, options, &mut results)?;
-            cluster.stop();
-        }
+    match options.regions.is_empty() {
+        true => on_loopback(&systems, options, &mut results)?,
+        false => regions::measure(&systems, options, &mut results)?,
     }
     println!("{}", results.table());
     if let Some(path) = &options.json {
         std::fs::write(path, results.json()?).with_context(|| path.display().to_string())?;
+    }
+    Ok(())
+}
+
+fn on_loopback(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+    for round in 0..options.rounds {
+        eprintln!("round {} of {}", round + 1, options.rounds);
+        results.fsync(disk::fsync_p50(&options.dir)?);
+        small(systems, options, results)?;
+    }
+    if options.wants("big") {
+        for system in systems {
+            eprintln!("big database: {}", system.name);
+            results.fsync(disk::fsync_p50(&options.dir)?);
+            let mut cluster = Cluster::start(system, options, options.port_base)?;
+            big::measure(&mut cluster, options, results)?;
+            cluster.stop();
+        }
     }
     Ok(())
 }

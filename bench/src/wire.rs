@@ -27,6 +27,7 @@ pub(crate) enum Rpc {
     Txn,
     Watch,
     Status,
+    MoveLeader,
 }
 
 impl Rpc {
@@ -37,6 +38,7 @@ impl Rpc {
             Rpc::Txn => "/etcdserverpb.KV/Txn",
             Rpc::Watch => "/etcdserverpb.Watch/Watch",
             Rpc::Status => "/etcdserverpb.Maintenance/Status",
+            Rpc::MoveLeader => "/etcdserverpb.Maintenance/MoveLeader",
         }
     }
 }

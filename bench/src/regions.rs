@@ -1,0 +1,209 @@
+//! Latency and failover between three regions, with delayed IP packets.
+//!
+//! Both systems get the delay of `trireme dev --wan`. Clients reach every member without delay, as a client in that
+//! member's region would. Member 0, in region a, leads at the start of each measurement.
+
+use std::fs::File;
+use std::process::Command;
+use std::str::FromStr;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow, ensure};
+use bench::latency::percentile;
+use bytes::Bytes;
+use deploy::config::values::Span;
+use deploy::local::network::packet_delay::PacketDelay;
+use deploy::local::network::{Impairment, Wan};
+use nix::sched::{CloneFlags, setns};
+use nix::sys::signal::Signal;
+use prost::Message;
+use raft_store::pb::etcdserverpb::{MoveLeaderRequest, StatusResponse};
+use seams::{Tasks, Threads};
+use tokio::time::timeout;
+
+use crate::cluster::{Cluster, System};
+use crate::encode::Encoder;
+use crate::load::block_on;
+use crate::report::Results;
+use crate::wire::{Connection, Rpc};
+use crate::{Options, disk, failover, outage};
+
+const LEADER: usize = 0;
+/// In region b, which completes the leader's majority.
+const FOLLOWER: usize = 1;
+/// Each latency is the median of this many consecutive calls, after one that is not counted.
+const CALLS: usize = 15;
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
+const MOVE_TIMEOUT: Duration = Duration::from_secs(30);
+/// After a change of leader, members reconnect and catch up for this long.
+const SETTLE: Duration = Duration::from_secs(1);
+
+/// The distances between the members; `None` is one LAN.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Profile(Option<Wan>);
+
+impl FromStr for Profile {
+    type Err = &'static str;
+
+    fn from_str(name: &str) -> Result<Self, Self::Err> {
+        match (name, name.parse()) {
+            ("lan", _) => Ok(Self(None)),
+            (_, Ok(wan)) => Ok(Self(Some(wan))),
+            (_, Err(_)) => Err("use lan, metro, continent or world"),
+        }
+    }
+}
+
+impl Profile {
+    fn name(self) -> &'static str {
+        self.0.map_or("lan", Wan::name)
+    }
+}
+
+/// Measures all systems at each distance. Moves the calling thread into a network namespace for good.
+pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {
+    let tasks = Tasks::new(Threads::Real);
+    let _relay = tasks.token().drop_guard();
+    let _network = enter_network(options, &tasks)?;
+    results.fsync(disk::fsync_p50(&options.dir)?);
+    for profile in &options.regions {
+        for system in systems {
+            eprintln!("{}: {}", profile.name(), system.name);
+            measure_one(system, *profile, options, results)
+                .with_context(|| format!("{} of {}", profile.name(), system.name))?;
+        }
+    }
+    Ok(())
+}
+
+/// etcd's packets are delayed in this namespace; `trireme dev` makes another one like it.
+fn enter_network(options: &Options, tasks: &Tasks) -> Result<PacketDelay> {
+    let loss = options.loss.as_deref().map(str::parse).transpose();
+    let impairment = Impairment {
+        jitter: options.jitter.map_or(Duration::ZERO, |Span(jitter)| jitter),
+        loss: loss
+            .map_err(|hint| anyhow!("--loss: {hint}"))?
+            .unwrap_or_default(),
+    };
+    let network = PacketDelay::start(impairment, tasks)
+        .context("delaying IP packets needs root and /dev/net/tun")?;
+    setns(File::open(network.namespace())?, CloneFlags::CLONE_NEWNET)?;
+    let status = Command::new("ip")
+        .args(["link", "set", "lo", "up"])
+        .status();
+    ensure!(status.context("run ip")?.success(), "loopback stays down");
+    Ok(network)
+}
+
+fn measure_one(
+    system: &System,
+    profile: Profile,
+    options: &Options,
+    results: &mut Results,
+) -> Result<()> {
+    let mut cluster = Cluster::start_apart(system, options, options.port_base, profile.0)?;
+    let mut add = |metric: &str, unit, value: f64| {
+        eprintln!("  {metric}: {value:.2} {unit}");
+        results.add(system.name, profile.name(), metric, unit, value);
+    };
+    move_leader(&cluster)?;
+    let mut encoder = Encoder::default();
+    let (put, get) = (
+        encoder.put(b"key", &[7; 256]),
+        encoder.range(b"key", b"", false),
+    );
+    add(
+        "leader write",
+        "ms",
+        latency(&cluster, LEADER, Rpc::Put, &put)?,
+    );
+    add(
+        "follower write",
+        "ms",
+        latency(&cluster, FOLLOWER, Rpc::Put, &put)?,
+    );
+    let read = latency(&cluster, FOLLOWER, Rpc::Range, &get)?;
+    add("follower read", "ms", read);
+    if let Some([Span(round_trip), ..]) = profile.0.map(Wan::round_trips) {
+        add("the same in RTT", "RTT", read / millis(round_trip));
+    }
+    // A lost region closes no connection. On a LAN, a crash that does is as common.
+    let mut faults = vec![("silence", Signal::SIGSTOP)];
+    faults.extend(profile.0.is_none().then_some(("kill", Signal::SIGKILL)));
+    let (mut acknowledged, mut round) = (0, 0);
+    for (fault, signal) in faults.into_iter().filter(|_| options.failovers > 0) {
+        let mut gaps = Vec::new();
+        for _ in 0..options.failovers {
+            round += 1;
+            let outage = outage::measure(&mut cluster, LEADER, signal, round)?;
+            gaps.push(outage.gap);
+            acknowledged += outage.acknowledged;
+            move_leader(&cluster)?;
+        }
+        gaps.sort();
+        for (name, share) in [("p50", 0.5), ("max", 1.0)] {
+            add(
+                &format!("{fault} {name}"),
+                "ms",
+                millis(percentile(&gaps, share)),
+            );
+        }
+    }
+    eprintln!("  all {acknowledged} writes that were acknowledged around the faults were found");
+    cluster.stop();
+    Ok(())
+}
+
+fn millis(span: Duration) -> f64 {
+    span.as_secs_f64() * 1e3
+}
+
+/// The median duration of a call, in milliseconds.
+fn latency(cluster: &Cluster, member: usize, method: Rpc, request: &Bytes) -> Result<f64> {
+    block_on(async {
+        let connection = Connection::open(&cluster.endpoints[member]).await?;
+        let mut times = Vec::new();
+        for _ in 0..=CALLS {
+            let sent = Instant::now();
+            timeout(CALL_TIMEOUT, connection.call(method, request.clone())).await??;
+            times.push(sent.elapsed());
+        }
+        times.remove(0);
+        times.sort();
+        Ok(millis(percentile(&times, 0.5)))
+    })?
+}
+
+/// Returns once all members serve under [`LEADER`].
+fn move_leader(cluster: &Cluster) -> Result<()> {
+    let deadline = Instant::now() + MOVE_TIMEOUT;
+    loop {
+        cluster.wait_serving(&[0, 1, 2])?;
+        let leader = failover::leader(cluster)?;
+        let moved = match leader {
+            LEADER => Ok(()),
+            _ => block_on(async { timeout(CALL_TIMEOUT, transfer(cluster, leader)).await? })?,
+        };
+        std::thread::sleep(SETTLE);
+        if failover::leader(cluster)? == LEADER {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "the leader does not move: {moved:?}"
+        );
+    }
+}
+
+async fn transfer(cluster: &Cluster, from: usize) -> Result<()> {
+    let mut encoder = Encoder::default();
+    let target = Connection::open(&cluster.endpoints[LEADER]).await?;
+    let status = StatusResponse::decode(target.fetch(Rpc::Status, encoder.empty()).await?)?;
+    let target_id = status
+        .header
+        .context("a status without a header")?
+        .member_id;
+    let request = encoder.any(&MoveLeaderRequest { target_id });
+    let leader = Connection::open(&cluster.endpoints[from]).await?;
+    leader.call(Rpc::MoveLeader, request).await.map(drop)
+}
