@@ -19,6 +19,9 @@ pub struct Options {
     /// Whether the election timeout grows to five round trips to the farthest voter. That of `Config::timings` is then
     /// the minimum.
     pub adaptive_election_timeout: bool,
+    /// The bytes per second at which the member sends snapshots, all transfers together. The default is 64 MiB, and
+    /// the minimum 1 MiB.
+    pub snapshot_rate_limit: Option<u64>,
 }
 
 impl Options {

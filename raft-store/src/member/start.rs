@@ -265,7 +265,7 @@ async fn start(
         mvcc: mvcc.clone(),
         peers: Peers::new(identity.cluster_id, dial)
             .counted(metrics.clone(), identity.member_id)
-            .with_traffic(placement.region.as_deref(), None),
+            .with_traffic(placement.region.as_deref(), options.snapshot_rate_limit),
         metrics: metrics.clone(),
         timings: config.timings.clone(),
         log_entries_kept: config.limits.log_entries_kept,
