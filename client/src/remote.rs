@@ -194,6 +194,18 @@ impl Remote {
         masters::follow(vec![self.clone()], client, known, seams, tasks);
     }
 
+    /// Sends a request to the current server exactly once, without failover or retry.
+    ///
+    /// # Errors
+    ///
+    /// If there is no response. The error says whether the server may have processed the request.
+    pub async fn send_once(
+        &self,
+        request: Request<Body>,
+    ) -> Result<Response<Streamed>, link::Failure> {
+        failover::send_once(&self.inner, request).await
+    }
+
     fn access_by(agent: &str, own: Self, nobody: Self) -> Access {
         let component = {
             let own = own.clone();

@@ -122,6 +122,32 @@ pub(super) async fn send(
     }
 }
 
+/// Sends a request to the current server, once.
+pub(super) async fn send_once(
+    inner: &Inner,
+    request: Request<Body>,
+) -> Result<Response<Streamed>, Failure> {
+    let (parts, body) = request.into_parts();
+    let mut head = Head {
+        method: parts.method,
+        uri: parts.uri,
+        headers: parts.headers,
+    };
+    let unsent = |error| Failure::Unsent(error, None);
+    inner
+        .authenticate(&mut head.headers)
+        .await
+        .map_err(unsent)?;
+    let (server, _) = inner.server();
+    server.reset_backoff();
+    let request = head.with(body, server.authority()).map_err(unsent)?;
+    let response = ask(inner, &server, request, HEAD_PATIENCE, false).await?;
+    if let (Some(plugin), StatusCode::UNAUTHORIZED) = (&inner.plugin, response.status()) {
+        plugin.reject();
+    }
+    Ok(response)
+}
+
 /// Sends a request to one server and waits for the head of its response. After the patience, others do not come to
 /// this server any more; if it `gives_up`, neither does this request.
 async fn ask(

@@ -109,6 +109,11 @@ impl Link {
         was_open && connections.is_empty()
     }
 
+    /// Keeps the pause between connection attempts at its minimum, for callers that pace themselves.
+    pub(super) fn reset_backoff(&self) {
+        self.failures.store(0, Ordering::Relaxed);
+    }
+
     /// Interrupts the watches, so that they resume elsewhere. Connections close when their other requests have ended.
     pub(super) fn release(&self) {
         for connection in lock(&self.connections).drain(..) {
