@@ -160,13 +160,15 @@ impl Admission {
             let filled = cache.catch_up(request.deadline).await;
             filled.map_err(|error| failure::of_read(&error))?;
         }
-        let configuration = if request.skips_extensions || exemptions::is_exempt(&request) {
-            self.empty.clone()
-        } else {
-            // The epoch first: the snapshot is then at least as new.
-            request.reads.add(keys::POLICIES, cache.policies());
-            self.configurations.current(&*self.server.storage)?
-        };
+        let is_unloaded = seams::Mutant::AdmissionBeforePolicies.is_planted() && is_starting();
+        let configuration =
+            if request.skips_extensions || is_unloaded || exemptions::is_exempt(&request) {
+                self.empty.clone()
+            } else {
+                // The epoch first: the snapshot is then at least as new.
+                request.reads.add(keys::POLICIES, cache.policies());
+                self.configurations.current(&*self.server.storage)?
+            };
         Ok(Attempt::new(
             &self.server,
             request,
@@ -285,4 +287,11 @@ fn runs(plugin: &dyn Plugin, attempt: &Attempt<'_>) -> bool {
     let (resources, resource) = (plugin.resources(), attempt.resource());
     let is_listed = |known: &(&str, &str)| *known == resource;
     (resources.is_empty() || resources.iter().any(is_listed)) && plugin.applies(attempt)
+}
+
+/// For the planted bug: the time after the first write in which a background loader would still be reading policies.
+fn is_starting() -> bool {
+    static FIRST: std::sync::OnceLock<tokio::time::Instant> = std::sync::OnceLock::new();
+    let first = FIRST.get_or_init(tokio::time::Instant::now);
+    first.elapsed().as_secs() < 5
 }

@@ -228,6 +228,10 @@ impl Options {
             }
             None => {}
         }
+        if seams::Mutant::CacheReadyBeforeSync.is_planted() && self.resource_version.is_empty() {
+            wait_filled(call).await?;
+            return latest(call);
+        }
         let bad =
             |error: FieldError| Status::bad_request(format!("invalid resource version: {error}"));
         let wanted = page::resource_version(&self.resource_version).map_err(bad)?;

@@ -352,6 +352,14 @@ impl Watcher {
         loop {
             self.bell.borrow_and_update();
             let before = self.api.storage.cache.applied();
+            if seams::Mutant::BookmarkAhead.is_planted()
+                && self.bookmarks
+                && self.next_bookmark <= Instant::now()
+            {
+                self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+                self.set_alarm();
+                return Some(self.bookmark(before.max(self.after), false));
+            }
             match self.collection.pull(&mut self.cursor, PULL) {
                 Pulled::Behind => {
                     self.is_over = true;

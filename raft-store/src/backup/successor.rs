@@ -116,6 +116,7 @@ impl Successor<'_> {
     /// The method and the bump for a cluster of so many members whose data is at `revision`.
     fn choose(&self, members: usize, revision: i64, bump: i64) -> (FirstRevision, i64) {
         match lineage::revision_by_clock(self.seams.clock.wall(), revision) {
+            _ if seams::Mutant::RestoreWithoutBump.is_planted() => (FirstRevision::Bumped, 0),
             _ if self.by_clock && members > 1 => (FirstRevision::Deferred, bump),
             Some(first) if self.by_clock => (FirstRevision::Clock, first - revision),
             _ => (FirstRevision::Bumped, bump),

@@ -84,6 +84,9 @@ async fn refuse_wiped(member: &Member) -> Result<(), StartError> {
     if member.config().mutants.wiped_member_keeps_identity {
         return Ok(());
     }
+    if seams::Mutant::WipedMasterServesEmpty.is_planted() {
+        return Ok(());
+    }
     let founders = &member.0.identity.founders;
     let founding = match member.mvcc().applied() {
         // Restored.

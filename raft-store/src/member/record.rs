@@ -39,6 +39,9 @@ pub(super) fn check(
     let Start::New { members, .. } = &config.start else {
         return Ok(Founding::Allowed);
     };
+    if seams::Mutant::WipedMasterServesEmpty.is_planted() {
+        return Ok(Founding::Allowed);
+    }
     let Some(path) = kept.files.iter().find(|path| disk.exists(path)) else {
         return Ok(Founding::Allowed);
     };

@@ -154,8 +154,15 @@ async fn start(
             identity
         }
         None => {
-            let (identity, lineage) =
+            let (mut identity, lineage) =
                 joining::new_identity(&config, seams.rng.as_ref(), &dial).await?;
+            if seams::Mutant::WipedMasterServesEmpty.is_planted()
+                && matches!(config.start, Start::New { .. })
+                && record.files.iter().any(|path| disk.exists(path))
+            {
+                // Under the old ID, the real leader would overwrite the empty cluster.
+                identity.cluster_id ^= 1;
+            }
             if lineage != Lineage::default() {
                 let saved = lineage.save(disk.as_ref(), &data_dir, identity.member_id);
                 saved.map_err(|error| {
