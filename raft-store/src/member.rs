@@ -7,6 +7,8 @@
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
+//! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
+//!   [`silence`]: the hint about dead members.
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
@@ -22,6 +24,8 @@ pub mod format;
 mod founding;
 pub mod identity;
 mod joining;
+mod leader_placement;
+mod leader_preference;
 pub mod lessor;
 mod measured;
 pub mod membership;
@@ -34,6 +38,7 @@ mod probe;
 mod record;
 mod release;
 mod replacement;
+mod silence;
 pub mod space;
 pub mod start;
 mod store;
@@ -85,6 +90,7 @@ struct Inner {
     config: Config,
     record: config::RecordConfig,
     placements: placement::Placements,
+    leader_placement: leader_placement::LeaderPlacement,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.

@@ -1,9 +1,11 @@
 //! Contact with the leader. One that has lost the majority goes on sending heartbeats, because it may yet find
 //! it again; it says so in them, and then does not count as heard.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// What a member knows about its leader, which may be itself.
@@ -15,6 +17,7 @@ struct State {
     heard: Instant,
     alone: bool,
     muted: bool,
+    silent: watch::Sender<BTreeSet<String>>,
 }
 
 impl Contact {
@@ -24,6 +27,7 @@ impl Contact {
             heard: Instant::now(),
             alone: false,
             muted: false,
+            silent: watch::Sender::default(),
         })))
     }
 
@@ -44,6 +48,25 @@ impl Contact {
 
     pub(super) fn is_muted(&self) -> bool {
         self.with(|state| state.muted)
+    }
+
+    /// Records the names of the members that the leader has not heard of lately.
+    pub(crate) fn note_silent(&self, names: Vec<String>) {
+        let names = BTreeSet::from_iter(names);
+        self.with(|state| {
+            if *state.silent.borrow() != names {
+                state.silent.send_replace(names);
+            }
+        });
+    }
+
+    /// Those names, for the next heartbeat.
+    pub(super) fn silent(&self) -> Vec<String> {
+        self.with(|state| state.silent.borrow().iter().cloned().collect())
+    }
+
+    pub(crate) fn watch_silent(&self) -> watch::Receiver<BTreeSet<String>> {
+        self.with(|state| state.silent.subscribe())
     }
 
     /// Notes that the leader was heard.

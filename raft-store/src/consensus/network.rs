@@ -322,6 +322,7 @@ fn append_to_pb(request: AppendEntriesRequest<TypeConfig>) -> peer::AppendReques
         entries: request.entries.into_iter().map(entry_to_pb).collect(),
         committed: request.leader_commit.as_ref().map(log_id_to_pb),
         alone: false,
+        silent: Vec::new(),
     }
 }
 
@@ -370,6 +371,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let (vote, limit) = (request.vote, option.hard_ttl());
         let message = peer::AppendRequest {
             alone: self.network.contact.is_alone(),
+            silent: self.network.contact.silent(),
             ..append_to_pb(request)
         };
         let mut heartbeats = self.heartbeats.lock().await;

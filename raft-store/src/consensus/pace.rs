@@ -35,7 +35,6 @@ pub(crate) enum Precedence {
 
 impl Consensus {
     /// Sets when this member campaigns, relative to the others.
-    #[allow(dead_code, reason = "for leader preference")]
     pub(crate) fn set_precedence(&self, precedence: Precedence) {
         *lock(&self.precedence) = precedence;
     }

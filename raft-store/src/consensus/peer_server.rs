@@ -199,7 +199,7 @@ impl PeerService {
 
     async fn heartbeat(&self, message: peer::AppendRequest) -> Result<peer::AppendReply, Status> {
         self.check_not_paused()?;
-        let alone = message.alone;
+        let (alone, silent) = (message.alone, message.silent.clone());
         let request = append_from_pb(message)?;
         let (prev, last) = (
             request.prev_log_id,
@@ -212,6 +212,7 @@ impl PeerService {
         match &result {
             Ok(_) => {
                 self.consensus.contact.note_alone(alone);
+                self.consensus.contact.note_silent(silent);
                 self.consensus.contact.hear();
             }
             // A heartbeat names the last entry that this member has acknowledged to that leader,

@@ -121,10 +121,11 @@ impl Consensus {
                 *id != self.id && last.is_none_or(|at| at.elapsed() >= patience)
             };
             let membership = metrics.membership_config.membership();
-            let silent: Vec<u64> = membership.voter_ids().filter(is_silent).collect();
+            let mut silent: Vec<u64> = membership.voter_ids().filter(is_silent).collect();
             if silent.len() * 2 >= membership.voter_ids().count() {
                 return Vec::new();
             }
+            silent.extend(membership.learner_ids().filter(is_silent));
             let names = silent
                 .iter()
                 .filter_map(|id| Some(membership.get_node(id)?.name.clone()));

@@ -93,12 +93,13 @@ impl Member {
         Ok(self.request_change(change).await?.members)
     }
 
-    /// Hands leadership to another voter. Only the leader does this, as in etcd.
+    /// Hands leadership to another voter. Only the leader does this, as in etcd. The target keeps it until the next
+    /// election, or for ten minutes if leader regions prefer another voter.
     pub async fn move_leader(&self, target: u64) -> Result<()> {
         if !self.is_leader() {
             return Err(Error::NotLeader);
         }
-        self.transfer_to(target).await
+        self.pin_leader(target).await
     }
 
     /// Has the leader carry out a change. Each of them is harmless to ask for twice: its number sees to
@@ -196,7 +197,7 @@ impl Member {
             Change::Promote(promote) => self.promote(promote.id, !again).await?,
             Change::Publish(member) => self.accept_publication(member).await?,
             Change::MoveLeader(MoveLeaderRequest { target_id }) => {
-                self.transfer_to(target_id).await?;
+                self.pin_leader(target_id).await?;
                 target_id
             }
         };
@@ -394,7 +395,7 @@ impl Member {
         Err(Error::Unhealthy)
     }
 
-    async fn transfer_to(&self, target: u64) -> Result<()> {
+    pub(super) async fn transfer_to(&self, target: u64) -> Result<()> {
         let membership = self.membership();
         if target == self.id() {
             return Ok(());
@@ -517,14 +518,14 @@ impl Member {
         }
     }
 
-    /// The names of the other voters that were not heard of for so long and two round trips, as the leader sees it; nobody
+    /// The names of the other members that were not heard of for so long and two round trips, as the leader sees it; nobody
     /// else knows, and none are named then. A leader that hears no majority may be the one that is gone: it may
     /// have been frozen, or have just begun to lead. Names that have passed on to members that are there are left out.
     pub fn silent(&self, patience: Duration) -> Vec<String> {
         self.consensus().silent(patience + self.round_trip() * 2)
     }
 
-    /// The other voters that were heard of lately, those that hold most of the log first, witnesses last.
+    /// The other voters that were heard of lately: preferred ones first, then those that hold most of the log, witnesses last.
     pub(super) fn successors(&self) -> Vec<u64> {
         let membership = self.membership();
         let heard = |id: &u64| self.consensus().has_heard(*id, HEARD);
@@ -533,7 +534,10 @@ impl Member {
             .filter(heard)
             .filter_map(|id| Some((self.consensus().lag_of(id)?, id)))
             .collect();
-        by_lag.sort_unstable_by_key(|(lag, id)| (self.0.placements.is_witness(*id), *lag, *id));
+        by_lag.sort_by_cached_key(|(lag, id)| {
+            let is_witness = self.0.placements.is_witness(*id);
+            (is_witness, self.leader_rank(*id), *lag, *id)
+        });
         by_lag.into_iter().map(|(_, id)| id).collect()
     }
 }

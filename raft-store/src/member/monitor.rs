@@ -84,6 +84,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
             peers.round_trips.record(id, sent.elapsed());
+            member.0.leader_placement.record(id, &reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
                 true => Probe::Connected(id, reply.placement),
                 false => Probe::Failed,

@@ -22,6 +22,9 @@ pub struct Options {
     /// The bytes per second at which the member sends snapshots, all transfers together. The default is 64 MiB, and
     /// the minimum 1 MiB.
     pub snapshot_rate_limit: Option<u64>,
+    /// The regions in which the leader should be, the best first. Without any, the voter nearest to a majority is
+    /// preferred.
+    pub leader_regions: Vec<String>,
 }
 
 impl Options {

@@ -117,6 +117,7 @@ impl Local for Member {
         reply.lineage = Some(self.0.lineage.to_pb());
         reply.placement = Some(self.0.placements.own.to_pb());
         reply.quarantined = self.is_quarantined();
+        reply.candidacy = Some(self.candidacy());
         Ok(())
     }
 }

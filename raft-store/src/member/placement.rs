@@ -120,6 +120,11 @@ impl Placements {
         }
     }
 
+    /// Whether a peer responded to the latest probe.
+    pub(super) fn is_connected(&self, id: u64) -> bool {
+        lock(&self.peers).connected.contains(&id)
+    }
+
     /// Whether a peer is known to be a witness.
     pub(super) fn is_witness(&self, id: u64) -> bool {
         let peers = lock(&self.peers);

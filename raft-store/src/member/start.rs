@@ -13,6 +13,7 @@ use tower_service::Service;
 use super::config::{Config, RecordConfig, Start};
 use super::first_revision::Agreement;
 use super::identity::{IDENTITY_FILE, Identity, Retired};
+use super::leader_placement::LeaderPlacement;
 use super::lessor::Lessor;
 use super::options::Options;
 use super::placement::{Placement, Placements};
@@ -300,6 +301,7 @@ async fn start(
         splits: Default::default(),
         config,
         record,
+        leader_placement: LeaderPlacement::new(options.leader_regions.clone()),
         placements: Placements::load(placement, disk.as_ref(), &data_dir),
         seams,
         serving: tasks.child(),
