@@ -11,6 +11,9 @@
 //!   which is what moves the fence, even if the answer to the write that began a term was lost.
 //! - Losing the Lease cancels the term's tasks, never the process. So does a panic in any of them: the
 //!   Lease is released, and this candidate backs off.
+//! - A candidate in a better place can ask the holder to hand the Lease over (`succession`).
+
+mod succession;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -29,6 +32,7 @@ use crate::informer::{Informer, Informers, Selection, Subscription};
 use crate::metrics::metrics;
 use crate::{clock, errors};
 use api::fence::Fence;
+use succession::{HEAD_START, Requests, successor};
 
 /// Between attempts to take a Lease that can be taken, after errors.
 const TAKE_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -88,6 +92,9 @@ pub struct Leadership {
 /// The processes of which somebody knows that they are dead; a hint and no more.
 pub type Dead = watch::Receiver<BTreeSet<String>>;
 
+/// The processes from which a candidate should take over although they are alive.
+pub type Replaceable = watch::Receiver<BTreeSet<String>>;
+
 /// A candidate.
 pub struct Elector {
     config: Config,
@@ -95,6 +102,7 @@ pub struct Elector {
     seen: Informer<Lease>,
     changed: Arc<Notify>,
     dead: Option<Dead>,
+    replaceable: Option<Replaceable>,
     seams: Seams,
     _subscription: Subscription,
 }
@@ -146,9 +154,17 @@ impl Elector {
             seen,
             changed,
             dead,
+            replaceable: None,
             seams: seams.clone(),
             _subscription: subscription,
         }
+    }
+
+    /// Asks for the Lease whenever one of these processes holds it.
+    #[must_use]
+    pub fn replacing(mut self, replaceable: Option<Replaceable>) -> Self {
+        self.replaceable = replaceable;
+        self
     }
 
     /// Who leads now, as far as this candidate knows: the name of its process.
@@ -168,9 +184,10 @@ impl Elector {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        let mut requests = Requests::default();
         loop {
             let held = tokio::select! {
-                held = self.acquire() => held,
+                held = self.acquire(&mut requests) => held,
                 () = tasks.cancelled() => return,
             };
             let scope = tasks.fault_domain(&self.config.name);
@@ -223,10 +240,10 @@ impl Elector {
     }
 
     /// Waits until the Lease is this process's.
-    async fn acquire(&self) -> Held {
+    async fn acquire(&self, requests: &mut Requests) -> Held {
         self.seen.synced().await;
         let mut backoff = Backoff::new(TAKE_BACKOFF.0, TAKE_BACKOFF.1);
-        let mut dead = self.dead.clone();
+        let (mut dead, mut replaceable) = (self.dead.clone(), self.replaceable.clone());
         let mut observed = Observed {
             version: None,
             since: Instant::now(),
@@ -241,7 +258,10 @@ impl Elector {
                 &self.config,
                 &known_dead.unwrap_or_default(),
             ) {
-                Verdict::Wait(wait) => wait,
+                Verdict::Wait(wait) => {
+                    let retry = self.request_hand_over(lease.as_deref(), requests).await;
+                    retry.map_or(wait, |retry| retry.min(wait))
+                }
                 Verdict::Take => match self.take(lease.as_deref()).await {
                     Ok(held) => return held,
                     Err(error) => {
@@ -259,9 +279,39 @@ impl Elector {
             tokio::select! {
                 () = self.changed.notified() => backoff.reset(),
                 () = next(&mut dead) => {}
+                () = next(&mut replaceable) => {}
                 () = sleep(wait) => {}
             }
         }
+    }
+
+    /// Names this process as the successor if the holder is replaceable. Returns when to try again.
+    async fn request_hand_over(
+        &self,
+        lease: Option<&Lease>,
+        requests: &mut Requests,
+    ) -> Option<Duration> {
+        let (lease, replaceable) = lease.zip(self.replaceable.as_ref())?;
+        if !succession::should_request(lease, &replaceable.borrow()) {
+            return None;
+        }
+        let delay = requests.delay(Instant::now());
+        if !delay.is_zero() {
+            return Some(delay);
+        }
+        let (name, options) = (&self.config.name, PostParams::default());
+        let mut wanted = lease.clone();
+        succession::set_successor(&mut wanted, &self.config.process);
+        let written = self.leases.replace(name, &options, &wanted);
+        match timeout(self.config.attempt(), written).await {
+            Ok(Ok(_)) => tracing::info!(lease = name, "requested the leader lease from its holder"),
+            // A renewal came first, and the watch will show it.
+            Ok(Err(error)) if errors::is_conflict(&error) => return None,
+            Ok(Err(error)) => tracing::debug!(%error, "cannot request the leader lease"),
+            Err(_) => tracing::debug!("timed out requesting the leader lease"),
+        }
+        requests.record(Instant::now());
+        Some(requests.delay(Instant::now()))
     }
 
     async fn take(&self, old: Option<&Lease>) -> Result<Held, String> {
@@ -275,6 +325,7 @@ impl Elector {
             },
             spec: None,
         });
+        succession::clear_successor(&mut lease);
         let spec = lease.spec.get_or_insert_default();
         let now = self.now();
         spec.lease_transitions = match old {
@@ -324,6 +375,10 @@ impl Elector {
                     if self.is_deposed(&held) {
                         return None;
                     }
+                    if let Some(successor) = self.requested_by(&held) {
+                        tracing::info!(lease = self.config.name, successor, "handing over the leader lease");
+                        return Some(held);
+                    }
                     continue;
                 }
                 () = sleep_until(next.min(end)) => {}
@@ -372,6 +427,13 @@ impl Elector {
         self.lease().is_some_and(|seen| {
             holder(&seen) != held.identity && transitions(&seen) > transitions(&held.lease)
         })
+    }
+
+    /// The other process that has asked for the Lease during this term.
+    fn requested_by(&self, held: &Held) -> Option<String> {
+        let seen = self.lease().filter(|seen| holder(seen) == held.identity)?;
+        let other = successor(&seen).filter(|name| *name != self.config.process);
+        other.map(str::to_string)
     }
 
     async fn renew_once(&self, held: &Held) -> Result<Lease, kube::Error> {
@@ -467,6 +529,10 @@ fn verdict(
         return Verdict::Take;
     };
     let process = process_of(holder(lease));
+    let is_reserved = |name: &str| name != config.process && !dead.contains(name);
+    if process.is_empty() && unchanged < HEAD_START && successor(lease).is_some_and(is_reserved) {
+        return Verdict::Wait(HEAD_START - unchanged);
+    }
     // A term of this process's own is over, or it would not be a candidate.
     if process.is_empty() || process == config.process || dead.contains(process) {
         return Verdict::Take;

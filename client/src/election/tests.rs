@@ -42,10 +42,30 @@ fn a_lease_is_taken_only_from_those_who_do_not_need_it() {
     }
 }
 
+#[test]
+fn a_released_lease_is_left_to_a_living_successor_for_a_second() {
+    let config = Config::new("x", "me");
+    let dead = BTreeSet::from(["gone".to_string()]);
+    let millis = Duration::from_millis;
+    for (holder, successor, unchanged, wanted) in [
+        ("", "other", 400, Verdict::Wait(millis(600))),
+        ("", "other", 1000, Verdict::Take),
+        ("", "me", 0, Verdict::Take),
+        ("", "gone", 0, Verdict::Take),
+        ("other_1", "me", 0, Verdict::Wait(millis(15_000))),
+    ] {
+        let mut lease = lease(holder);
+        succession::set_successor(&mut lease, successor);
+        let found = verdict(Some(&lease), millis(unchanged), &config, &dead);
+        assert_eq!(found, wanted, "{lease:?}");
+    }
+}
+
 /// A process that runs for leader, by a way of its own.
 struct Process {
     switch: Switch,
     tasks: Tasks,
+    replaceable: watch::Sender<BTreeSet<String>>,
     /// The terms that it led, each with its scope and a client of its fence.
     terms: Arc<Mutex<Vec<(Tasks, kube::Client)>>>,
 }
@@ -63,6 +83,8 @@ impl Process {
             ..Config::new("test", name)
         };
         let elector = Elector::new(config, &switch.client(), dead, &seams, &tasks);
+        let replaceable = watch::Sender::default();
+        let elector = elector.replacing(Some(replaceable.subscribe()));
         let terms = Arc::new(Mutex::new(Vec::new()));
         let (into, owner) = (terms.clone(), tasks.clone());
         // Its controllers write on a way that is not stalled: the elector alone is.
@@ -78,6 +100,7 @@ impl Process {
         Self {
             switch,
             tasks,
+            replaceable,
             terms,
         }
     }
@@ -200,6 +223,24 @@ async fn the_lease_of_a_dead_process_is_taken_early() {
     one.switch.stall(false);
     let (scope, _) = one.term();
     eventually("the term ends", || scope.is_cancelled().then_some(())).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_holder_hands_over_to_the_candidate_that_replaces_it() {
+    let server = Server::start().await;
+    // No renewal competes with the request.
+    let durations = [600_000, 400_000, 200_000];
+    let one = Process::start(&server, "one", durations, None);
+    one.leads(1).await;
+    let two = Process::start(&server, "two", durations, None);
+    two.replaceable.send_replace(["one".to_string()].into());
+    two.leads(1).await;
+    assert!(one.term().0.is_cancelled());
+    let late = write(&one.term().1, "a").await.unwrap_err();
+    assert!(errors::is_stale_fence(&late), "{late}");
+    write(&two.term().1, "a").await.unwrap();
+    let leases: Api<Lease> = Api::namespaced(crate::testing::client(&server), "kube-system");
+    assert_eq!(successor(&leases.get("test").await.unwrap()), None);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
