@@ -12,6 +12,7 @@ mod canned;
 pub mod checkers;
 pub mod client;
 pub mod evidence;
+mod fields;
 pub mod load;
 pub mod log;
 pub mod operation;
