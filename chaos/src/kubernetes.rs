@@ -5,12 +5,13 @@
 //! - [`resource`] and [`request`]: requests and their outcomes; [`servers`] sends them and [`client`] records them.
 //! - [`oracle`] collects every change of the objects under test; [`log`] orders them by revision.
 //! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them.
-//! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records.
+//! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
 
 #[cfg(test)]
 mod canned;
 pub mod checkers;
 pub mod client;
+pub mod elle;
 pub mod evidence;
 mod fields;
 pub mod load;

@@ -250,7 +250,11 @@ impl Canned {
     }
 
     pub(super) fn note(&mut self, f: &str, value: Value) {
-        self.recorder.note("workload", f, value);
+        self.note_of("workload", f, value);
+    }
+
+    pub(super) fn note_of(&mut self, workload: &str, f: &str, value: Value) {
+        self.recorder.note(workload, f, value);
     }
 
     pub(super) fn nemesis(&mut self, f: &str, value: Value) {
@@ -266,6 +270,7 @@ impl Canned {
                 ..Setup::default()
             },
             servers: 3,
+            is_trireme: true,
             errors: Vec::new(),
             entries: self.entries,
         };

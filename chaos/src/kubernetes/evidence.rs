@@ -40,6 +40,9 @@ pub struct Observations {
     pub setup: Setup,
     /// The number of servers.
     pub servers: usize,
+    /// Whether they are Trireme's, which promises more than stock Kubernetes.
+    #[serde(default)]
+    pub is_trireme: bool,
     /// Failures of the final phase. They make the verdict unknown.
     pub errors: Vec<String>,
     /// The oracle's entries.
@@ -66,6 +69,8 @@ pub struct Evidence {
     pub setup: Setup,
     /// The number of servers.
     pub servers: usize,
+    /// Whether they are Trireme's, which promises more than stock Kubernetes.
+    pub is_trireme: bool,
     /// Failures of the final phase.
     pub errors: Vec<String>,
     /// The whole history.
@@ -97,6 +102,7 @@ impl Evidence {
         Ok(Evidence {
             setup: observations.setup,
             servers: observations.servers,
+            is_trireme: observations.is_trireme,
             errors: observations.errors,
             operations: operation::pair(&records)?,
             records,

@@ -10,8 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::evidence::{Observations, Setup};
 use super::oracle::Oracle;
+use super::request::Request;
 use super::servers::Servers;
-use super::workload::{Context, Workload};
+use super::workload::{Context, RETRY_TIMEOUT, Workload};
 use super::workloads;
 use crate::history::Recorder;
 
@@ -43,6 +44,15 @@ impl Load {
             setup.rate >= RATE_MIN,
             "the rate must be at least {RATE_MIN}"
         );
+        let version = servers
+            .retry(&Request::raw("/version"), RETRY_TIMEOUT)
+            .await;
+        let version = version
+            .into_result()
+            .context("cannot read the server's version")?;
+        let is_trireme = version["gitVersion"]
+            .as_str()
+            .is_some_and(|version| version.contains("+trireme"));
         let stop = tasks.token().child_token();
         let mut workloads = Vec::new();
         for name in &setup.workloads {
@@ -52,7 +62,14 @@ impl Load {
                 !(setup.is_foreign && workload.needs().cluster_scope),
                 "the workload {name} changes objects outside its namespace"
             );
-            let context = Context::new(workload.name(), &setup, servers, recorder, &stop);
+            let context = Context::new(
+                workload.name(),
+                &setup,
+                is_trireme,
+                servers,
+                recorder,
+                &stop,
+            );
             workloads.push((workload, context));
         }
         let resources = workloads
@@ -74,6 +91,7 @@ impl Load {
         let observations = Observations {
             setup,
             servers: servers.count(),
+            is_trireme,
             ..Observations::default()
         };
         Ok(Load {

@@ -76,6 +76,8 @@ pub struct Call {
 pub struct Request {
     pub(super) call: Call,
     pub(super) timeout: Duration,
+    /// Whether it carries its own token instead of the kubeconfig's credentials.
+    pub(super) has_token: bool,
     path: String,
     content_type: &'static str,
     headers: Vec<(String, String)>,
@@ -113,6 +115,7 @@ impl Request {
                 args: Value::Null,
             },
             timeout: DEFAULT_TIMEOUT,
+            has_token: false,
             path: path.to_owned(),
             content_type: "application/json",
             headers: Vec::new(),
@@ -198,6 +201,12 @@ impl Request {
     pub fn header(mut self, name: &str, value: impl ToString) -> Request {
         self.headers.push((name.to_owned(), value.to_string()));
         self
+    }
+
+    /// Authenticates with a bearer token alone.
+    pub fn token(mut self, token: &str) -> Request {
+        self.has_token = true;
+        self.header("authorization", format!("Bearer {token}"))
     }
 
     /// Sets the body.

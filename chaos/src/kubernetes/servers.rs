@@ -50,6 +50,8 @@ struct Inner {
 #[derive(Clone)]
 struct Endpoint {
     remote: Remote,
+    /// Connections without a client certificate, which would take precedence over a token.
+    anonymous: Remote,
     /// The path of the server's URL.
     prefix: String,
 }
@@ -72,6 +74,7 @@ impl Endpoint {
         };
         Ok(Endpoint {
             remote: Remote::new(&config, seams, tasks)?,
+            anonymous: Remote::new(&config.without_credentials(), seams, tasks)?,
             prefix: prefix.to_owned(),
         })
     }
@@ -225,7 +228,12 @@ impl Servers {
         let endpoint = self.inner.endpoints.get(server);
         let endpoint = lock(endpoint.ok_or_else(|| Reply::unsent("no such server"))?).clone();
         let http = request.to_http(&endpoint.prefix).map_err(Reply::unsent)?;
-        match timeout_at(deadline, endpoint.remote.oneshot(http)).await {
+        let remote = if request.has_token {
+            endpoint.anonymous
+        } else {
+            endpoint.remote
+        };
+        match timeout_at(deadline, remote.oneshot(http)).await {
             Ok(Ok(response)) => Ok(response),
             Ok(Err(error)) => Err(Reply::lost(request.call.verb, error)),
             Err(_) => Err(Reply::lost(request.call.verb, "timed out")),

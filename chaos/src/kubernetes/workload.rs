@@ -87,6 +87,8 @@ pub struct Context {
     pub rate: f64,
     /// Whether the cluster is the user's.
     pub is_foreign: bool,
+    /// Whether the servers are Trireme's.
+    pub is_trireme: bool,
     workload: &'static str,
     dice: Dice,
     stop: CancellationToken,
@@ -96,6 +98,7 @@ impl Context {
     pub(super) fn new(
         workload: &'static str,
         setup: &Setup,
+        is_trireme: bool,
         servers: &Servers,
         recorder: &Recorder,
         stop: &CancellationToken,
@@ -106,6 +109,7 @@ impl Context {
             recorder: recorder.clone(),
             rate: setup.rate,
             is_foreign: setup.is_foreign,
+            is_trireme,
             workload,
             dice: workload
                 .bytes()

@@ -1,5 +1,17 @@
 //! The table of workloads.
 
+// The API server.
+pub(super) mod admission;
+pub(super) mod append;
+pub(super) mod config_maps;
+pub(super) mod durability;
+pub(super) mod informer;
+pub(super) mod reads;
+pub(super) mod restore;
+pub(super) mod revocation;
+pub(super) mod skew;
+pub(super) mod watches;
+
 // The controllers, the scheduler and the nodes.
 mod bindings;
 mod containers;
@@ -19,6 +31,14 @@ use super::workload::Workload;
 /// All workloads.
 pub fn all() -> Vec<Box<dyn Workload>> {
     vec![
+        Box::new(watches::Watches::default()),
+        Box::new(reads::Reads),
+        Box::new(restore::Restore::default()),
+        Box::new(admission::Admission::default()),
+        Box::new(append::Append::default()),
+        Box::new(skew::Skew::default()),
+        Box::new(revocation::Revocations::default()),
+        Box::new(durability::Durability),
         Box::new(fences::Fences),
         Box::new(leadership::Leadership),
         Box::new(replicas::Replicas),

@@ -123,6 +123,7 @@ mod tests {
         let (mut canned, a, b) = two_pods();
         let mut object = named("a");
         object["metadata"]["resourceVersion"] = json!(a.to_string());
+        object["metadata"]["namespace"] = json!("chaos");
         canned.observe(PODS, Observed::Event(ChangeKind::Deleted, object));
         canned.observe(
             PODS,
