@@ -50,14 +50,15 @@ pub use vip::VipConfig;
 pub const PREFIX: &str = "TRIREME_";
 
 /// Variables with the prefix that are no settings of a role: the file with the settings, what
-/// client commands read, and what a local cluster's supervisor tells its children.
-pub const OTHER_VARIABLES: [&str; 6] = [
+/// client commands read, what a local cluster's supervisor tells its children, and the planted bug of a test.
+pub const OTHER_VARIABLES: [&str; 7] = [
     "TRIREME_CONFIG",
     "TRIREME_DIE_WITH_PARENT",
     "TRIREME_ENDPOINTS",
     "TRIREME_CACERT",
     "TRIREME_CERT",
     "TRIREME_KEY",
+    "TRIREME_MUTANT",
 ];
 
 /// The settings of a role.
