@@ -10,6 +10,7 @@ mod questions;
 pub use command::{Launch, System};
 pub use disks::Disks;
 pub use network::Network;
+pub(crate) use network::{BRIDGE, GATEWAY};
 
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;

@@ -6,16 +6,20 @@
 //! - [`oracle`] collects every change of the objects under test; [`log`] orders them by revision.
 //! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them.
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
+//! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records.
+//! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
 
 #[cfg(test)]
 mod canned;
 pub mod checkers;
 pub mod client;
+pub mod cluster;
 pub mod elle;
 pub mod evidence;
 mod fields;
 pub mod load;
 pub mod log;
+pub mod nemesis;
 pub mod operation;
 pub mod oracle;
 pub mod request;

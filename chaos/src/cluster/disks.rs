@@ -26,7 +26,7 @@ impl Disks {
     }
 
     /// Makes a member's disk at its data directory.
-    pub(super) fn make(self, data: &Path) -> Result<()> {
+    pub(crate) fn make(self, data: &Path) -> Result<()> {
         fs::create_dir_all(data)?;
         match self {
             Disks::Shared => {}
@@ -51,7 +51,7 @@ impl Disks {
     }
 
     /// Removes it with all data.
-    pub(super) fn unmake(self, data: &Path) -> Result<()> {
+    pub(crate) fn unmake(self, data: &Path) -> Result<()> {
         if self != Disks::Shared {
             system("umount", &[text(data)?])?;
         }
@@ -62,7 +62,7 @@ impl Disks {
     }
 
     /// From now on nothing more reaches the disk, not even what was written before and waits.
-    pub(super) fn freeze(self, data: &Path) -> Result<()> {
+    pub(crate) fn freeze(self, data: &Path) -> Result<()> {
         if !matches!(self, Disks::Mortal(_)) {
             bail!("only a disk of its own can lose its power");
         }
@@ -75,7 +75,7 @@ impl Disks {
     }
 
     /// Brings back what reached a frozen disk. Nobody may use it meanwhile.
-    pub(super) fn revive(self, data: &Path) -> Result<()> {
+    pub(crate) fn revive(self, data: &Path) -> Result<()> {
         system("umount", &[text(data)?])?;
         mount(&image(data), data)
     }

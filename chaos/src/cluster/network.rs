@@ -13,6 +13,9 @@ use anyhow::{Context, Result, bail};
 
 use crate::sandbox::{is_inside, system};
 
+/// The bridge in the sandbox's network, and its address.
+pub(crate) const BRIDGE: &str = "chaos0";
+pub(crate) const GATEWAY: &str = "10.77.0.254";
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
 /// A namespace must exist within this time.
@@ -71,9 +74,12 @@ impl Network {
             bail!("network namespaces are made only inside a sandbox");
         }
         system("ip", &["link", "set", "lo", "up"])?;
-        system("ip", &["link", "add", "chaos0", "type", "bridge"])?;
-        system("ip", &["addr", "add", "10.77.0.254/24", "dev", "chaos0"])?;
-        system("ip", &["link", "set", "chaos0", "up"])?;
+        system("ip", &["link", "add", BRIDGE, "type", "bridge"])?;
+        system(
+            "ip",
+            &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE],
+        )?;
+        system("ip", &["link", "set", BRIDGE, "up"])?;
         let mut network = Network {
             places: Vec::new(),
             hosts: Vec::new(),
@@ -112,7 +118,7 @@ impl Network {
             "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &pid,
         ];
         system("ip", &veth)?;
-        system("ip", &["link", "set", &link, "master", "chaos0", "up"])?;
+        system("ip", &["link", "set", &link, "master", BRIDGE, "up"])?;
         let address = format!("{}/24", self.places[member].ip);
         self.inside(member, &["ip", "link", "set", "lo", "up"])?;
         self.inside(member, &["ip", "addr", "add", &address, "dev", "eth0"])?;
@@ -179,6 +185,26 @@ impl Network {
         }
     }
 
+    /// The address of a host.
+    pub(crate) fn ip(&self, host: usize) -> &str {
+        &self.places[host].ip
+    }
+
+    /// The command prefix that enters a host's namespace.
+    pub(crate) fn enter(&self, host: usize) -> Vec<String> {
+        let pid = self.hosts[host].id().to_string();
+        ["nsenter", "-t", &pid, "-n", "--"].map(String::from).into()
+    }
+
+    /// An nft transaction that makes a host drop the packets of exactly these hosts.
+    pub(crate) fn blocking_rules(&self, senders: impl Iterator<Item = usize>) -> String {
+        let add = |sender| format!("; add element inet chaos blocked {{ {} }}", self.ip(sender));
+        format!(
+            "flush set inet chaos blocked{}",
+            senders.map(add).collect::<String>()
+        )
+    }
+
     /// Member `to` hears nothing more from member `from`.
     ///
     /// # Errors
@@ -228,7 +254,7 @@ impl Drop for Network {
         }
         if self.can_be_cut() {
             // The links went with their namespaces.
-            let _ = system("ip", &["link", "del", "chaos0"]);
+            let _ = system("ip", &["link", "del", BRIDGE]);
         }
     }
 }

@@ -4,6 +4,7 @@
 //! - [`harness`]: how a run is made from here, and the binary it is made with.
 //! - [`crashes`], [`churn`], [`needs_netns`]: what happens to the members.
 //! - [`planted`]: every checker finds a fault that was planted into such a run.
+//! - [`nemesis`]: each fault for whole masters has its effect and is healed.
 //! - [`control`]: the harness finds etcd valid.
 //! - [`catching_up`]: a new member gets a large database.
 #![allow(
@@ -18,4 +19,5 @@ mod control;
 mod crashes;
 mod harness;
 mod needs_netns;
+mod nemesis;
 mod planted;

@@ -1,0 +1,234 @@
+//! The cluster under test: whole masters and nodes, set up with `trireme init` and `trireme join`.
+//!
+//! - `plan`: its layout; `needs`: what it requires of this machine.
+//! - `host`: one machine with its process; `setup`: the operator's commands; `health`: readiness and leaders.
+//! - `cgroups`: the cgroups of a run; `runtime`: the containerd of a real node.
+//!
+//! In the sandbox each host has a network namespace. Outside, which needs no root, each has a loopback address.
+
+pub(super) mod cgroups;
+mod health;
+mod host;
+mod needs;
+mod plan;
+mod runtime;
+mod setup;
+
+pub use health::Leaders;
+pub(super) use health::retry;
+pub(super) use host::{Host, Role};
+pub use needs::Need;
+pub use plan::Plan;
+pub use runtime::{IMAGE, RealNode};
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use seams::{RealRng, Rng, Seams, Tasks, lock};
+
+use super::servers::Servers;
+use crate::cluster::{Disks, Network};
+use crate::evidence::Trouble;
+use crate::sandbox;
+use runtime::Runtime;
+
+/// The disk of a store member where faults need one. Its image is sparse.
+pub(super) const LOOP_DISK: Disks = Disks::Mortal(2 << 30);
+const SUPERVISE_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A running cluster. Dropping it kills its processes and removes its data; the logs stay.
+pub struct Cluster {
+    plan: Plan,
+    /// Masters, the witness, real nodes, hollow nodes.
+    hosts: Vec<Arc<Host>>,
+    runtimes: Vec<Runtime>,
+    network: Option<Network>,
+    api: OnceLock<Servers>,
+    troubles: Mutex<Vec<Trouble>>,
+    seams: Seams,
+    tasks: Tasks,
+}
+
+impl Cluster {
+    /// Sets up and starts all hosts, and waits until the cluster is healthy.
+    ///
+    /// # Errors
+    ///
+    /// If the plan is invalid, or a host cannot be set up or does not become ready.
+    pub async fn start(mut plan: Plan) -> Result<Cluster> {
+        plan.validate()?;
+        ensure!(
+            sandbox::is_inside() || !plan.wants_sandbox(),
+            "this cluster runs only in the sandbox"
+        );
+        fs::create_dir_all(plan.dir.join("logs"))?;
+        plan.resolve_paths()?;
+        let data = plan.dir.join("hosts");
+        if let Err(error) = fs::create_dir(&data) {
+            bail!("create {}: {error}; use a new directory", data.display());
+        }
+        let seams = Seams::real();
+        let mut cluster = Cluster {
+            plan,
+            hosts: Vec::new(),
+            runtimes: Vec::new(),
+            network: None,
+            api: OnceLock::new(),
+            troubles: Mutex::default(),
+            tasks: seams.tasks(),
+            seams,
+        };
+        cluster.create_hosts().await?;
+        cluster.supervise();
+        cluster.install().await?;
+        cluster.wait_healthy().await?;
+        Ok(cluster)
+    }
+
+    async fn create_hosts(&mut self) -> Result<()> {
+        let roles = self.plan.roles();
+        if sandbox::is_inside() {
+            self.network = Some(Network::namespaces(roles.len())?);
+        }
+        // libfaketime leaves files there when its process is killed.
+        if self.plan.needs.contains(&Need::Faketime) && !self.plan.uses_shared_memory() {
+            sandbox::system("mount", &["-t", "tmpfs", "chaos", "/dev/shm"])?;
+        }
+        // Concurrent runs get different loopback subnets, so all can use the same ports.
+        let subnet = format!("127.{}.{}", 1 + RealRng.below(254), RealRng.below(256));
+        for (index, (name, role)) in roles.into_iter().enumerate() {
+            let (address, mut enter) = match &self.network {
+                Some(network) => (network.ip(index).to_owned(), network.enter(index)),
+                None => (format!("{subnet}.{}", index + 1), Vec::new()),
+            };
+            if role == Role::RealNode {
+                let runtime = Runtime::start(&name, &enter, &self.plan.dir).await;
+                let runtime = runtime.with_context(|| format!("start the runtime of {name}"))?;
+                enter = runtime.node().enter;
+                self.runtimes.push(runtime);
+            }
+            let host = Host::new(&self.plan, index, name, role, address, enter)?;
+            self.hosts.push(Arc::new(host));
+        }
+        // After the nodes' mount namespaces, whose copies of the mounts would keep the disks busy.
+        for host in self.members() {
+            self.disks().make(&host.disk())?;
+        }
+        Ok(())
+    }
+
+    /// Restarts processes that exit, as a service manager would.
+    fn supervise(&self) {
+        let hosts = self.hosts.clone();
+        let supervise = async move {
+            loop {
+                hosts.iter().for_each(|host| host.supervise());
+                tokio::time::sleep(SUPERVISE_INTERVAL).await;
+            }
+        };
+        let supervise = self.tasks.token().run_until_cancelled_owned(supervise);
+        self.tasks.spawn("supervisor", supervise);
+    }
+
+    /// The URLs of the API servers, by server number. They stay the same for the whole run.
+    pub fn servers(&self) -> Vec<String> {
+        self.masters().into_iter().map(Host::api_url).collect()
+    }
+
+    /// The administrator's connections to the API servers. Clones follow a rotation of the certificates.
+    ///
+    /// # Errors
+    ///
+    /// While the cluster is being set up.
+    pub fn api(&self) -> Result<&Servers> {
+        self.api.get().context("the cluster has no credentials yet")
+    }
+
+    /// The administrator's kubeconfig, with one context per master. A rotation rewrites it.
+    pub fn kubeconfig(&self) -> PathBuf {
+        self.scratch("kubeconfig")
+    }
+
+    /// The names of all nodes.
+    pub fn nodes(&self) -> Vec<String> {
+        let nodes = self.node_hosts().into_iter();
+        nodes.map(|host| host.name.clone()).collect()
+    }
+
+    /// The nodes that run containers.
+    pub fn real_nodes(&self) -> Vec<RealNode> {
+        self.runtimes.iter().map(Runtime::node).collect()
+    }
+
+    /// Unexpected exits, panics in the logs, and a failure to recover.
+    pub fn troubles(&self) -> Vec<Trouble> {
+        let mut troubles = lock(&self.troubles).clone();
+        troubles.extend(self.hosts.iter().flat_map(|host| host.troubles()));
+        troubles
+    }
+
+    /// Records a failure of the product.
+    pub(super) fn report(&self, message: String) {
+        let of_store = true;
+        lock(&self.troubles).push(Trouble { of_store, message });
+    }
+
+    pub(super) fn plan(&self) -> &Plan {
+        &self.plan
+    }
+
+    pub(super) fn network(&self) -> Result<&Network> {
+        let network = self.network.as_ref();
+        network.context("the hosts have no network namespaces")
+    }
+
+    /// A path that is removed with the cluster's data.
+    pub(super) fn scratch(&self, name: &str) -> PathBuf {
+        self.plan.dir.join("hosts").join(name)
+    }
+
+    pub(super) fn hosts(&self) -> Vec<&Host> {
+        self.hosts_with(|_| true)
+    }
+
+    pub(super) fn masters(&self) -> Vec<&Host> {
+        self.hosts_with(|role| role == Role::Master)
+    }
+
+    /// The voters of the store: masters and the witness.
+    pub(super) fn members(&self) -> Vec<&Host> {
+        self.hosts_with(Role::is_member)
+    }
+
+    pub(super) fn node_hosts(&self) -> Vec<&Host> {
+        self.hosts_with(|role| !role.is_member())
+    }
+
+    fn hosts_with(&self, wanted: impl Fn(Role) -> bool) -> Vec<&Host> {
+        let hosts = self.hosts.iter().map(Arc::as_ref);
+        hosts.filter(|host| wanted(host.role)).collect()
+    }
+
+    fn disks(&self) -> Disks {
+        match self.plan.needs.contains(&Need::LoopDevices) {
+            true => LOOP_DISK,
+            false => Disks::Shared,
+        }
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+        self.hosts.iter().for_each(|host| host.destroy());
+        self.runtimes.clear();
+        // Best effort: mounts end with the sandbox, and files are in the run's directory.
+        for host in self.members() {
+            let _ = self.disks().unmake(&host.disk());
+        }
+        let _ = fs::remove_dir_all(self.plan.dir.join("hosts"));
+    }
+}

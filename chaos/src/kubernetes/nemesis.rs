@@ -1,0 +1,190 @@
+//! Faults for a cluster of whole masters. Each kind has its own timeline, so they overlap.
+//!
+//! - `fault`: the kinds; `schedule`: their times and targets for a seed; `target`: the hosts that a target stands for.
+//! - `process`, `partition`, `wan`, `clock`, `disk`, `starvation`, `nodes`: faults that destroy no data.
+//! - `maintenance`: faults that need an operator. One runs at a time and ends with its repair, so at most one member
+//!   lacks its data.
+//! - `disaster`: restore and `recover`, which lose acknowledged writes and record that. No other fault runs meanwhile.
+//!
+//! A strike is recorded before its injection, under the name of its fault, and `heal` after its repair.
+
+mod clock;
+mod disaster;
+mod disk;
+mod fault;
+mod maintenance;
+mod nodes;
+mod partition;
+mod process;
+mod schedule;
+mod starvation;
+mod target;
+mod wan;
+
+pub use fault::{Fault, needs, validate};
+pub use schedule::{Strike, schedule};
+pub use target::Target;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use futures::future::try_join_all;
+use serde_json::{Value, json};
+use tokio::sync::{Mutex, RwLock};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::cluster::{Cluster, Host, Role};
+use crate::dice::Dice;
+use crate::history::Recorder;
+use fault::Overlap;
+use partition::Firewall;
+
+struct Nemesis<'a> {
+    cluster: &'a Cluster,
+    recorder: &'a Recorder,
+    firewall: Firewall,
+    /// Every strike holds it; one that overlaps with none holds it exclusively.
+    gate: RwLock<()>,
+    maintenance: Mutex<()>,
+}
+
+/// A strike in progress.
+struct Injection<'a> {
+    cluster: &'a Cluster,
+    recorder: &'a Recorder,
+    firewall: &'a Firewall,
+    /// Its targets, ordered by index.
+    hosts: Vec<&'a Host>,
+    lasts: Duration,
+    dice: Dice,
+}
+
+impl<'a> Injection<'a> {
+    /// Lets the fault last.
+    async fn hold(&self) {
+        sleep(self.lasts).await;
+    }
+
+    /// The target of a fault that has only one.
+    fn host(&self) -> Result<&'a Host> {
+        self.hosts.first().copied().context("there is no target")
+    }
+
+    /// The members that are not targets.
+    fn other_members(&self) -> Vec<&'a Host> {
+        let mut members = self.cluster.members();
+        members.retain(|member| self.hosts.iter().all(|host| host.index != member.index));
+        members
+    }
+}
+
+/// Injects and heals the strikes, then waits until the cluster is healthy.
+///
+/// Strikes of one fault run in sequence. One that is delayed beyond the end of the schedule is dropped, unless it is
+/// the first of its fault.
+///
+/// # Errors
+///
+/// If a fault cannot be injected or repaired, or the cluster does not recover. The latter is among its troubles too.
+pub async fn run(cluster: &Cluster, strikes: &[Strike], recorder: &Recorder) -> Result<()> {
+    let faults: Vec<Fault> = strikes.iter().map(|strike| strike.fault).collect();
+    validate(&faults, cluster.plan())?;
+    let nemesis = &Nemesis {
+        cluster,
+        recorder,
+        firewall: Firewall::default(),
+        gate: RwLock::default(),
+        maintenance: Mutex::default(),
+    };
+    let start = Instant::now();
+    let length = strikes.iter().map(|one| one.at + one.lasts).max();
+    let end = start + length.unwrap_or_default();
+    let timelines = Fault::ALL.iter().map(|fault| async move {
+        let own = strikes.iter().filter(|strike| strike.fault == *fault);
+        for (number, strike) in own.enumerate() {
+            sleep_until(start + strike.at).await;
+            let struck = nemesis.strike(strike, (number > 0).then_some(end)).await;
+            struck.with_context(|| format!("the fault {}", fault.name()))?;
+        }
+        anyhow::Ok(())
+    });
+    try_join_all(timelines).await?;
+    cluster.wait_healthy().await.inspect_err(|error| {
+        cluster.report(format!("no recovery after the last fault: {error:#}"));
+    })
+}
+
+impl Nemesis<'_> {
+    async fn strike(&self, strike: &Strike, not_after: Option<Instant>) -> Result<()> {
+        let overlap = strike.fault.overlap();
+        let _maintenance = match overlap {
+            Overlap::Any => None,
+            Overlap::NoMaintenance | Overlap::None => Some(self.maintenance.lock().await),
+        };
+        let _gate = match overlap {
+            Overlap::None => (None, Some(self.gate.write().await)),
+            Overlap::Any | Overlap::NoMaintenance => (Some(self.gate.read().await), None),
+        };
+        if not_after.is_some_and(|end| Instant::now() > end) {
+            return Ok(());
+        }
+        let mut dice = Dice::new(strike.seed);
+        let hosts = target::resolve(self.cluster, strike, &mut dice).await;
+        let names: Vec<_> = hosts.iter().map(|host| &host.name).collect();
+        let masters = hosts.iter().filter(|host| host.role == Role::Master);
+        let servers: Vec<_> = masters.map(|host| host.index).collect();
+        let (name, lasts_ms) = (strike.fault.name(), strike.lasts.as_millis());
+        let value = json!({"target": strike.target, "hosts": names, "servers": servers, "lasts_ms": lasts_ms});
+        self.recorder.nemesis(name, value);
+        let injection = Injection {
+            cluster: self.cluster,
+            recorder: self.recorder,
+            firewall: &self.firewall,
+            hosts,
+            lasts: strike.lasts,
+            dice,
+        };
+        let detail = Box::pin(inject(strike.fault, injection)).await?;
+        let value = json!({"fault": name, "detail": detail});
+        self.recorder.nemesis("heal", value);
+        Ok(())
+    }
+}
+
+/// Injects a fault, lets it last and heals it. Returns details for the history.
+async fn inject(fault: Fault, injection: Injection<'_>) -> Result<Value> {
+    match fault {
+        Fault::Kill | Fault::NodeKill => process::kill(injection).await,
+        Fault::Pause => process::pause(injection).await,
+        Fault::PowerLoss => disk::power_loss(injection).await,
+        Fault::Isolate => partition::isolate(injection).await,
+        Fault::OneWay => partition::one_way(injection).await,
+        Fault::Bridge => partition::bridge(injection).await,
+        Fault::Ring => partition::ring(injection).await,
+        Fault::NodePartition => nodes::partition(injection).await,
+        Fault::StaleAgent => nodes::stale_agent(injection).await,
+        Fault::RegionFence => nodes::region_fence(injection).await,
+        Fault::ClockJump => clock::jump(injection).await,
+        Fault::ClockDrift => clock::drift(injection).await,
+        Fault::SlowDisk => starvation::disk(injection).await,
+        Fault::FullDisk => disk::full(injection).await,
+        Fault::FailingDisk => disk::failing(injection).await,
+        Fault::BitFlip => maintenance::flip_bits(injection).await,
+        Fault::MemoryStarvation => starvation::memory(injection).await,
+        Fault::CpuStarvation => starvation::cpu(injection).await,
+        Fault::Wan => wan::delay(injection).await,
+        Fault::WipedDisk => maintenance::wipe(injection).await,
+        Fault::WrongKey => maintenance::wrong_key(injection).await,
+        Fault::Restore => disaster::restore(injection).await,
+        Fault::Recover => disaster::recover(injection).await,
+        Fault::CertificateRotation => maintenance::rotate(injection).await,
+        Fault::Upgrade => maintenance::roll_back_and_upgrade(injection).await,
+    }
+}
+
+/// Runs blocking work without stalling the workloads.
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T> + Send + 'static,
+) -> Result<T> {
+    tokio::task::spawn_blocking(work).await?
+}
