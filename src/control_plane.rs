@@ -5,9 +5,9 @@
 //! more. When the process is told to stop, Leases are given up before anything else ends.
 
 mod extenders;
+mod locality;
 pub(crate) mod settings;
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -17,7 +17,7 @@ use anyhow::Result;
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::User;
-use client::election::{self, Dead};
+use client::election::{self, Dead, Replaceable};
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};
 use controllers::cloud;
@@ -32,7 +32,6 @@ use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
 use seams::{Seams, Tasks};
-use tokio::sync::watch;
 use tokio::time::sleep;
 
 use crate::cli::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
@@ -50,17 +49,6 @@ const MANIFESTS: &str = "trireme-manifests";
 /// Upstream's HTTPS ports.
 const CONTROLLER_MANAGER_PORT: u16 = 10257;
 const SCHEDULER_PORT: u16 = 10259;
-
-/// A master that the store's leader has not heard of for so long counts as dead to those who wait for
-/// its Leases. Above the store's own election timeout: whoever is mistaken costs a change of leaders.
-const SILENCE: Duration = Duration::from_millis(500);
-
-/// A new leader of the store counts those as dead who did not answer since it leads: the one before it was
-/// silent for an election timeout already.
-const FIRST_SILENCE: Duration = Duration::from_millis(300);
-
-/// Between two looks at who is silent.
-const LOOK: Duration = Duration::from_millis(250);
 
 /// Between two looks whether the API server is ready.
 const BOOTSTRAP_LOOK: Duration = Duration::from_millis(100);
@@ -145,7 +133,7 @@ impl ControlPlane {
         let tasks = tasks.child();
         let control_plane = &config.control_plane;
         settings::check(CONTROLLERS, &control_plane.controllers.controllers)?;
-        let dead = dead(member, &tasks);
+        let replaceable = locality::replaceable(member, &tasks);
         if !control_plane.election.leader_elect {
             tracing::warn!(
                 "leader-elect=false has no effect on a master, since others can join at any time"
@@ -158,7 +146,9 @@ impl ControlPlane {
                 leader_elect: true,
                 ..control_plane.election.clone()
             },
-            dead: Some(dead.clone()),
+            dead: Some(member.silent_watch()),
+            // Each master has its own directory of manifests, so that Lease moves only when it must.
+            replaceable: (component != MANIFESTS).then(|| replaceable.clone()),
             api: Some(api.clone()),
             seams: seams.clone(),
             tasks: tasks.clone(),
@@ -190,6 +180,7 @@ struct Candidate {
     access: Access,
     election: ElectionConfig,
     dead: Option<Dead>,
+    replaceable: Option<Replaceable>,
     /// The API server of the same process.
     api: Option<Arc<Api>>,
     seams: Seams,
@@ -204,6 +195,7 @@ impl Candidate {
             access: process.access.clone(),
             election: election.clone(),
             dead: None,
+            replaceable: None,
             api: None,
             seams: process.seams.clone(),
             tasks: process.tasks.clone(),
@@ -219,6 +211,7 @@ impl Candidate {
             ..lease
         };
         Elector::new(config, &own, self.dead.clone(), &self.seams, &self.tasks)
+            .replacing(self.replaceable.clone())
     }
 
     /// Runs controllers whenever this candidate leads. Their informers are warm before.
@@ -337,39 +330,4 @@ fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
         };
         transport(InProcess::new(api.clone(), user))
     })
-}
-
-/// Which masters are dead, as long as this one leads the store; nobody else can tell.
-fn dead(member: &Member, tasks: &Tasks) -> Dead {
-    let (sender, receiver) = watch::channel(BTreeSet::new());
-    let member = member.clone();
-    tasks.supervise("silent masters", move |run| {
-        let (member, sender) = (member.clone(), sender.clone());
-        run.token().run_until_cancelled_owned(async move {
-            let mut leader = member.leader_watch();
-            loop {
-                sender.send_replace(BTreeSet::new());
-                let leads = |leader: &Option<u64>| *leader == Some(member.id());
-                if leader.wait_for(leads).await.is_err() {
-                    return;
-                }
-                look_while_leading(&member, &sender).await;
-            }
-        })
-    });
-    receiver
-}
-
-async fn look_while_leading(member: &Member, sender: &watch::Sender<BTreeSet<String>>) {
-    // Who has just begun to lead has not heard of anybody yet.
-    sleep(FIRST_SILENCE + member.round_trip() * 2).await;
-    while member.is_leader() {
-        let silent = member.silent(SILENCE).into_iter().collect();
-        sender.send_if_modified(|known| {
-            let is_news = *known != silent;
-            *known = silent;
-            is_news
-        });
-        sleep(member.seams().clock.until_tick(LOOK)).await;
-    }
 }

@@ -93,6 +93,10 @@ pub(super) struct StoreFlags {
     /// The member's zone [default: none]
     #[arg(long, value_name = "NAME", help_heading = "Cluster")]
     zone: Option<String>,
+    /// Regions in which the leader should be, the best first; the same on all members [default: the voter nearest
+    /// to a majority leads]
+    #[arg(long, value_name = "NAME,...", help_heading = "Cluster")]
+    leader_regions: Vec<String>,
     /// For `trireme store`: vote and keep the data, but avoid leading and serve no clients
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Cluster")]
     witness: Option<String>,

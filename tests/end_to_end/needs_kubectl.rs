@@ -7,6 +7,7 @@ mod failover;
 mod flags;
 mod ha;
 mod joining;
+mod leaders;
 mod load_balancers;
 mod metrics;
 mod operator;

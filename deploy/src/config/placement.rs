@@ -1,4 +1,4 @@
-//! The settings `region` and `zone`, which members and nodes share.
+//! The settings `region` and `zone`, which members and nodes share, and `leader-regions`.
 
 use super::{Label, NodeConfig, Problem};
 
@@ -8,7 +8,22 @@ const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 
 /// Both are label values.
 pub(super) fn problems(region: &str, zone: &str) -> Vec<Problem> {
-    let settings = [("region", region), ("zone", zone)].into_iter();
+    label_problems([("region", region), ("zone", zone)].into_iter())
+}
+
+/// `leader-regions` names each region once.
+pub(super) fn leader_problems(regions: &[String]) -> Vec<Problem> {
+    let key = "leader-regions";
+    let mut found = label_problems(regions.iter().map(|region| (key, region.as_str())));
+    let mut seen = std::collections::BTreeSet::new();
+    if let Some(twice) = regions.iter().find(|region| !seen.insert(*region)) {
+        let message = format!("`{}` is listed twice", twice.escape_debug());
+        found.push(Problem { key, message });
+    }
+    found
+}
+
+fn label_problems<'a>(settings: impl Iterator<Item = (&'static str, &'a str)>) -> Vec<Problem> {
     let invalid = settings.filter(|(_, value)| !api::name::label_value(value).is_empty());
     let problem = |(key, value): (&'static str, &str)| Problem {
         key,
@@ -76,6 +91,15 @@ mod tests {
         assert!(other.unwrap_err().contains("contradicts"));
         let invalid = node(&[("region", "eu west")]);
         assert!(invalid.unwrap_err().contains("not a label value"));
+    }
+
+    #[test]
+    fn leader_regions_are_distinct_label_values_in_order() {
+        let store = |list| loaded::<StoreConfig>(&[("insecure", "true"), ("leader-regions", list)]);
+        assert_eq!(store("us, eu").unwrap().leader_regions, ["us", "eu"]);
+        assert!(store("").unwrap().leader_regions.is_empty());
+        assert!(store("eu west").unwrap_err().contains("not a label value"));
+        assert!(store("a,b,a").unwrap_err().contains("`a` is listed twice"));
     }
 
     #[test]

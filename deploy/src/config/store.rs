@@ -58,6 +58,10 @@ pub struct StoreConfig {
     /// The member's zone. Default: none.
     #[serde(with = "text")]
     pub zone: String,
+    /// The regions in which the leader should be, the best first. Equal on all members. Default: none, which prefers
+    /// the voter nearest to a majority.
+    #[serde(with = "texts")]
+    pub leader_regions: Vec<String>,
     /// Vote and keep the data, but lead only until another voter has caught up, and listen for no clients unless
     /// `listen-client-urls` is set. Default: false.
     #[serde(with = "text")]
@@ -148,6 +152,7 @@ impl Default for StoreConfig {
             learner: false,
             region: String::new(),
             zone: String::new(),
+            leader_regions: Vec::new(),
             witness: false,
             cert_file: None,
             key_file: None,
@@ -514,6 +519,9 @@ impl Settings for StoreConfig {
         found
             .problems
             .extend(placement::problems(&self.region, &self.zone));
+        found
+            .problems
+            .extend(placement::leader_problems(&self.leader_regions));
         found.problems
     }
 }
