@@ -17,11 +17,15 @@ impl Consensus {
     /// Whether the leader is suspected. A write that is held back now can go to the successor; one that is sent
     /// may end with an unknown outcome.
     pub(super) fn suspects_leader(&self) -> bool {
-        self.until_suspicion().is_zero()
+        self.contact.silence() >= self.timings.heartbeat * MISSED_HEARTBEATS
     }
 
-    fn until_suspicion(&self) -> Duration {
-        (self.timings.heartbeat * MISSED_HEARTBEATS).saturating_sub(self.contact.silence())
+    /// The time until the leader has been silent for longer than a transfer of leadership explains.
+    fn until_failure(&self) -> Duration {
+        let transfer = self.peers.round_trips.longest() * 2;
+        let limit = self.timings.heartbeat * MISSED_HEARTBEATS + transfer;
+        let limit = limit.min(self.election_timeout());
+        limit.saturating_sub(self.contact.silence())
     }
 
     /// Runs a call to `leader`; `None` if that member went silent and was replaced first. A leader that transfers
@@ -33,8 +37,8 @@ impl Consensus {
     ) -> Option<T> {
         let failed = async {
             loop {
-                sleep(self.until_suspicion()).await;
-                if !self.suspects_leader() {
+                sleep(self.until_failure()).await;
+                if !self.until_failure().is_zero() {
                     continue;
                 }
                 let replaced = self.replaced(leader);

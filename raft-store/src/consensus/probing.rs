@@ -48,7 +48,10 @@ impl Position {
             let conflict = probe.prev_log_id?;
             return Some(Err(StreamAppendError::Conflict(conflict)));
         }
-        let last = probe.entries.last()?.log_id;
+        let Some(last) = probe.entries.last().map(|entry| entry.log_id) else {
+            // A new commit between two probes must not end the search. The last probe delivers it.
+            return (prev < end).then_some(Ok(probe.prev_log_id));
+        };
         // No request may follow this one, so it has to deliver a newer commit.
         let is_last_with_news = Some(last.index) == end && probe.leader_commit != self.committed;
         if prev == end || is_last_with_news {
@@ -100,6 +103,7 @@ mod tests {
         assert_eq!(answer(21, 25, 3), Some(Err(conflict)));
         assert_eq!(answer(20, 25, 3), None, "new entries");
         assert_eq!(answer(15, 20, 4), None, "a new commit");
-        assert_eq!(answer(15, 15, 3), None, "no entries");
+        assert_eq!(answer(15, 15, 4), Some(Ok(Some(id(15)))), "only a commit");
+        assert_eq!(answer(20, 20, 4), None, "only a commit, at the end");
     }
 }

@@ -30,6 +30,9 @@ impl Link {
         probe: &Request,
     ) -> Rpc<Option<StreamAppendResult<TypeConfig>>> {
         if matches!(self.search, Search::Pending) {
+            if probe.entries.is_empty() {
+                return Ok(None);
+            }
             self.search = self
                 .locate(probe)
                 .await?
