@@ -17,6 +17,7 @@ mod bed;
 mod cluster;
 mod elections;
 mod invariants;
+mod leaders;
 mod mutants;
 mod nemesis;
 mod plan;
