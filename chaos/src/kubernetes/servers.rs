@@ -1,4 +1,4 @@
-//! The API servers under test. Each request goes to the one server that its caller names.
+//! The API servers under test. Each request goes once to the server that its caller names.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -7,14 +7,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, ensure};
 use client::Remote;
-use client::remote::link::Streamed;
+use client::remote::link::{Failure, Streamed};
 use client::remote::{Config, Timings};
 use http_body_util::{BodyExt as _, Limited};
 use seams::{Seams, Tasks, lock};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
-use tower::ServiceExt as _;
 
 use super::request::{Reply, Request};
 use crate::history::Recorder;
@@ -233,9 +232,10 @@ impl Servers {
         } else {
             endpoint.remote
         };
-        match timeout_at(deadline, remote.oneshot(http)).await {
+        match timeout_at(deadline, remote.send_once(http)).await {
             Ok(Ok(response)) => Ok(response),
-            Ok(Err(error)) => Err(Reply::lost(request.call.verb, error)),
+            Ok(Err(Failure::Unsent(error, _))) => Err(Reply::unsent(error)),
+            Ok(Err(Failure::Unknown(error))) => Err(Reply::lost(request.call.verb, error)),
             Err(_) => Err(Reply::lost(request.call.verb, "timed out")),
         }
     }
