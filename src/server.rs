@@ -64,11 +64,9 @@ async fn serve(
 ) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = run::seams().await?;
-    let placement = store::placement(&config.store);
     let Some(member) = store::start(
         member(config),
-        record,
-        placement,
+        store::options(&config.store, record),
         seams.clone(),
         &mut signals,
     )

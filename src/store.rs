@@ -4,11 +4,11 @@ use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
-use deploy::config::values::Url;
+use deploy::config::values::{ElectionTimeout, Url};
 use deploy::config::{self, AutoCompaction, Sources, StandaloneStoreConfig, StoreConfig};
 use raft_store::consensus::raft::Timings;
 use raft_store::member::config as member;
-use raft_store::member::{Member, Placement};
+use raft_store::member::{Member, Options, Placement};
 use raft_store::server::tls::{ClientFiles, ServerFiles};
 use seams::Seams;
 
@@ -46,17 +46,9 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
     if !config.join.is_empty() && !config.initial_cluster.is_empty() {
         tracing::info!("join is set: ignoring initial-cluster");
     }
-    let record = record(config, file);
-    let (placement, seams) = (placement(config), run::seams().await?);
-    let Some(member) = start(
-        member_config(config),
-        record,
-        placement,
-        seams,
-        &mut signals,
-    )
-    .await?
-    else {
+    let options = options(config, record(config, file));
+    let seams = run::seams().await?;
+    let Some(member) = start(member_config(config), options, seams, &mut signals).await? else {
         return Ok(());
     };
     until_told(&member, &mut signals).await?;
@@ -68,8 +60,7 @@ async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
 /// Starts a member; none if the process was told to stop before it had started.
 pub(crate) async fn start(
     config: member::Config,
-    record: member::RecordConfig,
-    placement: Placement,
+    options: Options,
     seams: Seams,
     signals: &mut Signals,
 ) -> Result<Option<Member>> {
@@ -79,7 +70,7 @@ pub(crate) async fn start(
         "starting"
     );
     tokio::select! {
-        started = Member::start_placed(config, record, placement, seams) => {
+        started = Member::start_with_options(config, options, seams) => {
             let member = started.context("the store member did not start")?;
             crate::upgrade::follow::start(&member);
             Ok(Some(member))
@@ -139,7 +130,7 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
         timings: Timings {
             heartbeat: config.heartbeat_interval.0,
             election_min: config.election_timeout_min(),
-            election_max: config.election_timeout.0,
+            election_max: config.least_election_timeout().0,
             ..Timings::default()
         },
         client_tls: client_tls(config),
@@ -166,8 +157,17 @@ pub(crate) fn member_config(config: &StoreConfig) -> member::Config {
     }
 }
 
+/// The member's settings beyond [`member_config`].
+pub(crate) fn options(config: &StoreConfig, record: member::RecordConfig) -> Options {
+    let mut options = Options::default();
+    options.record = record;
+    options.placement = placement(config);
+    options.adaptive_election_timeout = config.election_timeout == ElectionTimeout::Auto;
+    options
+}
+
 /// Where the member runs, and whether it is a witness.
-pub(crate) fn placement(config: &StoreConfig) -> Placement {
+fn placement(config: &StoreConfig) -> Placement {
     let label = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     Placement {
         region: label(&config.region),
@@ -315,6 +315,14 @@ mod tests {
         let peer = member.peer_tls.unwrap();
         assert_eq!(peer.client.identity, Some(("pc".into(), "pk".into())));
         assert_eq!(peer.server.client_ca, Some("pca".into()));
+    }
+
+    #[test]
+    fn only_the_default_election_timeout_adapts() {
+        let adapts = |config| options(config, Default::default()).adaptive_election_timeout;
+        let (default, mut explicit) = (founding(), founding());
+        explicit.election_timeout = "450ms".parse().unwrap();
+        assert_eq!((adapts(&default), adapts(&explicit)), (true, false));
     }
 
     #[test]

@@ -136,7 +136,7 @@ pub(super) struct StoreFlags {
     /// Interval between Raft heartbeats [default: 150ms]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     heartbeat_interval: Option<String>,
-    /// Time without a heartbeat before an election starts; the same on all members [default: 450ms]
+    /// Time without a heartbeat before an election starts, or `auto`: five round trips to the farthest voter, at least 450ms [default: auto]
     #[arg(long, value_name = "TIME", help_heading = "Tuning")]
     election_timeout: Option<String>,
     /// Storage quota in live bytes; above it writes are rejected [default: 16GiB]

@@ -96,7 +96,7 @@ impl Report {
     pub(super) fn tables(&self) -> Vec<String> {
         let mut placements = self.members.iter().map(|member| &member.placement);
         let is_placed = placements.any(|placement| *placement != Placement::default());
-        if !is_placed && self.longest().is_none_or(|(time, ..)| time < ONE_SITE) {
+        if !is_placed && self.distances().all(|(time, ..)| time < ONE_SITE) {
             return Vec::new();
         }
         let names = self.members.iter().map(|member| member.name.as_str());
@@ -164,13 +164,15 @@ impl Report {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = survival::warnings(&self.members);
-        let timeouts = self.views.iter().map(|view| view.election_timeout_millis);
-        if let Some((timeout, (time, from, to))) = timeouts.min().zip(self.longest()) {
+        // Under `auto` the timeouts differ: each must suit the links of its own member.
+        let too_short = self.distances().filter_map(|(time, from, to)| {
+            let view = self.views.iter().find(|view| view.id == from.id)?;
             let mut ends = [from.name.as_str(), to.name.as_str()];
             ends.sort_unstable();
-            let ends = ends.join(" and ");
-            warnings.extend(survival::timeout_warning(timeout, time, &ends));
-        }
+            let (timeout, ends) = (view.election_timeout_millis, ends.join(" and "));
+            Some((time, survival::timeout_warning(timeout, time, &ends)?))
+        });
+        warnings.extend(too_short.max().map(|(_, warning)| warning));
         warnings
     }
 
@@ -194,16 +196,15 @@ impl Report {
         })
     }
 
-    /// The longest round trip between two voters.
-    fn longest(&self) -> Option<(Duration, &Member, &Member)> {
+    /// The round trips between voters, in each direction that is reported.
+    fn distances(&self) -> impl Iterator<Item = (Duration, &Member, &Member)> {
         let links = self.links().filter(|(a, b, _)| a.is_voter && b.is_voter);
-        let times = links.filter_map(|(from, to, link)| {
+        links.filter_map(|(from, to, link)| {
             // Both ends measure, and queueing only adds.
             let back = self.link(to, from).and_then(|back| back.round_trip_micros);
             let micros = link.round_trip_micros?.min(back.unwrap_or(u64::MAX));
             Some((Duration::from_micros(micros), from, to))
-        });
-        times.max_by_key(|(time, ..)| *time)
+        })
     }
 }
 
@@ -284,6 +285,28 @@ mod tests {
             warnings[0].contains("100ms between y and z"),
             "{warnings:?}"
         );
+    }
+
+    #[test]
+    fn each_timeout_is_compared_with_the_links_of_its_own_member() {
+        let warnings = |timeouts: [u64; 3]| {
+            let rows = [
+                ("x", [0, 30, 250]),
+                ("y", [30, 0, 400]),
+                ("z", [250, 400, 0]),
+            ];
+            let views = rows.into_iter().zip(timeouts).map(|((own, to), timeout)| {
+                let members = [0, 1, 2].map(|at| (rows[at].0, rows[at].0, true, to[at]));
+                let mut view = view(own, members);
+                view.election_timeout_millis = timeout;
+                (view, true)
+            });
+            Report::merge(views.collect()).unwrap().warnings()
+        };
+        assert_eq!(warnings([1250, 2000, 2000]), [""; 0]);
+        let found = warnings([1250; 3]);
+        assert_eq!(found.len(), 1);
+        assert!(found[0].contains("400ms between y and z"), "{found:?}");
     }
 
     #[test]

@@ -5,7 +5,9 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{ByteSize, CompactionMode, InitialMember, LogFormat, Span, Url, text, texts};
+use super::values::{
+    ByteSize, CompactionMode, ElectionTimeout, InitialMember, LogFormat, Span, Url, text, texts,
+};
 use super::{Problem, Settings, placement};
 
 /// The settings of a store member.
@@ -87,9 +89,9 @@ pub struct StoreConfig {
     #[serde(with = "text")]
     pub heartbeat_interval: Span,
     /// How long a leader may be silent before others stand for election. Equal on all members. Default:
-    /// 450 ms.
+    /// `auto`, the larger of 450 ms and five round trips to the farthest voter.
     #[serde(with = "text")]
-    pub election_timeout: Span,
+    pub election_timeout: ElectionTimeout,
     /// Live bytes from which on writes are refused. Default: 16 GiB.
     #[serde(with = "text")]
     pub quota_backend_bytes: ByteSize,
@@ -162,7 +164,7 @@ impl Default for StoreConfig {
             peer_trusted_ca_file: None,
             insecure: false,
             heartbeat_interval: Span::from_millis(150),
-            election_timeout: Span::from_millis(450),
+            election_timeout: ElectionTimeout::Auto,
             quota_backend_bytes: ByteSize::mib(16 * 1024),
             reserve_bytes: ByteSize::mib(256),
             auto_compaction_mode: CompactionMode::Periodic,
@@ -208,6 +210,8 @@ const PEER_PORT: u16 = 2380;
 /// Below 50 ms the scheduler of a busy machine alone costs elections; beyond 50 s a cluster without
 /// a leader looks dead.
 const ELECTION_TIMEOUT: (Span, Span) = (Span::from_millis(50), Span::from_millis(50_000));
+/// The election timeout of `auto` on one LAN.
+const AUTO_TIMEOUT_MIN: Span = Span::from_millis(450);
 
 impl StoreConfig {
     /// The compaction that the member runs by itself; `None` leaves it to clients.
@@ -247,10 +251,18 @@ impl StoreConfig {
         }
     }
 
+    /// The explicit election timeout, or the least that `auto` uses.
+    pub fn least_election_timeout(&self) -> Span {
+        match self.election_timeout {
+            ElectionTimeout::Fixed(span) => span,
+            ElectionTimeout::Auto => AUTO_TIMEOUT_MIN.max(Span(self.heartbeat_interval.0 * 3)),
+        }
+    }
+
     /// The deadline of a vote, which must exceed a round trip and an fsync, and the shortest wait before another
     /// election; see `election_timeout` for the longest.
     pub fn election_timeout_min(&self) -> Duration {
-        self.election_timeout.0 * 3 / 4
+        self.least_election_timeout().0 * 3 / 4
     }
 
     /// The default name of a member's record beside its configuration file.
@@ -398,7 +410,7 @@ impl StoreConfig {
     }
 
     fn check_timing(&self, found: &mut Found) {
-        let (heartbeat, election) = (self.heartbeat_interval, self.election_timeout);
+        let (heartbeat, election) = (self.heartbeat_interval, self.least_election_timeout());
         if heartbeat.0 < Duration::from_millis(10) {
             found.add(
                 "heartbeat-interval",
@@ -406,7 +418,12 @@ impl StoreConfig {
             );
         }
         let (min, max) = ELECTION_TIMEOUT;
-        if election < min || election > max {
+        if self.election_timeout == ElectionTimeout::Auto && election > max {
+            found.add(
+                "heartbeat-interval",
+                format!("{heartbeat} is more than a third of the longest election timeout, {max}"),
+            );
+        } else if election < min || election > max {
             found.add(
                 "election-timeout",
                 format!("{election} is not between {min} and {max}"),

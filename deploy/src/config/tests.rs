@@ -50,7 +50,7 @@ fn each_source_wins_over_the_one_before() {
     let config = with(file, &variables, &[("name", "from-flag")]).unwrap();
     assert_eq!(config.name, "from-flag");
     assert_eq!(config.quota_backend_bytes, ByteSize(2 << 30));
-    assert_eq!(config.election_timeout, Span::from_millis(2000));
+    assert_eq!(config.election_timeout.to_string(), "2s");
     assert_eq!(config.heartbeat_interval, Span::from_millis(150));
 }
 

@@ -72,6 +72,38 @@ impl fmt::Display for Span {
     }
 }
 
+/// An election timeout: `auto`, or a [`Span`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ElectionTimeout {
+    /// Derived from the measured round trips between voters.
+    Auto,
+    /// Independent of the distance.
+    Fixed(Span),
+}
+
+impl FromStr for ElectionTimeout {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<ElectionTimeout, String> {
+        match text.trim() {
+            "auto" => Ok(ElectionTimeout::Auto),
+            _ => text
+                .parse()
+                .map(ElectionTimeout::Fixed)
+                .map_err(|wrong| format!("{wrong}, nor `auto`")),
+        }
+    }
+}
+
+impl fmt::Display for ElectionTimeout {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            ElectionTimeout::Auto => f.write_str("auto"),
+            ElectionTimeout::Fixed(span) => span.fmt(f),
+        }
+    }
+}
+
 /// A number of bytes such as `64MiB` or `1.5GiB`. A number without a unit is bytes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);

@@ -15,7 +15,7 @@ pub(super) const HEAD: [&str; 3] = ["LOSS OF", "MEMBERS", "SURVIVED"];
 
 /// An election timeout spans at least this many round trips.
 const ROUND_TRIPS_PER_TIMEOUT: u64 = 5;
-/// Up to this round trip the default timeout is enough (`raft-store/tests/suite/distance.rs`).
+/// Up to this round trip the shortest timeout of `auto` is enough as an explicit one (`raft-store/tests/suite/distance.rs`).
 const DEFAULT_SUFFICES: Duration = Duration::from_millis(200);
 /// Suggested timeouts are multiples of this many milliseconds, so that a third is a round number too.
 const TIMEOUT_STEP_MILLIS: u64 = 150;
@@ -191,7 +191,7 @@ pub(super) fn timeout_warning(
     longest: Duration,
     ends: &str,
 ) -> Option<String> {
-    let default = StoreConfig::default().election_timeout;
+    let default = StoreConfig::default().least_election_timeout();
     if longest <= DEFAULT_SUFFICES && Span::from_millis(timeout_millis) >= default {
         return None;
     }
@@ -203,8 +203,8 @@ pub(super) fn timeout_warning(
     (timeout_millis < needed).then(|| {
         format!(
             "election-timeout {timeout} is less than five round trips of {longest} between {ends}, so elections can \
-             fail or start needlessly: set `election-timeout: {election}` and `heartbeat-interval: {heartbeat}` on \
-             every member"
+             fail or start needlessly: on every member set `election-timeout: auto`, or \
+             `election-timeout: {election}` and `heartbeat-interval: {heartbeat}`"
         )
     })
 }

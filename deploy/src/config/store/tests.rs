@@ -159,6 +159,7 @@ fn timing_must_leave_room_for_a_late_heartbeat() {
     assert_problem(
         StoreConfig {
             heartbeat_interval: Span::from_millis(200),
+            election_timeout: ElectionTimeout::Fixed(Span::from_millis(450)),
             ..plain()
         },
         "election-timeout",
@@ -172,6 +173,21 @@ fn timing_must_leave_room_for_a_late_heartbeat() {
         "heartbeat-interval",
         "10ms",
     );
+}
+
+#[test]
+fn the_automatic_election_timeout_spans_at_least_three_heartbeats() {
+    let config = |heartbeat| StoreConfig {
+        heartbeat_interval: Span::from_millis(heartbeat),
+        election_timeout: "auto".parse().unwrap(),
+        ..plain()
+    };
+    assert_eq!(config(150), plain());
+    let least = [50, 150, 200].map(|heartbeat| config(heartbeat).least_election_timeout());
+    assert_eq!(least, [450, 450, 600].map(Span::from_millis));
+    assert_problem(config(20_000), "heartbeat-interval", "more than a third");
+    let wrong = "soon".parse::<ElectionTimeout>().unwrap_err();
+    assert!(wrong.ends_with("nor `auto`"), "{wrong}");
 }
 
 #[test]
