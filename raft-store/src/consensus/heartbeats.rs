@@ -71,7 +71,8 @@ impl Heartbeats {
         interval: Duration,
     ) -> Result<AppendReply, Status> {
         let round_trip = self.target.round_trips.to(self.target.id);
-        let overdue = interval / 2 + round_trip.unwrap_or(UNMEASURED) * 2;
+        // Generous, since the route may have become longer than was measured.
+        let overdue = interval * 3 + round_trip.unwrap_or(UNMEASURED) * 2;
         self.open.take_if(|open| open.is_broken(overdue));
         let open = self.open.get_or_insert_with(|| Open::new(&self.target));
         // A peer that replies in time again is no longer one reply behind.

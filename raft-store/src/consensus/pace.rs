@@ -55,6 +55,9 @@ pub(super) async fn run(consensus: Consensus, tasks: Tasks) {
             let metrics = metrics.borrow_watched();
             if vote.replace(metrics.vote) != Some(metrics.vote) {
                 pace.since = Instant::now();
+                if metrics.current_leader.is_some() {
+                    pace.consensus.tie_break.reset();
+                }
             }
             metrics.current_leader.map(|_| metrics.state)
         };

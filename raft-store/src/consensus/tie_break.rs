@@ -51,6 +51,11 @@ impl TieBreak {
         deferral.is_some_and(|(since, length)| since.elapsed() < length)
     }
 
+    /// Forgets the last election once it has a winner: its deferral must not prevent one in the next.
+    pub(super) fn reset(&self) {
+        *lock(&self.state) = State::default();
+    }
+
     /// Records that this member requests pre-votes, for at most `limit`.
     pub(super) fn begin(&self, own: Rank, limit: Duration) {
         lock(&self.state).round = Some((own, Instant::now() + limit));
