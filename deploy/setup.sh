@@ -85,7 +85,6 @@ if is_testing; then
     want shellcheck "lints the scripts of the tests" has shellcheck
     want curl "requests pages from pods" has curl
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
-    want libfaketime "wrong clocks for chaos runs" compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'
     want openssl "creates keys as kubeadm has them" has openssl
     want procps "finds and measures processes" has ps
 fi

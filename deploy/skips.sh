@@ -6,7 +6,7 @@
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
 # `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`,
-# `needs_seaweedfs`, `needs_faketime`.
+# `needs_seaweedfs`.
 # The module `drills` is such a name too.
 set -euo pipefail
 
@@ -34,8 +34,6 @@ skip needs_root "they must run as root" test "$(id -u)" = 0
 skip needs_netns "this machine lets them create no network, process and mount namespaces" \
     unshare --net --pid --mount --fork --mount-proc true
 skip needs_loops "this machine has no loop devices to mount file systems with" loops
-skip needs_faketime "libfaketime is missing (apt-get install libfaketime)" \
-    compgen -G '/usr/lib/*/faketime/libfaketimeMT.so.1'
 skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v etcdctl
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl

@@ -2,11 +2,12 @@
 //!
 //! - `plan`: its layout; `needs`: what it requires of this machine.
 //! - `host`: one machine with its process; `setup`: the operator's commands; `health`: readiness and leaders.
-//! - `cgroups`: the cgroups of a run; `runtime`: the containerd of a real node.
+//! - `cgroups`: the cgroups of a run; `clock`: wrong wall clocks; `runtime`: the containerd of a real node.
 //!
 //! In the sandbox each host has a network namespace. Outside, which needs no root, each has a loopback address.
 
 pub(super) mod cgroups;
+mod clock;
 mod health;
 mod host;
 mod needs;
@@ -93,9 +94,8 @@ impl Cluster {
         if sandbox::is_inside() {
             self.network = Some(Network::namespaces(roles.len())?);
         }
-        // libfaketime leaves files there when its process is killed.
-        if self.plan.needs.contains(&Need::Faketime) && !self.plan.uses_shared_memory() {
-            sandbox::system("mount", &["-t", "tmpfs", "chaos", "/dev/shm"])?;
+        if self.plan.needs.contains(&Need::Compiler) {
+            clock::compile(&self.scratch(""))?;
         }
         // Concurrent runs get different loopback subnets, so all can use the same ports.
         let subnet = format!("127.{}.{}", 1 + RealRng.below(254), RealRng.below(256));

@@ -9,6 +9,7 @@ use chaos::kubernetes::cluster::{Cluster, IMAGE, Plan};
 use chaos::kubernetes::nemesis::{self, Fault, Strike, Target};
 use chaos::kubernetes::request::Request;
 use chaos::kubernetes::resource::{self, CONFIG_MAPS, PODS};
+use chaos::kubernetes::servers::Servers;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
@@ -26,6 +27,7 @@ struct Write {
     end_ns: u64,
     /// `None` if it failed.
     revision: Option<i64>,
+    created: Value,
 }
 
 /// The result of a run.
@@ -145,6 +147,7 @@ async fn write(
             name,
             start_ns,
             end_ns: recorder.now_ns(),
+            created: reply.body["metadata"]["creationTimestamp"].clone(),
             revision: reply.revision().filter(|_| reply.is_ok()),
         });
         sleep(Duration::from_millis(200)).await;
@@ -183,7 +186,7 @@ impl Outcome {
     }
 }
 
-/// Strikes the store's leader with each fault in turn. Writes to it fail meanwhile.
+/// Strikes the target with each fault in turn. Writes to it fail meanwhile.
 async fn assert_outages(cluster: &Cluster, faults: &[Fault], target: Target) {
     for fault in faults {
         let outcome = inject(cluster, &[strike(*fault, target, 0, 4)]).await;
@@ -221,22 +224,41 @@ fn soak_faults_that_need_no_root() {
 
 #[test]
 #[ignore = "rebuilds a cluster twice"]
-fn soak_rotation_restore_and_recover() {
+fn soak_restore_and_recover() {
     on_cluster(
         &[],
         |_| {},
         async |cluster| {
-            let before = std::fs::read(cluster.kubeconfig()).unwrap();
-            inject(
-                cluster,
-                &[strike(Fault::CertificateRotation, Target::All, 0, 2)],
-            )
-            .await;
-            assert!(before != std::fs::read(cluster.kubeconfig()).unwrap());
             let restored = inject(cluster, &[strike(Fault::Restore, Target::All, 1, 5)]).await;
             assert!(!restored.lost.is_empty());
             inject(cluster, &[strike(Fault::Recover, Target::One, 1, 3)]).await;
             assert_eq!(cluster.api().unwrap().epoch(), 2);
+        },
+    );
+}
+
+#[test]
+#[ignore = "a node takes a minute to confirm new authorities"]
+fn soak_authorities_are_rotated_and_retired() {
+    on_cluster(
+        &[],
+        |_| {},
+        async |cluster| {
+            let before = cluster.kubeconfig().with_extension("before");
+            std::fs::copy(cluster.kubeconfig(), &before).unwrap();
+            let seams = seams::Seams::real();
+            let is_accepted = async || {
+                let api = Servers::from_kubeconfig(&before, None, &[], &seams, &seams.tasks());
+                let list = Request::list(CONFIG_MAPS, "default");
+                api.unwrap().send(0, &list).await.is_ok()
+            };
+            assert!(is_accepted().await);
+            let strikes = [
+                strike(Fault::CertificateRotation, Target::All, 0, 2),
+                strike(Fault::Kill, Target::StoreLeader, 3, 1),
+            ];
+            inject(cluster, &strikes).await;
+            assert!(!is_accepted().await);
         },
     );
 }
@@ -311,7 +333,7 @@ fn soak_needs_netns_needs_loops_disk_faults_with_a_witness() {
 
 #[test]
 #[ignore = "waits for clocks"]
-fn soak_needs_netns_needs_faketime_clocks_and_starvation() {
+fn soak_needs_netns_needs_root_clocks_and_starvation() {
     let faults = [
         Fault::ClockJump,
         Fault::ClockDrift,
@@ -322,33 +344,21 @@ fn soak_needs_netns_needs_faketime_clocks_and_starvation() {
         &faults,
         |_| {},
         async |cluster| {
-            let strikes = faults.map(|fault| Strike {
-                seed: 5,
-                ..strike(fault, Target::All, 0, 5)
-            });
+            let strikes = faults.map(|fault| strike(fault, Target::All, 2, 5));
             let outcome = inject(cluster, &strikes[..2]).await;
-            eprintln!(
-                "{}",
-                cluster
-                    .api()
-                    .unwrap()
-                    .retry(&Request::list(CONFIG_MAPS, "default"), DEADLINE)
-                    .await
-                    .body["items"]
-                    .as_array()
-                    .unwrap()
-                    .iter()
-                    .map(|i| format!(
-                        "{} {}\n",
-                        i["metadata"]["name"], i["metadata"]["creationTimestamp"]
-                    ))
-                    .collect::<String>()
-            );
-            assert!(
+            // Without a wrong clock, a later write never has an earlier timestamp.
+            let created = |write: &Write| write.created.as_str().map(String::from);
+            let acknowledged = || {
                 outcome
-                    .during(Fault::ClockJump)
-                    .any(|write| write.revision.is_some())
-            );
+                    .writes
+                    .iter()
+                    .filter(|write| write.revision.is_some())
+            };
+            let is_reversed = |first: &Write| {
+                acknowledged()
+                    .any(|next| next.start_ns > first.end_ns && created(next) < created(first))
+            };
+            assert!(acknowledged().any(is_reversed));
             inject(cluster, &strikes[2..]).await;
         },
     );

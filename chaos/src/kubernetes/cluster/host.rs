@@ -14,9 +14,10 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use seams::lock;
+use seams::{Mutant, lock};
 
-use super::{Need, Plan, needs, retry};
+use super::clock::WallClock;
+use super::{Need, Plan, retry};
 use crate::evidence::Trouble;
 
 /// Not the defaults, which another cluster on this machine may have bound on all addresses.
@@ -63,7 +64,7 @@ pub(in crate::kubernetes) struct Host {
     enter: Vec<String>,
     /// The binary under test, and its planted bug.
     release: (PathBuf, Option<String>),
-    libfaketime: Option<PathBuf>,
+    clock: Option<WallClock>,
     state: Mutex<State>,
 }
 
@@ -81,7 +82,6 @@ struct State {
     excused_until: Option<Instant>,
     backoff: Duration,
     restart_at: Option<Instant>,
-    clock_offset_millis: i64,
     troubles: Vec<Trouble>,
 }
 
@@ -128,8 +128,12 @@ impl Host {
         enter: Vec<String>,
     ) -> Result<Host> {
         let binary = plan.old_release().filter(|_| role.is_member());
+        let dir = plan.dir.join("hosts").join(&name);
+        fs::create_dir_all(&dir)?;
+        let has_clock = plan.needs.contains(&Need::Compiler);
         let host = Host {
-            dir: plan.dir.join("hosts").join(&name),
+            clock: has_clock.then(|| WallClock::new(&dir)).transpose()?,
+            dir,
             log: plan.dir.join(format!("logs/{name}.log")),
             index,
             name,
@@ -138,15 +142,12 @@ impl Host {
             disk_lock: tokio::sync::Mutex::default(),
             enter,
             release: (plan.binary.clone(), plan.mutant.clone()),
-            libfaketime: needs::libfaketime().filter(|_| plan.needs.contains(&Need::Faketime)),
             state: Mutex::new(State {
                 binary: binary.unwrap_or(&plan.binary).into(),
                 ..State::default()
             }),
         };
-        fs::create_dir_all(&host.dir)?;
         File::create(&host.log)?;
-        host.shift_clock(0)?;
         Ok(host)
     }
 
@@ -260,14 +261,10 @@ impl Host {
         Guard { host: self, undo }
     }
 
-    /// Moves the wall clock of the process, which notices it within a second.
-    pub(in crate::kubernetes) fn shift_clock(&self, millis: i64) -> Result<()> {
-        let mut state = self.state();
-        state.clock_offset_millis += millis;
-        let seconds = state.clock_offset_millis as f64 / 1000.0;
-        let next = self.dir.join("clock.next");
-        fs::write(&next, format!("{seconds:+.3}\n"))?;
-        Ok(fs::rename(next, self.dir.join("clock"))?)
+    pub(in crate::kubernetes) fn clock(&self) -> Result<&WallClock> {
+        self.clock
+            .as_ref()
+            .context("the host has no clock of its own")
     }
 
     /// Notes an exit, and starts the process if it should be running.
@@ -312,14 +309,8 @@ impl Host {
             // Without a sandbox, nothing else ends the process if this one is killed.
             command.env("TRIREME_DIE_WITH_PARENT", std::process::id().to_string());
         }
-        if let Some(library) = &self.libfaketime {
-            command.env("LD_PRELOAD", library);
-            command.env("FAKETIME_TIMESTAMP_FILE", self.dir.join("clock"));
-            command.env("FAKETIME_CACHE_DURATION", "1");
-            // A faked monotonic clock hangs timed waits.
-            command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1");
-            command.env("FAKETIME_FORCE_MONOTONIC_FIX", "0");
-            command.env("NO_FAKE_STAT", "1");
+        if let Some(clock) = &self.clock {
+            clock.attach(&mut command);
         }
         command.stdout(log.try_clone()?).stderr(log).spawn()
     }
@@ -331,7 +322,7 @@ impl Host {
         if let (binary, Some(mutant)) = &self.release
             && binary == program
         {
-            command.env("TRIREME_MUTANT", mutant);
+            command.env(Mutant::VARIABLE, mutant);
         }
         command
     }

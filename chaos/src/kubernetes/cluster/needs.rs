@@ -26,8 +26,8 @@ pub enum Need {
     MemoryController,
     /// The cgroup controller `io`, or `blkio` in v1.
     IoController,
-    /// libfaketime.
-    Faketime,
+    /// A C compiler, for the library that shifts clocks.
+    Compiler,
     /// containerd, runc, the CNI plugins and a static busybox.
     Containerd,
     /// The binary of an earlier release.
@@ -63,10 +63,7 @@ impl Need {
             Need::CpuController => controller(Controller::Cpu),
             Need::MemoryController => controller(Controller::Memory),
             Need::IoController => controller(Controller::Io),
-            Need::Faketime => unless(
-                libfaketime().is_some(),
-                "libfaketime is missing (apt-get install libfaketime)",
-            ),
+            Need::Compiler => programs(&[("cc", "gcc libc6-dev")]),
             Need::Containerd => programs(&[
                 ("containerd", "containerd"),
                 ("ctr", "containerd"),
@@ -100,13 +97,6 @@ pub(super) fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path);
     dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
-}
-
-pub(super) fn libfaketime() -> Option<PathBuf> {
-    let multiarch = format!("/usr/lib/{}-linux-gnu", std::env::consts::ARCH);
-    let dirs = [&multiarch, "/usr/lib64", "/usr/lib", "/usr/local/lib"].into_iter();
-    dirs.map(|dir| Path::new(dir).join("faketime/libfaketimeMT.so.1"))
-        .find(|path| path.is_file())
 }
 
 pub(super) fn cni_plugins() -> Option<&'static str> {

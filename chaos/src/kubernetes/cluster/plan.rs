@@ -32,7 +32,7 @@ pub struct Plan {
     pub settings: Vec<(String, String)>,
     /// Settings of all nodes, likewise.
     pub node_settings: Vec<(String, String)>,
-    /// The needs of the faults. Loop disks and libfaketime are set up only if they are listed.
+    /// The needs of the faults. Loop disks and wrong clocks are set up only if they are listed.
     pub needs: BTreeSet<Need>,
     /// The directory of logs and data.
     pub dir: PathBuf,
@@ -72,7 +72,10 @@ impl Plan {
         if self.real_nodes > 0 {
             needs.insert(Need::Containerd);
         }
-        if needs.iter().any(|need| *need != Need::OldBinary) {
+        if needs
+            .iter()
+            .any(|need| !matches!(need, Need::OldBinary | Need::Compiler))
+        {
             needs.extend([Need::Root, Need::Namespaces, Need::Nftables]);
         }
         needs
@@ -106,13 +109,6 @@ impl Plan {
                 .with_context(|| format!("open {}", path.display()))?;
         }
         Ok(())
-    }
-
-    pub(super) fn uses_shared_memory(&self) -> bool {
-        let mut paths = [&self.dir, &self.binary]
-            .into_iter()
-            .chain(&self.old_binary);
-        paths.any(|path| path.starts_with("/dev/shm"))
     }
 
     /// The names and roles of the hosts.

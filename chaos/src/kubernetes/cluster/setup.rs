@@ -31,16 +31,13 @@ impl Cluster {
         self.set_up_member(founder, init).await?;
         self.refresh_credentials()?;
         self.wait_member(founder).await?;
-        self.join_members().await?;
-        if self.plan.old_release().is_some() {
-            for master in self.masters() {
-                self.switch_release(master, &self.plan.binary).await?;
-            }
+        if self.plan.old_release().is_none() {
+            return tokio::try_join!(self.join_members(), self.join_nodes()).map(drop);
         }
-        let invitation = self.invitation(&[]).await?;
-        let nodes = self.node_hosts().into_iter();
-        try_join_all(nodes.map(|node| self.join_node(node, &invitation))).await?;
-        Ok(())
+        self.join_members().await?;
+        let masters = self.masters().into_iter();
+        try_join_all(masters.map(|master| self.switch_release(master, &self.plan.binary))).await?;
+        self.join_nodes().await
     }
 
     /// Runs `init`, `join` or `backup restore` with the flags of this machine, and enables its service.
@@ -74,16 +71,26 @@ impl Cluster {
         Ok(())
     }
 
-    /// Joins all members other than the founder, one at a time.
+    /// Joins all members other than the founder.
     pub(in crate::kubernetes) async fn join_members(&self) -> Result<()> {
         let invitation = self.invitation(&["--master"]).await?;
-        for host in self.members().into_iter().skip(1) {
+        let members = &self.members()[1..];
+        let joins = members.iter().map(|host| {
             let mut command = invitation.clone();
             command.extend((host.role == Role::Witness).then(|| "--witness".into()));
-            self.set_up_member(host, command).await?;
-            self.wait_member(host).await?;
-        }
-        Ok(())
+            self.set_up_member(host, command)
+        });
+        try_join_all(joins).await?;
+        try_join_all(members.iter().map(|host| self.wait_member(host)))
+            .await
+            .map(drop)
+    }
+
+    async fn join_nodes(&self) -> Result<()> {
+        let (invitation, nodes) = (self.invitation(&[]).await?, self.node_hosts());
+        try_join_all(nodes.iter().map(|node| self.join_node(node, &invitation)))
+            .await
+            .map(drop)
     }
 
     async fn join_node(&self, node: &Host, invitation: &[String]) -> Result<()> {

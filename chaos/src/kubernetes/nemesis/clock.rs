@@ -1,4 +1,4 @@
-//! Wrong wall clocks, through libfaketime in the hosts' processes. Monotonic clocks stay right.
+//! Wrong wall clocks in the hosts' processes. Monotonic clocks stay right.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use serde_json::{Value, json};
 use super::Injection;
 use crate::dice::Dice;
 
-/// The interval at which a process reads its offset.
-const STEP: Duration = Duration::from_secs(1);
+/// A drifting clock is adjusted at this interval.
+const STEP: Duration = Duration::from_millis(100);
 
 fn signed(magnitude: i64, dice: &mut Dice) -> i64 {
     if dice.chance(50) {
@@ -39,18 +39,18 @@ pub(super) async fn drift(mut injection: Injection<'_>) -> Result<Value> {
     let rates = injection
         .hosts
         .iter()
-        .map(|_| signed(100 + dice.below(401) as i64, dice));
+        .map(|_| signed(10 + dice.below(41) as i64, dice));
     let rates: Vec<i64> = rates.collect();
-    let steps = i64::try_from(injection.lasts.as_secs())?.max(1);
+    let steps = i64::try_from(injection.lasts.as_millis() / STEP.as_millis())?.max(1);
     for _ in 0..steps {
         shift(&injection, &rates, 1)?;
         tokio::time::sleep(STEP).await;
     }
     shift(&injection, &rates, -steps)?;
-    Ok(json!({"ms_per_second": rates}))
+    Ok(json!({"percent": rates}))
 }
 
 fn shift(injection: &Injection<'_>, millis: &[i64], factor: i64) -> Result<()> {
     let mut shifts = injection.hosts.iter().zip(millis);
-    shifts.try_for_each(|(host, millis)| host.shift_clock(millis * factor))
+    shifts.try_for_each(|(host, millis)| host.clock()?.shift(millis * factor))
 }

@@ -167,7 +167,7 @@ impl Fault {
         }
     }
 
-    /// Its prerequisites. All but [`Need::OldBinary`] imply root and the sandbox.
+    /// Its prerequisites. All but [`Need::OldBinary`] and [`Need::Compiler`] imply root and the sandbox.
     pub fn needs(self) -> &'static [Need] {
         match self {
             Fault::Kill
@@ -187,7 +187,7 @@ impl Fault {
             | Fault::Ring
             | Fault::NodePartition
             | Fault::StaleAgent => &[Need::Nftables],
-            Fault::ClockJump | Fault::ClockDrift => &[Need::Faketime],
+            Fault::ClockJump | Fault::ClockDrift => &[Need::Compiler],
             Fault::SlowDisk => &[Need::LoopDevices, Need::IoController],
             Fault::MemoryStarvation => &[Need::MemoryController],
             Fault::CpuStarvation => &[Need::CpuController],

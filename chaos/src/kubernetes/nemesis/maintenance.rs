@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use futures::future::try_join_all;
 use serde_json::{Value, json};
 
 use super::{Injection, blocking};
@@ -142,17 +143,24 @@ pub(super) async fn rotate(injection: Injection<'_>) -> Result<Value> {
     operate(founder, &["certs", "rotate"]).await?;
     cluster.refresh_credentials()?;
     injection.hold().await;
-    // Nodes take up to a minute to confirm. Until they have, the previous authorities stay trusted.
-    let status = operate(founder, &["certs", "status", "-o", "json"]).await?;
-    let locked_out = &serde_json::from_str::<Value>(&status)?["retirement"]["lockedOut"];
-    let text = locked_out.to_string();
-    if cluster.nodes().iter().any(|node| text.contains(node)) {
-        return Ok(json!({"authorities": "rotated", "locked_out": locked_out}));
-    }
+    // Nodes take up to a minute to confirm, but do so at once when they start.
+    let nodes = cluster.node_hosts();
+    drop(try_join_all(nodes.iter().map(|node| node.stop())).await?);
+    retry("the nodes to confirm the new authorities", || async {
+        let status = operate(founder, &["certs", "status", "-o", "json"]).await?;
+        let locked_out =
+            serde_json::from_str::<Value>(&status)?["retirement"]["lockedOut"].to_string();
+        ensure!(
+            !nodes.iter().any(|node| locked_out.contains(&node.name)),
+            "{locked_out}"
+        );
+        Ok(())
+    })
+    .await?;
     // The workloads have used the previous certificate within the last minutes.
     operate(founder, &["certs", "retire", "--force"]).await?;
     cluster.refresh_credentials()?;
-    Ok(json!({"authorities": "rotated and retired"}))
+    Ok(json!({"authorities": "replaced"}))
 }
 
 async fn renew(cluster: &Cluster) -> Result<()> {
