@@ -107,36 +107,29 @@ fn soak_simulation_leadership_returns_at_every_distance() {
     }
 }
 
-/// Transfers leadership between idle members, each of which starts one put at some moment of the transfer.
-fn transfer_with_single_writes(bed: &mut Bed, from: usize, to: usize) {
-    for delay in (0..360).step_by(60).map(Duration::from_millis) {
+/// Transfers leadership between idle members, at several phases of the heartbeat. Writes begin with the transfer, so
+/// followers have not heard their leader for a while when they forward them.
+fn transfer_as_writes_begin(bed: &mut Bed, from: usize, to: usize) {
+    for phase in (0..150).step_by(30).map(Duration::from_millis) {
         bed.move_leader(from);
-        bed.idle(Duration::from_millis(900) + delay / 3);
-        let puts = [0, 1, 2].map(|at| {
-            bed.spawn(at, async move |member| {
-                sleep(Duration::from_millis(600) + delay).await;
-                bed::put(&member, "key", "value").await
-            })
-        });
-        // The leader first probes the target on a new connection.
-        let probe = bed.round_trip(from, to) * 3;
-        bed.idle(Duration::from_millis(700).saturating_sub(probe));
+        bed.idle(seconds(1) + phase);
         let target = bed.member(to).id();
-        let (moved, _) = bed.call(from, async move |member| member.move_leader(target).await);
-        assert_eq!(moved, Ok(()));
-        for (at, put) in puts.into_iter().enumerate() {
-            let (written, _) = bed.wait(put);
-            assert!(
-                written.is_ok(),
-                "m{at}, m{from} to m{to}, {delay:?}: {written:?}"
-            );
+        let transfer = bed.spawn(from, async move |member| member.move_leader(target).await);
+        // The leader first probes the target on a new connection.
+        bed.idle(bed.round_trip(from, to) * 3 + Duration::from_millis(20));
+        let stop = Rc::default();
+        let writers = [0, 1, 2].map(|at| write_steadily(bed, at, &stop));
+        assert_eq!(bed.wait(transfer).0, Ok(()));
+        stop.set(true);
+        for writer in writers {
+            assert!(!bed.wait(writer).0.is_empty());
         }
     }
 }
 
 #[test]
 fn simulation_a_distant_transfer_fails_no_write_of_an_idle_cluster() {
-    transfer_with_single_writes(&mut start(9, Wan::world(), [""; 3]), 1, 2);
+    transfer_as_writes_begin(&mut start(9, Wan::world(), [""; 3]), 1, 2);
 }
 
 #[test]
@@ -144,7 +137,7 @@ fn simulation_a_distant_transfer_fails_no_write_of_an_idle_cluster() {
 fn soak_simulation_no_transfer_fails_a_write_of_an_idle_cluster() {
     let mut bed = start(10, Wan::world(), [""; 3]);
     for (from, to) in [(0, 1), (1, 0), (0, 2), (2, 0), (2, 1)] {
-        transfer_with_single_writes(&mut bed, from, to);
+        transfer_as_writes_begin(&mut bed, from, to);
     }
 }
 
