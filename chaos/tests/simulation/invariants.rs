@@ -78,6 +78,13 @@ impl Invariants {
         }
     }
 
+    /// Whether other members run, and all of them lack a committed entry.
+    pub fn is_sole_holder(&self, at: usize) -> bool {
+        let committed = self.committed.keys().next_back().copied();
+        let mut others = self.lives.iter().filter(|(other, _)| **other != at);
+        self.lives.len() > 1 && others.all(|(_, life)| life.standing.last_log < committed)
+    }
+
     /// Votes that were given since the last step.
     pub fn votes(&mut self, granted: &[Granted]) {
         for vote in granted {

@@ -25,6 +25,7 @@ mod situations;
 mod trace;
 mod verdict;
 mod wan;
+mod witness;
 mod world;
 
 use std::ops::Range;
@@ -43,8 +44,21 @@ fn named_seeds() -> Option<Range<u64>> {
     Some(from.parse().ok()?..to.parse().ok()?)
 }
 
-/// Runs seeds; panics with all that failed, or when they did not meet every situation.
+/// Runs seeds on one LAN, which must meet every situation.
 fn run(members: usize, seeds: Range<u64>) {
+    run_plans(|seed| Plan::new(seed, members), seeds, missing_of_all);
+}
+
+fn missing_of_all(situations: &Situations) -> Vec<String> {
+    situations.missing(FAULTS.iter().copied().map(Fault::name))
+}
+
+/// Runs seeds; panics with all that failed, or when `missing` names situations that they did not meet.
+fn run_plans(
+    plan: impl Fn(u64) -> Plan,
+    seeds: Range<u64>,
+    missing: impl Fn(&Situations) -> Vec<String>,
+) {
     let named = named_seeds();
     let alone = named
         .as_ref()
@@ -59,7 +73,8 @@ fn run(members: usize, seeds: Range<u64>) {
     let mut failures = String::new();
     let mut situations = Situations::default();
     for seed in named.clone().unwrap_or(seeds) {
-        let found = world::run(&Plan::new(seed, members), detail);
+        let found = world::run(&plan(seed), detail);
+        let members = found.plan.members;
         if verbose || !found.problems.is_empty() {
             println!("{found}");
         }
@@ -70,7 +85,7 @@ fn run(members: usize, seeds: Range<u64>) {
     }
     println!("situations:\n{situations}");
     assert!(failures.is_empty(), "seeds that failed:{failures}");
-    let missing = situations.missing(FAULTS.iter().copied().map(Fault::name));
+    let missing = missing(&situations);
     assert!(
         missing.is_empty() || named.is_some(),
         "no seed met: {missing:?}"
@@ -85,23 +100,40 @@ fn simulation_of_three_members_a() {
 }
 
 #[test]
-fn simulation_of_three_members_b() {
-    run(3, 1000..1000 + PER_TEST);
-}
-
-#[test]
-fn simulation_of_three_members_c() {
-    run(3, 2000..2000 + PER_TEST);
-}
-
-#[test]
 fn simulation_of_five_members_a() {
     run(5, 5000..5000 + PER_TEST);
 }
 
+/// Three members, or five as 2 + 2 + 1, with each profile in turn.
+fn in_regions(seed: u64) -> Plan {
+    Plan::in_regions(seed, [3, 5][seed as usize / 6 % 2])
+}
+
 #[test]
-fn simulation_of_five_members_b() {
-    run(5, 6000..6000 + PER_TEST);
+fn simulation_of_three_regions() {
+    let faults = [Fault::CutRegion, Fault::CrashRegion].map(Fault::name);
+    run_plans(in_regions, 9000..9012, |situations| {
+        let names = faults.iter().map(String::as_str);
+        situations.missing_of(names.chain(["leader changed"]))
+    });
+}
+
+#[test]
+#[ignore = "many seeds"]
+fn simulation_soak_of_three_members() {
+    run(3, 1000..1300);
+}
+
+#[test]
+#[ignore = "many seeds"]
+fn simulation_soak_of_five_members() {
+    run(5, 6000..6200);
+}
+
+#[test]
+#[ignore = "many seeds"]
+fn simulation_soak_of_three_regions() {
+    run_plans(in_regions, 9012..9192, missing_of_all);
 }
 
 #[test]

@@ -167,7 +167,9 @@ impl Nemesis {
         if !founders && !self.is_settled() {
             return Poll::Pending;
         }
-        let at = self.dice.below(self.plan.members);
+        // A witness is needed most when the leader is lost.
+        let leader = self.plan.witness.and(self.hosts.borrow().leader());
+        let at = leader.unwrap_or_else(|| self.dice.below(self.plan.members));
         self.note(format!("m{at} stays down"));
         self.crash(sim, invariants, at);
         Poll::Ready(Some(at))
@@ -221,6 +223,12 @@ impl Nemesis {
                     self.after(pause, Deed::Start(at));
                 }
             }
+            Fault::CrashRegion => {
+                let victims = self.region_of(leader, one);
+                for at in victims {
+                    self.finish(sim, invariants, Deed::Crash(at));
+                }
+            }
             Fault::Stop => {
                 let Some(at) = one else { return };
                 self.note(format!("stop m{at}"));
@@ -272,6 +280,15 @@ impl Nemesis {
             Fault::Replace => self.lose_disk(sim, invariants, one),
             _ => self.cut(sim, fault, leader, one),
         }
+    }
+
+    /// The hosts in the region of the leader, or as often in that of any member.
+    fn region_of(&mut self, leader: Option<usize>, one: Option<usize>) -> Vec<usize> {
+        let regions = self.plan.regions();
+        let chosen = leader.filter(|_| self.dice.chance(50)).or(one);
+        let region = chosen.map(|at| regions[at]);
+        let hosts = 0..regions.len();
+        hosts.filter(|at| Some(regions[*at]) == region).collect()
     }
 
     /// Lets the spare host join.
@@ -402,6 +419,10 @@ impl Nemesis {
         let all: Vec<String> = (0..self.down.len()).map(host_name).collect();
         let mut side: Vec<String> = match fault {
             Fault::IsolateLeader => leader.map(host_name).into_iter().collect(),
+            Fault::CutRegion => {
+                let hosts = self.region_of(leader, one);
+                hosts.into_iter().map(host_name).collect()
+            }
             Fault::CutClients => vec![CLIENTS.to_owned()],
             _ => all
                 .iter()

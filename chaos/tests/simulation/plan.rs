@@ -27,6 +27,8 @@ pub enum Fault {
     Compact,
     Replace,
     Join,
+    CutRegion,
+    CrashRegion,
 }
 
 impl Fault {
@@ -54,6 +56,8 @@ pub const FAULTS: &[Fault] = &[
     Fault::Compact,
     Fault::Replace,
     Fault::Join,
+    Fault::CutRegion,
+    Fault::CrashRegion,
 ];
 
 /// A simulation, before it runs. The seed and the number of members say it all.
@@ -123,6 +127,19 @@ impl Plan {
             .copied()
             .filter(|_| dice.chance(share))
             .collect();
+        plan
+    }
+
+    /// As [`Plan::new`], in three regions with one of the profiles.
+    pub fn in_regions(seed: u64, members: usize) -> Plan {
+        let profiles = Wan::profiles();
+        let (_, wan) = profiles[seed as usize % profiles.len()].clone();
+        let mut plan = Plan::new(seed, members);
+        // Everything takes longer at a distance.
+        plan.span += wan.longest() * 20;
+        plan.between += wan.longest() * 4;
+        plan.faults.extend([Fault::CutRegion, Fault::CrashRegion]);
+        plan.wan = Some(wan);
         plan
     }
 

@@ -46,6 +46,10 @@ const COUNTED: &[&str] = &[
     "one member down for good",
 ];
 
+/// The situations of a layout with a witness.
+pub const WITNESS_LED: &str = "witness led";
+pub const WITNESS_ALONE: &str = "the witness alone had an entry";
+
 /// How often each situation occurred.
 #[derive(Debug, Default)]
 pub struct Situations(BTreeMap<String, u64>);
@@ -56,6 +60,12 @@ impl Situations {
         if count > 0 {
             *self.0.entry(name.to_owned()).or_default() += count;
         }
+    }
+
+    /// Those of `names` that did not occur.
+    pub fn missing_of<'a>(&self, names: impl IntoIterator<Item = &'a str>) -> Vec<String> {
+        let missing = names.into_iter().filter(|name| !self.0.contains_key(*name));
+        missing.map(str::to_owned).collect()
     }
 
     /// Adds the occurrences of another run.

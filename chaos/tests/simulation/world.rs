@@ -20,6 +20,7 @@ use crate::cluster::{self, CLIENT_PORT, host_name};
 use crate::invariants::Invariants;
 use crate::nemesis::{CLIENTS, Nemesis};
 use crate::plan::Plan;
+use crate::situations::{WITNESS_ALONE, WITNESS_LED};
 use crate::trace::{self, Collector, Detail};
 use crate::verdict::{self, Found};
 use crate::wan::Shaper;
@@ -120,7 +121,16 @@ fn simulate(plan: &Plan) -> Found {
             break;
         }
         invariants.votes(&trace::take_votes());
+        let leaders_seen = invariants.leaders_seen;
         invariants.observe(&hosts.borrow(), since);
+        if let Some(witness) = plan.witness
+            && invariants.leaders_seen > leaders_seen
+            && hosts.borrow().leader() == Some(witness)
+        {
+            nemesis.situations.add(WITNESS_LED, 1);
+            let is_alone = invariants.is_sole_holder(witness);
+            nemesis.situations.add(WITNESS_ALONE, is_alone.into());
+        }
         let now = sim.elapsed();
         nemesis.act(&mut sim, &mut invariants, now < plan.span);
         match end {
@@ -222,7 +232,8 @@ fn target(at: usize) -> Target {
 async fn clients(plan: &Plan, recorder: Recorder, mut goal: Goal, trouble: &RefCell<Vec<String>>) {
     let shared = Shared::new(plan.value_bytes, None);
     let dice = Dice::new(plan.seed).fork(0xC11E);
-    let founders: Vec<Target> = (0..plan.members).map(target).collect();
+    let masters = (0..plan.members).filter(|at| plan.witness != Some(*at));
+    let founders: Vec<Target> = masters.map(target).collect();
     let mut load = Load::start(
         &founders,
         plan.workload,
