@@ -370,11 +370,13 @@ impl Peer for PeerService {
             .await?;
         if let Some(candidate) = asked.vote.filter(|_| answered.get_ref().granted) {
             let last = asked.last.map(|last| position(&log_id_from_pb(&last)));
-            let round_trip = self.consensus.peers.round_trips.to(candidate.node);
+            // A candidate of this region needs votes from others. The limit is for distant learners.
+            let round_trips = &self.consensus.peers.round_trips;
+            let limit = self.consensus.election_timeout() / 5;
+            let round_trip = round_trips.to(candidate.node).unwrap_or_default();
+            let round_trip = round_trip.max(round_trips.longest().min(limit));
             let rank = (last, Reverse(candidate.node));
-            self.consensus
-                .tie_break
-                .granted(rank, round_trip.unwrap_or_default());
+            self.consensus.tie_break.granted(rank, round_trip);
         }
         Ok(answered)
     }

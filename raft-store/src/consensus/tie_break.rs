@@ -5,6 +5,7 @@
 //! moment, unless that round has begun and ranks higher. This only delays a campaign, so it cannot affect safety.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use crate::position::LogPosition;
 
 /// The time that a candidate needs beyond two round trips: it syncs its own vote first.
 const SYNC_ALLOWANCE: Duration = Duration::from_millis(30);
-/// Election timeouts between two deferrals: a candidate that cannot win must not hold back one that can.
+/// Election timeouts between two deferrals to one candidate: if it cannot win, it must not hold back one that can.
 const COOLDOWN: u32 = 3;
 
 /// The order of candidates: the longer log wins, then the lower ID.
@@ -33,8 +34,8 @@ pub(super) struct TieBreak {
 struct State {
     /// This member's latest round and its deadline.
     round: Option<(Rank, Instant)>,
-    /// The start and the length of the latest deferral.
-    deferral: Option<(Instant, Duration)>,
+    /// The start and the length of the recent deferrals, by candidate.
+    deferrals: BTreeMap<u64, (Instant, Duration)>,
 }
 
 impl TieBreak {
@@ -47,11 +48,12 @@ impl TieBreak {
 
     /// Whether this member defers to another candidate now.
     pub(super) fn defers(&self) -> bool {
-        let deferral = lock(&self.state).deferral;
-        deferral.is_some_and(|(since, length)| since.elapsed() < length)
+        let state = lock(&self.state);
+        let mut deferrals = state.deferrals.values();
+        deferrals.any(|(since, length)| since.elapsed() < *length)
     }
 
-    /// Forgets the last election once it has a winner: its deferral must not prevent one in the next.
+    /// Forgets the last election once it has a winner: its deferrals must not prevent those of the next.
     pub(super) fn reset(&self) {
         *lock(&self.state) = State::default();
     }
@@ -61,13 +63,18 @@ impl TieBreak {
         lock(&self.state).round = Some((own, Instant::now() + limit));
     }
 
-    /// Records that this member granted a pre-vote to a candidate that is `round_trip` away.
+    /// Records that this member granted a pre-vote to a candidate whose quorum is up to `round_trip` away.
     pub(super) fn granted(&self, candidate: Rank, round_trip: Duration) {
         let (mut state, now) = (lock(&self.state), Instant::now());
         let outranks = |(own, end): (Rank, Instant)| now < end && own > candidate;
-        let is_recent = |(since, _)| now - since < self.election_timeout.get() * COOLDOWN;
-        if !state.round.is_some_and(outranks) && !state.deferral.is_some_and(is_recent) {
-            state.deferral = Some((now, round_trip * 2 + SYNC_ALLOWANCE));
+        let cooldown = self.election_timeout.get() * COOLDOWN;
+        state
+            .deferrals
+            .retain(|_, (since, _)| now - *since < cooldown);
+        if !state.round.is_some_and(outranks) {
+            let (_, Reverse(id)) = candidate;
+            let deferral = (now, round_trip * 2 + SYNC_ALLOWANCE);
+            state.deferrals.entry(id).or_insert(deferral);
         }
     }
 }
@@ -104,6 +111,19 @@ mod tests {
             other.granted(winner, TRIP);
             assert_eq!((one.defers(), other.defers()), (false, true));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_cooldown_applies_to_one_candidate_in_one_election() {
+        let member = tie_break();
+        member.granted(rank(5, 2), TRIP);
+        advance(TIMEOUT).await;
+        member.granted(rank(5, 1), TRIP);
+        assert!(member.defers());
+        member.reset();
+        assert!(!member.defers());
+        member.granted(rank(5, 1), TRIP);
+        assert!(member.defers());
     }
 
     #[tokio::test(start_paused = true)]
