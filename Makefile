@@ -22,7 +22,7 @@ export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 # Where `make install` puts things: make install PREFIX=$HOME/.local
 PREFIX ?= /usr/local
 
-# The Cargo profile of `make run`. For an optimized build: make run PROFILE=release
+# The Cargo profile of `make run` and `make chaos`. For an optimized build: make run PROFILE=release
 PROFILE := quick
 
 # Where `make package` puts the packages.
@@ -30,6 +30,12 @@ DIST ?= $(CARGO_TARGET_DIR)/dist
 
 # Further arguments for the program that a target runs: make run ARGS="--data /tmp/cluster".
 ARGS ?=
+
+# The programs that users get.
+SHIPPED := --package trireme --package chaos --bin trireme --bin trireme-chaos
+
+# The flags of `make chaos`, unless ARGS has them.
+CHAOS_DEFAULTS = $(if $(filter --seconds%,$(ARGS)),,--seconds 120) $(if $(filter --out% --dir%,$(ARGS)),,--out "$$CARGO_TARGET_DIR/chaos")
 
 .PHONY: help
 help: ## this list
@@ -49,14 +55,19 @@ else
 	exec "$$CARGO_TARGET_DIR/$(PROFILE)/trireme" dev --masters 3 --hollow 3 --console $(ARGS)
 endif
 
+.PHONY: chaos
+chaos: setup-chaos ## two minutes of mixed faults against three masters, as root; says where the report is
+	cargo build --profile $(PROFILE) --locked $(SHIPPED)
+	exec "$$CARGO_TARGET_DIR/$(PROFILE)/trireme-chaos" run $(CHAOS_DEFAULTS) $(ARGS)
+
 .PHONY: install
-install: setup-build ## puts trireme with its units, completions and manual pages into /usr/local, or another PREFIX
-	cargo build --release --locked --bin trireme
+install: setup-build ## puts trireme and trireme-chaos with units, completions and manual pages into /usr/local, or another PREFIX
+	cargo build --release --locked $(SHIPPED)
 	deploy/install.sh "$$CARGO_TARGET_DIR/release/trireme" "$(PREFIX)"
 
 .PHONY: package
 package: setup-package ## a .deb and a tarball with checksums, in DIST
-	cargo build --release --locked --bin trireme
+	cargo build --release --locked $(SHIPPED)
 	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
 
 .PHONY: test
@@ -66,16 +77,17 @@ test: setup-test ## everything that must hold before a change is merged
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck deploy/install.sh deploy/package.sh
 	cargo test --workspace --doc --locked --quiet
-	@# Tests are built with the planted bugs: the binary is built without.
-	cargo check --locked --package trireme
-	! cargo tree --locked --edges normal,features --package trireme --invert raft-store --invert seams | grep mutants
+	@# Tests are built with the planted bugs: the binaries are built without.
+	cargo check --locked $(SHIPPED)
+	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
+	! grep mutants <<<"$$tree"
 	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked -E "$$filter" $(ARGS)
 	$(if $(ARGS),,$(MAKE) --no-print-directory test-console)
 
 .PHONY: console
 console: setup-build ## the web console, which the binary embeds; needs Node.js
 	@console/build.sh
-run install package test: console
+run chaos install package test: console
 
 .PHONY: test-console
 test-console: setup-test console ## the web console's linters, unit tests and browser tests
@@ -146,6 +158,10 @@ lint: setup-build ## format check, clippy, and cargo-deny where it is installed
 .PHONY: setup-build
 setup-build:
 	@deploy/setup.sh build
+
+.PHONY: setup-chaos
+setup-chaos:
+	@deploy/setup.sh chaos
 
 .PHONY: setup-package
 setup-package:

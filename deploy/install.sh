@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the stripped program with its units, completions, manual pages, examples and monitoring files:
 # `install.sh PROGRAM /usr/local`. With DESTDIR set, they go below that directory, to be packaged. A prefix that
-# does not belong to the user is written with sudo.
+# does not belong to the user is written with sudo. The trireme-chaos beside PROGRAM is installed too.
 set -euo pipefail
 
 if [ $# != 2 ]; then
@@ -23,11 +23,21 @@ put() { # FILE, from standard input
     cat >"$work/file"
     "${owner[@]}" install -D -m 644 "$work/file" "$target/$1"
 }
-"${owner[@]}" install -D -m 755 --strip "$program" "$target/bin/trireme"
-"$program" completion bash | put share/bash-completion/completions/trireme
-"$program" completion zsh | put share/zsh/site-functions/_trireme
-"$program" completion fish | put share/fish/vendor_completions.d/trireme.fish
-"$program" man "$work/man"
+put_program() { # FILE NAME
+    "${owner[@]}" install -D -m 755 --strip "$1" "$target/bin/$2"
+    "$1" completion bash | put "share/bash-completion/completions/$2"
+    "$1" completion zsh | put "share/zsh/site-functions/_$2"
+    "$1" completion fish | put "share/fish/vendor_completions.d/$2.fish"
+    "$1" man "$work/man"
+    [ -n "${DESTDIR:-}" ] || echo "installed $prefix/bin/$2"
+}
+put_program "$program" trireme
+chaos=$(dirname "$program")/trireme-chaos
+if [ -x "$chaos" ]; then
+    put_program "$chaos" trireme-chaos
+else
+    echo "$chaos does not exist, so it is left out" >&2
+fi
 gzip --best --no-name "$work"/man/*
 "${owner[@]}" install -D -m 644 -t "$target/share/man/man1" "$work"/man/*
 for unit in "$here"/systemd/trireme-{server,node,store}.service; do
@@ -39,7 +49,6 @@ done
 put share/doc/trireme/copyright <"$here/../LICENSE"
 
 [ -z "${DESTDIR:-}" ] || exit 0
-echo "installed $prefix/bin/trireme"
 case ":$PATH:" in
 *":$prefix/bin:"*) ;;
 *) echo "add $prefix/bin to your PATH to call it by its name" ;;

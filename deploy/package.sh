@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Packages a program as a .deb (for /usr) and a tarball (for /usr/local), with their checksums in SHA256SUMS:
-# `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9. The same program gives the same bytes.
+# Packages a program and the trireme-chaos beside it as a .deb (for /usr) and a tarball (for /usr/local), with their
+# checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9. The same programs give the same bytes.
 set -euo pipefail
 
 if [ $# != 2 ]; then
@@ -44,7 +44,7 @@ DESTDIR=$work/deb "$here/install.sh" "$program" /usr
 mv deb/usr/share/zsh/{site-functions,vendor-completions}
 mkdir debian deb/DEBIAN
 touch debian/control
-depends=$(dpkg-shlibdeps -O --warnings=0 deb/usr/bin/trireme)
+depends=$(dpkg-shlibdeps -O --warnings=0 deb/usr/bin/*)
 cat >deb/DEBIAN/control <<CONTROL
 Package: trireme
 Version: $version
@@ -54,10 +54,12 @@ Section: admin
 Priority: optional
 Installed-Size: $(du --summarize --apparent-size --block-size=1K deb/usr | cut -f1)
 Depends: ${depends#shlibs:Depends=}
-Suggests: containerd, containernetworking-plugins, nftables, iptables
+Suggests: containerd, containernetworking-plugins, nftables, iptables, iproute2, e2fsprogs, libfaketime
 Description: Kubernetes and etcd in one binary
  A highly available Kubernetes cluster: the store, API server, controllers,
  scheduler and node agent. Installing or upgrading it starts and restarts nothing.
+ .
+ trireme-chaos injects faults into a cluster and checks its history.
 CONTROL
 # Services are left alone: the operator restarts masters one at a time.
 for script in postinst postrm; do

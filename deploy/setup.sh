@@ -1,15 +1,15 @@
 #!/usr/bin/env bash
 # Installs what is needed to build (`setup.sh build`) and package (`setup.sh package`), to run real nodes
-# (`setup.sh nodes`), to do all that and test (`setup.sh test`), or also to run the long tests (`setup.sh soak`)
-# on Debian 12, as root or with sudo. It needs neither where nothing is missing.
+# (`setup.sh nodes`), to build and inject faults (`setup.sh chaos`), to do all that and test (`setup.sh test`), or also
+# to run the long tests (`setup.sh soak`) on Debian 12, as root or with sudo. It needs neither where nothing is missing.
 # Building needs a Rust toolchain.
 set -euo pipefail
 
 level=${1:-build}
 case "$level" in
-build | package | nodes | test | soak) ;;
+build | package | nodes | chaos | test | soak) ;;
 *)
-    echo "usage: $0 build|package|nodes|test|soak" >&2
+    echo "usage: $0 build|package|nodes|chaos|test|soak" >&2
     exit 2
     ;;
 esac
@@ -65,6 +65,11 @@ if [ "$level" != nodes ]; then
 fi
 if [ "$level" = package ] || [ "$level" = soak ]; then
     want dpkg-dev "finds the libraries that the package depends on" has dpkg-shlibdeps
+fi
+if [ "$level" = chaos ]; then
+    want iproute2 "gives each master a network" has ip
+    want nftables "partitions the network" has nft
+    want e2fsprogs "file systems for power cuts" has mkfs.ext4
 fi
 if [ "$level" = nodes ] || is_testing; then
     want containerd "the container runtime of real nodes" has containerd

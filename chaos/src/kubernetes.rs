@@ -8,22 +8,33 @@
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records.
 //! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
+//! - [`scenarios`] names sets of faults; [`run`] runs one, and [`coverage`] checks that it met them.
+//! - [`external`] is a cluster that exists already; [`operator`] is the user's own workload and invariant. Both use
+//!   `endpoints`, `discovery` and `shell`.
 
 #[cfg(test)]
 mod canned;
 pub mod checkers;
 pub mod client;
 pub mod cluster;
+pub mod coverage;
+mod discovery;
 pub mod elle;
+mod endpoints;
 pub mod evidence;
+pub mod external;
 mod fields;
 pub mod load;
 pub mod log;
 pub mod nemesis;
 pub mod operation;
+pub mod operator;
 pub mod oracle;
 pub mod request;
 pub mod resource;
+pub mod run;
+pub mod scenarios;
 pub mod servers;
+mod shell;
 pub mod workload;
 pub mod workloads;

@@ -24,4 +24,5 @@ pub mod namespaces;
 pub mod owners;
 pub mod quota;
 pub mod replicas;
+pub mod rollouts;
 pub mod scheduling;

@@ -24,6 +24,7 @@ mod objects;
 mod owners;
 mod quota;
 mod replicas;
+mod rollouts;
 mod scheduling;
 
 use super::workload::Workload;
@@ -43,6 +44,7 @@ pub fn all() -> Vec<Box<dyn Workload>> {
         Box::new(leadership::Leadership),
         Box::new(replicas::Replicas),
         Box::new(jobs::Jobs),
+        Box::new(rollouts::Rollouts),
         Box::new(bindings::Bindings),
         Box::new(scheduling::Scheduling::default()),
         Box::new(quota::Quota),

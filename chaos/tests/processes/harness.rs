@@ -2,14 +2,30 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
-use std::time::SystemTime;
+use std::process::{Child, Command};
+use std::time::{Duration, Instant, SystemTime};
 
 use chaos::checkers::{Report, Verdict};
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+/// The deadline for any state on an overloaded machine.
+const DEADLINE: Duration = Duration::from_secs(180);
+
+/// The name of the directory that a run is given.
+const OUT: &str = "run";
 
 /// A run to be made.
 pub(crate) struct Run {
-    arguments: Vec<String>,
+    command: Command,
+    /// The flag that names its directory.
+    dir_flag: &'static str,
+}
+
+/// A run in progress. Dropping it ends the tool, which then cleans up.
+pub(crate) struct Running {
+    child: Child,
+    dir: Option<tempfile::TempDir>,
 }
 
 /// What became of it.
@@ -30,50 +46,103 @@ pub(crate) fn control(scenario: &str, seconds: u32, seed: u64) -> Run {
     run_on(scenario, seconds, seed).with(&["--control", "etcd"])
 }
 
+/// A run of `trireme-chaos` with `--out`, on the `trireme` beside it. The default scenario is `kubernetes-mixed`.
+pub(crate) fn kubernetes(seconds: u32, seed: u64) -> Run {
+    trireme();
+    Run::of(env!("CARGO_BIN_EXE_trireme-chaos"), "--out", seconds, seed)
+}
+
 fn run_on(scenario: &str, seconds: u32, seed: u64) -> Run {
-    let (seconds, seed) = (seconds.to_string(), seed.to_string());
-    let arguments = Vec::from(["run".to_owned()]);
-    Run { arguments }.with(&[
-        "--scenario",
-        scenario,
-        "--seconds",
-        &seconds,
-        "--seed",
-        &seed,
-    ])
+    Run::of(env!("CARGO_BIN_EXE_chaos"), "--dir", seconds, seed).with(&["--scenario", scenario])
+}
+
+/// Waits until the condition holds.
+#[track_caller]
+pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "timed out waiting until {what}");
+        std::thread::sleep(Duration::from_millis(100));
+    }
+}
+
+impl Running {
+    /// The run's directory.
+    pub(crate) fn out(&self) -> PathBuf {
+        self.dir.as_ref().unwrap().path().join(OUT)
+    }
+
+    /// Sends the signal of Ctrl-C.
+    pub(crate) fn interrupt(&self) {
+        let pid = Pid::from_raw(self.child.id().cast_signed());
+        kill(pid, Signal::SIGINT).unwrap();
+    }
+
+    /// Waits for its end.
+    pub(crate) fn outcome(mut self) -> Outcome {
+        let code = self.child.wait().unwrap().code();
+        let dir = self.dir.take().unwrap();
+        let out = dir.path().join(OUT);
+        let runs = fs::read_dir(&out).into_iter().flatten();
+        let mut reports = Vec::new();
+        for run in runs.map(|run| run.unwrap().path()).chain([out]) {
+            if let Ok(verdict) = fs::read(run.join("verdict.json")) {
+                reports.append(&mut serde_json::from_slice(&verdict).unwrap());
+            }
+        }
+        let text = fs::read(dir.path().join("output")).unwrap();
+        Outcome {
+            code,
+            reports,
+            text: String::from_utf8_lossy(&text).into_owned(),
+            dir,
+        }
+    }
+}
+
+impl Drop for Running {
+    fn drop(&mut self) {
+        if self.dir.is_some() && matches!(self.child.try_wait(), Ok(None)) {
+            self.interrupt();
+            let _ = self.child.wait();
+        }
+    }
 }
 
 impl Run {
+    fn of(program: &str, dir_flag: &'static str, seconds: u32, seed: u64) -> Run {
+        let command = Command::new(program);
+        let (seconds, seed) = (seconds.to_string(), seed.to_string());
+        Run { command, dir_flag }.with(&["run", "--seconds", &seconds, "--seed", &seed])
+    }
+
     /// Adds arguments.
     pub(crate) fn with(mut self, further: &[&str]) -> Run {
-        self.arguments
-            .extend(further.iter().map(|word| (*word).to_owned()));
+        self.command.args(further);
         self
+    }
+
+    /// Sets an environment variable.
+    pub(crate) fn env(mut self, name: &str, value: &Path) -> Run {
+        self.command.env(name, value);
+        self
+    }
+
+    /// Starts it.
+    pub(crate) fn start(mut self) -> Running {
+        let dir = tempfile::tempdir().unwrap();
+        let output = fs::File::create(dir.path().join("output")).unwrap();
+        let command = self.command.arg(self.dir_flag).arg(dir.path().join(OUT));
+        let command = command.stderr(output.try_clone().unwrap()).stdout(output);
+        Running {
+            child: command.spawn().unwrap(),
+            dir: Some(dir),
+        }
     }
 
     /// Does it.
     pub(crate) fn outcome(self) -> Outcome {
-        let dir = tempfile::tempdir().unwrap();
-        let output = Command::new(env!("CARGO_BIN_EXE_chaos"))
-            .args(self.arguments)
-            .arg("--dir")
-            .arg(dir.path())
-            .output()
-            .unwrap();
-        let mut reports = Vec::new();
-        for run in fs::read_dir(dir.path()).unwrap() {
-            let verdict = run.unwrap().path().join("verdict.json");
-            if let Ok(verdict) = fs::read(verdict) {
-                reports.append(&mut serde_json::from_slice(&verdict).unwrap());
-            }
-        }
-        Outcome {
-            code: output.status.code(),
-            reports,
-            text: String::from_utf8_lossy(&output.stdout).into_owned()
-                + &String::from_utf8_lossy(&output.stderr),
-            dir,
-        }
+        self.start().outcome()
     }
 
     /// Does it, and fails with what the checkers say unless all of them are content.
@@ -103,6 +172,33 @@ impl Outcome {
         let met = |fault: &&str| report.is_some_and(|report| report.counts.contains_key(*fault));
         let holds = faults.iter().all(met);
         self.must(holds, &format!("each of {faults:?} strikes"));
+    }
+
+    /// Fails unless the tool exited with this code and printed this text.
+    #[track_caller]
+    pub(crate) fn must_exit(self, code: i32, text: &str) -> Outcome {
+        let holds = self.code == Some(code) && self.text.contains(text);
+        self.must(holds, &format!("exit code {code} and {text:?}"))
+    }
+
+    /// Fails if a checker found a violation or the tool failed. Checkers may lack their situations.
+    #[track_caller]
+    pub(crate) fn must_have_no_violation(self) -> Outcome {
+        let holds = matches!(self.code, Some(0 | 2));
+        self.must(holds, "no violation")
+    }
+
+    /// Fails unless `report.html` in the directory of `--out` has this text.
+    #[track_caller]
+    pub(crate) fn must_report(self, text: &str) -> Outcome {
+        let page = fs::read_to_string(self.out().join("report.html"));
+        let holds = page.is_ok_and(|page| page.contains(text));
+        self.must(holds, &format!("the report has {text:?}"))
+    }
+
+    /// The run's directory.
+    pub(crate) fn out(&self) -> PathBuf {
+        self.dir.path().join(OUT)
     }
 
     #[track_caller]

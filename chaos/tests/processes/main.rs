@@ -7,6 +7,7 @@
 //! - [`nemesis`]: each fault for whole masters has its effect and is healed.
 //! - [`control`]: the harness finds etcd valid.
 //! - [`catching_up`]: a new member gets a large database.
+//! - [`kubernetes`]: whole clusters; [`kubernetes_external`]: existing ones; [`kubernetes_operator`]: the user's workload.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
@@ -18,6 +19,9 @@ mod churn;
 mod control;
 mod crashes;
 mod harness;
+mod kubernetes;
+mod kubernetes_external;
+mod kubernetes_operator;
 mod needs_netns;
 mod nemesis;
 mod planted;

@@ -12,7 +12,7 @@ fn bare_host(site: &Site, name: &str) -> Host {
     let host = site.host(name);
     host.sh(&format!(
         "rm \"$(command -v trireme)\"; mount -t tmpfs tmpfs '{REPOSITORY}'
-         rm -f /usr/bin/trireme /usr/local/bin/trireme
+         rm -f /usr/bin/trireme /usr/local/bin/trireme /usr/local/bin/trireme-chaos
          ln -s '{}'/* .; sha256sum --check SHA256SUMS",
         site.dir().display()
     ));
@@ -34,6 +34,7 @@ fn assert_installed(host: &Host, prefix: &str) {
          test -s man/man1/trireme.1.gz -a -s man/man1/trireme-token-create.1.gz
          . bash-completion/completions/trireme; complete -p trireme
          test -s zsh/*/_trireme -a -s fish/vendor_completions.d/trireme.fish
+         trireme-chaos scenarios | grep -x kubernetes-mixed; test -s man/man1/trireme-chaos-run.1.gz
          test -s trireme/monitoring/dashboard.json -a -s trireme/monitoring/alerts.yaml"
     ));
 }

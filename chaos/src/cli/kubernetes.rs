@@ -1,0 +1,228 @@
+//! `run` for the scenarios of whole clusters: validates the flags before anything is started.
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use seams::Mutant;
+
+use super::options::{Run, UserFlags};
+use super::verdict::{self, Summary};
+use super::{output, programs};
+use crate::checkers::Verdict;
+use crate::kubernetes::cluster::Plan;
+use crate::kubernetes::nemesis::{self, Fault};
+use crate::kubernetes::operator::{UserWorkload, manifests};
+use crate::kubernetes::run::{Settings, Subject};
+use crate::kubernetes::scenarios::{self, Scenario};
+use crate::kubernetes::{external, workloads};
+use crate::sandbox::{self, Interrupt};
+
+const DEFAULT_RATE: u32 = 20;
+/// A pod needs another node to move to.
+const DEFAULT_REAL_NODES: usize = 2;
+
+pub(super) async fn run(options: &Run) -> Result<ExitCode> {
+    ensure!(
+        options.store == Default::default(),
+        "--control, --member-args and --plant need a scenario of the store"
+    );
+    ensure!(options.seconds > 0, "--seconds must be at least 1");
+    let runs = options.scenario.iter().map(|name| settings(options, name));
+    let runs = runs.collect::<Result<Vec<_>>>()?;
+    let needs_sandbox = |run: &Settings| {
+        let plan = run.plan();
+        plan.is_some_and(|plan| plan.wants_sandbox() && plan.missing().is_empty())
+    };
+    let interrupt = Interrupt::listen()?;
+    if sandbox::is_inside() {
+        sandbox::system("ip", &["link", "set", "lo", "up"])?;
+    } else if runs.iter().any(needs_sandbox) {
+        return sandbox::enter_until(&interrupt).await;
+    }
+    let mut worst = Verdict::Valid;
+    for settings in runs {
+        worst = worst.max(run_one(options, settings, &interrupt).await?);
+        if let Some(code) = interrupt.exit_code() {
+            return Ok(code);
+        }
+    }
+    Ok(verdict::exit_code(worst))
+}
+
+async fn run_one(options: &Run, mut settings: Settings, interrupt: &Interrupt) -> Result<Verdict> {
+    let dir = output::prepare(options, &settings.scenario)?;
+    if let Subject::Own { plan, .. } = &mut settings.subject {
+        plan.dir = std::fs::canonicalize(&dir)?;
+        let missing = plan.missing();
+        if !missing.is_empty() {
+            let summary = Summary {
+                scenario: settings.scenario,
+                seed: options.seed,
+                seconds: options.seconds,
+                system: "trireme".to_owned(),
+            };
+            return verdict::unknown(&dir, &summary, "prerequisites", &missing.join("; "));
+        }
+    }
+    let result = crate::kubernetes::run::run(settings, &dir, interrupt.received()).await;
+    let verdict = verdict::check(&dir);
+    let verdict = result.and(verdict)?;
+    if verdict == Verdict::Valid {
+        output::tidy(options, &dir)?;
+    }
+    Ok(verdict)
+}
+
+fn settings(options: &Run, name: &str) -> Result<Settings> {
+    let mut scenario = scenarios::find(name)
+        .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
+    if !options.cluster.faults.is_empty() {
+        scenario.faults = faults(&options.cluster.faults)?;
+    }
+    let mut named = Vec::new();
+    for name in &options.load.workloads {
+        let known = Vec::from_iter(workloads::all().iter().map(|one| one.name()));
+        ensure!(
+            known.contains(&name.as_str()),
+            "no workload is called {name}; choose from {}",
+            known.join(", ")
+        );
+        if !named.contains(name) {
+            named.push(name.clone());
+        }
+    }
+    let (subject, workloads) = match &options.external.kubeconfig {
+        Some(kubeconfig) => existing_cluster(options, kubeconfig.clone(), named)?,
+        None => own_cluster(options, &scenario, named)?,
+    };
+    Ok(Settings {
+        scenario: scenario.name,
+        seed: options.seed,
+        length: Duration::from_secs(options.seconds),
+        workloads,
+        rate: options.load.rate.unwrap_or(DEFAULT_RATE).into(),
+        subject,
+        user: user_workload(&options.user)?,
+    })
+}
+
+fn faults(names: &[String]) -> Result<Vec<Fault>> {
+    if names == ["none"] {
+        return Ok(Vec::new());
+    }
+    let mut faults = Vec::new();
+    for name in names {
+        let known = Vec::from_iter(Fault::ALL.iter().map(|fault| fault.name())).join(", ");
+        let fault = Fault::named(name)
+            .with_context(|| format!("no fault is called {name}; choose from {known}, or none"))?;
+        if !faults.contains(&fault) {
+            faults.push(fault);
+        }
+    }
+    Ok(faults)
+}
+
+fn own_cluster(
+    options: &Run,
+    scenario: &Scenario,
+    mut names: Vec<String>,
+) -> Result<(Subject, Vec<String>)> {
+    let flags = &options.cluster;
+    ensure!(options.members > 0, "a cluster needs at least one master");
+    let binary = programs::trireme(options.binary.as_deref())?;
+    if let Some(name) = &flags.mutant {
+        let known = Vec::from_iter(Mutant::ALL.iter().map(|(_, name)| *name)).join(", ");
+        ensure!(
+            Mutant::named(name).is_some(),
+            "no planted bug is called {name}; choose from {known}"
+        );
+        ensure!(
+            programs::has_planted_bugs(&binary)?,
+            "{} has no planted bugs; --mutant needs the binary that `make test` builds",
+            binary.display()
+        );
+    }
+    let mut plan = Plan::new(binary, PathBuf::new());
+    let workloads = names.iter().filter_map(|name| workloads::named(name));
+    let needs = Vec::from_iter(workloads.map(|workload| workload.needs()));
+    let needs_containers = scenario.has_containers || needs.iter().any(|needs| needs.containers);
+    let real_nodes = usize::from(needs_containers) * DEFAULT_REAL_NODES;
+    plan.real_nodes = flags.nodes.unwrap_or(real_nodes);
+    ensure!(
+        !needs_containers || plan.real_nodes > 1,
+        "these workloads need --nodes 2 or more"
+    );
+    plan.hollow_nodes = flags.hollow.unwrap_or(plan.hollow_nodes);
+    plan.masters = options.members;
+    plan.witness = flags.witness;
+    plan.mutant.clone_from(&flags.mutant);
+    plan.settings.extend(flags.set.clone());
+    plan.node_settings.extend(flags.node_set.clone());
+    if let Some(old) = &flags.old_binary {
+        plan.old_binary = Some(programs::trireme(Some(old))?);
+    }
+    plan.needs = nemesis::needs(&scenario.faults);
+    nemesis::validate(&scenario.faults, &plan)?;
+    let length = Duration::from_secs(options.seconds);
+    let strikes = scenario.schedule(options.seed, length, options.pace);
+    if names.is_empty() {
+        names = scenario.workloads(&plan);
+    }
+    let plan = Box::new(plan);
+    Ok((Subject::Own { plan, strikes }, names))
+}
+
+fn existing_cluster(
+    options: &Run,
+    kubeconfig: PathBuf,
+    mut names: Vec<String>,
+) -> Result<(Subject, Vec<String>)> {
+    let flags = &options.external;
+    for workload in names.iter().filter_map(|name| workloads::named(name)) {
+        let needs = workload.needs();
+        ensure!(
+            !needs.cluster_scope && !needs.nodes && !needs.containers,
+            "the workload {} needs more than a namespace, so it cannot run with --kubeconfig",
+            workload.name()
+        );
+    }
+    if names.is_empty() {
+        names = scenarios::api_workloads();
+    }
+    let heal_commands = match flags.heal_command.as_slice() {
+        [] => vec![None; flags.fault_command.len()],
+        [one] => vec![Some(one.clone()); flags.fault_command.len()],
+        each if each.len() == flags.fault_command.len() => each.iter().cloned().map(Some).collect(),
+        _ => bail!("give one --heal-command for each --fault-command, or one for all"),
+    };
+    let commands = flags.fault_command.iter().cloned().zip(heal_commands);
+    let plan = external::Plan {
+        kubeconfig,
+        context: flags.context.clone(),
+        servers: flags.server.clone(),
+        faults: Vec::from_iter(commands.map(|(inject, heal)| external::Fault { inject, heal })),
+        fault_time: Duration::from_secs(flags.fault_seconds.unwrap_or(5)),
+    };
+    Ok((Subject::External(plan), names))
+}
+
+fn user_workload(flags: &UserFlags) -> Result<UserWorkload> {
+    let commands = [&flags.operator, &flags.check, &flags.final_check];
+    ensure!(
+        !commands
+            .into_iter()
+            .flatten()
+            .any(|one| one.trim().is_empty()),
+        "the command of --operator, --check or --final-check is empty"
+    );
+    Ok(UserWorkload {
+        manifests: manifests::read(&flags.manifests)?,
+        operator: flags.operator.clone(),
+        check: flags.check.clone(),
+        final_check: flags.final_check.clone(),
+        interval: Duration::from_secs(flags.check_interval.unwrap_or(2)),
+        timeout: Duration::from_secs(flags.check_timeout.unwrap_or(30)),
+    })
+}

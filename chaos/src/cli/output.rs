@@ -1,0 +1,144 @@
+//! The directory of a run. In one that the user named, only the files of an earlier run are ever removed.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, bail};
+
+use super::options::Run;
+use super::verdict;
+
+/// Marks a directory whose evidence a run wrote.
+const MARKER: &str = ".trireme-chaos";
+/// The directory of the data of masters and members.
+pub(super) const HOSTS: &str = "hosts";
+const LOGS: &str = "logs";
+const FILES: [&str; 6] = [
+    "elle-list-append.edn",
+    "run.json",
+    "history.jsonl",
+    "watch.jsonl",
+    "kubernetes.json",
+    "oracle.jsonl",
+];
+
+/// Creates the directory of a scenario's run, without the evidence and the results of an earlier one.
+pub(super) fn prepare(options: &Run, scenario: &str) -> Result<PathBuf> {
+    if let Some(dir) = &options.out {
+        claim(dir).with_context(|| format!("cannot use {}", dir.display()))?;
+        return Ok(dir.clone());
+    }
+    let dir = options.dir.join(format!("{scenario}-{}", options.seed));
+    let _ = fs::remove_dir_all(&dir);
+    fs::create_dir_all(&dir).with_context(|| format!("cannot create {}", dir.display()))?;
+    Ok(dir)
+}
+
+/// Removes the evidence of a valid run, if the user asked for that.
+pub(super) fn tidy(options: &Run, dir: &Path) -> Result<()> {
+    match (options.tidy, &options.out) {
+        (false, _) => Ok(()),
+        (true, Some(_)) => remove_evidence(dir),
+        (true, None) => Ok(fs::remove_dir_all(dir)?),
+    }
+}
+
+fn claim(dir: &Path) -> Result<()> {
+    fs::create_dir_all(dir)?;
+    if dir.join(MARKER).exists() {
+        remove_evidence(dir)?;
+    } else if let Some(path) = evidence(dir)?.first() {
+        bail!(
+            "a run would overwrite {}; move it, or choose another directory",
+            path.display()
+        );
+    }
+    for result in [verdict::FILE, crate::report::FILE].map(|name| dir.join(name)) {
+        if result.exists() {
+            fs::remove_file(result)?;
+        }
+    }
+    let note = "The next run of trireme-chaos in this directory replaces this run's files.\n";
+    Ok(fs::write(dir.join(MARKER), note)?)
+}
+
+fn remove_evidence(dir: &Path) -> Result<()> {
+    for path in evidence(dir)? {
+        if path.is_dir() {
+            fs::remove_dir_all(path)?;
+        } else {
+            fs::remove_file(path)?;
+        }
+    }
+    // Fails if the user has files there.
+    let _ = fs::remove_dir(dir.join(LOGS));
+    Ok(fs::remove_file(dir.join(MARKER))?)
+}
+
+/// The paths in `dir` that a run writes.
+fn evidence(dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut paths = entries(dir, |name| {
+        FILES.contains(&name) || name == HOSTS || is_numbered(name, "events-", ".jsonl")
+    })?;
+    if dir.join(LOGS).is_dir() {
+        paths.extend(entries(&dir.join(LOGS), |name| {
+            let hosts = ["master-", "hollow-", "node-"];
+            ["witness.log", "operator.log", "commands.log"].contains(&name)
+                || hosts.iter().any(|host| is_numbered(name, host, ".log"))
+        })?);
+    }
+    Ok(paths)
+}
+
+fn is_numbered(name: &str, prefix: &str, suffix: &str) -> bool {
+    let number = name.strip_prefix(prefix);
+    let number = number.and_then(|rest| rest.strip_suffix(suffix));
+    number.is_some_and(|number| number.parse::<u16>().is_ok())
+}
+
+fn entries(dir: &Path, is_wanted: impl Fn(&str) -> bool) -> Result<Vec<PathBuf>> {
+    let mut paths = Vec::new();
+    for entry in fs::read_dir(dir)? {
+        let entry = entry?;
+        if entry.file_name().to_str().is_some_and(&is_wanted) {
+            paths.push(entry.path());
+        }
+    }
+    Ok(paths)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(dir: &Path, names: &[&str]) {
+        for path in names.iter().map(|name| dir.join(name)) {
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, "").unwrap();
+        }
+    }
+
+    #[test]
+    fn a_second_run_removes_the_first_ones_files_and_keeps_the_users() {
+        let dir = tempfile::tempdir().unwrap();
+        let users = ["notes.txt", "logs/mine.log", "events-old.jsonl"];
+        let ours = ["verdict.json", "events-2.jsonl", "logs/master-1.log"];
+        write(dir.path(), &users);
+        claim(dir.path()).unwrap();
+        write(dir.path(), &ours);
+        claim(dir.path()).unwrap();
+        assert!(users.iter().all(|name| dir.path().join(name).exists()));
+        assert!(!ours.iter().any(|name| dir.path().join(name).exists()));
+    }
+
+    #[test]
+    fn a_users_file_with_the_name_of_evidence_is_refused() {
+        for name in ["run.json", "hosts", "hosts/inventory", "logs/node-1.log"] {
+            let dir = tempfile::tempdir().unwrap();
+            write(dir.path(), &[name]);
+            let error = claim(dir.path()).unwrap_err().to_string();
+            assert!(error.contains("would overwrite"), "{name}: {error}");
+            assert!(dir.path().join(name).exists());
+        }
+    }
+}

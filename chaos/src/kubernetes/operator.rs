@@ -1,0 +1,161 @@
+//! The user's own workload: [`manifests`], a controller that runs beside the cluster, and commands that check an
+//! invariant. `invariant` runs the checks and reports on them; `balancer` gives the controller one address.
+
+mod balancer;
+mod invariant;
+pub mod manifests;
+
+use std::convert::Infallible;
+use std::fs::File;
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::time::sleep;
+
+use super::endpoints::Endpoints;
+use super::run::say;
+use super::shell::{self, Shell};
+use crate::history::Recorder;
+use balancer::Balancer;
+pub(super) use invariant::check;
+use manifests::Manifest;
+
+const RESTART_DELAY: Duration = Duration::from_secs(1);
+
+/// The user's part of a run. Everything is optional.
+#[derive(Debug)]
+pub struct UserWorkload {
+    /// The objects to apply before the faults.
+    pub manifests: Vec<Manifest>,
+    /// The shell command of a controller.
+    pub operator: Option<String>,
+    /// A shell command that must succeed at all times.
+    pub check: Option<String>,
+    /// A shell command that must succeed eventually, after the faults.
+    pub final_check: Option<String>,
+    /// The time between two runs of `check`.
+    pub interval: Duration,
+    /// The time for one run of a check, and for its first success.
+    pub timeout: Duration,
+}
+
+impl UserWorkload {
+    /// Names and values for the report.
+    pub(super) fn facts(&self) -> Vec<(String, String)> {
+        let count = self.manifests.len();
+        let facts = [
+            ("manifests", (count > 0).then(|| format!("{count} objects"))),
+            ("operator", self.operator.clone()),
+            ("check", self.check.clone()),
+            ("final check", self.final_check.clone()),
+        ];
+        let given = |(name, value): (&str, Option<String>)| Some((name.to_owned(), value?));
+        facts.into_iter().filter_map(given).collect()
+    }
+}
+
+/// The user's workload during one run.
+pub(super) struct Session<'a> {
+    user: &'a UserWorkload,
+    endpoints: &'a Endpoints,
+    recorder: &'a Recorder,
+    dir: &'a Path,
+    /// Holds the commands' kubeconfigs, so that credentials stay out of the evidence.
+    private: TempDir,
+}
+
+impl<'a> Session<'a> {
+    pub(super) fn new(
+        user: &'a UserWorkload,
+        endpoints: &'a Endpoints,
+        recorder: &'a Recorder,
+        dir: &'a Path,
+    ) -> Result<Session<'a>> {
+        Ok(Session {
+            user,
+            endpoints,
+            recorder,
+            dir,
+            private: tempfile::tempdir()?,
+        })
+    }
+
+    pub(super) async fn apply_manifests(&self) -> Result<()> {
+        if !self.user.manifests.is_empty() {
+            manifests::apply(&self.user.manifests, self.endpoints).await?;
+            say(format!("applied {} objects", self.user.manifests.len()));
+        }
+        Ok(())
+    }
+
+    /// Keeps the controller running, as a Deployment would: one that loses its leader lease exits by design.
+    pub(super) async fn run_operator(&self) -> Result<Infallible> {
+        let Some(command) = &self.user.operator else {
+            return std::future::pending().await;
+        };
+        let kubeconfig = || self.endpoints.kubeconfig(&self.endpoints.urls[0]);
+        if self.endpoints.is_foreign {
+            return self.supervise(command, kubeconfig).await;
+        }
+        let balancer = Balancer::bind().await?;
+        let balanced = || {
+            let mut kubeconfig = kubeconfig()?;
+            let cluster = &mut kubeconfig["clusters"][0]["cluster"];
+            cluster["server"] = balancer.url()?.into();
+            cluster["tls-server-name"] = "kubernetes".into();
+            Ok(kubeconfig)
+        };
+        tokio::select! {
+            result = balancer.serve(self.endpoints) => result,
+            result = self.supervise(command, balanced) => result,
+        }
+    }
+
+    async fn supervise(
+        &self,
+        command: &str,
+        kubeconfig: impl Fn() -> Result<Value>,
+    ) -> Result<Infallible> {
+        let log = shell::log(self.dir, "operator.log")?;
+        loop {
+            let path = self.write_kubeconfig("operator", &kubeconfig()?)?;
+            let start = log.metadata()?.len();
+            let status = self
+                .start(command, &path, &log)?
+                .wait(Duration::MAX)
+                .await?;
+            if let Some(status) = status {
+                let output = shell::tail(&log, start)?;
+                ensure!(
+                    !shell::is_not_runnable(status),
+                    "cannot run --operator: {output}"
+                );
+                say(format!("the operator exited ({status}); restarting it"));
+                let value = json!({"status": status.to_string(), "output": output});
+                self.recorder.note("operator", "exit", value);
+            }
+            sleep(RESTART_DELAY).await;
+        }
+    }
+
+    fn write_kubeconfig(&self, name: &str, kubeconfig: &Value) -> Result<PathBuf> {
+        // A temporary file has the mode 0600.
+        let mut file = tempfile::NamedTempFile::new_in(&self.private)?;
+        file.write_all(kubeconfig.to_string().as_bytes())?;
+        let path = self.private.path().join(name);
+        file.persist(&path)?;
+        Ok(path)
+    }
+
+    fn start(&self, command: &str, kubeconfig: &Path, output: &File) -> Result<Shell> {
+        let env = [
+            ("KUBECONFIG", kubeconfig.as_os_str()),
+            ("CHAOS_NAMESPACE", self.endpoints.namespace.as_ref()),
+        ];
+        Shell::start(command, &env, output)
+    }
+}

@@ -1,0 +1,184 @@
+//! The scenarios of whole clusters: their faults, and the workloads that suit those.
+
+use std::time::Duration;
+
+use super::cluster::Plan;
+use super::nemesis::{self, Fault, Strike, Target};
+use super::workloads;
+use crate::dice::Dice;
+
+/// The beginning of every scenario's name.
+pub const PREFIX: &str = "kubernetes-";
+
+/// The time for one strike of a story, two thirds of which the fault lasts: longer than a leader's lease.
+const STORY_STEP: Duration = Duration::from_secs(12);
+const LEADERS: &[Target] = &[
+    Target::StoreLeader,
+    Target::ControllersLeader,
+    Target::SchedulerLeader,
+];
+
+/// A named set of faults.
+#[derive(Debug, Clone)]
+pub struct Scenario {
+    /// Its name, with [`PREFIX`].
+    pub name: String,
+    /// The faults.
+    pub faults: Vec<Fault>,
+    /// Whether the cluster has nodes that run containers.
+    pub has_containers: bool,
+    /// A story strikes these in turn, without overlap. If there are none, the seed chooses targets and times.
+    story: Vec<Target>,
+}
+
+/// All scenarios: groups of faults, stories, and each fault alone.
+pub fn all() -> Vec<Scenario> {
+    use Fault::*;
+    let scenario = |name: &str, faults: &[Fault]| Scenario {
+        name: format!("{PREFIX}{name}"),
+        faults: faults.to_vec(),
+        has_containers: false,
+        story: Vec::new(),
+    };
+    let story = |name: &str, fault: Fault, targets: &[Target]| Scenario {
+        story: targets.to_vec(),
+        ..scenario(name, &[fault])
+    };
+    let partitions = [Isolate, OneWay, Bridge, Ring];
+    let mixed = [&[Kill, Pause, PowerLoss, NodePartition][..], &partitions].concat();
+    // An upgrade needs a second binary, and excludes the disasters.
+    let everything = Vec::from_iter(Fault::ALL.iter().copied().filter(|one| *one != Upgrade));
+    let leaders_and_majority = [LEADERS, &[Target::Majority]].concat();
+    let mut all = vec![
+        scenario("mixed", &mixed),
+        scenario("everything", &everything),
+        scenario("none", &[]),
+        scenario("crashes", &[Kill, Pause, NodeKill]),
+        scenario("partitions", &partitions),
+        scenario("clocks", &[ClockJump, ClockDrift, Kill]),
+        scenario(
+            "disks",
+            &[PowerLoss, SlowDisk, FullDisk, FailingDisk, BitFlip],
+        ),
+        scenario("starvation", &[MemoryStarvation, CpuStarvation]),
+        scenario("disasters", &[WipedDisk, WrongKey, Restore, Recover]),
+        Scenario {
+            has_containers: true,
+            ..scenario(
+                "containers",
+                &[NodePartition, NodeKill, StaleAgent, RegionFence, Kill],
+            )
+        },
+        story("leaders-killed", Kill, &leaders_and_majority),
+        story("leaders-paused", Pause, LEADERS),
+        story("leaders-isolated", Isolate, LEADERS),
+    ];
+    all.extend(Fault::ALL.iter().map(|one| scenario(one.name(), &[*one])));
+    all
+}
+
+/// The scenario of this name.
+pub fn find(name: &str) -> Option<Scenario> {
+    all().into_iter().find(|scenario| scenario.name == name)
+}
+
+impl Scenario {
+    /// The strikes of a run. `pace` compresses their times.
+    pub fn schedule(&self, seed: u64, length: Duration, pace: u32) -> Vec<Strike> {
+        let mut strikes = if self.story.is_empty() {
+            nemesis::schedule(&self.faults, seed, length * pace)
+        } else {
+            self.tell(seed, length * pace)
+        };
+        for strike in &mut strikes {
+            (strike.at, strike.lasts) = (strike.at / pace, strike.lasts / pace);
+        }
+        strikes
+    }
+
+    /// The workloads that can run on this cluster, and whose checkers can reach a verdict under these faults.
+    pub fn workloads(&self, plan: &Plan) -> Vec<String> {
+        let mut all = workloads::all();
+        all.retain(|workload| {
+            let needs = workload.needs();
+            // It deposes leaders by itself, which would blur the failovers of a story.
+            let is_disturbing = workload.name() == "leadership" && !self.story.is_empty();
+            (!needs.containers || plan.real_nodes > 1)
+                && (!needs.nodes || needs.containers || plan.hollow_nodes > 0)
+                && is_decidable(workload.name(), &self.faults)
+                && !is_disturbing
+        });
+        all.iter().map(|one| one.name().to_owned()).collect()
+    }
+
+    /// The whole story at least once, and again while there is time.
+    fn tell(&self, seed: u64, length: Duration) -> Vec<Strike> {
+        let with_targets = |fault: &Fault| Vec::from_iter(self.story.iter().map(|t| (*fault, *t)));
+        let steps = Vec::from_iter(self.faults.iter().flat_map(with_targets));
+        let fitting = (length.as_secs() / STORY_STEP.as_secs()) as usize;
+        let mut dice = Dice::new(seed);
+        let repeated = steps.iter().cycle().take(fitting.max(steps.len()));
+        let strike = |(&(fault, target), number)| Strike {
+            fault,
+            target,
+            at: STORY_STEP * number + STORY_STEP / 6,
+            lasts: STORY_STEP * 2 / 3,
+            seed: dice.bits(),
+        };
+        repeated.zip(0_u32..).map(strike).collect()
+    }
+}
+
+/// Whether a fault makes the store elect another leader when it strikes the present one.
+pub(super) fn deposes(fault: Fault) -> bool {
+    matches!(fault, Fault::Kill | Fault::Pause | Fault::Isolate)
+}
+
+/// The workloads that need nothing but an API server and a namespace.
+pub fn api_workloads() -> Vec<String> {
+    let mut all = workloads::all();
+    all.retain(|workload| {
+        let needs = workload.needs();
+        let needs_more = needs.cluster_scope || needs.controllers || needs.nodes;
+        !needs_more && !needs.containers && !needs.trireme && is_decidable(workload.name(), &[])
+    });
+    all.iter().map(|one| one.name().to_owned()).collect()
+}
+
+/// Some checkers report `unknown` unless a certain fault occurred.
+fn is_decidable(workload: &str, faults: &[Fault]) -> bool {
+    match workload {
+        "restore" => faults.contains(&Fault::Restore) || faults.contains(&Fault::Recover),
+        "skew" => faults.contains(&Fault::Upgrade),
+        _ => true,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn names_are_unique_and_unlike_the_stores() {
+        let names = BTreeSet::from_iter(all().into_iter().map(|scenario| scenario.name));
+        assert_eq!(names.len(), all().len());
+        let store = crate::scenarios::all();
+        assert!(!store.iter().any(|one| one.name.starts_with(PREFIX)));
+    }
+
+    #[test]
+    fn a_short_run_has_the_whole_story_and_a_long_one_repeats_it() {
+        let story = find("kubernetes-leaders-paused").unwrap();
+        let short = story.schedule(1, Duration::from_secs(1), 2);
+        assert_eq!(Vec::from_iter(short.iter().map(|one| one.target)), LEADERS);
+        assert_eq!(short[0].lasts, Duration::from_secs(4));
+        let long = story.schedule(1, STORY_STEP * 7, 1);
+        assert_eq!(long.len(), 7);
+        assert!(
+            long.windows(2)
+                .all(|two| two[0].at + two[0].lasts < two[1].at)
+        );
+    }
+}

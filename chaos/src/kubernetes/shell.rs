@@ -1,0 +1,88 @@
+//! The user's shell commands. Each runs in its own process group, which ends with it unless it is detached.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{Read, Seek, SeekFrom};
+use std::path::Path;
+use std::process::{ExitStatus, Stdio};
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use tokio::process::{Child, Command};
+
+/// The end of a command's output that is kept for messages.
+const TAIL_BYTES: u64 = 2000;
+
+/// A running command.
+pub(super) struct Shell {
+    child: Child,
+    group: Option<Pid>,
+}
+
+impl Shell {
+    /// Starts `sh -c COMMAND`. Its output goes to a file, since a daemon that it starts would keep a pipe open.
+    pub(super) fn start(command: &str, env: &[(&str, &OsStr)], output: &File) -> Result<Shell> {
+        let child = Command::new("/bin/sh")
+            .args(["-c", command])
+            .envs(env.iter().copied())
+            .stdin(Stdio::null())
+            .stdout(output.try_clone()?)
+            .stderr(output.try_clone()?)
+            .process_group(0)
+            .spawn()
+            .context("cannot start /bin/sh")?;
+        let group = child.id().map(|id| Pid::from_raw(id.cast_signed()));
+        Ok(Shell { child, group })
+    }
+
+    /// Waits for the command's exit; `None` if it still runs after `timeout`.
+    pub(super) async fn wait(&mut self, timeout: Duration) -> Result<Option<ExitStatus>> {
+        let status = tokio::time::timeout(timeout, self.child.wait()).await;
+        Ok(status.ok().transpose()?)
+    }
+
+    /// Lets the processes that the command started live on.
+    pub(super) fn detach(mut self) {
+        self.group = None;
+    }
+}
+
+impl Drop for Shell {
+    fn drop(&mut self) {
+        if let Some(group) = self.group {
+            let _ = killpg(group, Signal::SIGKILL);
+        }
+    }
+}
+
+/// Whether the shell could not find or execute the command.
+pub(super) fn is_not_runnable(status: ExitStatus) -> bool {
+    matches!(status.code(), Some(126 | 127))
+}
+
+/// Opens a log in the run's directory.
+pub(super) fn log(dir: &Path, name: &str) -> Result<File> {
+    let path = dir.join("logs").join(name);
+    std::fs::create_dir_all(dir.join("logs"))
+        .and_then(|()| {
+            File::options()
+                .create(true)
+                .read(true)
+                .append(true)
+                .open(&path)
+        })
+        .with_context(|| format!("cannot open {}", path.display()))
+}
+
+/// The end of the output after the offset `from`.
+pub(super) fn tail(mut output: &File, from: u64) -> Result<String> {
+    let start = output.metadata()?.len().saturating_sub(TAIL_BYTES);
+    output.seek(SeekFrom::Start(start.max(from)))?;
+    let mut bytes = Vec::new();
+    output.take(TAIL_BYTES).read_to_end(&mut bytes)?;
+    let mut text = String::from_utf8_lossy(&bytes).trim().to_owned();
+    text.retain(|character| !character.is_control() || matches!(character, '\n' | '\t'));
+    Ok(text)
+}
