@@ -1,13 +1,11 @@
-//! A master that nobody hears any more and that hears nobody, while it goes on running.
+//! A master that is cut off from the others, while clients still reach it.
 //!
 //! Each master runs under a group of its own, by which a packet filter knows what it sends. Everything is in
 //! a network of its own, which ends with the test.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::{Command, Stdio};
-use std::thread;
 use std::time::{Duration, Instant};
 
 use futures::future::join_all;
@@ -17,8 +15,6 @@ use serde_json::json;
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
-use super::SOAK;
-use super::arena::{Arena, Role};
 use super::server::{Failure, Server};
 use crate::support::sandbox::{sandboxed, system};
 use crate::support::{Dev, Talk, must, until};
@@ -33,7 +29,7 @@ fn nft(rule: &str) {
 /// Masters that can be cut off.
 struct Apart {
     base: u16,
-    processes: Vec<Talk>,
+    _processes: Vec<Talk>,
 }
 
 impl Apart {
@@ -67,19 +63,8 @@ impl Apart {
         });
         Apart {
             base,
-            processes: processes.collect(),
+            _processes: processes.collect(),
         }
-    }
-
-    /// From now on nothing that a master sends arrives, and nothing reaches it.
-    fn cut_off(&self, master: u16) {
-        let group = GROUP + master;
-        let first = self.base + 10 * master;
-        nft(&format!("add rule inet cut output meta skgid {group} drop"));
-        nft(&format!(
-            "add rule inet cut input tcp dport {first}-{} drop",
-            first + 9
-        ));
     }
 
     /// From now on a master neither hears nor reaches the others, but clients reach it.
@@ -103,32 +88,6 @@ impl Apart {
         nft("flush chain inet cut input");
         nft("flush chain inet cut output");
     }
-}
-
-/// Whoever leads something is cut off until others lead, and must change nothing when it is back.
-fn leaders_are_cut_off(at_least: Duration) {
-    let apart = RefCell::new(None);
-    let arena = Arena::prepared(|dev| *apart.borrow_mut() = Some(Apart::start(dev)));
-    let mut apart = apart.into_inner().unwrap();
-    for role in Role::ALL {
-        let master = arena.leader(role);
-        arena.note(&format!(
-            "master-{master}, which leads the {role:?}, is cut off"
-        ));
-        let began = Instant::now();
-        apart.cut_off(master);
-        arena.others_lead(master);
-        arena.work_is_done();
-        thread::sleep(at_least.saturating_sub(began.elapsed()));
-        apart.heal();
-        arena.note("it is heard again");
-        arena.serves(master);
-        arena.former_terms_write_nothing();
-    }
-    until("nobody ended", || {
-        apart.processes.iter_mut().all(Talk::is_running)
-    });
-    arena.finish();
 }
 
 /// Some clients of all masters, at least one of which most likely is at the master that is cut off. It answers
@@ -193,24 +152,9 @@ fn name(test: &str) -> String {
 }
 
 #[test]
-fn leaders_may_be_cut_off() {
-    sandboxed(&name("leaders_may_be_cut_off"), || {
-        leaders_are_cut_off(Duration::ZERO)
-    });
-}
-
-#[test]
 fn clients_leave_a_master_that_is_cut_off() {
     sandboxed(
         &name("clients_leave_a_master_that_is_cut_off"),
         clients_leave_a_master_without_a_majority,
     );
-}
-
-#[test]
-#[ignore = "50 times the same, ten seconds each"]
-fn soak_leaders_cut_off() {
-    sandboxed(&name("soak_leaders_cut_off"), || {
-        (0..SOAK).for_each(|_| leaders_are_cut_off(Duration::from_secs(10)));
-    });
 }

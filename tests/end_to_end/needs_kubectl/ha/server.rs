@@ -40,11 +40,6 @@ pub(super) struct Server {
 }
 
 impl Server {
-    /// As a kubeconfig's context says, or the current one, which is the balancer of all masters.
-    pub(super) fn new(dir: &Path, context: Option<&str>, tasks: &Tasks) -> Server {
-        Server::over(config(dir, context), tasks)
-    }
-
     /// All three masters, whichever answers.
     pub(super) fn any(dir: &Path, tasks: &Tasks) -> Server {
         let of = |master| config(dir, Some(&format!("master-{master}")));
@@ -60,37 +55,21 @@ impl Server {
     }
 
     pub(super) async fn get(&self, path: &str) -> Result<Value, Failure> {
-        self.ask("GET", path, &[], None).await
+        self.ask("GET", path, None).await
     }
 
     pub(super) async fn create(&self, path: &str, object: &Value) -> Result<Value, Failure> {
-        self.ask("POST", path, &[], Some(object)).await
-    }
-
-    pub(super) async fn delete(&self, path: &str) -> Result<Value, Failure> {
-        self.ask("DELETE", path, &[], None).await
-    }
-
-    /// A merge patch.
-    pub(super) async fn patch(&self, path: &str, patch: &Value) -> Result<Value, Failure> {
-        let merge = ("content-type", "application/merge-patch+json");
-        self.ask("PATCH", path, &[merge], Some(patch)).await
+        self.ask("POST", path, Some(object)).await
     }
 
     pub(super) async fn ask(
         &self,
         method: &str,
         path: &str,
-        headers: &[(&str, &str)],
         body: Option<&Value>,
     ) -> Result<Value, Failure> {
-        let mut request = http::Request::builder().method(method).uri(path);
-        if !headers.iter().any(|(name, _)| *name == "content-type") {
-            request = request.header("content-type", "application/json");
-        }
-        for (name, value) in headers {
-            request = request.header(*name, *value);
-        }
+        let request = http::Request::builder().method(method).uri(path);
+        let request = request.header("content-type", "application/json");
         let body = body.map(Value::to_string).unwrap_or_default();
         let request = request.body(body.into_bytes()).unwrap();
         match timeout(PATIENCE, self.client.request(request)).await {
