@@ -162,6 +162,8 @@ fn own_cluster(
     plan.node_settings.extend(flags.node_set.clone());
     if let Some(old) = &flags.old_binary {
         plan.old_binary = Some(programs::trireme(Some(old))?);
+    } else if scenario.has_one_release {
+        plan.old_binary = Some(plan.binary.clone());
     }
     plan.needs = nemesis::needs(&scenario.faults);
     nemesis::validate(&scenario.faults, &plan)?;

@@ -27,6 +27,8 @@ pub struct Scenario {
     pub faults: Vec<Fault>,
     /// Whether the cluster has nodes that run containers.
     pub has_containers: bool,
+    /// Whether an upgrade has the binary under test at both ends, which makes it a rolling restart.
+    pub has_one_release: bool,
     /// A story strikes these in turn, without overlap. If there are none, the seed chooses targets and times.
     story: Vec<Target>,
 }
@@ -38,6 +40,7 @@ pub fn all() -> Vec<Scenario> {
         name: format!("{PREFIX}{name}"),
         faults: faults.to_vec(),
         has_containers: false,
+        has_one_release: false,
         story: Vec::new(),
     };
     let story = |name: &str, fault: Fault, targets: &[Target]| Scenario {
@@ -72,6 +75,10 @@ pub fn all() -> Vec<Scenario> {
         story("leaders-killed", Kill, &leaders_and_majority),
         story("leaders-paused", Pause, LEADERS),
         story("leaders-isolated", Isolate, LEADERS),
+        Scenario {
+            has_one_release: true,
+            ..story("rolling-restart", Upgrade, &[Target::All])
+        },
     ];
     all.extend(Fault::ALL.iter().map(|one| scenario(one.name(), &[*one])));
     all
@@ -145,13 +152,9 @@ pub fn api_workloads() -> Vec<String> {
     all.iter().map(|one| one.name().to_owned()).collect()
 }
 
-/// Some checkers report `unknown` unless a certain fault occurred.
+/// K3 reports `unknown` unless the cluster was restored.
 fn is_decidable(workload: &str, faults: &[Fault]) -> bool {
-    match workload {
-        "restore" => faults.contains(&Fault::Restore) || faults.contains(&Fault::Recover),
-        "skew" => faults.contains(&Fault::Upgrade),
-        _ => true,
-    }
+    workload != "restore" || faults.contains(&Fault::Restore) || faults.contains(&Fault::Recover)
 }
 
 #[cfg(test)]

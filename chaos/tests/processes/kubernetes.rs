@@ -103,12 +103,17 @@ fn a_run_of_the_store_leaves_a_report_and_exports_its_history() {
     assert!(history.contains("append"));
 }
 
-/// Whoever leads the store, the controllers or the scheduler is killed, paused or cut off, again and again.
+/// The leaders of the store, the controllers and the scheduler are killed, paused, cut off and restarted repeatedly.
 #[test]
-#[ignore = "half an hour: make soak"]
+#[ignore = "45 minutes: make soak"]
 fn soak_needs_netns_leaders_fail_in_turn() {
-    for story in ["killed", "paused", "isolated"] {
-        let scenario = format!("kubernetes-leaders-{story}");
+    for story in [
+        "leaders-killed",
+        "leaders-paused",
+        "leaders-isolated",
+        "rolling-restart",
+    ] {
+        let scenario = format!("kubernetes-{story}");
         let run = kubernetes(600, 1).with(&["--scenario", &scenario]);
         run.must_be_valid();
     }
