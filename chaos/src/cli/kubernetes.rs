@@ -158,8 +158,13 @@ fn own_cluster(
     plan.masters = options.members;
     plan.witness = flags.witness;
     plan.mutant.clone_from(&flags.mutant);
-    plan.settings.extend(flags.set.clone());
-    plan.node_settings.extend(flags.node_set.clone());
+    plan.settings.clone_from(&flags.set);
+    plan.node_settings.clone_from(&flags.node_set);
+    if plan.real_nodes > 0 {
+        // With the defaults, a partition would end before any pod is evicted.
+        set_default(&mut plan.settings, "node-monitor-grace-period", "8s");
+        set_default(&mut plan.node_settings, "node-lease-duration", "8s");
+    }
     if let Some(old) = &flags.old_binary {
         plan.old_binary = Some(programs::trireme(Some(old))?);
     } else if scenario.has_one_release {
@@ -174,6 +179,12 @@ fn own_cluster(
     }
     let plan = Box::new(plan);
     Ok((Subject::Own { plan, strikes }, names))
+}
+
+fn set_default(settings: &mut Vec<(String, String)>, key: &str, value: &str) {
+    if !settings.iter().any(|(given, _)| given == key) {
+        settings.push((key.to_owned(), value.to_owned()));
+    }
 }
 
 fn existing_cluster(
