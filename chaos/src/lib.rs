@@ -1,5 +1,5 @@
-//! Workloads, faults, histories and checkers: what is done to a store to find out whether it
-//! keeps its promises. Never shipped.
+//! Workloads, faults, histories and checkers: for the store alone and for whole clusters. Users get them as
+//! `trireme-chaos`, which has no planted bugs: only tests enable those.
 //!
 //! In reading order:
 //!
@@ -13,12 +13,14 @@
 //! - [`scenarios`]: the table of all that; [`run`]: one row of it; [`dice`]: its randomness.
 //! - [`kubernetes`]: the same for a whole control plane.
 //! - [`report`]: a run as an HTML page.
+//! - [`cli`]: the command line of both binaries.
 #![allow(
     clippy::disallowed_methods,
     reason = "it drives real processes in real time; nothing here is ever simulated"
 )]
 
 pub mod checkers;
+pub mod cli;
 pub mod client;
 pub mod cluster;
 pub mod dice;

@@ -19,7 +19,7 @@ use crate::kubernetes::scenarios::{self, Scenario};
 use crate::kubernetes::{external, workloads};
 use crate::sandbox::{self, Interrupt};
 
-const DEFAULT_RATE: u32 = 20;
+const DEFAULT_RATE: u32 = 10;
 /// A pod needs another node to move to.
 const DEFAULT_REAL_NODES: usize = 2;
 

@@ -107,7 +107,7 @@ pub(super) struct LoadFlags {
     /// Workloads to run instead of the scenario's.
     #[arg(long, value_delimiter = ',', value_name = "NAMES")]
     pub(super) workloads: Vec<String>,
-    /// Operations per second of each workload [default: 20]
+    /// Operations per second of each workload [default: 10]
     #[arg(long, value_parser = value_parser!(u32).range(1..))]
     pub(super) rate: Option<u32>,
 }

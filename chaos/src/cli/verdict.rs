@@ -10,6 +10,7 @@ use serde::Deserialize;
 use crate::checkers::{Report, Verdict};
 use crate::evidence::Evidence;
 use crate::history::Record;
+use crate::kubernetes::run::RunInfo;
 use crate::{kubernetes, report};
 
 /// The reports of all checkers, as a JSON array.
@@ -31,7 +32,7 @@ pub(super) fn check(dir: &Path) -> Result<Verdict> {
     let text = std::fs::read(&path).with_context(unreadable)?;
     let summary: Summary = serde_json::from_slice(&text).with_context(unreadable)?;
     if summary.scenario.starts_with(kubernetes::scenarios::PREFIX) {
-        let info = serde_json::from_slice(&text).with_context(unreadable)?;
+        let info: RunInfo = serde_json::from_slice(&text).with_context(unreadable)?;
         let (records, reports) = kubernetes::run::check(&info, dir)?;
         return publish(dir, &summary, info.facts, &records, &reports);
     }
