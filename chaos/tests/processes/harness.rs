@@ -46,10 +46,10 @@ pub(crate) fn control(scenario: &str, seconds: u32, seed: u64) -> Run {
     run_on(scenario, seconds, seed).with(&["--control", "etcd"])
 }
 
-/// A run of `trireme-chaos` with `--out`, on the `trireme` beside it. The default scenario is `kubernetes-mixed`.
+/// A run with `--out`, on the `trireme` beside the tool. The default scenario is `kubernetes-mixed`.
 pub(crate) fn kubernetes(seconds: u32, seed: u64) -> Run {
     trireme();
-    Run::of(env!("CARGO_BIN_EXE_trireme-chaos"), "--out", seconds, seed)
+    Run::of(env!("CARGO_BIN_EXE_chaos"), "--out", seconds, seed)
 }
 
 fn run_on(scenario: &str, seconds: u32, seed: u64) -> Run {

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
 use std::process::Command;
 
 use chaos::checkers::Verdict;
@@ -9,7 +10,7 @@ use chaos::checkers::Verdict;
 use crate::harness::{kubernetes, until};
 
 fn tool(arguments: &[&str], outcome: &crate::harness::Outcome) -> std::process::Output {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_trireme-chaos"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_chaos"));
     command.args(arguments).arg(outcome.out()).output().unwrap()
 }
 
@@ -60,6 +61,22 @@ fn a_missing_prerequisite_is_named_and_the_verdict_is_unknown() {
             .must_exit(2, missing)
             .must_say("prerequisites", Verdict::Unknown, "")
             .must_report(missing);
+    }
+}
+
+#[test]
+fn the_shipped_program_lists_its_choices() {
+    let program = Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("trireme-chaos");
+    for (arguments, expected) in [
+        (&["scenarios"][..], "kubernetes-mixed"),
+        (&["scenarios"], "append-partitions"),
+        (&["faults"], "power-loss"),
+        (&["workloads"], "watches"),
+        (&["completion", "bash"], "trireme-chaos"),
+    ] {
+        let output = Command::new(&program).args(arguments).output().unwrap();
+        let text = String::from_utf8(output.stdout).unwrap();
+        assert!(output.status.success() && text.contains(expected), "{text}");
     }
 }
 
