@@ -15,12 +15,12 @@ use super::journals::{self, Journals};
 use super::objects::{self, fresh_name, object};
 use crate::kubernetes::checkers::containers::{self, FORCE_DELETE, Placements, RUNNING};
 use crate::kubernetes::checkers::identities::{self, JOURNAL, Journal, MOVE, WORKLOAD};
+use crate::kubernetes::cluster::IMAGE;
 use crate::kubernetes::fields::{self, text};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, NODES, PODS, Resource, STATEFUL_SETS};
 use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 
-const IMAGE: &str = "chaos.invalid/busybox:1";
 const SET: &str = "identity";
 const REPLICAS: usize = 2;
 /// Starting a container is expensive, so these do not follow the rate.

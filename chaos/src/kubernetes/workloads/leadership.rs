@@ -18,7 +18,7 @@ use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 
 const WORKLOAD: &str = "leadership";
 /// The cost of a round in operations. Most of it is the start of the new term.
-const ROUND_COST: usize = 40;
+const ROUND_COST: usize = 100;
 
 pub(super) struct Leadership;
 

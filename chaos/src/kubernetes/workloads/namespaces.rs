@@ -16,7 +16,7 @@ use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 /// No namespace is added to so many, in case the controller is down.
 const NAMESPACES_MAX: usize = 3;
 /// The requests of a round. Most are the controller's, which visits every resource.
-const ROUND_COST: usize = 50;
+const ROUND_COST: usize = 100;
 
 pub(super) struct Namespaces;
 

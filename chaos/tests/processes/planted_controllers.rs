@@ -1,0 +1,75 @@
+//! Each planted bug in fencing, binding, quota, the controllers and the node agent is caught by a named checker.
+
+use chaos::checkers::Verdict::Invalid;
+
+use crate::harness::{Outcome, kubernetes};
+
+/// A run with a planted bug. `flags` are separated by spaces.
+fn run_with(mutant: &str, seconds: u32, flags: &str) -> Outcome {
+    kubernetes(seconds, 1)
+        .with(&["--mutant", mutant, "--hollow", "0"])
+        .with(&Vec::from_iter(flags.split(' ')))
+        .outcome()
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_fence_off_is_caught_by_k4() {
+    let flags = "--workloads fences --faults none --members 1";
+    run_with("fence-off", 8, flags).must_say("K4 fences", Invalid, "stale-write");
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_create_without_expectation_is_caught_by_k5() {
+    let flags = "--workloads replicas --faults none --members 1";
+    run_with("create-without-expectation", 20, flags).must_say("K5 replicas", Invalid, "excess-pod");
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_no_bind_precondition_is_caught_by_k6() {
+    let flags = "--workloads bindings --faults none --members 1";
+    run_with("no-bind-precondition", 5, flags).must_say("K6 bindings", Invalid, "rebound-pod");
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_quota_in_two_steps_is_caught_by_k7() {
+    let flags = "--workloads quota --faults none";
+    run_with("quota-in-two-steps", 10, flags).must_say("K7 quota", Invalid, "quota-exceeded");
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_collector_trusts_cache_is_caught_by_k8() {
+    let flags = "--workloads owners --faults kill --members 1";
+    run_with("collector-trusts-cache", 20, flags).must_say("K8 owners", Invalid, "live-owner");
+}
+
+/// With one master, the collector must run where the key is wrong.
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_collector_trusts_not_found_is_caught_by_k8() {
+    let flags = "--workloads owners --faults wrong-key --members 1";
+    run_with("collector-trusts-not-found", 25, flags).must_say("K8 owners", Invalid, "live-owner");
+}
+
+#[test]
+#[ignore = "runs a cluster with a planted bug"]
+fn soak_needs_containerd_agent_starts_from_stale_list_is_caught_by_k10() {
+    let flags = "--workloads containers --faults stale-agent";
+    let outcome = run_with("agent-starts-from-stale-list", 40, flags);
+    outcome.must_say("K10 identities", Invalid, "two-instances");
+}
+
+#[test]
+#[ignore = "runs real nodes for two minutes"]
+fn soak_needs_containerd_identities_survive_cuts_stale_masters_and_fences() {
+    let faults = "node-partition,stale-agent,region-fence";
+    kubernetes(120, 1)
+        .with(&["--workloads", "containers", "--hollow", "0"])
+        .with(&["--faults", faults])
+        .with(&["--set", "node-monitor-grace-period=8s"])
+        .must_be_valid();
+}
