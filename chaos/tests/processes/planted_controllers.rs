@@ -71,5 +71,6 @@ fn soak_needs_containerd_identities_survive_cuts_stale_masters_and_fences() {
         .with(&["--workloads", "containers", "--hollow", "0"])
         .with(&["--faults", faults])
         .with(&["--set", "node-monitor-grace-period=8s"])
+        .with(&["--node-set", "node-lease-duration=8s"])
         .must_be_valid();
 }
