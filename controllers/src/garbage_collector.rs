@@ -121,10 +121,8 @@ impl Controller for GarbageCollector {
     }
 
     async fn sync(&self, task: &Task) -> Result<Again, Error> {
-        if !seams::Mutant::CollectorTrustsCache.is_planted() {
-            // The sender lives as long as this does.
-            let _ = self.is_started.subscribe().wait_for(|is| *is).await;
-        }
+        // The sender lives as long as this does.
+        let _ = self.is_started.subscribe().wait_for(|is| *is).await;
         match task {
             Task::Delete(uid) => self.attempt(uid).await,
             Task::Orphan(_) if self.defer(task) => Ok(Again::Done),
@@ -221,10 +219,6 @@ impl GarbageCollector {
         let Some(item) = self.shared.graph().item(uid) else {
             return Ok(Again::Done);
         };
-        if item.is_virtual && seams::Mutant::CollectorTrustsCache.is_planted() {
-            self.verified_absent(&item.identity);
-            return Ok(Again::Done);
-        }
         let remote = self.remote();
         if let Some(action) = plan::at_once(&item) {
             return self

@@ -374,6 +374,10 @@ impl Graph {
                 };
                 self.nodes.insert(owner.uid.clone(), node);
                 wakes.push(Wake::Delete(owner.uid.clone()));
+                if seams::Mutant::CollectorTrustsCache.is_planted() {
+                    self.absent.add(owner.identity(&namespace));
+                    wakes.push(Wake::Delete(uid.clone()));
+                }
                 continue;
             };
             node.dependents.get_or_insert_default().insert(uid.clone());
