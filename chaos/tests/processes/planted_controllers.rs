@@ -23,7 +23,11 @@ fn soak_fence_off_is_caught_by_k4() {
 #[ignore = "runs a cluster with a planted bug"]
 fn soak_create_without_expectation_is_caught_by_k5() {
     let flags = "--workloads replicas --faults none --members 1";
-    run_with("create-without-expectation", 20, flags).must_say("K5 replicas", Invalid, "excess-pod");
+    run_with("create-without-expectation", 20, flags).must_say(
+        "K5 replicas",
+        Invalid,
+        "excess-pod",
+    );
 }
 
 #[test]
