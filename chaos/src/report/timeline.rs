@@ -126,6 +126,8 @@ fn faults(records: &[Record], end: u64) -> Lanes<'_> {
                 let healed = active.extract_if(.., is_healed);
                 ended.extend(healed.map(|fault| (fault, record.time_ns)));
             }
+            // An event during a fault.
+            _ if record.value["fault"].is_string() => ended.push((record, record.time_ns)),
             _ => active.push(record),
         }
     }
