@@ -1,5 +1,7 @@
 //! The backups of each master, read from its metrics page.
 
+use std::collections::BTreeSet;
+
 use deploy::archive;
 use futures::future::join_all;
 use http::Request;
@@ -28,7 +30,16 @@ pub(super) async fn ask(cluster: &Cluster, urls: impl Iterator<Item = &str>) -> 
             backups: archive::Report::from_metrics(&page.ok()?.ok()?)?,
         })
     });
-    join_all(reports).await.into_iter().flatten().collect()
+    once_per_master(join_all(reports).await.into_iter().flatten().collect())
+}
+
+/// A master also answers through a load balancer, whose URL comes before its own.
+fn once_per_master(mut reports: Vec<Report>) -> Vec<Report> {
+    let mut seen = BTreeSet::new();
+    reports.reverse();
+    reports.retain(|one| one.backups.master.is_empty() || seen.insert(one.backups.master.clone()));
+    reports.reverse();
+    reports
 }
 
 pub(super) const HEAD: [&str; 5] = ["BACKUPS OF", "TARGET", "LAST GOOD", "SIZE", "ARCHIVE LAG"];
@@ -57,5 +68,31 @@ fn span(seconds: u64) -> String {
         0..120 => format!("{seconds} s"),
         120..7200 => format!("{} min", seconds / 60),
         _ => format!("{} h", seconds / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_master_behind_a_load_balancer_has_one_row() {
+        let report = |(server, master): (&str, &str)| Report {
+            server: server.into(),
+            backups: archive::Report {
+                master: master.into(),
+                ..archive::Report::default()
+            },
+        };
+        let answers = [
+            ("balancer", "b"),
+            ("1", "a"),
+            ("2", "b"),
+            ("3", ""),
+            ("4", ""),
+        ];
+        let rows = once_per_master(answers.map(report).into());
+        let servers: Vec<&str> = rows.iter().map(|row| row.server.as_str()).collect();
+        assert_eq!(servers, ["1", "2", "3", "4"]);
     }
 }

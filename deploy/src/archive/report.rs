@@ -24,6 +24,8 @@ const LAG_WARNING: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Report {
+    /// The name of the master.
+    pub master: String,
     /// The directory or S3 prefix.
     pub target: String,
     /// The time of the newest good backup.
@@ -67,6 +69,7 @@ pub(super) struct Role {
 
 /// The shared state of the service's tasks.
 pub(super) struct Status {
+    master: String,
     target: String,
     policy: Policy,
     started: Instant,
@@ -114,12 +117,13 @@ impl Failures {
 }
 
 impl Status {
-    pub(super) fn new(target: String, policy: Policy) -> Self {
+    pub(super) fn new(master: &str, target: String, policy: Policy) -> Self {
         let role = Role {
             is_known: policy.history.is_zero(),
             ..Role::default()
         };
         Self {
+            master: master.to_string(),
             target,
             policy,
             started: Instant::now(),
@@ -207,6 +211,7 @@ impl Status {
             warnings.push(format!("the continuous archive is {seconds} s behind"));
         }
         Report {
+            master: self.master.clone(),
             target: self.target.clone(),
             last_backup_time: newest.map(|record| format!("{:.0}", record.time)),
             age_seconds,

@@ -91,7 +91,7 @@ impl Service {
         };
         let master_dir = config_file.and_then(master_dir);
         let policy = Policy::new(config);
-        let status = Arc::new(Status::new(location.to_string(), policy));
+        let status = Arc::new(Status::new(member.name(), location.to_string(), policy));
         let is_default = config.backup_target.is_none();
         let secret = match (master_dir, &config.backup_secret_file) {
             (None, None) if is_default => return Ok(None),

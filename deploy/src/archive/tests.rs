@@ -100,7 +100,7 @@ impl Cluster {
             secret: secret("1"),
             master_dir: Some(master.dir),
             policy,
-            status: Arc::new(Status::new(target.to_string(), policy)),
+            status: Arc::new(Status::new("master", target.to_string(), policy)),
         };
         let tasks = member.seams().tasks();
         let context = Arc::new(Context::open(&setup, &tasks).await.unwrap());
