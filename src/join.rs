@@ -17,7 +17,7 @@ use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::discovery::{self, Found};
 use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET, bundle_name};
 use deploy::kubeconfig::{self, Credentials, Entry};
-use deploy::master::{Start, address};
+use deploy::master::{Start, address, witness_settings};
 use deploy::preflight;
 use deploy::systemd::Unit;
 use kube::Client;
@@ -25,11 +25,13 @@ use seams::{Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
-use crate::cli::JoinArguments;
+use crate::cli::{Connection, JoinArguments};
 use crate::init;
 use crate::node::certificate;
 use crate::output::{complain, say};
 use crate::progress::Progress;
+use crate::status::regions::joining;
+use crate::this_master::ThisMaster;
 
 /// The settings that make a master a read replica.
 const READ_REPLICA: [(&str, &str); 3] = [
@@ -214,6 +216,9 @@ async fn become_master(
         master.join(&bundle)?;
         ("master", Unit::Master)
     };
+    for warning in layout_warnings(&master.dir, &bundle).await {
+        complain(&format!("warning: {warning}"));
+    }
     say(&format!(
         "{} has joined as a {kind}. Start it with:\n{}",
         master.name,
@@ -223,6 +228,25 @@ async fn become_master(
         Some(path) => Ok(master.administrator()?.merge_into(path)?),
         None => Ok(()),
     }
+}
+
+/// The warnings that `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
+/// the layout.
+async fn layout_warnings(dir: &Path, bundle: &Bundle) -> Vec<String> {
+    let (config, client) = if let Ok(this) = ThisMaster::open(dir) {
+        let connection = Connection {
+            endpoints: bundle.client_urls.clone(),
+            ..this.connection()
+        };
+        let connection = Some(connection).filter(|one| !one.endpoints.is_empty());
+        let client = connection.and_then(|one| crate::client::Client::new(&one).ok());
+        (this.config.store, client)
+    } else if let Ok(config) = witness_settings(dir) {
+        (config, None)
+    } else {
+        return Vec::new();
+    };
+    joining::warnings(&config, client.as_ref(), &bundle.peer_urls).await
 }
 
 /// Asks for the client certificate of a node, and writes its settings and its kubeconfig. That names all

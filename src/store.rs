@@ -168,7 +168,7 @@ pub(crate) fn options(config: &StoreConfig, record: member::RecordConfig) -> Opt
 }
 
 /// Where the member runs, and whether it is a witness.
-fn placement(config: &StoreConfig) -> Placement {
+pub(crate) fn placement(config: &StoreConfig) -> Placement {
     let label = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
     Placement {
         region: label(&config.region),

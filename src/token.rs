@@ -161,6 +161,10 @@ async fn bundle(cluster: &Cluster, master: &ThisMaster) -> Result<Bundle> {
     }
     Ok(Bundle {
         names: members.iter().map(|member| member.name.clone()).collect(),
+        client_urls: members
+            .iter()
+            .flat_map(|member| member.client_ur_ls.clone())
+            .collect(),
         peer_urls: members
             .into_iter()
             .flat_map(|member| member.peer_ur_ls)

@@ -2,6 +2,7 @@
 //!
 //! Every member reports its own view, and this module merges the views. [`survival`] judges the result.
 
+pub(crate) mod joining;
 mod survival;
 
 use std::time::Duration;

@@ -40,6 +40,8 @@ pub struct Bundle {
     pub names: Vec<String>,
     /// Their peer URLs.
     pub peer_urls: Vec<String>,
+    /// The URLs of their stores. Earlier releases send none.
+    pub client_urls: Vec<String>,
     /// Their settings and files.
     pub shared: Shared,
 }
@@ -51,6 +53,7 @@ struct Encoded {
     format: u32,
     names: Vec<String>,
     peer_urls: Vec<String>,
+    client_urls: Vec<String>,
     /// Since format 3.
     shared: Shared,
     /// Formats 1 and 2: the files of the `pki` directory.
@@ -126,6 +129,7 @@ impl Bundle {
             format: FORMAT,
             names: self.names.clone(),
             peer_urls: self.peer_urls.clone(),
+            client_urls: self.client_urls.clone(),
             shared: self.shared.clone(),
             ..Encoded::default()
         };
@@ -182,6 +186,7 @@ impl Bundle {
         Ok(Bundle {
             names: encoded.names,
             peer_urls: encoded.peer_urls,
+            client_urls: encoded.client_urls,
             shared,
         })
     }

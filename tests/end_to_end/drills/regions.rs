@@ -16,7 +16,11 @@ fn soak_two_masters_and_a_witness_survive_the_loss_of_a_region() {
     drill(|site: &Site| {
         let m1 = &site.cluster(1, "--region a --zone a-1 --set election-timeout=600ms")[0];
         let [m2, witness, replica, node] = ["m2", "w", "r", "n"].map(|name| site.host(name));
-        m2.join_master(m1, "--region b --zone b-1");
+        let join = m1.sh("trireme token create --master");
+        let join = join.trim().replace("ADDRESS", &m2.address);
+        let printed = m2.sh(&format!("{join} --region b --zone b-1 2>&1"));
+        let warning = "warning: the cluster does not survive the loss of region b";
+        assert!(printed.contains(warning), "{printed}");
         m2.start();
         m1.wait_voters(2);
         until("status warns of two regions", || {
