@@ -1,0 +1,163 @@
+//! Whole masters with hollow nodes in a deterministic simulation, under the workloads and checkers of `kubernetes`.
+//!
+//! Each seed runs in a process of its own, since the components keep metrics and lazily built tables in statics.
+//! To replay one: `SIM_SEED=7 SIM_OUT=DIR cargo nextest run --run-ignored only simulation_of_one_seed --no-capture`.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "results are files outside the simulation"
+)]
+
+mod hashing;
+mod master;
+mod nemesis;
+mod world;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+use std::process::Command;
+use std::time::Duration;
+
+use chaos::checkers::{Report, Verdict};
+use chaos::history::write_lines;
+use chaos::report;
+use seams::Mutant;
+
+use crate::world::Plan;
+
+/// All that need neither containers nor a restore or an upgrade.
+const WORKLOADS: &str = "watches,reads,admission,append,revocation,durability,fences,leadership,replicas,jobs,\
+                         bindings,scheduling,quota,owners,namespaces";
+const HISTORY: &str = "history.jsonl";
+const VERDICT: &str = "verdict.json";
+
+fn variable(name: &str, default: &str) -> String {
+    std::env::var(name).unwrap_or_else(|_| default.to_owned())
+}
+
+/// The entry point of the other tests' processes.
+#[test]
+#[ignore = "run by the other tests, or by hand"]
+fn simulation_of_one_seed() {
+    let plan = Plan {
+        seed: variable("SIM_SEED", "1").parse().unwrap(),
+        length: Duration::from_secs(variable("SIM_SECONDS", "60").parse().unwrap()),
+        workloads: (variable("SIM_WORKLOADS", WORKLOADS).split(','))
+            .map(String::from)
+            .collect(),
+    };
+    let log = tracing_subscriber::fmt().with_env_filter(variable("SIM_LOG", "off"));
+    log.without_time().init();
+    let evidence = hashing::seeded(plan.seed, || world::run(&plan)).unwrap();
+    let reports = evidence.check();
+    if let Some(dir) = std::env::var_os("SIM_OUT").map(PathBuf::from) {
+        std::fs::create_dir_all(&dir).unwrap();
+        write_lines(&dir.join(HISTORY), &evidence.records).unwrap();
+        std::fs::write(dir.join(VERDICT), serde_json::to_vec(&reports).unwrap()).unwrap();
+        let run = report::Run {
+            title: "simulated masters".to_owned(),
+            facts: vec![("seed".to_owned(), plan.seed.to_string())],
+            records: &evidence.records,
+            reports: &reports,
+        };
+        report::write(&dir, &run).unwrap();
+    }
+    for report in &reports {
+        println!("{report}");
+    }
+    assert!(
+        reports
+            .iter()
+            .all(|report| report.verdict != Verdict::Invalid)
+    );
+}
+
+struct Outcome {
+    is_success: bool,
+    /// The command that replays the run, and its output.
+    text: String,
+    history: String,
+    reports: Vec<Report>,
+}
+
+fn simulate(seed: u64, seconds: u64, variables: &[(&str, &str)]) -> Outcome {
+    let dir = tempfile::tempdir().unwrap();
+    let output = Command::new(std::env::current_exe().unwrap())
+        .args([
+            "--ignored",
+            "--exact",
+            "--nocapture",
+            "simulation_of_one_seed",
+        ])
+        .env("SIM_SEED", seed.to_string())
+        .env("SIM_SECONDS", seconds.to_string())
+        .env("SIM_OUT", dir.path())
+        .envs(variables.iter().copied())
+        .output()
+        .unwrap();
+    let printed = [output.stdout, output.stderr].concat();
+    let printed = String::from_utf8_lossy(&printed);
+    let text = format!("SIM_SEED={seed} SIM_SECONDS={seconds} {variables:?}\n{printed}");
+    let read = |name| std::fs::read_to_string(dir.path().join(name)).expect(&text);
+    Outcome {
+        is_success: output.status.success() && !printed.contains("panicked"),
+        history: read(HISTORY),
+        reports: serde_json::from_str(&read(VERDICT)).unwrap(),
+        text,
+    }
+}
+
+impl Outcome {
+    fn checkers(&self, verdict: Verdict) -> impl Iterator<Item = &str> {
+        let reports = self
+            .reports
+            .iter()
+            .filter(move |one| one.verdict == verdict);
+        reports.map(|report| report.checker.as_str())
+    }
+}
+
+/// A short run lacks the situations that a few checkers need, and which ones changes with the code.
+#[test]
+fn simulation_of_masters_has_no_violation_and_replays() {
+    let [first, second] = [2, 2].map(|seed| simulate(seed, 20, &[]));
+    assert!(first.is_success, "{}", first.text);
+    let valid: Vec<&str> = first.checkers(Verdict::Valid).collect();
+    assert!(valid.contains(&"oracle"), "{}", first.text);
+    assert!(valid.len() > first.reports.len() * 2 / 3, "{}", first.text);
+    let mut lines = first.history.lines().zip(second.history.lines());
+    assert_eq!(lines.find(|(first, second)| first != second), None);
+    assert_eq!(first.reports, second.reports);
+}
+
+#[test]
+#[ignore = "soak"]
+fn soak_simulation_of_masters_on_many_seeds() {
+    let (mut valid, mut unknown) = (BTreeSet::new(), BTreeSet::new());
+    for seed in 1..=200 {
+        let outcome = simulate(seed, 60, &[]);
+        assert!(outcome.is_success, "{}", outcome.text);
+        valid.extend(outcome.checkers(Verdict::Valid).map(String::from));
+        unknown.extend(outcome.checkers(Verdict::Unknown).map(String::from));
+    }
+    assert!(unknown.is_subset(&valid), "{unknown:?}");
+}
+
+/// The other bugs need real processes.
+#[test]
+fn simulation_of_masters_catches_planted_bugs() {
+    for (mutant, workload, checker) in [
+        ("bookmark-ahead", "watches", "K1 watches"),
+        ("cache-ready-before-sync", "reads", "K2 reads"),
+        ("fence-off", "fences", "K4 fences"),
+        ("create-without-expectation", "replicas", "K5 replicas"),
+        ("no-bind-precondition", "bindings", "K6 bindings"),
+        ("quota-in-two-steps", "quota", "K7 quota"),
+        ("collector-trusts-cache", "owners", "K8 owners"),
+    ] {
+        let variables = [(Mutant::VARIABLE, mutant), ("SIM_WORKLOADS", workload)];
+        let mut outcomes = (2..8).map(|seed| simulate(seed, 15, &variables));
+        let is_caught =
+            outcomes.any(|one| one.checkers(Verdict::Invalid).any(|name| name == checker));
+        assert!(is_caught, "{checker} misses {mutant}");
+    }
+}
