@@ -219,8 +219,9 @@ fn latency(timeline: &Timeline<'_>) -> String {
     ];
     format!(
         "<h2>Latency</h2>\n<p class=\"note\"><i class=\"ok\"></i>succeeded <i class=\"fail\"></i>failed without effect \
-         <i class=\"info\"></i>unknown outcome. Faults are shaded. Percentiles are of the operations that succeeded.</p>\n\
-         <h3>Writes</h3>\n{}<h3>Other operations</h3>\n{}{}",
+         <i class=\"info\"></i>unknown outcome. Faults are shaded.</p>\n\
+         <h3>Writes</h3>\n{}<h3>Other operations</h3>\n{}\
+         <details><summary>Outcomes of each operation, and the latency of those that succeeded</summary>\n{}</details>\n",
         charts::latencies(timeline, true),
         charts::latencies(timeline, false),
         table("figures", head, rows)
