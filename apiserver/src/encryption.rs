@@ -4,10 +4,11 @@
 //! what is read. Values are those of kube-apiserver, so that data can move between the two.
 //!
 //! - [`config`]: the file; [`ciphers`]: providers with keys in it; [`kms`]: plugins that guard keys
-//! - [`store`]: a store whose values pass through
+//! - [`store`]: a store whose values pass through; `key_check`: detection of a wrong key
 
 pub mod ciphers;
 mod config;
+mod key_check;
 mod kms;
 /// The protocol of plugins.
 #[allow(
@@ -33,6 +34,7 @@ use tokio::time::sleep;
 
 use ciphers::Cipher;
 use config::Provider;
+use key_check::KeyCheck;
 use kms::{Plugin, Wait};
 
 use crate::storage::unreadable::ENCRYPTED;
@@ -59,7 +61,7 @@ pub enum Failure {
 enum Transformer {
     /// Not at all.
     Identity,
-    Local(String, Cipher),
+    Local(String, Cipher, KeyCheck),
     Plugin(String, Arc<Plugin>),
 }
 
@@ -68,7 +70,7 @@ impl Transformer {
     fn strip<'v>(&self, value: &'v [u8]) -> Option<&'v [u8]> {
         match self {
             Self::Identity => (!value.starts_with(ENCRYPTED)).then_some(value),
-            Self::Local(prefix, _) | Self::Plugin(prefix, _) => {
+            Self::Local(prefix, ..) | Self::Plugin(prefix, _) => {
                 value.strip_prefix(prefix.as_bytes())
             }
         }
@@ -174,7 +176,7 @@ impl Encryption {
     pub fn prefixes(&self, group: &str, resource: &str) -> Vec<String> {
         let prefix = |transformer: &Arc<Transformer>| match &**transformer {
             Transformer::Identity => String::new(),
-            Transformer::Local(prefix, _) | Transformer::Plugin(prefix, _) => prefix.clone(),
+            Transformer::Local(prefix, ..) | Transformer::Plugin(prefix, _) => prefix.clone(),
         };
         self.rules
             .load()
@@ -201,7 +203,7 @@ impl Encryption {
     ///
     /// # Errors
     ///
-    /// If a plugin is not well.
+    /// If a plugin is not well, or the key is evidently wrong.
     fn seal(
         &self,
         (group, resource): (&str, &str),
@@ -211,7 +213,13 @@ impl Encryption {
         let rules = self.rules.load();
         let (prefix, sealed) = match rules.writer(group, resource) {
             None | Some(Transformer::Identity) => return Ok(value.clone()),
-            Some(Transformer::Local(prefix, cipher)) => {
+            Some(Transformer::Local(prefix, _, check)) if check.is_wrong() => {
+                return Err(Failure::Unwell(format!(
+                    "the key {prefix} decrypts none of the stored values that name it: correct its secret, or put a \
+                     key with another name first"
+                )));
+            }
+            Some(Transformer::Local(prefix, cipher, _)) => {
                 let sealed = cipher.seal(value, key, &*self.seams.rng);
                 (prefix, sealed.map_err(Failure::Broken)?)
             }
@@ -238,19 +246,31 @@ impl Encryption {
         }
         let rules = self.rules.load_full();
         let mut failure = Failure::Broken(MISSING_KEY.to_string());
+        // A later key with the same name may decrypt it.
+        let mut failed = Vec::new();
         for transformer in rules.of(group, resource) {
             let Some(rest) = transformer.strip(&value) else {
                 continue;
             };
             let opened = match &**transformer {
                 Transformer::Identity => return Ok(value),
-                Transformer::Local(_, cipher) => cipher.open(rest, key).map_err(Failure::Broken),
+                Transformer::Local(_, cipher, check) => {
+                    let opened = cipher.open(rest, key);
+                    match opened {
+                        Ok(_) => check.record(true),
+                        Err(_) => failed.push(check),
+                    }
+                    opened.map_err(Failure::Broken)
+                }
                 Transformer::Plugin(_, plugin) => plugin.open(rest, key, wait).await,
             };
             match opened {
                 Ok(opened) => return Ok(opened.into()),
                 Err(error) => failure = error,
             }
+        }
+        for check in failed {
+            check.record(false);
         }
         Err(failure)
     }
@@ -275,7 +295,9 @@ impl Rules {
         for rule in config::parse(text)? {
             let transformers = rule.providers.into_iter().map(|provider| match provider {
                 Provider::Identity => Transformer::Identity,
-                Provider::Local(prefix, cipher) => Transformer::Local(prefix, cipher),
+                Provider::Local(prefix, cipher) => {
+                    Transformer::Local(prefix, cipher, KeyCheck::default())
+                }
                 Provider::Kms(kms) => {
                     let plugin = Plugin::start(kms, seams, tasks);
                     Transformer::Plugin(plugin.prefix(), plugin)

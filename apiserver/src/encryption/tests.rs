@@ -117,6 +117,30 @@ async fn the_first_key_writes_and_all_read() {
 }
 
 #[tokio::test]
+async fn a_key_that_decrypts_none_of_its_values_does_not_write() {
+    let rules = |secrets: &[&str]| {
+        let keys = secrets.iter();
+        let keys =
+            keys.map(|secret| format!("{{aesgcm: {{keys: [{{name: one, secret: {secret}}}]}}}}"));
+        format!("[{}]", keys.collect::<Vec<_>>().join(", "))
+    };
+    let world = world(|_| rules(&[ONE]));
+    let stored = world.seal(b"v");
+    let corrupt = Bytes::from([&stored[..], b"x"].concat());
+    let seal = || world.encryption.seal(SECRETS, KEY, &Bytes::new());
+    assert!(world.open(&corrupt).await.is_err());
+    assert!(world.open(&stored).await.is_ok());
+    assert!(seal().is_ok());
+    world.use_rules(&rules(&[TWO]));
+    assert!(world.open(&stored).await.is_err());
+    assert!(matches!(seal(), Err(Failure::Unwell(why)) if why.contains("aesgcm:v1:one")));
+    world.use_rules(&rules(&[TWO, ONE]));
+    assert!(world.open(&stored).await.is_ok());
+    assert!(seal().is_ok());
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
 async fn what_cannot_be_used_is_refused() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("encryption.yaml");
