@@ -1,13 +1,15 @@
 //! The cluster under test: whole masters and nodes, set up with `trireme init` and `trireme join`.
 //!
 //! - `plan`: its layout; `needs`: what it requires of this machine.
-//! - `host`: one machine with its process; `setup`: the operator's commands; `health`: readiness and leaders.
+//! - `host`: one machine with its process; `command`: programs on it.
+//! - `setup`: the operator's commands; `health`: readiness and leaders.
 //! - `cgroups`: the cgroups of a run; `clock`: wrong wall clocks; `runtime`: the containerd of a real node.
 //!
 //! In the sandbox each host has a network namespace. Outside, which needs no root, each has a loopback address.
 
 pub(super) mod cgroups;
 mod clock;
+mod command;
 mod health;
 mod host;
 mod needs;

@@ -320,6 +320,16 @@ fn soak_needs_netns_needs_loops_disk_faults_with_a_witness() {
         |plan| (plan.masters, plan.witness) = (2, true),
         async |cluster| {
             assert_outages(cluster, &faults[..3], Target::All).await;
+            let slow = inject(cluster, &[strike(Fault::SlowDisk, Target::All, 0, 6)]).await;
+            let rate = slow.detail(Fault::SlowDisk)["writes_per_second"]
+                .as_u64()
+                .unwrap();
+            let longest = slow
+                .during(Fault::SlowDisk)
+                .map(|write| write.end_ns - write.start_ns)
+                .max();
+            // A lower bound holds on any machine.
+            assert!(longest >= Some(1_000_000_000 / rate), "{longest:?}");
             let strikes = [
                 strike(Fault::SlowDisk, Target::Majority, 0, 6),
                 strike(Fault::FullDisk, Target::StoreLeader, 1, 5),

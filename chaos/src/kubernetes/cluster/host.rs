@@ -2,12 +2,11 @@
 //!
 //! Faults overlap, so they take counted guards: the process stays down, or paused, until the last guard is dropped.
 
-use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::io::{BufRead, BufReader};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
@@ -17,6 +16,7 @@ use nix::unistd::Pid;
 use seams::{Mutant, lock};
 
 use super::clock::WallClock;
+use super::command::{entered, output};
 use super::{Need, Plan, retry};
 use crate::evidence::Trouble;
 
@@ -25,7 +25,6 @@ pub(super) const API_PORT: u16 = 16443;
 pub(super) const CLIENT_PORT: u16 = 12379;
 pub(super) const PEER_PORT: u16 = 12380;
 
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 /// Longer than a master's own bound on draining.
 const STOP_GRACE: Duration = Duration::from_secs(20);
 const RESTART_BACKOFF_MIN: Duration = Duration::from_millis(500);
@@ -381,30 +380,6 @@ impl Host {
             let _ = child.wait();
         }
     }
-}
-
-/// A command behind a prefix that enters namespaces, with `PATH` as its only variable.
-pub(super) fn entered(enter: &[String], program: &Path) -> Command {
-    let mut words = enter.iter().map(OsStr::new).chain([program.as_os_str()]);
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).stdin(Stdio::null()).env_clear();
-    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    command
-}
-
-/// Runs a command to its end. The error holds its standard error.
-pub(super) async fn output(command: Command, words: &[&str]) -> Result<String> {
-    let mut command = tokio::process::Command::from(command);
-    let running = command.args(words).kill_on_drop(true).output();
-    let output = tokio::time::timeout(COMMAND_TIMEOUT, running).await??;
-    let error = String::from_utf8_lossy(&output.stderr);
-    ensure!(
-        output.status.success(),
-        "{}: {}",
-        output.status,
-        error.trim()
-    );
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::json;
 
 use super::cgroups::NodeRoot;
-use super::host::{entered, output};
+use super::command::{entered, output};
 use super::{needs, retry};
 use crate::cluster::GATEWAY;
 use crate::sandbox::system;

@@ -1,0 +1,34 @@
+//! Commands in the namespaces of a host.
+
+use std::ffi::OsStr;
+use std::path::Path;
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+use anyhow::{Result, ensure};
+
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
+
+/// A command behind a prefix that enters namespaces, with `PATH` as its only variable.
+pub(super) fn entered(enter: &[String], program: &Path) -> Command {
+    let mut words = enter.iter().map(OsStr::new).chain([program.as_os_str()]);
+    let mut command = Command::new(words.next().unwrap_or_default());
+    command.args(words).stdin(Stdio::null()).env_clear();
+    command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command
+}
+
+/// Runs a command to its end. The error holds its standard error.
+pub(super) async fn output(command: Command, words: &[&str]) -> Result<String> {
+    let mut command = tokio::process::Command::from(command);
+    let running = command.args(words).kill_on_drop(true).output();
+    let output = tokio::time::timeout(COMMAND_TIMEOUT, running).await??;
+    let error = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        output.status.success(),
+        "{}: {}",
+        output.status,
+        error.trim()
+    );
+    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+}
