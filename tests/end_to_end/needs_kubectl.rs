@@ -12,6 +12,7 @@ mod load_balancers;
 mod metrics;
 mod operator;
 mod regions;
+mod staleness;
 mod standalone;
 mod upkeep;
 mod workloads;

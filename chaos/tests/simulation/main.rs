@@ -21,6 +21,7 @@ mod leaders;
 mod mutants;
 mod nemesis;
 mod plan;
+mod reads;
 mod situations;
 mod trace;
 mod verdict;

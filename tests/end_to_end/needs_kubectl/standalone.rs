@@ -10,6 +10,7 @@ use serde_json::Value;
 use tokio::net::TcpListener;
 use tokio::runtime::Runtime;
 
+use super::staleness::Proxy;
 use crate::support::{
     Etcdctl, Kubectl, Members, Talk, eventually, port_base, text, trireme, until,
 };
@@ -90,6 +91,36 @@ fn needs_etcdctl_api_servers_on_a_remote_store_do_what_their_settings_say() {
         sent.extend_from_slice(list["items"].as_array().unwrap());
     }
     assert_eq!(sent, logged);
+    store.stop("store");
+}
+
+#[test]
+fn max_staleness_bounds_the_reads_of_a_server_that_has_lost_its_remote_store() {
+    let temporary = tempfile::tempdir().unwrap();
+    let (dir, base) = (temporary.path(), port_base());
+    fs::write(dir.join("kubeconfig"), "").unwrap();
+    fs::write(dir.join("tokens"), "secret,admin,1,system:masters\n").unwrap();
+    fs::write(dir.join("encryption"), ENCRYPTION).unwrap();
+    certify(dir);
+    let mut store = Members::default();
+    store.run_plain("store", &dir.join("store"), base, &[]);
+    let (_server, kubectl) = start(dir, base, 1, &["--max-staleness=2s"]);
+    let proxy = Proxy::start(&kubectl);
+    kubectl.must(&["create", "configmap", "a"]);
+    let get = "/a?resourceVersion=0&timeout=1s";
+    until("it is served", || proxy.get(get, None).0 == 200);
+
+    store.kill("store");
+    until("the bound has passed", || proxy.is_too_stale(get, None));
+    assert!(proxy.is_too_stale("?resourceVersion=0&timeout=1s", None));
+    assert!(proxy.is_too_stale("?resourceVersion=0&watch=1", None));
+    let capped = proxy.is_too_stale("/a?timeout=1s", Some("1h"));
+    assert!(capped, "a header cannot exceed the setting");
+    // A read that names a revision has a bound of its own.
+    assert_eq!(proxy.get("/a?resourceVersion=1", None).0, 200);
+
+    store.run_plain("store", &dir.join("store"), base, &[]);
+    until("it is served again", || proxy.get(get, None).0 == 200);
     store.stop("store");
 }
 
