@@ -29,8 +29,10 @@ use crate::history::{Record, Recorder, read_lines};
 pub(super) use progress::say;
 use target::Target;
 
-/// The load goes on for this time after the cluster has recovered.
-const COOL_DOWN: Duration = Duration::from_secs(1);
+/// After faults, each workload goes on for about this many operations. Faults may have filled a short run, and
+/// some checkers need work that only a healthy cluster completes.
+const COOL_DOWN_OPERATIONS: f64 = 100.0;
+const COOL_DOWN_SECONDS_MAX: f64 = 15.0;
 
 /// The parameters of a run.
 pub struct Settings {
@@ -159,11 +161,15 @@ async fn exercise(
         let load = Load::prepare(setup, &target.endpoints.servers, recorder, tasks).await;
         let load = load.context("cannot prepare the workloads")?;
         let stop = CancellationToken::new();
+        let has_faults = !info.required.faults.is_empty();
         let faults = async {
             let injected = target.inject(settings).await;
             recorder.nemesis("end", Value::Null);
             target.observe_recovery().await;
-            sleep(COOL_DOWN).await;
+            if has_faults {
+                let seconds = (COOL_DOWN_OPERATIONS / settings.rate).min(COOL_DOWN_SECONDS_MAX);
+                sleep(Duration::from_secs_f64(seconds)).await;
+            }
             stop.cancel();
             injected
         };

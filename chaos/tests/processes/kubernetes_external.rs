@@ -43,7 +43,7 @@ fn a_run_stays_in_its_namespace_and_removes_it_also_after_an_interrupt() {
     let with_fault = |seconds: u32, fault: &str| {
         on(&cluster.kubeconfig(), seconds)
             .with(&["--workloads", "append", "--fault-seconds", "1"])
-            .with(&["--fault-command", fault])
+            .with(&["--rate", "50", "--fault-command", fault])
             .with(&["--heal-command", r#"echo heal >>"$JOURNAL""#])
             .env("JOURNAL", &journal)
     };
