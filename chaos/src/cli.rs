@@ -11,6 +11,7 @@ mod store;
 mod verdict;
 
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result, ensure};
@@ -22,8 +23,13 @@ use options::{Command, Options, Run};
 /// The exit code when the tool itself fails. Verdicts have 0 to 2.
 const FAILURE: u8 = 3;
 
-/// Parses the arguments of the program `name` and runs the command.
-pub fn main(name: &'static str) -> ExitCode {
+/// Parses the program's arguments and runs the command.
+pub fn main() -> ExitCode {
+    let program = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    let name = match program.ends_with("chaos") {
+        true => "chaos",
+        false => "trireme-chaos",
+    };
     let definition = Options::command().name(name);
     let options = Options::from_arg_matches(&definition.clone().get_matches());
     let options = options.unwrap_or_else(|error| error.exit());

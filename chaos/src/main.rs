@@ -1,5 +1,5 @@
 //! `chaos`: the earlier name of `trireme-chaos`.
 
 fn main() -> std::process::ExitCode {
-    chaos::cli::main("chaos")
+    chaos::cli::main()
 }
