@@ -24,6 +24,7 @@ mod plan;
 mod reads;
 mod situations;
 mod trace;
+mod traffic;
 mod verdict;
 mod wan;
 mod witness;
