@@ -162,6 +162,7 @@ pub(crate) fn options(config: &StoreConfig, record: member::RecordConfig) -> Opt
     let mut options = Options::default();
     options.record = record;
     options.placement = placement(config);
+    options.snapshot_rate_limit = Some(config.snapshot_rate_limit.0);
     options.leader_regions.clone_from(&config.leader_regions);
     options.adaptive_election_timeout = config.election_timeout == ElectionTimeout::Auto;
     options

@@ -145,6 +145,9 @@ pub(super) struct StoreFlags {
     /// Size of the reserve file that is released when the disk fills up [default: 256MiB]
     #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
     reserve_bytes: Option<String>,
+    /// Bytes per second at which snapshots are sent to peers [default: 64MiB]
+    #[arg(long, value_name = "SIZE", help_heading = "Tuning")]
+    snapshot_rate_limit: Option<String>,
     /// Auto-compaction mode: periodic or revision [default: periodic]
     #[arg(long, value_name = "MODE", help_heading = "Tuning")]
     auto_compaction_mode: Option<String>,

@@ -99,6 +99,9 @@ pub struct StoreConfig {
     /// Default: 256 MiB.
     #[serde(with = "text")]
     pub reserve_bytes: ByteSize,
+    /// Bytes per second at which the member sends snapshots to its peers. Default: 64 MiB.
+    #[serde(with = "text")]
+    pub snapshot_rate_limit: ByteSize,
     /// What the retention counts. Default: periodic.
     #[serde(with = "text")]
     pub auto_compaction_mode: CompactionMode,
@@ -167,6 +170,7 @@ impl Default for StoreConfig {
             election_timeout: ElectionTimeout::Auto,
             quota_backend_bytes: ByteSize::mib(16 * 1024),
             reserve_bytes: ByteSize::mib(256),
+            snapshot_rate_limit: ByteSize::mib(64),
             auto_compaction_mode: CompactionMode::Periodic,
             auto_compaction_retention: "0".into(),
             memory_budget: ByteSize::mib(56),
@@ -447,6 +451,13 @@ impl StoreConfig {
             found.add(
                 "quota-backend-bytes",
                 format!("{quota} is too small: use 1MiB or more"),
+            );
+        }
+        if self.snapshot_rate_limit < ByteSize::mib(1) {
+            let rate = self.snapshot_rate_limit;
+            found.add(
+                "snapshot-rate-limit",
+                format!("{rate} per second is too slow: use 1MiB or more"),
             );
         }
         if self.memory_budget < ByteSize::mib(28) {
