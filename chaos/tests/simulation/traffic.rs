@@ -31,6 +31,10 @@ fn purged(wan: Wan, region: usize) -> Bed {
     });
     let mut bed = builder.start();
     bed.move_leader(LEADER);
+    // Checkpoints begin on the second, and this one is to cover the whole fill.
+    bed.until("a new second", LIMIT, |bed| {
+        bed.now().subsec_millis() == 100
+    });
     bed.fill(SNAPSHOT_BYTES as usize / VALUE_BYTES, VALUE_BYTES);
     bed.until("the purge", LIMIT, |bed| {
         bed.member(LEADER).log_start() > 50
