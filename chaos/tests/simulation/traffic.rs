@@ -25,7 +25,8 @@ const JOINER: usize = 3;
 fn purged(wan: Wan, region: usize) -> Bed {
     let builder = Bed::builder(1, wan).regions(&[0, 1, 2, region]).founders(3);
     let builder = builder.configure(|_, config, options| {
-        config.limits.checkpoint_log_bytes = 2 << 20;
+        config.limits.log_segment_bytes = 4 << 20;
+        config.limits.checkpoint_log_bytes = 1 << 20;
         config.limits.log_entries_kept = 1;
         options.snapshot_rate_limit = Some(RATE);
     });
