@@ -37,20 +37,18 @@ impl Acknowledged {
         peers.get(&target).is_some_and(|(to, _)| *to == vote)
     }
 
-    /// Returns a function that removes from requests the entries which the peer has acknowledged by now. After a
-    /// donor's snapshot, openraft continues from the leader's own, which may be much older.
-    pub(super) fn trimmer(&self, target: u64, vote: Vote) -> impl Fn(Request) -> Request + use<> {
+    /// Removes from a request the entries that the peer has acknowledged. After a donor's snapshot, openraft continues
+    /// from the leader's own, which may be much older.
+    pub(super) fn trim(&self, target: u64, mut request: Request) -> Request {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let had = peers.get(&target).filter(|(to, _)| *to == vote);
+        let had = peers.get(&target).filter(|(to, _)| *to == request.vote);
         let had = had.map(|(_, index)| *index);
-        move |mut request| {
-            let entries = &mut request.entries;
-            let held = entries.partition_point(|entry| Some(entry.log_id.index) <= had);
-            if let Some(last) = entries.drain(..held).next_back() {
-                request.prev_log_id = Some(last.log_id);
-            }
-            request
+        let entries = &mut request.entries;
+        let held = entries.partition_point(|entry| Some(entry.log_id.index) <= had);
+        if let Some(last) = entries.drain(..held).next_back() {
+            request.prev_log_id = Some(last.log_id);
         }
+        request
     }
 
     /// Whether a peer has acknowledged all entries up to this one.

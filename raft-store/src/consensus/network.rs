@@ -432,7 +432,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
             };
             let spare = Arc::<Spare>::default();
             let input = outgoing::paced(input, &self.network.awaited, spare.clone(), is_known);
-            let trim = self.network.acknowledged.trimmer(target, vote);
+            let acknowledged = self.network.acknowledged.clone();
+            let trim =
+                move |request: AppendEntriesRequest<TypeConfig>| acknowledged.trim(target, request);
             let requests = input.map(trim).map(append_to_pb).boxed();
             let answers = self.append(vote, requests, spare).await?;
             let answers = stream::unfold(

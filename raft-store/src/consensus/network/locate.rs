@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use futures::{StreamExt, stream};
-use openraft::RPCTypes;
 use openraft::raft::{AppendEntriesRequest, StreamAppendResult};
+use openraft::{EntryPayload, RPCTypes};
 
 use super::{Link, Rpc, append_to_pb, unreachable};
 use crate::consensus::connections::SETUP_TIMEOUT;
@@ -13,6 +13,17 @@ use crate::consensus::types::{LogId, TypeConfig, log_id_from_pb};
 use crate::pb::peer;
 
 type Request = AppendEntriesRequest<TypeConfig>;
+
+/// A larger probe is not sent before the follower's position is known: a new member would discard it.
+const BLIND_BYTES_MAX: usize = 64 << 10;
+
+fn payload_bytes(request: &Request) -> usize {
+    let sizes = request.entries.iter().map(|entry| match &entry.payload {
+        EntryPayload::Normal(command) => command.0.len(),
+        _ => 0,
+    });
+    sizes.sum()
+}
 
 /// The progress of the search on one link.
 #[derive(Clone, Copy)]
@@ -65,7 +76,9 @@ impl Link {
         let last = match network.hints.take(self.target, vote.leader_id().term) {
             Some(last) => last,
             // This probe is likely to be the only one.
-            None if network.log.ends_with(&probed) => return Ok(None),
+            None if network.log.ends_with(&probed) && payload_bytes(probe) <= BLIND_BYTES_MAX => {
+                return Ok(None);
+            }
             None => self.ask_for_last().await?,
         };
         let committed = probe.leader_commit;
