@@ -70,7 +70,8 @@ fn join_partly(bed: &mut Bed) {
 #[test]
 fn simulation_a_member_joining_beside_a_peer_draws_little_across_regions() {
     let mut bed = purged(Wan::continent(), 2);
-    // These entries follow the leader's checkpoint, and the donor's includes them.
+    // These entries follow the leader's checkpoint, and the donor's includes them. They exceed one append.
+    bed.fill(2500, 1);
     let (put, _) = bed.call(LEADER, async |member| {
         let mut dice = Dice::new(7);
         let value = Vec::from_iter((0..512 << 10).map(|_| dice.bits() as u8));
