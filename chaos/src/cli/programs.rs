@@ -32,10 +32,10 @@ fn is_executable(path: &Path) -> bool {
     fs::metadata(path).is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
 }
 
-/// Whether the binary was built with the planted bugs: only then does it contain the name of their variable.
+/// Whether the binary was built with the planted bugs: only then does it contain the warning of `seams::Mutant`.
 pub(super) fn has_planted_bugs(binary: &Path) -> Result<bool> {
     const CHUNK_BYTES: u64 = 1 << 20;
-    let name = seams::Mutant::VARIABLE.as_bytes();
+    let warning = b"running with a planted bug";
     let unreadable = || format!("cannot read {}", binary.display());
     let (file, mut window) = (File::open(binary).with_context(unreadable)?, Vec::new());
     loop {
@@ -43,9 +43,9 @@ pub(super) fn has_planted_bugs(binary: &Path) -> Result<bool> {
         if read.with_context(unreadable)? == 0 {
             return Ok(false);
         }
-        if memchr::memmem::find(&window, name).is_some() {
+        if memchr::memmem::find(&window, warning).is_some() {
             return Ok(true);
         }
-        window.drain(..window.len().saturating_sub(name.len()));
+        window.drain(..window.len().saturating_sub(warning.len()));
     }
 }

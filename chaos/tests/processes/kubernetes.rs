@@ -65,6 +65,15 @@ fn a_missing_prerequisite_is_named_and_the_verdict_is_unknown() {
 }
 
 #[test]
+fn the_binary_of_the_tests_is_known_to_have_planted_bugs() {
+    let empty = tempfile::tempdir().unwrap();
+    let run = kubernetes(5, 1).with(&["--mutant", "fence-off"]);
+    // The next obstacle ends the run before it starts a cluster.
+    let outcome = run.env("PATH", empty.path()).outcome();
+    outcome.must_exit(2, "nftables");
+}
+
+#[test]
 fn the_shipped_program_lists_its_choices() {
     let program = Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("trireme-chaos");
     for (arguments, expected) in [
@@ -84,7 +93,7 @@ fn the_shipped_program_lists_its_choices() {
 fn bad_input_fails_before_anything_starts() {
     let dir = tempfile::tempdir().unwrap();
     let shipped = dir.path().join("trireme");
-    fs::write(&shipped, "#!/bin/sh\n").unwrap();
+    fs::write(&shipped, "#!/bin/sh\n# TRIREME_MUTANT\n").unwrap();
     fs::set_permissions(&shipped, fs::Permissions::from_mode(0o755)).unwrap();
     let shipped = shipped.to_str().unwrap();
     for (arguments, message) in [
