@@ -8,7 +8,8 @@ use api::selector::{FieldSelector, LabelSelector};
 use api::status::Status;
 use futures::FutureExt;
 use http::header::{
-    ACCEPT_ENCODING, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, RETRY_AFTER,
+    ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue,
+    RETRY_AFTER,
 };
 use http::request::Parts;
 use http::{Method, Request, Response, Version};
@@ -36,7 +37,7 @@ use crate::respond::{self, Reply};
 use crate::streams::{self, Arrival, aggregated};
 use crate::trace;
 use crate::tracking::{Running, Tracked};
-use crate::user::User;
+use crate::user::{MASTERS, User};
 
 /// Bodies are as large as upstream takes them.
 pub const BODY_MAX: usize = 3 * 1024 * 1024;
@@ -193,7 +194,13 @@ impl Asked<'_> {
     ) -> Outcome<Reply> {
         self.check_timeout(parts, trail)?;
         let deadline = Instant::now() + self.time_allowed();
+        if parts.headers.contains_key(AUTHORIZATION) {
+            self.wait_for_cache(deadline).await?;
+        }
         let user = self.identify(parts, trail).await?;
+        if !user.is_in(MASTERS) {
+            self.wait_for_cache(deadline).await?;
+        }
         let span = trace::request(parts, self.info, &user, &trail.id);
         let arrival = Arrival {
             parts,
@@ -205,6 +212,17 @@ impl Asked<'_> {
         let outcome = served.instrument(span.clone()).await;
         trace::answered(&span, &outcome);
         outcome
+    }
+
+    /// A cache that is being filled holds an old revision, in which revoked tokens and bindings still exist. Requests
+    /// for resources wait for it before they are authenticated and authorized; health checks and metrics do not.
+    async fn wait_for_cache(self, deadline: Instant) -> Outcome<()> {
+        let cache = &self.api.storage.cache;
+        if self.info.is_resource && cache.applied() == 0 {
+            let filled = Box::pin(cache.catch_up(deadline)).await;
+            filled.map_err(|error| failure::of_read(&error))?;
+        }
+        Ok(())
     }
 
     /// Who sends the request. From here on it is recorded.

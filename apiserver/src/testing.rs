@@ -150,6 +150,18 @@ impl Server {
         (server, lossy)
     }
 
+    /// Another server that starts without contact to the store's leader.
+    pub fn another_cut_off(&self, name: &str) -> (Self, Arc<Lossy>) {
+        let lossy = Arc::new(Lossy::new(self.shared.store.clone()));
+        lossy.cut_off(true);
+        let seams = Seams::real();
+        let tasks = seams.tasks();
+        let parts = parts(name, ADDRESS, &self.shared.key);
+        let api = Api::start(lossy.clone(), parts, &seams, &tasks);
+        let shared = self.shared.clone();
+        (Self { api, tasks, shared }, lossy)
+    }
+
     async fn through(
         store: Arc<dyn Store>,
         shared: Arc<Shared>,

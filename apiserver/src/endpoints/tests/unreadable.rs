@@ -249,3 +249,13 @@ async fn the_cache_is_refilled_when_the_data_of_the_member_is_replaced() {
     assert_eq!(server.ask("GET", &phantom, "").await.code, 404);
     server.ask("GET", &format!("{MAPS}/real"), "").await.ok();
 }
+
+#[tokio::test]
+async fn a_cache_that_is_still_at_an_old_revision_is_not_used_for_authorization() {
+    let first = Server::start().await;
+    let (server, store) = first.another_cut_off("two");
+    let user = User::new("nobody", &[]);
+    assert_eq!(server.ask_as(&user, "GET", MAPS, "").await.code, 503);
+    store.cut_off(false);
+    assert_eq!(server.ask_as(&user, "GET", MAPS, "").await.code, 403);
+}
