@@ -3,7 +3,7 @@
 //!
 //! - [`harness`]: how a run is made from here, and the binary it is made with.
 //! - [`crashes`], [`churn`], [`needs_netns`]: what happens to the members.
-//! - [`planted`], [`planted_controllers`]: every checker finds a fault that was planted into such a run.
+//! - [`planted`], [`planted_api`], [`planted_controllers`]: every checker finds a fault that was planted into such a run.
 //! - [`nemesis`]: each fault for whole masters has its effect and is healed.
 //! - [`control`]: the harness finds etcd valid.
 //! - [`catching_up`]: a new member gets a large database.
@@ -25,4 +25,5 @@ mod kubernetes_operator;
 mod needs_netns;
 mod nemesis;
 mod planted;
+mod planted_api;
 mod planted_controllers;

@@ -64,8 +64,11 @@ pub fn check(evidence: &Evidence) -> Report {
         {
             Some(read) => {
                 let message = format!(
-                    "server {} allowed a request of {} more than {bound:?} after it had seen the deletion of its {:?}",
-                    attempt.server, grant.name, grant.revocation
+                    "server {} allowed a request of {} after it had seen the deletion of its {:?}; the bound is {} s",
+                    attempt.server,
+                    grant.name,
+                    grant.revocation,
+                    bound.as_secs()
                 );
                 report.invalid(
                     "allowed-after-revocation",
