@@ -63,7 +63,7 @@ fn soak_collector_trusts_not_found_is_caught_by_k8() {
 #[ignore = "runs a cluster with a planted bug"]
 fn soak_needs_containerd_agent_starts_from_stale_list_is_caught_by_k10() {
     let flags = "--workloads containers --faults stale-agent";
-    let outcome = run_with("agent-starts-from-stale-list", 40, flags);
+    let outcome = run_with("agent-starts-from-stale-list", 20, flags);
     outcome.must_say("K10 identities", Invalid, "two-instances");
 }
 
@@ -74,7 +74,5 @@ fn soak_needs_containerd_identities_survive_cuts_stale_masters_and_fences() {
     kubernetes(120, 1)
         .with(&["--workloads", "containers", "--hollow", "0"])
         .with(&["--faults", faults])
-        .with(&["--set", "node-monitor-grace-period=8s"])
-        .with(&["--node-set", "node-lease-duration=8s"])
         .must_be_valid();
 }

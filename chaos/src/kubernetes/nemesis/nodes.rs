@@ -1,13 +1,22 @@
 //! Faults of nodes that could make two of them run the same pod.
 
-use anyhow::{Context, Result};
-use futures::future::try_join_all;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use futures::future::{join, try_join_all};
 use serde_json::{Value, json};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 use super::Injection;
 use super::partition::{both_ways, indexes, links};
 use crate::kubernetes::cluster::retry;
+use crate::kubernetes::fields;
+use crate::kubernetes::request::Request;
+use crate::kubernetes::resource::{self, PODS};
+use crate::kubernetes::servers::Servers;
+
+/// Other faults may keep pods from being replaced; the strike then goes on without that.
+const REPLACEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 
 pub(super) async fn partition(mut injection: Injection<'_>) -> Result<Value> {
     let (nodes, masters) = (
@@ -22,7 +31,8 @@ pub(super) async fn partition(mut injection: Injection<'_>) -> Result<Value> {
     injection.cut(&cut).await
 }
 
-/// One master is cut off from members and nodes and falls behind. Then the agent restarts and reaches only that one.
+/// One master is cut off from members and nodes and falls behind, while the node's StatefulSet pods are replaced. Then
+/// the agent restarts and reaches only that master, which still has the old pods.
 pub(super) async fn stale_agent(mut injection: Injection<'_>) -> Result<Value> {
     let (cluster, firewall, node) = (injection.cluster, injection.firewall, injection.host()?);
     let masters = cluster.masters();
@@ -37,18 +47,52 @@ pub(super) async fn stale_agent(mut injection: Injection<'_>) -> Result<Value> {
     firewall
         .update(cluster, &[&from_members[..], &from_nodes].concat(), &[])
         .await?;
-    sleep(injection.lasts / 2).await;
+    let server = masters.iter().position(|one| one.index != stale.index);
+    let replacing = replace_stateful_pods(cluster.api()?, server.unwrap_or(0), &node.name);
+    let replacing = timeout(REPLACEMENT_TIMEOUT, replacing);
+    let (replaced, ()) = join(replacing, sleep(injection.lasts / 2)).await;
+    let replaced = replaced.ok().and_then(Result::ok).unwrap_or_default();
 
     let down = node.kill();
     node.exited().await?;
     let from_current = both_ways(&[node.index], &current);
     firewall.update(cluster, &from_current, &from_nodes).await?;
     drop(down);
-    sleep(injection.lasts / 2).await;
+    // A faulty agent needs time to find the master and to start the old pods.
+    sleep(injection.lasts / if replaced.is_empty() { 2 } else { 1 }).await;
     firewall
         .update(cluster, &[], &[from_members, from_current].concat())
         .await?;
-    Ok(json!({"stale": stale.name}))
+    Ok(json!({"stale": stale.name, "replaced": replaced}))
+}
+
+/// Deletes the StatefulSet pods that run on a node gracefully, and returns their names once their successors run.
+async fn replace_stateful_pods(api: &Servers, server: usize, node: &str) -> Result<Vec<String>> {
+    let send = |request: Request| async move { api.send(server, &request).await.into_result() };
+    let list = Request::list(PODS, "")
+        .query("labelSelector", "statefulset.kubernetes.io/pod-name")
+        .query(
+            "fieldSelector",
+            format!("spec.nodeName={node},status.phase=Running"),
+        );
+    let list = retry("the node's pods", || send(list.clone())).await?;
+    let replace = |old| async move {
+        let (namespace, name) = (resource::namespace(old), resource::name(old));
+        retry("a pod's successor", || async move {
+            let pod = send(Request::get(PODS, namespace, name)).await?;
+            let is_old = resource::uid(&pod) == resource::uid(old);
+            if is_old && !fields::is_terminating(&pod) {
+                send(Request::delete(PODS, namespace, name)).await?;
+            }
+            ensure!(
+                !is_old && fields::phase(&pod) == "Running",
+                "{name} is not replaced"
+            );
+            Ok(name.to_owned())
+        })
+        .await
+    };
+    try_join_all(resource::items(&list).iter().map(replace)).await
 }
 
 /// The nodes of the target's region lose power. The operator fences the region, and lifts that when they boot again.

@@ -22,7 +22,9 @@ use crate::kubernetes::resource::{self, NODES, PODS, Resource, STATEFUL_SETS};
 use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
 
 const SET: &str = "identity";
-const REPLICAS: usize = 2;
+const REPLICAS: usize = 4;
+/// The workload moves only the first pods, so that a fault finds a running one on each node.
+const MOVED: usize = 2;
 /// Starting a container is expensive, so these do not follow the rate.
 const MOVE_INTERVAL: Duration = Duration::from_secs(2);
 const REPLACE_INTERVAL: Duration = Duration::from_secs(6);
@@ -184,7 +186,7 @@ fn is_running(pod: &Value) -> bool {
 /// Deletes the StatefulSet's running pods in turn, and makes each successor prefer another node.
 async fn move_identities(context: &Context) {
     let (mut client, mut dice) = (context.client(), context.dice(0));
-    for ordinal in (0..REPLICAS).cycle() {
+    for ordinal in (0..MOVED).cycle() {
         if !context.sleep(MOVE_INTERVAL).await {
             return;
         }

@@ -11,7 +11,7 @@ use crate::kubernetes::client::Client;
 use crate::kubernetes::fields;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, CONFIG_MAPS, Resource, SECRETS, SERVICE_ACCOUNTS};
-use crate::kubernetes::workload::{Checker, Context, Needs, Workload};
+use crate::kubernetes::workload::{Checker, Context, Needs, RETRY_TIMEOUT, Workload};
 
 type Kind = (Resource, &'static str);
 
@@ -61,7 +61,10 @@ impl Workload for Owners {
         for kind in KINDS {
             context.ensure(create(context, kind, &[&anchor])).await?;
         }
-        Ok(())
+        let [parent, child] = KINDS;
+        let root = context.ensure(create(context, parent, &[])).await?;
+        let create_child = create(context, child, &[&reference(parent, &root)]);
+        context.ensure(create_child).await.map(drop)
     }
 
     async fn run(&self, context: &Context) {
@@ -72,6 +75,14 @@ impl Workload for Owners {
     }
 
     async fn quiesce(&self, context: &Context) -> Result<()> {
+        // So that even a short run collects something.
+        for kind in RESOURCES {
+            let objects = objects::read_all(context, kind, WORKLOAD).await?;
+            for root in objects.iter().filter(|one| is_root(one)) {
+                let delete = Request::delete(kind, &context.namespace, resource::name(root));
+                context.servers.retry(&delete, RETRY_TIMEOUT).await;
+            }
+        }
         objects::converge(|| is_collected(context)).await.map(drop)
     }
 }
@@ -85,8 +96,7 @@ async fn round(context: &Context, client: &mut Client, dice: &mut Dice) -> Optio
         let list = client.call(server, "list-owners", &list).await;
         let list = list.into_result().ok()?;
         count += resource::items(&list).len();
-        let is_root = |one: &&Value| fields::owners(one).is_empty() && !fields::is_terminating(one);
-        let found = resource::items(&list).iter().filter(is_root);
+        let found = resource::items(&list).iter().filter(|one| is_root(one));
         roots.extend(found.map(|root| (kind, root.clone())));
     }
     roots.sort_by(|a, b| resource::name(&b.1).cmp(resource::name(&a.1)));
@@ -115,6 +125,10 @@ async fn round(context: &Context, client: &mut Client, dice: &mut Dice) -> Optio
         parent = Some(reference(kind, &reply.into_result().ok()?));
     }
     Some(())
+}
+
+fn is_root(object: &Value) -> bool {
+    fields::owners(object).is_empty() && !fields::is_terminating(object)
 }
 
 fn create(context: &Context, kind: Kind, owners: &[&Value]) -> Request {
