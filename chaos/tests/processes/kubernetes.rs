@@ -18,7 +18,9 @@ fn tool(arguments: &[&str], outcome: &crate::harness::Outcome) -> std::process::
 #[test]
 fn needs_netns_needs_loops_mixed_faults_cause_no_violation() {
     let outcome = kubernetes(15, 1)
-        .with(&["--scenario", "kubernetes-mixed", "--rate", "4"])
+        .with(&["--scenario", "kubernetes-mixed"])
+        .with(&["--workloads", "watches,append,durability,fences"])
+        .with(&["--workloads", "replicas,jobs,bindings"])
         .outcome()
         .must_have_no_violation()
         .must_say("process", Verdict::Valid, "")
