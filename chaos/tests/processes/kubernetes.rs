@@ -148,7 +148,7 @@ fn soak_needs_netns_leaders_fail_in_turn() {
 }
 
 #[test]
-#[ignore = "an hour and a half: make soak"]
+#[ignore = "about three hours: make soak"]
 fn soak_needs_netns_needs_loops_a_million_operations_under_mixed_faults() {
     let mut operations = 0;
     for seed in 1.. {
