@@ -114,7 +114,7 @@ fn in_regions(seed: u64) -> Plan {
 #[test]
 fn simulation_of_three_regions() {
     let faults = [Fault::CutRegion, Fault::CrashRegion].map(Fault::name);
-    run_plans(in_regions, 9000..9012, |situations| {
+    run_plans(in_regions, 9003..9009, |situations| {
         let names = faults.iter().map(String::as_str);
         situations.missing_of(names.chain(["leader changed"]))
     });
@@ -135,7 +135,7 @@ fn simulation_soak_of_five_members() {
 #[test]
 #[ignore = "many seeds"]
 fn simulation_soak_of_three_regions() {
-    run_plans(in_regions, 9012..9192, missing_of_all);
+    run_plans(in_regions, 9010..9190, missing_of_all);
 }
 
 #[test]

@@ -138,6 +138,10 @@ impl Plan {
         // Everything takes longer at a distance.
         plan.span += wan.longest() * 20;
         plan.between += wan.longest() * 4;
+        // The log must outlast a snapshot's transfer, or a member under load never catches up.
+        let least = (plan.value_bytes as u64 + 100) * 128;
+        plan.checkpoint_log_bytes = plan.checkpoint_log_bytes.max(least);
+        plan.log_segment_bytes = plan.log_segment_bytes.min(least);
         plan.faults.extend([Fault::CutRegion, Fault::CrashRegion]);
         plan.wan = Some(wan);
         plan

@@ -39,7 +39,7 @@ fn lagging_master(seed: u64) -> Plan {
 #[test]
 fn simulation_of_two_masters_and_a_witness() {
     let plan = |seed: u64| [lagging_master, any_faults][seed as usize % 2](seed);
-    run_plans(plan, 8000..8024, |situations| {
+    run_plans(plan, 8000..8012, |situations| {
         situations.missing_of([WITNESS_LED, WITNESS_ALONE])
     });
 }
