@@ -8,6 +8,7 @@ use raft_store::mutants::Mutants;
 
 use crate::plan::{Fault, Plan};
 use crate::trace::Detail;
+use crate::wan::Wan;
 use crate::world;
 
 /// A bug, and what must notice it.
@@ -34,8 +35,9 @@ const FEW: (u64, u64) = (5, 20);
 const SEEDS_MAX: u64 = 60;
 
 impl Mutant {
-    fn plan(&self, seed: u64) -> Plan {
+    fn plan(&self, seed: u64, wan: Option<&Wan>) -> Plan {
         let mut plan = Plan::new(seed, 3);
+        plan.wan = wan.cloned();
         plan.workload = self.workload;
         plan.faults = self.faults.to_vec();
         plan.between = Duration::from_millis(self.between_ms);
@@ -48,9 +50,9 @@ impl Mutant {
     }
 
     /// The first seed that catches the bug, with what was said.
-    fn hunt(&self) -> Option<(u64, String)> {
+    fn hunt(&self, wan: Option<&Wan>) -> Option<(u64, String)> {
         (1..=SEEDS_MAX).find_map(|seed| {
-            let mut plan = self.plan(seed);
+            let mut plan = self.plan(seed, wan);
             (self.plant)(&mut plan.mutants);
             let found = world::run(&plan, Detail::Votes);
             let caught = |problem: &&String| {
@@ -63,7 +65,11 @@ impl Mutant {
     }
 
     fn is_caught(&self) {
-        let caught = self.hunt();
+        self.is_caught_on(None);
+    }
+
+    fn is_caught_on(&self, wan: Option<&Wan>) {
+        let caught = self.hunt(wan);
         let (seed, problem) = caught.unwrap_or_else(|| {
             panic!(
                 "not caught by {:?} within {SEEDS_MAX} seeds",
@@ -72,7 +78,7 @@ impl Mutant {
         });
         let problem: String = problem.chars().take(200).collect();
         println!("caught with seed {seed} by {problem}");
-        let sound = world::run(&self.plan(seed), Detail::Votes);
+        let sound = world::run(&self.plan(seed, wan), Detail::Votes);
         assert!(
             sound.problems.is_empty(),
             "seed {seed} without the bug: {:?}",
@@ -99,14 +105,15 @@ fn simulation_mutants_are_caught_reused_read_index() {
     Mutant {
         plant: |mutants| mutants.reused_read_index = true,
         workload: Workload::Register,
-        faults: &[Fault::Delay, Fault::SlowDisk, Fault::Stall],
-        // A read must begin in the moment between a write's answer and the end of a round that
-        // began before that write, on a member that has not heard of it yet.
+        faults: &[],
+        // A read must begin between a write's answer and the end of a round that began before that
+        // write, on a member that has not heard of it yet: one that is farther from the leader than
+        // the clients are.
         between_ms: SELDOM,
-        clients: (30, 1),
+        clients: (10, 5),
         caught_by: &["certificate", "wgl"],
     }
-    .is_caught();
+    .is_caught_on(Some(&Wan::continent()));
 }
 
 #[test]
