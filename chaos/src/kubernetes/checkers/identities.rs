@@ -3,7 +3,7 @@
 //! All containers of an identity append to one file, so the order of its lines is the order in real time, whatever the
 //! nodes' clocks say. A pod that writes after its successor has written is a violation.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -44,13 +44,17 @@ pub fn check(evidence: &Evidence) -> Report {
             report.unknown(format!("record {} is not a journal", note.index));
             continue;
         };
-        let mut superseded = HashSet::new();
+        let (mut superseded, mut rivals) = (HashSet::new(), HashSet::new());
         for pair in stints.windows(2) {
             let (before, stint) = (&pair[0], &pair[1]);
             superseded.insert(&before.uid);
             if !superseded.contains(&stint.uid) {
                 report.count("handovers", 1);
                 report.count("moves", i64::from(before.node != stint.node));
+                continue;
+            }
+            // Two pods that run at once alternate many times.
+            if !rivals.insert(BTreeSet::from([&before.uid, &stint.uid])) {
                 continue;
             }
             // A restore drops or revives pods without their nodes' consent, as a forced deletion does.
@@ -105,8 +109,8 @@ mod tests {
 
     #[test]
     fn a_pod_that_runs_after_its_successor_started_is_invalid() {
-        for pods in [&["a1", "b2", "a1"][..], &["a1", "b2", "a3", "a1"]] {
-            assert_anomalies(&checked(Canned::new(), pods), &["two-instances"]);
+        for pods in [["a1", "b2", "a1", "b2"], ["a1", "b2", "a3", "a1"]] {
+            assert_anomalies(&checked(Canned::new(), &pods), &["two-instances"]);
         }
     }
 
