@@ -8,7 +8,7 @@ use chaos::history::{Record, Recorder};
 use chaos::kubernetes::cluster::{Cluster, IMAGE, Plan};
 use chaos::kubernetes::nemesis::{self, Fault, Strike, Target};
 use chaos::kubernetes::request::Request;
-use chaos::kubernetes::resource::{self, CONFIG_MAPS, PODS};
+use chaos::kubernetes::resource::{self, CONFIG_MAPS, PODS, SECRETS};
 use chaos::kubernetes::servers::Servers;
 use futures::future::join_all;
 use serde_json::{Value, json};
@@ -211,13 +211,45 @@ fn soak_faults_that_need_no_root() {
                 strike(Fault::WipedDisk, Target::Founder, 0, 3),
                 strike(Fault::NodeKill, Target::Node, 1, 1),
                 strike(Fault::BitFlip, Target::StoreLeader, 2, 3),
-                strike(Fault::WrongKey, Target::One, 3, 3),
             ];
             let outcome = inject(cluster, &strikes).await;
             let refusal = outcome.detail(Fault::WipedDisk)["last_line"].to_string();
             assert!(refusal.contains("member remove"), "{refusal}");
             assert_ne!(outcome.detail(Fault::BitFlip)["flipped"], json!([]));
             assert!(outcome.span(Fault::WipedDisk).1.index < outcome.span(Fault::BitFlip).0.index);
+        },
+    );
+}
+
+#[test]
+#[ignore = "restarts a master twice"]
+fn soak_a_master_with_a_wrong_key_stores_no_unreadable_secret() {
+    on_cluster(
+        &[],
+        |plan| (plan.masters, plan.hollow_nodes) = (1, 0),
+        async |cluster| {
+            let (api, mut rejected) = (cluster.api().unwrap(), 0);
+            let create = Request::create(
+                SECRETS,
+                "default",
+                json!({"metadata": {"generateName": "a-"}}),
+            );
+            let creates = async {
+                loop {
+                    rejected += usize::from(matches!(api.send(0, &create).await.code, Some(500..)));
+                    sleep(Duration::from_millis(200)).await;
+                }
+            };
+            let strikes = [strike(Fault::WrongKey, Target::One, 0, 20)];
+            tokio::select! {
+                _ = inject(cluster, &strikes) => {}
+                _ = creates => {}
+            }
+            assert!(rejected > 0);
+            let list = api
+                .retry(&Request::list(SECRETS, "default"), DEADLINE)
+                .await;
+            assert!(!resource::items(&list.into_result().unwrap()).is_empty());
         },
     );
 }

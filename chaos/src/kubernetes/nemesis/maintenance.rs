@@ -14,6 +14,8 @@ use serde_json::{Value, json};
 use super::{Injection, blocking};
 use crate::dice::Dice;
 use crate::kubernetes::cluster::{Cluster, Host, retry};
+use crate::kubernetes::request::Request;
+use crate::kubernetes::resource::SECRETS;
 
 /// The extensions of the store's log, and of its database's tables.
 const DATA_FILES: [&str; 2] = ["wal", "sst"];
@@ -93,13 +95,14 @@ fn files(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// The master restarts with other key material under the same key names, and later with the right one. It cannot
-/// read Secrets meanwhile, and writes them as plain text: under the wrong key they would be destroyed on all members.
+/// The master restarts with other key material under the same key names, and later with the right one.
 pub(super) async fn wrong_key(mut injection: Injection<'_>) -> Result<Value> {
     let host = injection.host()?;
     let path = host.etc().join("pki/encryption.yaml");
     let right = fs::read_to_string(&path).context("read the encryption configuration")?;
-    let wrong = with_wrong_keys(&right, &mut injection.dice)?;
+    let wrong = with_other_secrets(&right, &mut injection.dice);
+    ensure!(wrong != right, "{} has no key", path.display());
+    store_a_secret(injection.cluster, host).await?;
     let _excused = host.excuse();
     restart_with(host, &path, &wrong).await?;
     injection.hold().await;
@@ -109,6 +112,20 @@ pub(super) async fn wrong_key(mut injection: Injection<'_>) -> Result<Value> {
     Ok(detail)
 }
 
+/// A master can tell that its key is wrong only by a Secret under the right one.
+async fn store_a_secret(cluster: &Cluster, master: &Host) -> Result<()> {
+    let secret = json!({"metadata": {"name": "chaos-key-check"}});
+    let create = Request::create(SECRETS, "kube-system", secret);
+    retry("a Secret to be stored", || async {
+        let reply = cluster.api()?.send(master.index, &create).await;
+        match reply.is(409) {
+            true => Ok(()),
+            false => reply.into_result().map(drop),
+        }
+    })
+    .await
+}
+
 async fn restart_with(host: &Host, path: &Path, text: &str) -> Result<()> {
     let _down = host.kill();
     host.exited().await?;
@@ -116,26 +133,16 @@ async fn restart_with(host: &Host, path: &Path, text: &str) -> Result<()> {
     Ok(file.write_all(text.as_bytes())?)
 }
 
-fn with_wrong_keys(configuration: &str, dice: &mut Dice) -> Result<String> {
-    const PROVIDERS: &str = "  providers:\n";
-    const PLAIN_TEXT: &str = "  - identity: {}\n";
-    ensure!(
-        [PROVIDERS, PLAIN_TEXT, "secret: "]
-            .iter()
-            .all(|part| configuration.contains(part)),
-        "the encryption configuration is not the one that `trireme init` writes"
-    );
+fn with_other_secrets(configuration: &str, dice: &mut Dice) -> String {
     let lines = configuration.split_inclusive('\n');
     let lines = lines.map(|line| match line.split_once("secret: ") {
         Some((indent, _)) => {
             let key = [(); 4].map(|()| dice.bits().to_le_bytes()).concat();
             format!("{indent}secret: {}\n", STANDARD.encode(key))
         }
-        None if line == PROVIDERS => format!("{PROVIDERS}{PLAIN_TEXT}"),
-        None if line == PLAIN_TEXT => String::new(),
         None => line.to_owned(),
     });
-    Ok(lines.collect())
+    lines.collect()
 }
 
 /// Renews all certificates. Where the cluster allows it, also rotates the encryption key and the authorities.
@@ -228,13 +235,14 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_key_keeps_its_name_and_encrypts_nothing() {
-        let secretbox = "  - secretbox:\n      keys:\n      - name: a\n        secret: ";
-        let key = STANDARD.encode([7; 32]);
-        let right = format!("  providers:\n{secretbox}{key}\n  - identity: {{}}\n");
-        let wrong = with_wrong_keys(&right, &mut Dice::new(1)).unwrap();
-        assert!(wrong.starts_with(&format!("  providers:\n  - identity: {{}}\n{secretbox}")));
-        assert!(wrong.len() == right.len() && !wrong.contains(&key));
-        assert!(with_wrong_keys("  providers:\n  - kms: {}\n", &mut Dice::new(1)).is_err());
+    fn a_wrong_key_keeps_its_name_and_length() {
+        let right = format!(
+            "- name: a\n  secret: {}\n- identity: {{}}\n",
+            STANDARD.encode([7; 32])
+        );
+        let wrong = with_other_secrets(&right, &mut Dice::new(1));
+        assert_eq!(wrong.len(), right.len());
+        let differs = right.lines().zip(wrong.lines()).map(|(a, b)| a != b);
+        assert_eq!(differs.collect::<Vec<_>>(), [false, true, false]);
     }
 }
