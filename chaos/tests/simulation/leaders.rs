@@ -62,18 +62,18 @@ fn write_steadily(bed: &Bed, at: usize, stop: &Rc<Cell<bool>>) -> Call<Vec<Durat
 }
 
 /// The loss and the return of the preferred region c, with writes at all members during the hand-over.
-fn lose_and_heal(seed: u64, wan: Wan) {
+fn lose_and_heal(seed: u64, wan: Wan, second_choice: usize) {
     let longest = wan.longest();
-    let mut bed = start(seed, wan, ["cb"; 3]);
+    let mut bed = start(seed, wan, [["ca", "cb"][second_choice]; 3]);
     settle_at(&mut bed, 2);
     bed.cut_region(2);
     // It campaigns first, so it needs no hand-over.
-    wait_for_leader(&mut bed, 1, seconds(5));
+    wait_for_leader(&mut bed, second_choice, seconds(5));
     bed.idle(seconds(3));
     bed.heal();
     let healed = bed.now();
     bed.idle(seconds(29));
-    assert_eq!(bed.leader(), Some(1), "the wait is not over");
+    assert_eq!(bed.leader(), Some(second_choice), "the wait is not over");
 
     let before = [0, 1, 2].map(|at| bed.write(at));
     let stop = Rc::default();
@@ -95,15 +95,16 @@ fn lose_and_heal(seed: u64, wan: Wan) {
 
 #[test]
 fn simulation_leadership_returns_to_the_preferred_region_and_fails_no_write() {
-    lose_and_heal(1, Wan::continent());
+    lose_and_heal(1, Wan::continent(), 1);
 }
 
 #[test]
 #[ignore = "simulates several minutes"]
 fn soak_simulation_leadership_returns_at_every_distance() {
     for seed in 2..4 {
-        lose_and_heal(seed, Wan::metro());
-        lose_and_heal(seed, Wan::world());
+        lose_and_heal(seed, Wan::metro(), 1);
+        // Here b's election timeout is so much longer than a's that it would not campaign first.
+        lose_and_heal(seed, Wan::world(), 0);
     }
 }
 
