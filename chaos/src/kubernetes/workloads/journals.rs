@@ -11,10 +11,12 @@ use crate::kubernetes::checkers::identities::Stint;
 /// The mount path of the journals' directory.
 pub(super) const MOUNT_PATH: &str = "/journals";
 /// The containers' command. Each line is one `write` in append mode, so lines never mix.
+/// The file is opened once, so a running container does not create it again while the directory is removed.
 pub(super) const SCRIPT: &str = r#"trap 'exit 0' TERM
+exec >>"/journals/$POD_NAME"
 while :; do
     read -r uptime _ </proc/uptime
-    echo "$POD_UID $NODE $uptime" >>"/journals/$POD_NAME"
+    echo "$POD_UID $NODE $uptime"
     sleep 0.2
 done"#;
 
