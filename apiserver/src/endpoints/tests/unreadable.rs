@@ -255,7 +255,11 @@ async fn a_cache_that_is_still_at_an_old_revision_is_not_used_for_authorization(
     let first = Server::start().await;
     let (server, store) = first.another_cut_off("two");
     let user = User::new("nobody", &[]);
-    assert_eq!(server.ask_as(&user, "GET", MAPS, "").await.code, 503);
+    let code = async || {
+        let answer = call(&server, user.clone(), Request::get(MAPS), "").await;
+        answer.status()
+    };
+    assert_eq!(code().await, 503);
     store.cut_off(false);
-    assert_eq!(server.ask_as(&user, "GET", MAPS, "").await.code, 403);
+    assert_eq!(code().await, 403);
 }
