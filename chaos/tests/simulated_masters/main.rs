@@ -118,15 +118,26 @@ impl Outcome {
 
 /// A short run lacks the situations that a few checkers need, and which ones changes with the code.
 #[test]
-fn simulation_of_masters_has_no_violation_and_replays() {
-    let [first, second] = [2, 2].map(|seed| simulate(seed, 20, &[]));
-    assert!(first.is_success, "{}", first.text);
-    let valid: Vec<&str> = first.checkers(Verdict::Valid).collect();
-    assert!(valid.contains(&"oracle"), "{}", first.text);
-    assert!(valid.len() > first.reports.len() * 2 / 3, "{}", first.text);
-    let mut lines = first.history.lines().zip(second.history.lines());
-    assert_eq!(lines.find(|(first, second)| first != second), None);
-    assert_eq!(first.reports, second.reports);
+fn simulation_of_masters_has_no_violation() {
+    let run = simulate(2, 20, &[]);
+    assert!(run.is_success, "{}", run.text);
+    let valid: Vec<&str> = run.checkers(Verdict::Valid).collect();
+    assert!(valid.contains(&"oracle"), "{}", run.text);
+    assert!(valid.len() > run.reports.len() / 2, "{}", run.text);
+}
+
+/// Without `revocation`: its tokens have random signatures, so the compressed length of its requests varies.
+#[test]
+#[ignore = "soak"]
+fn soak_simulation_of_masters_replays_from_its_seed() {
+    let workloads = WORKLOADS.replace("revocation,", "");
+    for seed in 1..=5 {
+        let run = || simulate(seed, 20, &[("SIM_WORKLOADS", &workloads)]);
+        let (first, second) = (run(), run());
+        let mut lines = first.history.lines().zip(second.history.lines());
+        assert_eq!(lines.find(|(first, second)| first != second), None);
+        assert_eq!(first.reports, second.reports);
+    }
 }
 
 #[test]

@@ -30,7 +30,7 @@ const PEER_PORT: u16 = 2380;
 pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub(crate) const SCHEDULER: &str = "kube-scheduler";
 
-/// The keys that all masters share, in PEM. They are random, but no decision depends on them.
+/// The keys that all masters share, in PEM. They are random; Ed25519 gives every TLS handshake the same length.
 pub(crate) struct Keys {
     pub(crate) certificate: String,
     key: String,
@@ -40,10 +40,12 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn generate() -> Keys {
         let names: Vec<String> = (0..MASTERS).map(name).collect();
-        let issued = rcgen::generate_simple_self_signed(names).unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
+        let mut params = rcgen::CertificateParams::new(names).unwrap();
+        params.serial_number = Some(1.into());
         Keys {
-            certificate: issued.cert.pem(),
-            key: issued.signing_key.serialize_pem(),
+            certificate: params.self_signed(&key).unwrap().pem(),
+            key: key.serialize_pem(),
             token_key: testing::key(),
         }
     }
