@@ -17,9 +17,9 @@ pub(crate) fn seeded<T: Send>(seed: u64, function: impl FnOnce() -> T + Send) ->
     std::thread::scope(|scope| {
         thread
             .spawn_scoped(scope, function)
-            .unwrap()
+            .expect("a thread")
             .join()
-            .unwrap()
+            .expect("the simulation does not panic")
     })
 }
 

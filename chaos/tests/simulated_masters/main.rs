@@ -80,8 +80,8 @@ struct Outcome {
 }
 
 fn simulate(seed: u64, seconds: u64, variables: &[(&str, &str)]) -> Outcome {
-    let dir = tempfile::tempdir().unwrap();
-    let output = Command::new(std::env::current_exe().unwrap())
+    let dir = tempfile::tempdir().expect("a temporary directory");
+    let output = Command::new(std::env::current_exe().expect("the test's path"))
         .args([
             "--ignored",
             "--exact",
@@ -93,7 +93,7 @@ fn simulate(seed: u64, seconds: u64, variables: &[(&str, &str)]) -> Outcome {
         .env("SIM_OUT", dir.path())
         .envs(variables.iter().copied())
         .output()
-        .unwrap();
+        .expect("a process");
     let printed = [output.stdout, output.stderr].concat();
     let printed = String::from_utf8_lossy(&printed);
     let text = format!("SIM_SEED={seed} SIM_SECONDS={seconds} {variables:?}\n{printed}");
@@ -101,7 +101,7 @@ fn simulate(seed: u64, seconds: u64, variables: &[(&str, &str)]) -> Outcome {
     Outcome {
         is_success: output.status.success() && !printed.contains("panicked"),
         history: read(HISTORY),
-        reports: serde_json::from_str(&read(VERDICT)).unwrap(),
+        reports: serde_json::from_str(&read(VERDICT)).expect("reports"),
         text,
     }
 }

@@ -40,11 +40,11 @@ pub(crate) struct Keys {
 impl Keys {
     pub(crate) fn generate() -> Keys {
         let names: Vec<String> = (0..MASTERS).map(name).collect();
-        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).unwrap();
-        let mut params = rcgen::CertificateParams::new(names).unwrap();
+        let key = rcgen::KeyPair::generate_for(&rcgen::PKCS_ED25519).expect("a key");
+        let mut params = rcgen::CertificateParams::new(names).expect("valid names");
         params.serial_number = Some(1.into());
         Keys {
-            certificate: params.self_signed(&key).unwrap().pem(),
+            certificate: params.self_signed(&key).expect("a certificate").pem(),
             key: key.serialize_pem(),
             token_key: testing::key(),
         }

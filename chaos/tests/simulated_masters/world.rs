@@ -96,7 +96,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
         // The nemesis acts between steps, where the simulation tells no time.
         let mut now = seams::lock(&now);
         *now = turmoil::sim_elapsed().unwrap_or_default().max(*now);
-        u64::try_from(now.as_nanos()).unwrap()
+        u64::try_from(now.as_nanos()).unwrap_or(u64::MAX)
     }));
     let keys = Rc::new(Keys::generate());
     let masters = add_masters(&mut sim, plan.seed, &keys);
@@ -135,7 +135,10 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
     }
     sim.crash(NODES);
     sim.crash(CLIENTS);
-    let observations = phases.result.take().unwrap()?;
+    let observations = phases
+        .result
+        .take()
+        .context("the clients have not ended")??;
     Evidence::new(recorder.take().0, observations)
 }
 

@@ -55,7 +55,11 @@ fn write_steadily(bed: &Bed, at: usize, stop: &Rc<Cell<bool>>) -> Call<Vec<Durat
         }
         let mut times = Vec::new();
         for put in puts {
-            times.push(put.await.unwrap().expect("a put during a hand-over"));
+            times.push(
+                put.await
+                    .expect("the task ends")
+                    .expect("a put during a hand-over"),
+            );
         }
         times
     })
@@ -83,7 +87,7 @@ fn lose_and_heal(seed: u64, wan: Wan, second_choice: usize) {
     let returned = bed.now() - healed;
     bed.idle(longest * 4);
     stop.set(true);
-    let slowest = writers.map(|writer| bed.wait(writer).0.into_iter().max().unwrap());
+    let slowest = writers.map(|writer| bed.wait(writer).0.into_iter().max().expect("a write"));
     for at in 0..3 {
         let usual = before[at].max(bed.write(at));
         let pause = slowest[at].saturating_sub(usual);
