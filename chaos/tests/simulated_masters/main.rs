@@ -7,6 +7,7 @@
     reason = "results are files outside the simulation"
 )]
 
+mod clocks;
 mod hashing;
 mod master;
 mod nemesis;
@@ -126,13 +127,11 @@ fn simulation_of_masters_has_no_violation() {
     assert!(valid.len() > run.reports.len() / 2, "{}", run.text);
 }
 
-/// Without `revocation`: its tokens have random signatures, so the compressed length of its requests varies.
 #[test]
 #[ignore = "soak"]
 fn soak_simulation_of_masters_replays_from_its_seed() {
-    let workloads = WORKLOADS.replace("revocation,", "");
     for seed in 1..=5 {
-        let run = || simulate(seed, 20, &[("SIM_WORKLOADS", &workloads)]);
+        let run = || simulate(seed, 20, &[]);
         let (first, second) = (run(), run());
         let mut lines = first.history.lines().zip(second.history.lines());
         assert_eq!(lines.find(|(first, second)| first != second), None);

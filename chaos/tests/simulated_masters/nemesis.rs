@@ -9,7 +9,7 @@ use serde_json::json;
 use turmoil::Sim;
 
 use crate::master::{self, MASTERS};
-use crate::world::{Masters, NODES};
+use crate::world::{Masters, NODES, step};
 
 /// The mean time between two strikes of one fault, and the mean length of a strike.
 const MEAN_PAUSE: Duration = Duration::from_secs(6);
@@ -74,10 +74,10 @@ impl Nemesis {
     }
 
     /// Steps the simulation for `length` with faults, and then heals them.
-    pub(crate) fn run(mut self, sim: &mut Sim<'_>, length: Duration) -> turmoil::Result {
+    pub(crate) fn run(mut self, sim: &mut Sim<'_>, length: Duration) -> anyhow::Result<()> {
         let start = sim.elapsed();
         while sim.elapsed() - start < length {
-            sim.step()?;
+            step(sim)?;
             let now = sim.elapsed() - start;
             if let Some(at) = self.lanes.iter().position(|lane| lane.due <= now) {
                 self.toggle(sim, at, now);

@@ -24,6 +24,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
+use crate::clocks;
 use crate::master::{self, Keys, MASTERS};
 use crate::nemesis::Nemesis;
 
@@ -80,6 +81,7 @@ struct Phases {
 
 /// Runs a plan. An error is a failure to start or to recover.
 pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
+    clocks::set(EPOCH);
     raft_store::consensus::runtime::seed_thread(plan.seed);
     let mut sim = turmoil::Builder::new()
         .rng_seed(plan.seed)
@@ -125,7 +127,7 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
     let has_ended = || phases.result.borrow().is_some();
     step_until(&mut sim, || phases.is_loaded.get() || has_ended()).context("the start")?;
     let nemesis = Nemesis::new(plan.seed, masters.clone(), recorder.clone());
-    (nemesis.run(&mut sim, plan.length)).map_err(|error| anyhow!("{error}"))?;
+    nemesis.run(&mut sim, plan.length)?;
     phases.healed.cancel();
     step_until(&mut sim, has_ended).context("the end")?;
     // Tasks and sockets must be dropped inside their host.
@@ -142,6 +144,12 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
     Evidence::new(recorder.take().0, observations)
 }
 
+pub(crate) fn step(sim: &mut Sim<'_>) -> Result<()> {
+    sim.step().map_err(|error| anyhow!("{error}"))?;
+    clocks::set(EPOCH + sim.elapsed());
+    Ok(())
+}
+
 fn step_until(sim: &mut Sim<'_>, is_done: impl Fn() -> bool) -> Result<()> {
     let deadline = sim.elapsed() + PHASE_TIMEOUT;
     while !is_done() {
@@ -149,7 +157,7 @@ fn step_until(sim: &mut Sim<'_>, is_done: impl Fn() -> bool) -> Result<()> {
             sim.elapsed() < deadline,
             "not done within {PHASE_TIMEOUT:?}"
         );
-        sim.step().map_err(|error| anyhow!("{error}"))?;
+        step(sim)?;
     }
     Ok(())
 }
