@@ -6,7 +6,6 @@
 //! - [`oracle`] collects every change of the objects under test; [`log`] orders them by revision.
 //! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them.
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
-//! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records.
 //! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
 //! - [`scenarios`] names sets of faults; [`run`] runs one, and [`coverage`] checks that it met them.
 //! - [`external`] is a cluster that exists already; [`operator`] is the user's own workload and invariant. Both use
