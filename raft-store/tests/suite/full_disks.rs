@@ -12,7 +12,7 @@ use raft_store::pb::etcdserverpb::{DeleteRangeRequest, WatchCreateRequest};
 use raft_store::{Error, Store};
 use seams::{Disk, FaultDisk, Open, Seams};
 
-use crate::support::{eventually, free_port, get, put};
+use crate::support::{eventually, free_port, get, put, steady_timings};
 
 const MIB: u64 = 1 << 20;
 const FILLER: &str = "/filler";
@@ -33,6 +33,7 @@ impl Machine {
         let mut config = Config::new(format!("m{at}"), "/data", start);
         config.listen_peer = vec![format!("127.0.0.1:{}", ports[at])];
         config.advertise_peer = vec![url(at)];
+        config.timings = steady_timings();
         config.limits.log_segment_bytes = MIB;
         config.limits.reserve_bytes = 0;
         let disk = FaultDisk::new(at as u64);

@@ -88,6 +88,13 @@ async fn a_member_on_an_old_copy_of_its_disk_stops_and_harms_nobody() {
             .await
             .unwrap();
     }
+    // Equal states do not show that the leader has an acknowledgement. A write without the third member does.
+    let third = (leader + 2) % 3;
+    cluster.stop(third).await;
+    put(cluster.member(leader), "acknowledged", "v")
+        .await
+        .unwrap();
+    cluster.restart(third).await;
     cluster.converge().await;
     assert_eq!(cluster.leader().await, leader);
     cluster.stop(damaged).await;

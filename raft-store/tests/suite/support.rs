@@ -8,6 +8,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use raft_store::consensus::raft::Timings;
 use raft_store::member::config::{Config, Start};
 use raft_store::member::{Member, StartError};
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
@@ -30,6 +31,17 @@ pub struct Cluster {
 /// A port that is this test's own.
 pub fn free_port() -> u16 {
     seams::reserve_ports(1).expect("a port")
+}
+
+/// Timings with which a busy machine causes no election: about etcd's, and the longest that keep its minimum lease TTL.
+/// The shipped ones are tested in simulated time.
+pub fn steady_timings() -> Timings {
+    Timings {
+        heartbeat: Duration::from_millis(100),
+        election_min: Duration::from_millis(1000),
+        election_max: Duration::from_millis(1300),
+        ..Timings::default()
+    }
 }
 
 impl Cluster {
@@ -97,6 +109,7 @@ impl Cluster {
         config.listen_client = vec!["127.0.0.1:0".to_owned()];
         config.advertise_peer = vec![self.peer_url(at)];
         config.advertise_client = vec![format!("http://m{at}.test:1")];
+        config.timings = steady_timings();
         (self.tune)(&mut config);
         config
     }

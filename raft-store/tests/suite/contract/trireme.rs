@@ -38,11 +38,6 @@ impl Backend for Trireme {
         let size = if matches!(self, Trireme::Alone) { 1 } else { 3 };
         let cluster = Cluster::start_tuned(size, |config| {
             config.watch_progress_interval = Duration::from_millis(500);
-            // The cases expect no change of leader, which the default timeouts allow on a busy machine. These are
-            // about etcd's, and the longest that keep its minimum lease TTL.
-            config.timings.heartbeat = Duration::from_millis(100);
-            config.timings.election_min = Duration::from_millis(1000);
-            config.timings.election_max = Duration::from_millis(1300);
         })
         .await;
         let leader = cluster.leader().await;
