@@ -216,7 +216,8 @@ async fn become_master(
         master.join(&bundle)?;
         ("master", Unit::Master)
     };
-    for warning in layout_warnings(&master.dir, &bundle).await {
+    let warnings = layout_warnings(&master.dir, arguments.witness, &bundle).await;
+    for warning in warnings.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {
         complain(&format!("warning: {warning}"));
     }
     say(&format!(
@@ -232,21 +233,21 @@ async fn become_master(
 
 /// The warnings that `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
 /// the layout.
-async fn layout_warnings(dir: &Path, bundle: &Bundle) -> Vec<String> {
-    let (config, client) = if let Ok(this) = ThisMaster::open(dir) {
+async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Result<Vec<String>> {
+    let (config, client) = if is_witness {
+        (witness_settings(dir)?, None)
+    } else {
+        let this = ThisMaster::open(dir)?;
         let connection = Connection {
             endpoints: bundle.client_urls.clone(),
             ..this.connection()
         };
+        // The bundle of an earlier release has no endpoints.
         let connection = Some(connection).filter(|one| !one.endpoints.is_empty());
-        let client = connection.and_then(|one| crate::client::Client::new(&one).ok());
-        (this.config.store, client)
-    } else if let Ok(config) = witness_settings(dir) {
-        (config, None)
-    } else {
-        return Vec::new();
+        let client = connection.map(|one| crate::client::Client::new(&one));
+        (this.config.store, client.transpose()?)
     };
-    joining::warnings(&config, client.as_ref(), &bundle.peer_urls).await
+    Ok(joining::warnings(&config, client.as_ref(), &bundle.peer_urls).await)
 }
 
 /// Asks for the client certificate of a node, and writes its settings and its kubeconfig. That names all

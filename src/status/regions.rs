@@ -29,6 +29,7 @@ struct Member {
     id: String,
     name: String,
     placement: Placement,
+    leader_regions: Vec<String>,
     is_voter: bool,
     /// In contact with the quorum; without a quorum, with any member that responds.
     is_up: bool,
@@ -74,11 +75,12 @@ impl Report {
                 let is_known = entry.placement != Placement::default();
                 (view.id == entry.id, is_known, entry.connected)
             });
-            let placement = best.map(|(_, _, entry)| entry.placement.clone());
+            let best = best.map_or(&listed, |(_, _, entry)| entry);
             let mut counted = seen.filter(|(_, has_leader, _)| *has_leader == has_quorum);
             Member {
                 is_up: counted.any(|(_, _, entry)| entry.connected),
-                placement: placement.unwrap_or_default(),
+                placement: best.placement.clone(),
+                leader_regions: best.leader_regions.clone(),
                 is_voter: listed.voter,
                 name: match listed.name.is_empty() {
                     true => listed.id.clone(),
@@ -165,6 +167,7 @@ impl Report {
 
     pub(super) fn warnings(&self) -> Vec<String> {
         let mut warnings = survival::warnings(&self.members);
+        warnings.extend(survival::leader_warning(&self.members));
         // Under `auto` the timeouts differ: each must suit the links of its own member.
         let too_short = self.distances().filter_map(|(time, from, to)| {
             let view = self.views.iter().find(|view| view.id == from.id)?;
@@ -243,6 +246,7 @@ mod tests {
             },
             connected,
             round_trip_micros: (name != own).then_some(millis * 1000),
+            leader_regions: Vec::new(),
         };
         Topology {
             id: own.into(),

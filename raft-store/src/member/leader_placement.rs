@@ -52,6 +52,14 @@ impl LeaderPlacement {
         Self { regions, state }
     }
 
+    /// The `leader-regions` of this member and of the peers that have reported, by ID.
+    pub(super) fn settings(&self, own: u64) -> BTreeMap<u64, Vec<String>> {
+        let state = lock(&self.state);
+        let reported = state.reports.iter();
+        let reported = reported.map(|(id, report)| (*id, report.voter.leader_regions.clone()));
+        reported.chain([(own, self.regions.clone())]).collect()
+    }
+
     /// Records a peer's reply to a probe.
     pub(super) fn record(&self, id: u64, reply: &peer::DescribeReply) {
         let reports = &mut lock(&self.state).reports;

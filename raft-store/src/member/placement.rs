@@ -60,6 +60,8 @@ pub struct TopologyMember {
     pub connected: bool,
     /// The shortest recent round trip to it, which excludes queueing.
     pub round_trip_micros: Option<u64>,
+    /// Its setting `leader-regions`, as last reported.
+    pub leader_regions: Vec<String>,
 }
 
 /// The placements that one member knows.
@@ -156,6 +158,7 @@ impl Member {
     pub fn topology(&self) -> Topology {
         let consensus = self.consensus();
         let members = self.members_now();
+        let mut leader_regions = self.0.leader_placement.settings(self.id());
         let peers = lock(&self.0.placements.peers);
         let members = members.into_iter().map(|member| {
             let is_self = member.id == self.id();
@@ -170,6 +173,7 @@ impl Member {
                 placement: placement.cloned().unwrap_or_default(),
                 connected: is_self || peers.connected.contains(&member.id),
                 round_trip_micros: consensus.peers.round_trips.shortest(member.id).map(micros),
+                leader_regions: leader_regions.remove(&member.id).unwrap_or_default(),
             }
         });
         Topology {

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::Result;
 use deploy::config::StoreConfig;
 use deploy::config::values::{ElectionTimeout, Url};
 use futures::future::join_all;
@@ -16,7 +17,7 @@ use crate::store;
 /// Connections per peer. The fastest one counts.
 const SAMPLES: usize = 3;
 
-/// The layout is left out without a `client`, or if no member responds.
+/// The layout is left out without a `client`.
 pub(crate) async fn warnings(
     own: &StoreConfig,
     client: Option<&Client>,
@@ -25,23 +26,38 @@ pub(crate) async fn warnings(
     if own.learner {
         return Vec::new();
     }
-    let (layout, timeouts) = tokio::join!(layout(own, client), timeouts(own, peer_urls));
+    let layout = async {
+        let checked = layout(own, client?).await;
+        Some(checked.unwrap_or_else(|error| vec![unchecked(&error)]))
+    };
+    let (layout, timeouts) = tokio::join!(layout, timeouts(own, peer_urls));
     layout.into_iter().flatten().chain(timeouts).collect()
 }
 
-async fn layout(own: &StoreConfig, client: Option<&Client>) -> Option<Vec<String>> {
-    let client = client?.impatient().ok()?;
-    let reports = members::ask(&client).await.ok()?;
-    let mut members = super::ask(&client, &reports).await?.members;
+/// The warning in place of those that could not be determined.
+pub(crate) fn unchecked(error: &anyhow::Error) -> String {
+    format!("the layout was not checked ({error:#}): run `trireme status` once this member runs")
+}
+
+async fn layout(own: &StoreConfig, client: &Client) -> Result<Vec<String>> {
+    let client = client.impatient()?;
+    let reports = members::ask(&client).await?;
+    // Earlier releases report no layout.
+    let Some(super::Report { mut members, .. }) = super::ask(&client, &reports).await else {
+        return Ok(Vec::new());
+    };
     members.retain(|member| member.name != own.name);
     members.push(Member {
         id: String::new(),
         name: own.name.clone(),
         placement: store::placement(own),
+        leader_regions: own.leader_regions.clone(),
         is_voter: true,
         is_up: true,
     });
-    Some(survival::warnings(&members))
+    let mut warnings = survival::warnings(&members);
+    warnings.extend(survival::leader_warning(&members));
+    Ok(warnings)
 }
 
 async fn timeouts(own: &StoreConfig, peer_urls: &[String]) -> Option<String> {

@@ -185,6 +185,29 @@ impl Loss {
     }
 }
 
+/// A warning if `leader-regions` has no effect.
+pub(super) fn leader_warning(members: &[Member]) -> Option<String> {
+    let set = voters(members).filter(|one| !one.leader_regions.is_empty());
+    let set: Vec<&Member> = set.collect();
+    let regions = &set.first()?.leader_regions;
+    if set.iter().any(|one| one.leader_regions != *regions) {
+        let setting = |one: &&Member| format!("{}: {}", one.name, one.leader_regions.join(","));
+        let settings: Vec<String> = set.iter().map(setting).collect();
+        return Some(format!(
+            "voters disagree on leader-regions ({}), so the leader is not moved: give all the same list",
+            settings.join("; ")
+        ));
+    }
+    let masters = voters(members).filter(|one| !one.placement.witness);
+    let mut placed = masters.filter_map(|one| one.placement.region.as_ref());
+    (!placed.any(|region| regions.contains(region))).then(|| {
+        format!(
+            "no master is in one of leader-regions ({}): correct the list, or the masters' `region`",
+            regions.join(",")
+        )
+    })
+}
+
 /// A warning if the election timeout is too short for the longest round trip, which is between `ends`.
 pub(super) fn timeout_warning(
     timeout_millis: u64,
@@ -229,6 +252,7 @@ mod tests {
                     zone: label(zone),
                     witness: marks.contains('w'),
                 },
+                leader_regions: Vec::new(),
                 is_voter: !marks.contains('l'),
                 is_up: !marks.contains('d'),
             }
@@ -284,6 +308,21 @@ mod tests {
         let verdicts: Vec<_> = rows.iter().map(|row| row[2].as_str()).collect();
         let not_now = "not while members are down";
         assert_eq!(verdicts, [not_now, not_now, not_now, "yes"]);
+    }
+
+    #[test]
+    fn leader_regions_must_agree_and_name_a_master() {
+        let warning = |lists: [&str; 4]| {
+            let mut members = layout("a b c:w d:l");
+            for (member, list) in members.iter_mut().zip(lists) {
+                member.leader_regions = list.chars().map(String::from).collect();
+            }
+            leader_warning(&members).unwrap_or_default()
+        };
+        assert_eq!(warning(["", "", "", ""]), "");
+        assert_eq!(warning(["ba", "", "ba", "d"]), "");
+        assert!(warning(["ba", "", "ab", ""]).contains("(m0: b,a; m2: a,b)"));
+        assert!(warning(["cd"; 4]).contains("no master is in one of leader-regions (c,d)"));
     }
 
     #[test]
