@@ -203,6 +203,32 @@ pub struct WatchRecord {
     pub frame: Frame,
 }
 
+/// Each invocation with its completion, if it has one, in the order of the invocations.
+///
+/// # Errors
+///
+/// If a process has two operations at once, or a completion has no invocation.
+pub(crate) fn pair<'a>(
+    records: impl Iterator<Item = &'a Record>,
+) -> Result<Vec<(&'a Record, Option<&'a Record>)>> {
+    let mut pending: HashMap<&Process, usize> = HashMap::new();
+    let mut pairs = Vec::new();
+    for record in records {
+        let (index, process) = (record.index, &record.process);
+        if record.kind == Kind::Invoke {
+            if pending.insert(process, pairs.len()).is_some() {
+                bail!("record {index}: {process:?} has a call open");
+            }
+            pairs.push((record, None));
+        } else if let Some(open) = pending.remove(process) {
+            pairs[open].1 = Some(record);
+        } else {
+            bail!("record {index}: completes nothing");
+        }
+    }
+    Ok(pairs)
+}
+
 /// Pairs invocations with completions. Records of the nemesis and others whose `f` is not a
 /// call are left out.
 ///
@@ -211,42 +237,29 @@ pub struct WatchRecord {
 /// When the records are not a history: two operations of one process at once, a completion
 /// without an invocation, an `ok` without a reply.
 pub fn operations(records: &[Record]) -> Result<Vec<Operation>> {
-    let mut pending: HashMap<&Process, usize> = HashMap::new();
-    let mut operations: Vec<Operation> = Vec::new();
-    for record in records {
-        if record.process == Process::Named("nemesis".into()) {
-            continue;
-        }
-        if record.kind == Kind::Invoke {
-            let call = serde_json::json!({ "f": record.f, "value": record.value });
-            let call = serde_json::from_value(call)
-                .with_context(|| format!("record {}: not a call", record.index))?;
-            if pending.insert(&record.process, operations.len()).is_some() {
-                bail!(
-                    "record {}: {:?} has a call open",
-                    record.index,
-                    record.process
-                );
-            }
-            operations.push(Operation {
-                process: record.process.clone(),
-                node: record.node,
-                call,
-                start: record.index,
-                end: u64::MAX,
-                start_ns: record.time_ns,
-                end_ns: u64::MAX,
-                outcome: Outcome::Unknown,
-                reply: None,
-                rev: None,
-                error: None,
-            });
-            continue;
-        }
-        let Some(open) = pending.remove(&record.process) else {
-            bail!("record {}: completes nothing", record.index);
+    let nemesis = Process::Named("nemesis".into());
+    let mut operations = Vec::new();
+    for (record, completion) in pair(records.iter().filter(|one| one.process != nemesis))? {
+        let call = serde_json::json!({ "f": record.f, "value": record.value });
+        let call = serde_json::from_value(call)
+            .with_context(|| format!("record {}: not a call", record.index))?;
+        let mut operation = Operation {
+            process: record.process.clone(),
+            node: record.node,
+            call,
+            start: record.index,
+            end: u64::MAX,
+            start_ns: record.time_ns,
+            end_ns: u64::MAX,
+            outcome: Outcome::Unknown,
+            reply: None,
+            rev: None,
+            error: None,
         };
-        complete(&mut operations[open], record)?;
+        if let Some(completion) = completion {
+            complete(&mut operation, completion)?;
+        }
+        operations.push(operation);
     }
     Ok(operations)
 }

@@ -1,14 +1,12 @@
 //! Operations: the invocations of a history, paired with their completions.
 
-use std::collections::HashMap;
-
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail};
 use serde::Deserialize as _;
 use serde_json::Value;
 
 use super::request::Call;
 use super::servers::EPOCH;
-use crate::history::{Kind, Outcome, Process, Record};
+use crate::history::{self, Kind, Outcome, Process, Record};
 
 /// A request with its outcome.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,7 +51,10 @@ impl Operation {
         self.outcome == Outcome::Ok
     }
 
-    fn invoked(process: u64, record: &Record, epoch: usize) -> Result<Operation> {
+    fn invoked(record: &Record, epoch: Option<usize>) -> Result<Operation> {
+        let Process::Client(process) = record.process else {
+            bail!("record {}: not a client's", record.index);
+        };
         let call = Call::deserialize(&record.value)
             .with_context(|| format!("record {}: not a request", record.index))?;
         Ok(Operation {
@@ -72,7 +73,7 @@ impl Operation {
             uid: String::new(),
             result: Value::Null,
             error: None,
-            epoch: Some(epoch),
+            epoch,
         })
     }
 
@@ -98,34 +99,22 @@ impl Operation {
 
 /// The operations of all clients, in the order of their invocations.
 pub(super) fn pair(records: &[Record]) -> Result<Vec<Operation>> {
-    let mut operations: Vec<Operation> = Vec::new();
-    let mut pending: HashMap<u64, usize> = HashMap::new();
-    let mut epoch = 0;
-    for record in records {
-        match record.process {
-            Process::Named(_) if record.f == EPOCH => {
-                epoch += 1;
-                for open in pending.values() {
-                    operations[*open].epoch = None;
-                }
-            }
-            Process::Named(_) => {}
-            Process::Client(process) if record.kind == Kind::Invoke => {
-                let open = pending.insert(process, operations.len());
-                ensure!(
-                    open.is_none(),
-                    "record {}: process {process} has a request in flight",
-                    record.index
-                );
-                operations.push(Operation::invoked(process, record, epoch)?);
-            }
-            Process::Client(process) => {
-                let open = pending.remove(&process);
-                let open =
-                    open.with_context(|| format!("record {}: no invocation", record.index))?;
-                operations[open].complete(record);
-            }
+    let is_client = |record: &&Record| matches!(record.process, Process::Client(_));
+    let restores = records
+        .iter()
+        .filter(|one| !is_client(one) && one.f == EPOCH);
+    let restores: Vec<u64> = restores.map(|record| record.index).collect();
+    let epoch_at = |index: u64| restores.partition_point(|restore| *restore < index);
+    let mut operations = Vec::new();
+    for (invocation, completion) in history::pair(records.iter().filter(is_client))? {
+        let epoch = epoch_at(invocation.index);
+        let end = completion.map_or(u64::MAX, |record| record.index);
+        let epoch = (epoch == epoch_at(end)).then_some(epoch);
+        let mut operation = Operation::invoked(invocation, epoch)?;
+        if let Some(completion) = completion {
+            operation.complete(completion);
         }
+        operations.push(operation);
     }
     Ok(operations)
 }
