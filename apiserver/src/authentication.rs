@@ -351,7 +351,7 @@ pub(crate) fn common(these: &[String], those: &[String]) -> Vec<String> {
 }
 
 /// Compares secrets in a time that does not depend on where they differ.
-pub(crate) fn is_same_secret(one: &[u8], other: &[u8]) -> bool {
+pub fn is_same_secret(one: &[u8], other: &[u8]) -> bool {
     let differences = one.iter().zip(other).fold(0, |all, (a, b)| all | (a ^ b));
     one.len() == other.len() && std::hint::black_box(differences) == 0
 }

@@ -4,6 +4,7 @@
 //! a host. The cookie is a second secret, which opens only the application's files.
 
 use anyhow::{Result, anyhow};
+use apiserver::authentication::is_same_secret;
 use http::header::{COOKIE, HOST, ORIGIN, SEC_WEBSOCKET_PROTOCOL};
 use http::uri::Authority;
 use http::{HeaderMap, HeaderName, Uri};
@@ -97,11 +98,8 @@ fn is_same_origin(headers: &HeaderMap) -> bool {
     is_loopback && headers.get_all(ORIGIN).iter().all(|origin| *origin == own)
 }
 
-/// Compares in constant time.
 fn is_secret(given: &str, secret: &str) -> bool {
-    let pairs = given.bytes().zip(secret.bytes());
-    let difference = pairs.fold(0, |difference, (a, b)| difference | (a ^ b));
-    given.len() == secret.len() && std::hint::black_box(difference) == 0
+    is_same_secret(given.as_bytes(), secret.as_bytes())
 }
 
 #[cfg(test)]
