@@ -22,7 +22,7 @@ pub enum Mutant {
     QuotaInTwoSteps,
     /// The garbage collector takes an owner that its cache lacks for deleted.
     CollectorTrustsCache,
-    /// The garbage collector takes any 404 for proof that the owner is deleted.
+    /// The watch cache answers 404 for an unreadable owner, which the garbage collector takes for deleted.
     CollectorTrustsNotFound,
     /// The API server admits requests before it has loaded the admission policies.
     AdmissionBeforePolicies,
