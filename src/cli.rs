@@ -295,7 +295,7 @@ pub(crate) struct DevArguments {
     pub(crate) rtt: Vec<deploy::config::values::Span>,
     /// Three regions at typical distances: metro (2, 5, 7 ms), continent (30, 70, 100 ms) or world (80, 150, 220 ms)
     #[arg(long, value_name = "PROFILE", conflicts_with = "rtt")]
-    pub(crate) wan: Option<deploy::local::network::Wan>,
+    pub(crate) wan: Option<seams::Wan>,
     /// Delay each packet between regions by a further random time up to this; needs root
     #[arg(long, value_name = "TIME")]
     pub(crate) jitter: Option<deploy::config::values::Span>,

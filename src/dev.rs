@@ -5,6 +5,7 @@ use std::process::Command;
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
+use deploy::config::values::Span;
 use deploy::kubeconfig;
 use deploy::local::control::{self, Request};
 use deploy::local::network::Impairment;
@@ -72,9 +73,10 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
             true => WAN_REGIONS.map(String::from).into(),
             false => arguments.regions,
         },
-        rtt: arguments
-            .wan
-            .map_or(arguments.rtt, |wan| wan.round_trips().into()),
+        rtt: arguments.wan.map_or(arguments.rtt, |wan| {
+            let span = |millis: u16| Span::from_millis(millis.into());
+            wan.round_trips_millis().map(span).into()
+        }),
         impairment: Impairment {
             jitter: arguments.jitter.map(|time| time.0).unwrap_or_default(),
             loss: arguments.loss.unwrap_or_default(),

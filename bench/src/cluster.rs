@@ -9,9 +9,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, anyhow, bail};
 use bench::etcd;
-use deploy::local::network::Wan;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use seams::Wan;
 use tempfile::TempDir;
 
 use crate::Options;

@@ -4,7 +4,8 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use deploy::local::network::{Wan, packet_delay};
+use deploy::local::network::packet_delay;
+use seams::Wan;
 
 /// etcd's default, in milliseconds; its default election timeout is ten times that.
 const DEFAULT_HEARTBEAT: u16 = 100;
@@ -37,9 +38,7 @@ pub fn distant_member(
     member: u16,
     wan: Wan,
 ) -> io::Result<Command> {
-    let millis = wan
-        .round_trips()
-        .map(|span| u16::try_from(span.0.as_millis()).unwrap_or(u16::MAX));
+    let millis = wan.round_trips_millis();
     let host = |peer| format!("m{peer}.test");
     let line = |peer: u16| {
         let address = match peer == member {

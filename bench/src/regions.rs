@@ -12,12 +12,13 @@ use anyhow::{Context, Result, anyhow, ensure};
 use bench::latency::percentile;
 use bytes::Bytes;
 use deploy::config::values::Span;
+use deploy::local::network::Impairment;
 use deploy::local::network::packet_delay::PacketDelay;
-use deploy::local::network::{Impairment, Wan};
 use nix::sched::{CloneFlags, setns};
 use nix::sys::signal::Signal;
 use prost::Message;
 use raft_store::pb::etcdserverpb::{MoveLeaderRequest, StatusResponse};
+use seams::Wan;
 use seams::{Tasks, Threads};
 use tokio::time::timeout;
 
@@ -124,8 +125,8 @@ fn measure_one(
     );
     let read = latency(&cluster, FOLLOWER, Rpc::Range, &get)?;
     add("follower read", "ms", read);
-    if let Some([Span(round_trip), ..]) = profile.0.map(Wan::round_trips) {
-        add("the same in RTT", "RTT", read / millis(round_trip));
+    if let Some([round_trip, ..]) = profile.0.map(Wan::round_trips_millis) {
+        add("the same in RTT", "RTT", read / f64::from(round_trip));
     }
     // A lost region closes no connection. On a LAN, a crash that does is as common.
     let mut faults = vec![("silence", Signal::SIGSTOP)];

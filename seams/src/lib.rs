@@ -7,7 +7,7 @@
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
-//! - [`ports`]: ports for the servers of tests and benchmarks.
+//! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
 //! - `mutants`: planted bugs, for tests of the checkers.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
@@ -26,6 +26,7 @@ pub mod rng;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod spawn;
+mod wan;
 
 use std::sync::Arc;
 
@@ -41,6 +42,7 @@ pub use panics::{Panic, Panics, TaskPanics};
 pub use ports::reserve_ports;
 pub use rng::{RealRng, Rng, SeededRng};
 pub use spawn::{Tasks, Threads};
+pub use wan::Wan;
 
 /// Everything through which a component reaches the outside world.
 #[derive(Clone)]

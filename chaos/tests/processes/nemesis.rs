@@ -328,12 +328,9 @@ fn soak_needs_netns_partitions_and_distance() {
                 .collect();
             millis.sort_unstable();
             // A lower bound holds on any machine.
-            let nearest = match outcome.detail(Fault::Wan)["profile"].as_str().unwrap() {
-                "metro" => 2,
-                "continent" => 30,
-                _ => 80,
-            };
-            assert!(millis[millis.len() / 2] >= nearest, "{millis:?}");
+            let profile = outcome.detail(Fault::Wan)["profile"].as_str().unwrap();
+            let [nearest, ..] = profile.parse::<seams::Wan>().unwrap().round_trips_millis();
+            assert!(millis[millis.len() / 2] >= u64::from(nearest), "{millis:?}");
         },
     );
 }

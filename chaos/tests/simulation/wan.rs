@@ -43,16 +43,20 @@ impl Wan {
         Wan::new([round_trip.as_millis() as u64; 3])
     }
 
+    fn of(profile: seams::Wan) -> Wan {
+        Wan::new(profile.round_trips_millis().map(u64::from))
+    }
+
     pub fn metro() -> Wan {
-        Wan::new([2, 5, 7])
+        Wan::of(seams::Wan::Metro)
     }
 
     pub fn continent() -> Wan {
-        Wan::new([30, 70, 100])
+        Wan::of(seams::Wan::Continent)
     }
 
     pub fn world() -> Wan {
-        Wan::new([80, 150, 220])
+        Wan::of(seams::Wan::World)
     }
 
     /// The three profiles, without and with jitter and loss.

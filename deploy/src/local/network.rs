@@ -7,14 +7,14 @@
 //! - `switch`: the supervisor's side; `endpoint`: a process's side.
 //! - `gate`: stalls a connection during a partition.
 //! - `packet_delay`: delays IP packets, which needs root; `stream_delay`: the fallback, which delays bytes.
-//! - `wan`: profiles of distances, jitter and loss.
+//! - `impairment`: jitter and loss.
 
 mod endpoint;
 mod gate;
+mod impairment;
 pub mod packet_delay;
 mod stream_delay;
 mod switch;
-mod wan;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -22,8 +22,8 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub use endpoint::seams;
+pub use impairment::{Impairment, Loss};
 pub(super) use switch::Switch;
-pub use wan::{Impairment, Loss, Wan};
 
 /// Set if standard input is the supervisor's socket. Without the prefix of settings, which other releases reject.
 const VARIABLE: &str = "_TRIREME_DEV_NETWORK";

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
+use seams::Wan;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
 
@@ -17,12 +18,6 @@ use crate::dice::Dice;
 use crate::kubernetes::cluster::Host;
 use crate::sandbox::system;
 
-/// The profiles of `trireme dev --wan`: the round trips of a-b, a-c and b-c in milliseconds.
-const PROFILES: [(&str, [u64; 3]); 3] = [
-    ("metro", [2, 5, 7]),
-    ("continent", [30, 70, 100]),
-    ("world", [80, 150, 220]),
-];
 const DEVICE: &str = "wan0";
 const TABLE: &str = "77";
 /// The addresses of all hosts, without the gateway's.
@@ -35,7 +30,7 @@ const IDLE: Duration = Duration::from_millis(100);
 
 /// The links between the regions.
 struct Distances {
-    round_trips_millis: [u64; 3],
+    round_trips_millis: [u16; 3],
     loss_percent: usize,
     regions: HashMap<Ipv4Addr, &'static str>,
     dice: Dice,
@@ -55,7 +50,7 @@ impl Distances {
             ("b", "c") => 2,
             _ => return Some(Duration::ZERO),
         };
-        let one_way = Duration::from_millis(self.round_trips_millis[pair]) / 2;
+        let one_way = Duration::from_millis(self.round_trips_millis[pair].into()) / 2;
         let jitter = one_way.mul_f64(self.dice.below(100) as f64 / 1000.0);
         (!self.dice.chance(self.loss_percent)).then_some(one_way + jitter)
     }
@@ -65,14 +60,14 @@ pub(super) async fn delay(mut injection: Injection<'_>) -> Result<Value> {
     // Outside the sandbox, the routes would be this machine's.
     injection.cluster.network()?;
     let hosts = injection.cluster.hosts();
-    let (profile, round_trips_millis) = PROFILES[injection.dice.below(PROFILES.len())];
+    let profile = Wan::ALL[injection.dice.below(Wan::ALL.len())];
     let loss_percent = injection.dice.below(2);
     let mut regions = HashMap::new();
     for host in &hosts {
         regions.insert(host.address.parse()?, host.region());
     }
     let distances = Distances {
-        round_trips_millis,
+        round_trips_millis: profile.round_trips_millis(),
         loss_percent,
         regions,
         dice: injection.dice.fork(1),
@@ -89,7 +84,7 @@ pub(super) async fn delay(mut injection: Injection<'_>) -> Result<Value> {
     };
     tokio::try_join!(blocking(move || relay(&device, distances, &stop)), reroute)?;
     blocking(|| system("ip", &["rule", "delete", "iif", BRIDGE, "table", TABLE])).await?;
-    Ok(json!({"profile": profile, "loss_percent": loss_percent}))
+    Ok(json!({"profile": profile.name(), "loss_percent": loss_percent}))
 }
 
 async fn route(hosts: &[&Host], action: &str) -> Result<()> {

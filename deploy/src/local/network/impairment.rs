@@ -1,60 +1,14 @@
-//! Typical distances between three regions, and the impairments of their links.
+//! Jitter and loss on the links between regions.
 
 use std::str::FromStr;
 use std::time::Duration;
 
 use seams::Rng;
 
-use crate::config::values::Span;
-
 /// Resolution of a loss rate.
 const MILLION: u32 = 1_000_000;
 /// Beyond this percentage TCP makes no progress.
 const LOSS_PERCENT_MAX: f64 = 50.0;
-
-/// A profile of distances between three regions.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Wan {
-    /// Data centres of one city.
-    Metro,
-    /// Regions of one continent.
-    Continent,
-    /// Three continents.
-    World,
-}
-
-impl Wan {
-    /// All profiles, nearest first.
-    pub const ALL: [Wan; 3] = [Wan::Metro, Wan::Continent, Wan::World];
-
-    /// The name that `--wan` takes.
-    pub fn name(self) -> &'static str {
-        match self {
-            Wan::Metro => "metro",
-            Wan::Continent => "continent",
-            Wan::World => "world",
-        }
-    }
-
-    /// The round-trip times of a-b, a-c and b-c.
-    pub fn round_trips(self) -> [Span; 3] {
-        let millis = match self {
-            Wan::Metro => [2, 5, 7],
-            Wan::Continent => [30, 70, 100],
-            Wan::World => [80, 150, 220],
-        };
-        millis.map(Span::from_millis)
-    }
-}
-
-impl FromStr for Wan {
-    type Err = &'static str;
-
-    fn from_str(name: &str) -> Result<Self, Self::Err> {
-        let found = Wan::ALL.into_iter().find(|wan| wan.name() == name);
-        found.ok_or("use metro, continent or world")
-    }
-}
 
 /// A share of packets, written as a percentage.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -115,11 +69,9 @@ mod tests {
     }
 
     #[test]
-    fn invalid_rates_and_profiles_are_rejected() {
+    fn invalid_rates_are_rejected() {
         for text in ["1", "-1%", "51%", "NaN%", "%"] {
             assert!(text.parse::<Loss>().is_err(), "{text}");
         }
-        assert_eq!("world".parse(), Ok(Wan::World));
-        assert!("moon".parse::<Wan>().is_err());
     }
 }
