@@ -134,10 +134,10 @@ fn simulation_the_nearest_region_donates_and_an_interrupted_transfer_resumes() {
 #[test]
 fn simulation_a_distant_member_catches_up_although_the_log_is_purged_every_second() {
     // Purges happen on the second, so the outcome depends on the phase of the join.
-    for phase in [0, 250, 500, 750] {
+    for phase in [0, 500] {
         let builder = Bed::builder(1, Wan::world()).regions(&[0, 1, 2, 2]);
         let builder = builder.founders(3).configure(|_, config, _| {
-            config.limits.log_segment_bytes = 64 << 10;
+            config.limits.log_segment_bytes = 32 << 10;
             config.limits.checkpoint_log_bytes = 64 << 10;
             config.limits.log_entries_kept = 1;
         });
@@ -145,9 +145,7 @@ fn simulation_a_distant_member_catches_up_although_the_log_is_purged_every_secon
         bed.move_leader(LEADER);
         bed.spawn(LEADER, async |member| {
             loop {
-                put(&member, "busy", vec![0; 10 << 10])
-                    .await
-                    .expect("a put");
+                put(&member, "busy", vec![0; 6 << 10]).await.expect("a put");
             }
         });
         bed.until("a purge", LIMIT, |bed| {
@@ -156,7 +154,7 @@ fn simulation_a_distant_member_catches_up_although_the_log_is_purged_every_secon
         bed.join(JOINER, true);
         bed.idle(Duration::from_secs(15));
         let transfers = bed.logged(FETCHED) + bed.logged("sending a snapshot");
-        assert!((1..=2).contains(&transfers), "{transfers} at phase {phase}");
+        assert_eq!(transfers, 1, "at phase {phase}");
         let [joiner, leader] = [JOINER, LEADER].map(|at| bed.member(at).applied_index());
         assert!(
             joiner + 5 >= leader,

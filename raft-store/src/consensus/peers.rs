@@ -20,7 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 use super::appends::{self, Leading};
 use super::compression;
 use super::round_trips::RoundTrips;
-use super::snapshot::log_holds::LogHolds;
+use super::snapshot::donors::LogHolds;
 use super::snapshot::throttle::Throttle;
 use super::traffic;
 use super::types::Node;

@@ -7,10 +7,8 @@
 //! - `sending`: from the offer to the last chunk; [`receiving`]: into a directory that is checked and
 //!   durable before Raft gets it.
 //! - `donors` and `pulling`: a member nearer than the leader supplies the files; `throttle`: the rate limit.
-//! - `log_holds`: keeps the entries that follow a snapshot.
 
 pub(super) mod donors;
-pub(super) mod log_holds;
 pub(super) mod pulling;
 pub mod receiving;
 pub(crate) mod sending;

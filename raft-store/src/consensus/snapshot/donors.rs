@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use seams::Tasks;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tonic::{Code, Status};
 
@@ -27,6 +28,21 @@ use crate::pb::peer::{Donor, HashQuery, SnapshotOffer, SnapshotPull, SnapshotRep
 
 /// The receiver detects stalls itself. A transfer that takes longer than this resumes in the next attempt.
 const PULL_TIMEOUT: Duration = Duration::from_secs(3600);
+
+/// Counts the transfers after which a receiver will need the leader's log. Clones share the count.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct LogHolds(watch::Sender<()>);
+
+impl LogHolds {
+    /// The hold lasts until the result is dropped.
+    fn hold(&self) -> watch::Receiver<()> {
+        self.0.subscribe()
+    }
+
+    pub(crate) fn any(&self) -> bool {
+        self.0.receiver_count() > 0
+    }
+}
 
 /// One attempt to bring a snapshot to a member.
 pub(crate) struct Transfer<'a> {
