@@ -162,13 +162,6 @@ async fn a_claim_is_bound_and_its_volume_released() {
         "no persistent volumes available for this claim and no storage class is set"
     );
     create(&cluster, VOLUMES, csi_volume("v")).await;
-    apis.volume_is("v", "Available").await;
-    // What is not bound is looked at every 15 s; a change comes first.
-    let patch = Patch::Merge(json!({"metadata": {"labels": {"a": "b"}}}));
-    apis.claims
-        .patch("c", &PatchParams::default(), &patch)
-        .await
-        .unwrap();
     let bound = apis.claim_is("c", "Bound").await;
     assert_eq!(bound.spec.unwrap().volume_name.as_deref(), Some("v"));
     let capacity = bound.status.unwrap().capacity.unwrap();

@@ -46,7 +46,9 @@ async fn alone(disk: &FaultDisk) -> Member {
     };
     let engine: OpenEngine =
         Arc::new(move |dir| Ok(Arc::new(MemoryEngine::open(disk.clone(), dir)?)));
-    Member::start_with(config, seams, engine).await.unwrap()
+    let member = Member::start_with(config, seams, engine).await.unwrap();
+    eventually("a leader", || async { member.leader() }).await;
+    member
 }
 
 /// Waits until the member has stopped by itself; yields why.
