@@ -4,6 +4,8 @@ test("the page lives through the death and the partition of the leading master",
   const list = await page.context().newPage();
   await visit(list, `/resources/serviceaccounts?namespace=${namespace}`);
   await expect(rows(list, "ServiceAccounts")).toHaveCount(1);
+  // Chromium throttles a tab in the background, which makes every click take seconds.
+  await page.bringToFront();
   await visit(page, "/control-plane");
   const verdict = page.locator(".page-title .badge");
   const leader = page.getByRole("group", { name: "Store leader" }).locator("strong");

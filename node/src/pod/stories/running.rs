@@ -1,5 +1,7 @@
 //! Starts, restarts, probes and resizes.
 
+use std::time::Duration;
+
 use seams::lock;
 use serde_json::{Value, json};
 
@@ -71,7 +73,8 @@ async fn init_containers_and_sidecars_start_in_order() {
 
 #[tokio::test]
 async fn the_first_restart_is_immediate_and_later_ones_back_off() {
-    let world = World::start().await;
+    // Long enough for a busy machine to report the back-off before it ends.
+    let world = World::with_max_backoff(Duration::from_secs(10)).await;
     world
         .create("p", json!({ "containers": [{ "name": "c" }] }))
         .await;

@@ -127,12 +127,17 @@ pub(super) struct World {
     pub(super) table: PodTable,
     pub(super) manager: Option<Manager>,
     pub(super) workers: Workers,
+    max_backoff: Duration,
     tasks: Tasks,
 }
 
 impl World {
     /// A node with two CPUs and a running agent.
     pub(super) async fn start() -> Self {
+        Self::with_max_backoff(MAX_BACKOFF).await
+    }
+
+    pub(super) async fn with_max_backoff(max_backoff: Duration) -> Self {
         let server = Server::start().await;
         server.namespace("web").await;
         let node = json!({ "apiVersion": "v1", "kind": "Node", "metadata": { "name": "n" },
@@ -149,6 +154,7 @@ impl World {
             table: PodTable::default(),
             manager: None,
             workers: Workers::default(),
+            max_backoff,
             tasks: Seams::real().tasks(),
         };
         world.restart("boot-1", true).await;
@@ -178,7 +184,7 @@ impl World {
                 node_ips: vec!["198.51.100.1".parse().unwrap()],
                 root_dir: self.directory.path().into(),
                 log_dir: self.directory.path().join("log"),
-                max_restart_backoff: MAX_BACKOFF,
+                max_restart_backoff: self.max_backoff,
                 ..Config::new("n")
             }),
             informers: Informers::new(client.clone(), &seams, &self.tasks),
