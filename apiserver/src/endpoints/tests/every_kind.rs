@@ -140,15 +140,18 @@ impl Life<'_> {
             &serde_json::from_str(&made.to_string()).unwrap(),
             title,
         );
-        if self.is_definition() {
-            // Servers complete the conditions that were written.
-            return eventually("the status is complete", || async {
-                let read = self.ask("GET", &self.one, "").await;
-                read.to_string().contains("NamesAccepted").then_some(read)
-            })
-            .await;
-        }
-        made
+        // Servers complete the conditions of these kinds, which would conflict with the next write.
+        let last_condition = match self.resource.name {
+            "customresourcedefinitions" => "NamesAccepted",
+            "apiservices" => "ServiceNotFound",
+            "flowschemas" => r#""reason":"Found""#,
+            _ => return made,
+        };
+        eventually("the status is complete", || async {
+            let read = self.ask("GET", &self.one, "").await;
+            read.to_string().contains(last_condition).then_some(read)
+        })
+        .await
     }
 
     async fn update(&self, doc: &Doc) {
