@@ -233,6 +233,7 @@ fn complaints(page: &str) -> Vec<String> {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_follow_what_happens() {
     let disk = FaultDisk::new(4);
+    disk.set_capacity(Some(200 * MIB));
     let member = alone(&disk).await;
     put(&member, "a", "1").await.unwrap();
     put(&member, "a", "2").await.unwrap();
