@@ -16,8 +16,7 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::backoff::Backoff;
-use seams::{Seams, Tasks};
+use seams::{Backoff, Seams, Tasks};
 use tokio::time::{Instant, sleep};
 
 use files::Stamp;

@@ -23,11 +23,10 @@ use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Api;
 use kube::api::PostParams;
-use seams::{Rng, Seams, Tasks};
+use seams::{Backoff, Rng, Seams, Tasks};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use crate::backoff::Backoff;
 use crate::informer::{Informer, Informers, Selection, Subscription};
 use crate::metrics::metrics;
 use crate::{clock, errors};

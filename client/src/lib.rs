@@ -14,11 +14,10 @@
 //! - [`in_tree`]: volumes of old plugins in the words of CSI drivers, for all who look at volumes
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
-//! - [`backoff`]: how long to wait before trying again; [`clock`]: the time of day; [`lru`]: bounded
+//! - [`clock`]: the time of day; [`lru`]: bounded
 //!   memory; [`metrics`]: what is counted; `testing`: a server that fails as it is told
 
 pub mod announcement;
-pub mod backoff;
 pub mod bootstrap_token;
 pub mod clock;
 pub mod conditions;

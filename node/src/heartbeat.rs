@@ -16,9 +16,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use client::{EventType, Informer, Selection};
 use k8s_openapi::api::core::v1::Node;
+use seams::Backoff;
 use tokio::sync::{Notify, watch};
 
 use crate::context::Context;

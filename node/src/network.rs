@@ -26,8 +26,7 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::time::Duration;
 
-use client::backoff::Backoff;
-use seams::Tasks;
+use seams::{Backoff, Tasks};
 
 pub(crate) use self::family::Family;
 use crate::config::{Config, PodNetwork};

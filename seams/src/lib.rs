@@ -7,14 +7,17 @@
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
+//! - `backoff`: delays between retries; `errors`: an error with its causes.
 //! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
 //! - `mutants`: planted bugs, for tests of the checkers.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
 
+mod backoff;
 pub mod clock;
 pub mod cork;
 pub mod disk;
+mod errors;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
 pub mod lock;
@@ -30,9 +33,11 @@ mod wan;
 
 use std::sync::Arc;
 
+pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
 pub use cork::corked;
 pub use disk::{Disk, File, Open, RealDisk};
+pub use errors::{causes, error_chain, join_causes};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;
 pub use lock::lock;

@@ -8,7 +8,6 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::encryption::Encryption;
 use apiserver::instance::Api;
-use client::backoff::Backoff;
 use deploy::config::ApiConfig;
 use deploy::keys::KeyError;
 use deploy::keys::encryption::{self, Found};
@@ -18,7 +17,7 @@ use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::server::tls::RELOAD_INTERVAL;
-use seams::{Seams, Tasks};
+use seams::{Backoff, Seams, Tasks};
 use tokio::time::{Instant, sleep, timeout};
 
 use super::board::{self, Board};

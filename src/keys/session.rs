@@ -5,10 +5,10 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use client::backoff::Backoff;
 use deploy::keys::local::Local;
 use deploy::keys::ring::{Kind, Phase, Ring};
 use raft_store::pb::etcdserverpb::Member;
+use seams::Backoff;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

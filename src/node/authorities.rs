@@ -5,7 +5,6 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use client::backoff::Backoff;
 use client::remote::{Config, Source};
 use client::{Identity, errors};
 use deploy::join::discovery::Pin;
@@ -14,7 +13,7 @@ use deploy::pki::rotation::is_issued_by;
 use http::header::CONTENT_TYPE;
 use kube::Client;
 use node::config::{ClusterKeys, KeyUpdates};
-use seams::{Seams, Tasks};
+use seams::{Backoff, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 

@@ -8,11 +8,10 @@ use anyhow::{Context, Result, bail};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::Identity;
-use client::backoff::Backoff;
 use client::remote::{Config, Source};
 use deploy::pki::{NodeKey, Validity};
 use kube::Client;
-use seams::Seams;
+use seams::{Backoff, Seams};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 

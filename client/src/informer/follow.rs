@@ -10,13 +10,12 @@ use http::{Request, Response};
 use http_body_util::{BodyExt, Limited};
 use kube::client::Body;
 use kube::core::Status;
-use seams::{Rng, Seams};
+use seams::{Backoff, Rng, Seams};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::decode::{self, Item};
 use super::lines::{Lines, without_managed_fields};
 use super::{Shared, Source};
-use crate::backoff::Backoff;
 use crate::key::View;
 use crate::reflector::{Ask, Event, Reflector};
 

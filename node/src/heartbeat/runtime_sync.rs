@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use k8s_openapi::api::core::v1::ContainerImage;
+use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::sleep;
 

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use seams::Backoff;
 use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 

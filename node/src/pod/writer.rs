@@ -4,11 +4,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use client::{View, errors};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams};
+use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

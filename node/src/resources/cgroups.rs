@@ -14,8 +14,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View;
-use client::backoff::Backoff;
 use k8s_openapi::api::core::v1::Pod;
+use seams::Backoff;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep};
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::tls::{Authorities, Verifier};
-use client::backoff::Backoff;
 use futures::FutureExt;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -15,7 +14,7 @@ use rustls::ServerConfig;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};
 use rustls_pki_types::CertificateDer;
-use seams::{BoxedStream, Listener, Tasks};
+use seams::{Backoff, BoxedStream, Listener, Tasks};
 use tokio::time::sleep;
 use tokio_rustls::TlsAcceptor;
 

@@ -13,13 +13,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View;
-use client::backoff::Backoff;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 use kube::api::PostParams;
 use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
-use seams::Disk;
+use seams::{Backoff, Disk};
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 

@@ -4,11 +4,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use client::{EventType, View};
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
-use seams::lock;
+use seams::{Backoff, lock};
 use tokio::time::timeout;
 
 use super::payload::Payload;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use client::errors::{is_forbidden, status};
+use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Cause;

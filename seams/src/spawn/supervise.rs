@@ -10,10 +10,11 @@ use futures::FutureExt;
 use tokio::task::JoinHandle;
 
 use super::{Inner, Tasks};
+use crate::Backoff;
 use crate::panics::{Panic, Panics};
 
 /// The delay before the first restart, and the longest; it doubles in between.
-const RESTART_DELAY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(30));
+const RESTART_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(30));
 
 /// Tasks that end together when one of them panics.
 pub(super) struct Domain {
@@ -76,8 +77,7 @@ impl Tasks {
         let domain = self.inner.domain.as_ref()?;
         domain.has_crashed.load(Ordering::Acquire).then(|| {
             let crashes = self.panics().crashes_in_loop(&domain.name);
-            let factor = 2_u32.saturating_pow(crashes.saturating_sub(1));
-            RESTART_DELAY.0.saturating_mul(factor).min(RESTART_DELAY.1)
+            RESTART_DELAY.nth(crashes.saturating_sub(1))
         })
     }
 

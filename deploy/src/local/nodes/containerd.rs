@@ -6,10 +6,9 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use nix::sys::signal::Signal;
 use rustix::thread::{CapabilitySet, capabilities};
-use seams::RealRng;
+use seams::{Backoff, RealRng};
 use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::backoff::Backoff;
 use client::{Informer, View, errors};
 use k8s_openapi::api::core::v1::{Node, Pod};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::OwnerReference;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
+use seams::Backoff;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
