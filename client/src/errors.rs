@@ -111,3 +111,11 @@ pub fn is_transient(error: &Error) -> bool {
         None => !matches!(error, Error::SerdeError(_) | Error::BuildRequest(_)),
     }
 }
+
+/// An error with its causes, on one line, without the text that kube wraps around a cause.
+pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
+    let causes = seams::causes(error);
+    seams::join_causes(
+        causes.filter(|cause| !cause.is::<kube::Error>() || cause.source().is_none()),
+    )
+}

@@ -26,7 +26,7 @@
 //! - What goes: [`garbage_collector`], [`namespace`], [`pod_gc`]; [`catalog`] says what there is
 //! - What every namespace has: [`service_account`] (with [`service_account_token`] and
 //!   [`legacy_token_cleaner`]), [`root_ca`]; quotas: [`resource_quota`]
-//! - Of the cluster: [`cluster_role_aggregation`], [`validating_admission_policy_status`]
+//! - Of the cluster: [`cluster_role_aggregation`], [`validating_admission_policy_status`], [`manifests`]
 //!
 //! It leaves reaching the API server, informers and leadership to `client`, placing pods to
 //! `scheduler`, and running them to `node`.
@@ -58,6 +58,7 @@ mod job;
 mod kube_dns;
 mod legacy_token_cleaner;
 pub mod manager;
+mod manifests;
 mod merge;
 mod metadata;
 mod namespace;
@@ -95,4 +96,5 @@ pub mod volumes;
 
 pub use context::Context;
 pub use controller::{Again, Controller, Error, Row};
+pub use manifests::Manifests;
 pub use settings::Settings;

@@ -70,6 +70,16 @@ pub enum BackupError {
     Master(#[from] MasterError),
 }
 
+/// Creates the secret of a new master, and returns the advice to keep it.
+pub fn secret_notice(dir: &Path) -> Result<String, BackupError> {
+    Secret::ensure(dir)?;
+    Ok(format!(
+        "Keep a copy of {} away from the masters, such as in a password manager.\n\
+         It is the backup secret: without it, no backup of this cluster can be restored.",
+        Secret::path(dir).display()
+    ))
+}
+
 fn failed(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> BackupError {
     let path = path.to_path_buf();
     move |source| BackupError::File {

@@ -31,7 +31,7 @@ use crate::yaml;
 
 pub use apiserver::{ApiConfig, ApiServerConfig, ServerConfig};
 pub use backup::{BackupConfig, BackupLocation};
-pub(crate) use backup::{check_endpoint, sibling};
+pub use backup::{check_endpoint, sibling};
 pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,

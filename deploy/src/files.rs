@@ -40,7 +40,7 @@ pub(crate) fn create(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> 
 }
 
 /// A directory that only its owner may enter. One that exists stays as it is: it may be somebody's home, or `/tmp`.
-pub(crate) fn private_dir(path: &Path) -> io::Result<()> {
+pub fn private_dir(path: &Path) -> io::Result<()> {
     if path.is_dir() {
         return Ok(());
     }
@@ -54,7 +54,7 @@ pub(crate) fn private_dir(path: &Path) -> io::Result<()> {
 }
 
 /// What was removed may have been absent.
-pub(crate) fn gone(removed: io::Result<()>) -> io::Result<()> {
+pub fn gone(removed: io::Result<()>) -> io::Result<()> {
     match removed {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed,

@@ -6,7 +6,7 @@
 //! - [`encryption`], [`authorities`]: the files that a ring stands for.
 //! - [`local`]: all of a master's files, for either kind of keys.
 //!
-//! It leaves the store and the API to the binary.
+//! It leaves the store and the API to `services::keys`.
 
 pub mod authorities;
 pub mod encryption;
@@ -24,6 +24,12 @@ use crate::files;
 use crate::kubeconfig::KubeconfigError;
 use crate::master::MasterError;
 use crate::pki::PkiError;
+
+/// The ConfigMap that nodes follow. Its keys: `ca.crt`, all trusted authorities; `signer.crt`, the active one;
+/// `generation`, its name.
+pub const AUTHORITIES: &str = "/api/v1/namespaces/kube-system/configmaps/trireme-authorities";
+/// On a Node: the generation of its trust and its client certificate.
+pub const GENERATION_ANNOTATION: &str = "trireme.io/key-generation";
 
 /// Why keys could not be read, created or installed.
 #[derive(Debug, Error)]

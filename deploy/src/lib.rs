@@ -9,7 +9,6 @@
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
 //! - [`keys`]: the rotation of encryption keys and authorities.
 //! - [`backup`]: a master's keys, sealed into backups; [`kubeadm`]: the same keys in kubeadm's layout.
-//! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`preflight`]: whether a machine can run pods.
 //! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
 //! - `files`, `yaml`: how all of them write files and read YAML.
@@ -22,10 +21,9 @@
     reason = "operates a real machine: no part of it ever runs inside a simulation"
 )]
 
-pub mod archive;
 pub mod backup;
 pub mod config;
-mod files;
+pub mod files;
 pub mod join;
 pub mod keys;
 pub mod kubeadm;

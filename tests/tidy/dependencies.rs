@@ -11,7 +11,7 @@ struct Row {
     tests_may: &'static [&'static str],
 }
 
-/// All crates but `seams`, which every crate may use.
+/// All libraries below `program` but `seams`, which every crate may use.
 const ALL: &[&str] = &[
     "api",
     "apiserver",
@@ -22,6 +22,7 @@ const ALL: &[&str] = &[
     "node",
     "raft-store",
     "scheduler",
+    "services",
 ];
 
 const COMPONENT: &[&str] = &["api", "client"];
@@ -84,17 +85,21 @@ const TABLE: &[Row] = &[
         may: COMPONENT,
         tests_may: SERVER,
     },
-    // Of the components only their `Config` types.
     Row {
         name: "deploy",
+        may: &["api", "client", "raft-store"],
+        tests_may: &[],
+    },
+    Row {
+        name: "services",
         may: &[
             "api",
             "apiserver",
             "client",
             "controllers",
+            "deploy",
             "node",
             "raft-store",
-            "scheduler",
         ],
         tests_may: &[],
     },
@@ -110,9 +115,14 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
-        name: "trireme",
+        name: "program",
         may: ALL,
         tests_may: &[],
+    },
+    Row {
+        name: "trireme",
+        may: &["program"],
+        tests_may: ALL,
     },
 ];
 

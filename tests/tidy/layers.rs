@@ -1,4 +1,4 @@
-//! The layers of the API server: a top-level module imports only from its own layer and lower ones, without cycles.
+//! The layers of the API server and of the program: a top-level module imports only from its own layer and lower ones, without cycles.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -6,10 +6,8 @@ use regex::Regex;
 
 use crate::tree::Tree;
 
-const SOURCES: &str = "apiserver/src/";
-
 /// The modules of each layer, lowest first. ARCHITECTURE.md describes them.
-pub(crate) const LAYERS: &[&str] = &[
+pub(crate) const API_SERVER: &[&str] = &[
     "body catalog discovery document error metrics negotiate openapi outbound request resource_metrics respond stall \
      table text trace user validation",
     "encryption failure flow leases storage",
@@ -22,13 +20,25 @@ pub(crate) const LAYERS: &[&str] = &[
     "cost testing",
 ];
 
-/// The top-level modules that each one imports from, tests aside.
-fn imports(tree: &Tree) -> BTreeMap<&str, BTreeSet<&str>> {
-    let path = Regex::new(r"\bcrate::(?:(\w+)|\{([^;]*)\};)").unwrap();
+/// Likewise for `src/program/`.
+pub(crate) const PROGRAM: &[&str] = &[
+    "embedded cli",
+    "base",
+    "roles",
+    "commands",
+    "console",
+    "dev",
+];
+
+/// The modules in `dir` that each one imports from, tests aside. `parent` is their parent's path.
+fn imports<'t>(tree: &'t Tree, dir: &str, parent: &str) -> BTreeMap<&'t str, BTreeSet<&'t str>> {
+    let below =
+        |parent: &str| Regex::new(&format!(r"\b(?:{parent})::(?:(\w+)|\{{([^;]*)\}};)")).unwrap();
+    let (in_module, in_child) = (below(&format!("{parent}|super")), below(parent));
     let nested = Regex::new(r"::\{[^}]*\}|::\w+").unwrap();
     let mut imports: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     for (file, text) in tree.rust_files() {
-        let Some(file) = file.strip_prefix(SOURCES).filter(|file| *file != "lib.rs") else {
+        let Some(file) = file.strip_prefix(dir).filter(|file| *file != "lib.rs") else {
             continue;
         };
         let mut parts = file.split(['/', '.']);
@@ -38,6 +48,11 @@ fn imports(tree: &Tree) -> BTreeMap<&str, BTreeSet<&str>> {
             continue;
         }
         let code = text.split("#[cfg(test)]\nmod tests {").next().unwrap();
+        let path = if file.contains('/') {
+            &in_child
+        } else {
+            &in_module
+        };
         for found in path.captures_iter(code) {
             let start = found.get(0).unwrap().start();
             if code[..start].rsplit('\n').next().unwrap().contains("//") {
@@ -56,26 +71,32 @@ fn imports(tree: &Tree) -> BTreeMap<&str, BTreeSet<&str>> {
 }
 
 /// Complains about modules without a layer, upward imports, and cycles.
-pub(crate) fn check(tree: &Tree, layers: &[&str]) -> Vec<String> {
+pub(crate) fn check(tree: &Tree, dir: &str, layers: &[&str]) -> Vec<String> {
     let layer = |module: &str| {
         layers
             .iter()
             .position(|layer| layer.split_whitespace().any(|name| name == module))
     };
-    let mut imports = imports(tree);
+    let imports = imports(tree, dir, "crate");
     let mut complaints = Vec::new();
     for (module, used) in &imports {
         if layer(module).is_none() {
-            complaints.push(format!("apiserver::{module} has no layer"));
+            complaints.push(format!("{dir}{module} has no layer"));
             continue;
         }
         let above = used.iter().filter(|used| layer(used) > layer(module));
         complaints.extend(
-            above.map(|used| {
-                format!("apiserver::{module} imports {used}, which is in a higher layer")
-            }),
+            above.map(|used| format!("{dir}{module} imports {used}, which is in a higher layer")),
         );
     }
+    complaints.extend(cycle(tree, dir, "crate"));
+    complaints
+}
+
+/// Complains about an import cycle among the modules in `dir`, the children of `parent`.
+pub(crate) fn cycle(tree: &Tree, dir: &str, parent: &str) -> Option<String> {
+    let mut imports = imports(tree, dir, parent);
+    assert!(!imports.is_empty(), "{dir} has no modules");
     // Peel off the modules that import nothing, or that nothing imports. Cycles remain.
     while let Some(free) = imports.keys().copied().find(|module| {
         !imports[module]
@@ -85,16 +106,26 @@ pub(crate) fn check(tree: &Tree, layers: &[&str]) -> Vec<String> {
     }) {
         imports.remove(free);
     }
-    if !imports.is_empty() {
-        let cycle = Vec::from_iter(imports.into_keys());
-        complaints.push(format!("an import cycle joins {}", cycle.join(", ")));
-    }
-    complaints
+    let cycle = Vec::from_iter(imports.into_keys());
+    (!cycle.is_empty()).then(|| format!("an import cycle joins {}", cycle.join(", ")))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_cycle_within_a_layer_is_found() {
+        let tree = Tree::of(&[
+            ("base/a.rs", "use super::b;"),
+            ("base/b/x.rs", "use crate::base::a::A;\nuse super::c;"),
+            ("base/c.rs", "use crate::base::b;"),
+        ]);
+        assert_eq!(
+            cycle(&tree, "base/", "crate::base").unwrap(),
+            "an import cycle joins a, b"
+        );
+    }
 
     #[test]
     fn upward_imports_and_cycles_are_found() {
@@ -110,10 +141,10 @@ mod tests {
             ("apiserver/src/e.rs", ""),
         ]);
         assert_eq!(
-            check(&tree, &["a b", "c d"]),
+            check(&tree, "apiserver/src/", &["a b", "c d"]),
             [
-                "apiserver::a imports c, which is in a higher layer",
-                "apiserver::e has no layer",
+                "apiserver/src/a imports c, which is in a higher layer",
+                "apiserver/src/e has no layer",
                 "an import cycle joins a, b",
             ]
         );

@@ -33,7 +33,19 @@ fn crates_depend_only_on_what_the_table_allows() {
 
 #[test]
 fn the_api_server_imports_down_its_layers() {
-    holds(|tree| layers::check(tree, layers::LAYERS));
+    holds(|tree| layers::check(tree, "apiserver/src/", layers::API_SERVER));
+}
+
+#[test]
+fn the_program_imports_down_its_layers() {
+    holds(|tree| {
+        let mut complaints = layers::check(tree, "src/program/", layers::PROGRAM);
+        for layer in ["base", "roles", "commands"] {
+            let dir = format!("src/program/{layer}/");
+            complaints.extend(layers::cycle(tree, &dir, &format!("crate::{layer}")));
+        }
+        complaints
+    });
 }
 
 #[test]

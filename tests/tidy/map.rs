@@ -10,7 +10,7 @@ const DOCUMENTS: [&str; 3] = ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"]
 /// What stands between backticks and ends so is a file of the repository.
 const FILES: [&str; 5] = [".md", ".proto", ".py", ".rs", ".sh"];
 
-const LIB: &str = "src/lib.rs";
+const LIB: &str = "/lib.rs";
 
 fn documents(tree: &Tree) -> impl Iterator<Item = (&str, &str)> {
     let files = tree.files();

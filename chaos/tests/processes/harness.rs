@@ -250,9 +250,15 @@ fn stale(binary: &Path, workspace: &Path) -> Option<String> {
             .map(Into::into)
             .contains(&one.file_name())
     });
-    let mut sources = crates
-        .map(|one| one.path().join("src"))
-        .chain([workspace.join("src")]);
+    let mut sources = crates.map(|one| one.path().join("src")).chain(
+        [
+            "src",
+            "deploy/hosts/src",
+            "deploy/local/src",
+            "deploy/services/src",
+        ]
+        .map(|dir| workspace.join(dir)),
+    );
     let newer = sources.find(|source| changed(source).is_some_and(|time| time > built));
     newer.map(|source| format!("is older than what is in {}", source.display()))
 }

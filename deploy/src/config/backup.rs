@@ -102,7 +102,7 @@ impl BackupConfig {
 }
 
 /// Validates the URL of an S3 service.
-pub(crate) fn check_endpoint(endpoint: &str) -> Result<(), String> {
+pub fn check_endpoint(endpoint: &str) -> Result<(), String> {
     let is_valid = endpoint.parse::<http::Uri>().is_ok_and(|uri| {
         let has_user = uri.authority().is_some_and(|at| at.as_str().contains('@'));
         matches!(uri.scheme_str(), Some("http" | "https")) && !has_user && uri.query().is_none()
@@ -135,7 +135,7 @@ impl BackupLocation {
 }
 
 /// The absolute path of `dir` with a suffix appended to its name.
-pub(crate) fn sibling(dir: &Path, suffix: &str) -> PathBuf {
+pub fn sibling(dir: &Path, suffix: &str) -> PathBuf {
     let absolute = std::path::absolute(dir).unwrap_or_else(|_| dir.to_path_buf());
     let mut path = PathBuf::from_iter(absolute.components()).into_os_string();
     path.push(suffix);

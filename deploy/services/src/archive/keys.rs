@@ -1,0 +1,131 @@
+//! A master's keys in the archive: detecting their changes, and choosing those of a restored cluster.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant, SystemTime};
+
+use super::cipher::Cipher;
+use super::segment::{self, KEYS_PERIOD};
+use super::timeline::segment_name;
+use super::{ArchiveError, Listing, Record, Result};
+use deploy::backup::{SealedKeys, Secret};
+use deploy::keys::encryption;
+use deploy::master::Shared;
+
+/// The keys are read when their directory changes, and at this interval for files elsewhere.
+const READ_INTERVAL: Duration = Duration::from_secs(10);
+const ENCRYPTION_SETTING: &str = "encryption-provider-config";
+const ENCRYPTION_FILE: &str = "pki/encryption.yaml";
+
+pub(super) fn read(dir: &Path) -> Result<Shared> {
+    Shared::read(dir).map_err(ArchiveError::failed("read this master's keys"))
+}
+
+pub(super) fn seal(keys: &Shared, secret: &Secret) -> Result<SealedKeys> {
+    SealedKeys::seal(keys, secret).map_err(ArchiveError::failed("seal the keys"))
+}
+
+/// Detects changes of a master's keys.
+pub(super) struct KeyFiles {
+    dir: PathBuf,
+    secret: Secret,
+    /// The last check, and the modification time of the key directory then.
+    checked: Option<(Instant, Option<SystemTime>)>,
+    current: Option<Shared>,
+}
+
+impl KeyFiles {
+    pub(super) fn new(dir: &Path, secret: &Secret) -> Self {
+        Self {
+            dir: dir.to_path_buf(),
+            secret: secret.clone(),
+            checked: None,
+            current: None,
+        }
+    }
+
+    /// The sealed keys, if they differ from those returned last.
+    pub(super) fn changed(&mut self) -> Option<Vec<u8>> {
+        let modified = std::fs::metadata(self.dir.join("pki")).and_then(|dir| dir.modified());
+        let modified = modified.ok();
+        let is_fresh = |(at, then): (Instant, _)| then == modified && at.elapsed() < READ_INTERVAL;
+        if self.checked.is_some_and(is_fresh) {
+            return None;
+        }
+        self.checked = Some((Instant::now(), modified));
+        match read(&self.dir).and_then(|keys| Ok((seal(&keys, &self.secret)?, keys))) {
+            Ok((_, keys)) if self.current.as_ref() == Some(&keys) => None,
+            Ok((sealed, keys)) => {
+                self.current = Some(keys);
+                Some(sealed.as_bytes().to_vec())
+            }
+            Err(error) => {
+                tracing::warn!(%error, "the archive keeps the previous keys");
+                None
+            }
+        }
+    }
+}
+
+/// The keys at the end of the archive, if that lies after `revision`. Unreadable segments become warnings.
+pub(super) async fn newest(
+    listing: &Listing,
+    base: &Record,
+    cipher: &Cipher,
+    revision: i64,
+    warnings: &mut Vec<String>,
+) -> Result<Option<SealedKeys>> {
+    let folder = &listing.timeline.segments;
+    for number in listing.numbers.iter().rev().take(2 * KEYS_PERIOD as usize) {
+        let name = segment_name(*number);
+        let decoded = folder
+            .get(&name, segment::BYTES_MAX)
+            .await
+            .and_then(|bytes| {
+                let decoded = segment::decode(*number, &bytes, &base.timeline, cipher);
+                decoded.map_err(|reason| folder.damaged(&name, reason))
+            });
+        match decoded.map(|(header, mut body)| (header.last, body.keys.pop())) {
+            Ok((last, _)) if last <= revision => break,
+            Ok((_, None)) => {}
+            Ok((_, Some(keys))) => return decode(&keys).map(Some),
+            Err(error @ (ArchiveError::Missing(_) | ArchiveError::Damaged { .. })) => {
+                warnings.push(format!("{error}; it may have held newer keys"));
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(None)
+}
+
+pub(super) fn decode(keys: &segment::Keys) -> Result<SealedKeys> {
+    let keys = SealedKeys::from_bytes(keys.sealed.to_vec());
+    keys.map_err(ArchiveError::failed("read the archived keys"))
+}
+
+/// The keys of a cluster that goes back to the data of `then`. Its authorities are the newest, since nodes and users
+/// hold their certificates and retired ones must stay retired. Its encryption keys must read the old data.
+pub(super) fn combine(
+    then: &SealedKeys,
+    newest: &SealedKeys,
+    secret: &Secret,
+) -> Result<SealedKeys> {
+    let open = |keys: &SealedKeys| {
+        keys.open(secret)
+            .map_err(ArchiveError::failed("open the keys"))
+    };
+    let (then, mut keys) = (open(then)?, open(newest)?);
+    let new = keys.files.remove(ENCRYPTION_FILE);
+    if let Some(old) = then.files.get(ENCRYPTION_FILE) {
+        let merged = new.and_then(|new| encryption::merge(&new, old));
+        keys.files.insert(
+            ENCRYPTION_FILE.into(),
+            merged.unwrap_or_else(|| old.clone()),
+        );
+    }
+    keys.settings.remove(ENCRYPTION_SETTING);
+    if let Some(setting) = then.settings.get(ENCRYPTION_SETTING) {
+        keys.settings
+            .insert(ENCRYPTION_SETTING.into(), setting.clone());
+    }
+    seal(&keys, secret)
+}

@@ -1,0 +1,321 @@
+//! Runs the archiver and the scheduler of a master.
+//!
+//! They have a runtime of their own, so a target that blocks threads takes none from the store.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use deploy::backup::Secret;
+use deploy::config::{BackupConfig, sibling};
+use raft_store::Store;
+use raft_store::backup::live::Directories;
+use raft_store::engine::rocks::{RocksConfig, RocksEngine};
+use raft_store::member::Member;
+use raft_store::member::format::MemberFiles;
+use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use raft_store::pb::etcdserverpb::{
+    Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
+};
+use seams::Tasks;
+use tokio::runtime::{Builder, Runtime};
+use tokio::time::{sleep, timeout};
+
+use super::archiver::Archiver;
+use super::cipher::{Cipher, random};
+use super::journal::Journal;
+use super::keys::KeyFiles;
+use super::policy::Policy;
+use super::report::Status;
+use super::timeline::{Timeline, timeline_name};
+use super::{ArchiveError, Result, S3Options, Target, scheduler};
+
+/// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
+const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
+const STORE_TIMEOUT: Duration = Duration::from_secs(10);
+const START_RETRY_DELAY: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(2));
+/// The engine's memory during a test restore.
+const ENGINE_BYTES: usize = 32 << 20;
+const BLOCKING_THREADS: usize = 16;
+
+/// The running backups of a master.
+pub struct Service {
+    tasks: Tasks,
+    status: Arc<Status>,
+    runtime: Option<Runtime>,
+}
+
+/// The inputs of the service.
+pub(super) struct Setup {
+    pub(super) member: Member,
+    pub(super) target: Target,
+    pub(super) secret: Secret,
+    /// The directory that `init` or `join` wrote. Without one, backups hold no keys.
+    pub(super) master_dir: Option<PathBuf>,
+    pub(super) policy: Policy,
+    pub(super) status: Arc<Status>,
+}
+
+/// The state that the archiver and the scheduler share.
+pub(super) struct Context {
+    pub(super) member: Member,
+    pub(super) name: String,
+    pub(super) timeline: Timeline,
+    pub(super) secret: Secret,
+    pub(super) cipher: Cipher,
+    pub(super) master_dir: Option<PathBuf>,
+    pub(super) scratch_dir: PathBuf,
+    pub(super) directories: Directories,
+    pub(super) policy: Policy,
+    pub(super) status: Arc<Status>,
+    pub(super) tasks: Tasks,
+}
+
+impl Service {
+    /// Starts the service, unless backups are off.
+    ///
+    /// # Errors
+    /// If `backup-target` is set and its settings cannot be used. A target that is unreachable or full is no error.
+    pub fn start(
+        config: &BackupConfig,
+        config_file: Option<&Path>,
+        environment: Vec<(String, String)>,
+        member: &Member,
+        tasks: &Tasks,
+    ) -> Result<Option<Self>> {
+        let location = config.location(&member.config().data_dir);
+        let Some(location) = location.map_err(ArchiveError::Settings)? else {
+            return Ok(None);
+        };
+        let master_dir = config_file.and_then(master_dir);
+        let policy = Policy::new(config);
+        let status = Arc::new(Status::new(member.name(), location.to_string(), policy));
+        let is_default = config.backup_target.is_none();
+        let secret = match (master_dir, &config.backup_secret_file) {
+            (None, None) if is_default => return Ok(None),
+            (None, None) => Err(ArchiveError::Settings(
+                "backup-target needs backup-secret-file on a master that `init` or `join` did not set up".into(),
+            )),
+            (Some(_), Some(_)) => Err(ArchiveError::Settings(
+                "remove backup-secret-file: this master has its secret in its pki directory".into(),
+            )),
+            (Some(dir), None) => Secret::ensure(dir).map_err(ArchiveError::failed("read the backup secret")),
+            (None, Some(file)) => Secret::read(file).map_err(ArchiveError::failed("read the backup secret")),
+        };
+        let target = Target::open(&location, &S3Options::of_master(config, environment));
+        let mut service = Self {
+            tasks: tasks.child(),
+            status: status.clone(),
+            runtime: None,
+        };
+        let page = status.clone();
+        client::metrics::metrics().add("backups", move |out| page.write_metrics(out));
+        let (secret, target) = match secret.and_then(|secret| Ok((secret, target?))) {
+            Ok(both) => both,
+            // Only a mistake in its settings keeps a master from starting.
+            Err(error) if is_default || !matches!(error, ArchiveError::Settings(_)) => {
+                status.scheduled(Some(&error));
+                return Ok(Some(service));
+            }
+            Err(error) => return Err(error),
+        };
+        let setup = Arc::new(Setup {
+            member: member.clone(),
+            target,
+            secret,
+            master_dir: master_dir.map(Path::to_path_buf),
+            policy,
+            status,
+        });
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(2)
+            .max_blocking_threads(BLOCKING_THREADS)
+            .thread_name("backups")
+            .enable_all()
+            .build()
+            .map_err(ArchiveError::failed("start the threads for backups"))?;
+        {
+            let _entered = runtime.enter();
+            let tasks = &service.tasks;
+            tasks.supervise("backups", move |tasks| run(setup.clone(), tasks));
+        }
+        service.runtime = Some(runtime);
+        Ok(Some(service))
+    }
+
+    /// Archives the last writes and stops.
+    pub async fn shutdown(self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        self.tasks.cancel();
+        self.status.set_journal(None);
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
+
+/// The directory of a configuration file that `init` or `join` wrote.
+fn master_dir(config_file: &Path) -> Option<&Path> {
+    let dir = config_file.parent()?;
+    let has_keys = Secret::path(dir).exists() || dir.join("pki/peer-ca.key").exists();
+    (has_keys && config_file.ends_with("server.yaml")).then_some(dir)
+}
+
+async fn run(setup: Arc<Setup>, tasks: Tasks) {
+    let opening = async {
+        let mut backoff = Backoff::new(START_RETRY_DELAY);
+        loop {
+            match Context::open(&setup, &tasks).await {
+                Ok(context) => return Arc::new(context),
+                // A member without a leader says so itself.
+                Err(_) if setup.member.leader().is_none() => {}
+                Err(error) => setup.status.scheduled(Some(&error)),
+            }
+            sleep(backoff.next()).await;
+        }
+    };
+    let Some(context) = tasks.token().run_until_cancelled(opening).await else {
+        return;
+    };
+    if !context.policy.history.is_zero() {
+        let journal = context.journal();
+        context.status.set_journal(Some(journal.clone()));
+        let archiver = Archiver::new(context.clone(), journal.clone());
+        tasks.spawn("archiver", archiver.run());
+        let following = async move { journal.follow().await };
+        tasks.spawn(
+            "journal",
+            tasks.token().run_until_cancelled_owned(following),
+        );
+    }
+    // A backup that panics must not stop the archive.
+    let scheduling = tasks.supervise("backup scheduler", move |run| {
+        let context = context.clone();
+        let scheduling = async move { scheduler::run(&context).await };
+        run.token().run_until_cancelled_owned(scheduling)
+    });
+    let _ = scheduling.await;
+}
+
+impl Context {
+    pub(super) async fn open(setup: &Setup, tasks: &Tasks) -> Result<Self> {
+        const ACTION: &str = "read the archive's ID from the store";
+        let member = &setup.member;
+        let id = timeout(
+            STORE_TIMEOUT,
+            archive_id(member, hex::encode(random::<16>()?)),
+        )
+        .await;
+        let id = id.map_err(ArchiveError::failed(ACTION))?;
+        let id = id.map_err(ArchiveError::failed(ACTION))?;
+        let cipher = Cipher::new(&setup.secret)?;
+        let name = timeline_name(member.cluster_id(), &id, &cipher.secret_id);
+        let rocks = RocksConfig {
+            memory_bytes: ENGINE_BYTES,
+            ..RocksConfig::default()
+        };
+        Ok(Self {
+            member: member.clone(),
+            timeline: Timeline::new(setup.target.child(&name)),
+            name,
+            secret: setup.secret.clone(),
+            cipher,
+            master_dir: setup.master_dir.clone(),
+            scratch_dir: sibling(&member.config().data_dir, "-test-restore"),
+            directories: Directories {
+                seams: member.seams().clone(),
+                open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
+                format: Arc::new(MemberFiles),
+            },
+            policy: setup.policy,
+            status: setup.status.clone(),
+            tasks: tasks.clone(),
+        })
+    }
+
+    /// A journal that starts at the current revision.
+    pub(super) fn journal(&self) -> Arc<Journal> {
+        let keys = |dir: &PathBuf| KeyFiles::new(dir, &self.secret);
+        let journal = Journal::new(self.member.mvcc(), self.master_dir.as_ref().map(keys));
+        journal.mark();
+        Arc::new(journal)
+    }
+
+    /// Waits until this member has every committed write.
+    pub(super) async fn read_barrier(&self) -> Result<()> {
+        const ACTION: &str = "catch up with the store's leader";
+        let passed = timeout(STORE_TIMEOUT, self.member.read_barrier()).await;
+        let passed = passed.map_err(ArchiveError::failed(ACTION))?;
+        passed.map_err(ArchiveError::failed(ACTION))
+    }
+
+    /// Fails if this member's data is known to be corrupt.
+    pub(super) fn check_member(&self) -> Result<()> {
+        match self.member.is_quarantined() {
+            true => Err(ArchiveError::failed("read the store")(
+                raft_store::Error::Quarantined,
+            )),
+            false => Ok(()),
+        }
+    }
+}
+
+/// The cluster's archive ID, which becomes `candidate` if there is none yet.
+async fn archive_id(member: &Member, candidate: String) -> raft_store::Result<Bytes> {
+    loop {
+        let read = RangeRequest {
+            key: ARCHIVE_ID_KEY,
+            ..RangeRequest::default()
+        };
+        if let Some(found) = member.range(read).await?.kvs.pop() {
+            return Ok(found.value);
+        }
+        let is_absent = Compare {
+            result: CompareResult::Equal.into(),
+            target: CompareTarget::Version.into(),
+            key: ARCHIVE_ID_KEY,
+            target_union: Some(TargetUnion::Version(0)),
+            ..Compare::default()
+        };
+        let put = request_op::Request::RequestPut(PutRequest {
+            key: ARCHIVE_ID_KEY,
+            value: candidate.clone().into(),
+            ..PutRequest::default()
+        });
+        let create = TxnRequest {
+            compare: vec![is_absent],
+            success: vec![RequestOp { request: Some(put) }],
+            failure: Vec::new(),
+        };
+        member.txn(create, Bytes::new()).await?;
+    }
+}
+
+/// Exponential backoff between a shortest and a longest delay.
+pub(super) struct Backoff {
+    limits: (Duration, Duration),
+    delay: Duration,
+}
+
+impl Backoff {
+    pub(super) fn new(limits: (Duration, Duration)) -> Self {
+        let delay = limits.0;
+        Self { limits, delay }
+    }
+
+    pub(super) fn next(&mut self) -> Duration {
+        let next = (self.delay * 2).min(self.limits.1);
+        std::mem::replace(&mut self.delay, next)
+    }
+
+    pub(super) fn reset(&mut self) {
+        self.delay = self.limits.0;
+    }
+}

@@ -1,0 +1,22 @@
+//! Key rotation in a running master. The state machine is `deploy::keys::ring`.
+//!
+//! - `board`: rings and reports in the store.
+//! - `agent`: a master follows the ring; `exchange`: it fetches and hands out keys.
+//! - `leader`: the store's leader advances the ring, after [`rewrite`] for Secrets or `publish` for authorities.
+//! - [`lockout`]: who still needs the previous authorities.
+
+mod agent;
+mod board;
+mod exchange;
+mod leader;
+pub mod lockout;
+mod publish;
+pub mod rewrite;
+
+pub use agent::{Live, Master, TokenKeys, pending_encryption};
+pub use board::Board;
+
+/// The time in Unix seconds.
+pub fn now(seams: &seams::Seams) -> i64 {
+    client::clock::now(&*seams.clock).as_second()
+}

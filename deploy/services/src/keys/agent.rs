@@ -1,0 +1,383 @@
+//! The task of a master that follows the rings: it fetches missing keys, installs them, and acknowledges a phase once
+//! the running servers act on it. It keeps nothing in memory that a restart would need.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, anyhow, bail, ensure};
+use apiserver::authentication::jwt::PublicKey;
+use apiserver::encryption::Encryption;
+use apiserver::instance::Api;
+use apiserver::service_account_tokens::SigningKey;
+use client::errors::chain;
+use deploy::config::ApiConfig;
+use deploy::keys::KeyError;
+use deploy::keys::encryption::{self, Found};
+use deploy::keys::local::{Local, Position, managed_pki};
+use deploy::keys::ring::{Kind, Phase, Report, Ring};
+use raft_store::Store;
+use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::WatchCreateRequest;
+use raft_store::server::tls::RELOAD_INTERVAL;
+use seams::{Backoff, Seams, Tasks};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::board::{self, Board};
+use super::exchange::Exchange;
+use super::leader;
+
+/// Servers and clients poll their certificate files: after two intervals all have loaded a change.
+const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
+/// Between turns while a phase is open, while previous authorities are trusted, and otherwise. Changes in the store
+/// end the wait.
+const BUSY_INTERVAL: Duration = Duration::from_secs(1);
+const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
+const IDLE_INTERVAL: Duration = Duration::from_secs(300);
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+/// Failures are normal during an election; they are logged once they have lasted this long.
+const LOG_AFTER: Duration = Duration::from_secs(15);
+
+/// A master that manages its keys.
+#[derive(Clone)]
+pub struct Master {
+    local: Arc<Local>,
+    pub(super) member: Member,
+    pub(super) seams: Seams,
+    tasks: Tasks,
+}
+
+/// The running API server of a master.
+#[derive(Clone)]
+pub struct Live {
+    /// The server.
+    pub api: Arc<Api>,
+    /// Its encryption at rest.
+    pub encryption: Option<Arc<Encryption>>,
+    /// Its settings.
+    pub config: Arc<ApiConfig>,
+    /// Reads its token keys from their files; `None` if it issues no tokens.
+    pub token_keys: fn(&ApiConfig, &Seams) -> Result<Option<TokenKeys>>,
+}
+
+/// The key that signs service account tokens, and those that verify them.
+pub type TokenKeys = (SigningKey, Vec<PublicKey>);
+
+struct Agent {
+    master: Master,
+    /// `None` until the API server runs.
+    live: Option<Live>,
+    exchanges: BTreeMap<Kind, Exchange>,
+    /// When this process last changed a certificate file.
+    changed: Option<Instant>,
+    /// The clients of previous keys, and when they were copied from the API server.
+    clients: (Instant, BTreeMap<String, SystemTime>),
+}
+
+/// The result of one turn.
+struct Turn {
+    /// Whether the files are as the ring says.
+    is_installed: bool,
+    wait: Duration,
+}
+
+/// The encryption of a master that has no `encryption-provider-config`: none until `secrets enable`.
+pub fn pending_encryption(
+    config: &ApiConfig,
+    seams: &Seams,
+    tasks: &Tasks,
+) -> Result<Option<Arc<Encryption>>> {
+    let Some(pki) = managed_pki(config) else {
+        return Ok(None);
+    };
+    let pending = Encryption::pending(pki.join(encryption::FILE), seams, tasks);
+    // The master may have stopped between writing the file and the setting.
+    if let Found::Managed(..) = encryption::find(pki, None)? {
+        pending.reload();
+    }
+    Ok(Some(pending))
+}
+
+impl Master {
+    /// The agent for these files. It starts nothing yet.
+    pub fn new(local: Local, member: &Member, seams: &Seams, tasks: &Tasks) -> Master {
+        Master {
+            local: Arc::new(local),
+            member: member.clone(),
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+        }
+    }
+
+    /// Brings the keys of a master that has just joined up to date: its bundle may be older than a rotation. Until
+    /// then it must not serve the API. Any other master is at most one phase behind, which is safe.
+    pub async fn catch_up(&self) {
+        let mut agent = Agent::new(self.clone(), None);
+        let mut retry = Retry::new("waiting for the cluster's keys before serving the API");
+        while let Err(error) = agent.catch_up().await {
+            retry.after(&error, &self.seams).await;
+        }
+    }
+
+    /// Follows the rings until the tasks end.
+    pub fn follow(self, live: Live) {
+        self.tasks.clone().supervise("keys", move |owner| {
+            let agent = Agent::new(self.clone(), Some(live.clone()));
+            owner
+                .token()
+                .run_until_cancelled_owned(Box::pin(agent.run()))
+        });
+    }
+
+    /// Works on the master's files.
+    pub(super) async fn files<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&Local) -> Result<T, KeyError> + Send + 'static,
+    ) -> Result<T> {
+        let local = self.local.clone();
+        Ok(self.tasks.blocking(move || work(&local)).await?)
+    }
+}
+
+impl Agent {
+    fn new(master: Master, live: Option<Live>) -> Agent {
+        Agent {
+            master,
+            live,
+            exchanges: BTreeMap::new(),
+            changed: None,
+            clients: (Instant::now(), BTreeMap::new()),
+        }
+    }
+
+    async fn catch_up(&mut self) -> Result<()> {
+        let id = self.master.member.id();
+        if self.master.files(move |local| local.is_synced(id)).await? {
+            return Ok(());
+        }
+        // From here on no phase ends without this master.
+        let members = self.master.member.members(true).await?;
+        let is_counted = members
+            .iter()
+            .any(|one| one.id == id && !board::is_witness(one));
+        ensure!(
+            is_counted,
+            "this member has not published its client URLs yet"
+        );
+        for kind in Kind::ALL {
+            let is_installed = self.turn(kind).await?.is_installed;
+            ensure!(
+                is_installed,
+                "no other master has sent the keys ({}) yet",
+                kind.name()
+            );
+        }
+        self.master.files(move |local| local.set_synced(id)).await
+    }
+
+    async fn run(mut self) {
+        let mut retry = Retry::new("cannot follow the rotation of keys");
+        loop {
+            match self.round().await {
+                Ok(()) => retry.reset(),
+                Err(error) => retry.after(&error, &self.master.seams).await,
+            }
+        }
+    }
+
+    /// One turn for each ring, and the wait for the next.
+    async fn round(&mut self) -> Result<()> {
+        let (member, range) = (self.master.member.clone(), board::prefixed(board::PREFIX));
+        let request = WatchCreateRequest {
+            key: range.key,
+            range_end: range.range_end,
+            ..WatchCreateRequest::default()
+        };
+        let mut changes = Store::watch(&member, request).await?;
+        let mut leader = member.leader_watch();
+        leader.mark_unchanged();
+        // A failure of one ring must not hold up the other.
+        let secrets = self.turn(Kind::Secrets).await;
+        let authorities = self.turn(Kind::Authorities).await;
+        let wait = secrets?.wait.min(authorities?.wait);
+        tokio::select! {
+            change = timeout(wait, changes.next()) => drop(change.ok().transpose()?),
+            changed = leader.changed() => changed?,
+        }
+        Ok(())
+    }
+
+    async fn turn(&mut self, kind: Kind) -> Result<Turn> {
+        let member = self.master.member.clone();
+        let board = Board::read(&member, kind, async { Ok(member.members(true).await?) }).await?;
+        let Some(ring) = &board.ring else {
+            if let Some(live) = self.live.as_ref().filter(|_| member.is_leader()) {
+                leader::resume(&self.master, live, &board).await?;
+            }
+            return Ok(Turn {
+                is_installed: true,
+                wait: IDLE_INTERVAL,
+            });
+        };
+        let mut report = Report {
+            name: member.name().into(),
+            revision: board.revision,
+            ..Report::default()
+        };
+        let mut result = self.follow(&board, ring, &mut report).await;
+        if let (Ok(_), Some(live), true) = (&result, &self.live, member.is_leader()) {
+            let led = leader::lead(&self.master, live, &board, ring).await;
+            result = led.and(result);
+        }
+        report.problem = result.as_ref().err().map(chain);
+        board.submit(&member, member.id(), &report).await?;
+        let is_settled = report.acknowledged || report.refusal.is_some();
+        let wait = match ring.phase {
+            Phase::Idle if is_settled && kind == Kind::Authorities && ring.keys.len() > 1 => {
+                OVERLAP_INTERVAL
+            }
+            Phase::Idle if is_settled => IDLE_INTERVAL,
+            _ => BUSY_INTERVAL,
+        };
+        let is_installed = result?;
+        Ok(Turn { is_installed, wait })
+    }
+
+    /// Fills in the report. Returns whether the files need no further change.
+    async fn follow(&mut self, board: &Board, ring: &Ring, report: &mut Report) -> Result<bool> {
+        let (master, kind, wanted) = (&self.master, board.kind, ring.clone());
+        let mut held = match master
+            .files(move |local| local.position(kind, &wanted))
+            .await?
+        {
+            Position::Refuses(why) => {
+                report.refusal = Some(why);
+                return Ok(true);
+            }
+            Position::Holds { held, found } => {
+                report.found = found;
+                held
+            }
+        };
+        let exchange = self.exchanges.entry(kind).or_default();
+        let fetched = exchange.fetch(master, board, ring, &mut held).await;
+        report.request = exchange.request();
+        let held_of_ring = ring.keys.iter().filter(|id| held.keys.contains_key(id));
+        report.held = held_of_ring.cloned().collect();
+        fetched?;
+        if !held.has_all(ring) {
+            return Ok(false);
+        }
+        // Another master's trouble must not keep this one from starting.
+        let offered = match self.live {
+            Some(_) => exchange.offer(master, board, ring, &held).await,
+            None => Ok(()),
+        };
+        report.envelopes = exchange.envelopes();
+        let wanted = ring.clone();
+        let installed = master
+            .files(move |local| local.install(kind, &wanted))
+            .await;
+        // An install that failed may have changed some files.
+        if kind == Kind::Authorities && !matches!(installed, Ok(false)) {
+            self.changed = Some(Instant::now());
+        }
+        installed?;
+        if let Some(live) = &self.live.clone() {
+            report.acknowledged = match kind {
+                _ if ring.keys.is_empty() => true,
+                Kind::Secrets => self.load_encryption(live, ring).await.map(|()| true)?,
+                Kind::Authorities => self.load_authorities(live, ring, report).await?,
+            };
+        }
+        offered.map(|()| true)
+    }
+
+    async fn load_encryption(&self, live: &Live, ring: &Ring) -> Result<()> {
+        let encryption = live
+            .encryption
+            .clone()
+            .context("this master cannot encrypt")?;
+        let reload = move || {
+            encryption.reload();
+            encryption.prefixes("", "secrets")
+        };
+        let loaded = self.master.tasks.blocking(reload).await;
+        let is_writing = loaded.first() == Some(&encryption::prefix(ring.active.as_ref()));
+        let is_read = |id| loaded.contains(&encryption::prefix(Some(id)));
+        if !is_writing || !ring.keys.iter().all(is_read) {
+            bail!("the API server has not loaded the new encryption configuration");
+        }
+        Ok(())
+    }
+
+    /// Returns whether all servers use the files.
+    async fn load_authorities(
+        &mut self,
+        live: &Live,
+        ring: &Ring,
+        report: &mut Report,
+    ) -> Result<bool> {
+        let (config, seams) = (live.config.clone(), self.master.seams.clone());
+        let token_keys = live.token_keys;
+        let read = move || token_keys(&config, &seams);
+        let keys = self.master.tasks.blocking(read).await?;
+        let (issuer, (signing, others)) = live
+            .api
+            .issuer
+            .as_ref()
+            .zip(keys)
+            .ok_or_else(|| anyhow!("this master issues no tokens"))?;
+        issuer.replace(signing, others);
+        if ring.phase == Phase::Idle && ring.keys.len() > 1 {
+            // Every changed report wakes all masters, so a busy client must not change it more often.
+            if self.clients.0.elapsed() >= OVERLAP_INTERVAL {
+                self.clients = (
+                    Instant::now(),
+                    live.api.authenticator.clients_of_previous_keys(),
+                );
+            }
+            let seen = self
+                .clients
+                .1
+                .iter()
+                .map(|(client, at)| (client.clone(), seconds(*at)));
+            report.clients = seen.filter(|(_, at)| *at > ring.since).collect();
+        }
+        Ok(self.changed.is_none_or(|at| at.elapsed() > RELOAD_DELAY))
+    }
+}
+
+fn seconds(time: SystemTime) -> i64 {
+    jiff::Timestamp::try_from(time).map_or(0, |time| time.as_second())
+}
+
+/// Backs off after failures, and logs those that last.
+struct Retry {
+    message: &'static str,
+    backoff: Backoff,
+    /// When the failures began, or were last logged.
+    since: Option<Instant>,
+}
+
+impl Retry {
+    fn new(message: &'static str) -> Retry {
+        Retry {
+            message,
+            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
+            since: None,
+        }
+    }
+
+    fn reset(&mut self) {
+        *self = Retry::new(self.message);
+    }
+
+    async fn after(&mut self, error: &anyhow::Error, seams: &Seams) {
+        if self.since.get_or_insert_with(Instant::now).elapsed() > LOG_AFTER {
+            self.since = Some(Instant::now());
+            tracing::warn!(error = chain(error.as_ref()), "{}", self.message);
+        }
+        sleep(self.backoff.next(&*seams.rng)).await;
+    }
+}

@@ -1,0 +1,173 @@
+//! Finds the nodes, tokens and clients that still depend on the previous authorities.
+
+use std::collections::BTreeMap;
+
+use anyhow::Result;
+use deploy::keys::GENERATION_ANNOTATION;
+use deploy::keys::authorities::API_CERTIFICATE;
+use deploy::keys::keyring::Material;
+use deploy::keys::ring::Ring;
+use kube::Client;
+use serde_json::Value;
+
+use super::board::Board;
+use super::publish::{self, created, list, name};
+
+/// A client that was seen within this time is taken to still use its previous credentials.
+const RECENT_SECONDS: i64 = 300;
+/// The names that a line about many objects shows.
+const EXAMPLES: usize = 5;
+
+/// The effects of retiring the previous authorities now.
+#[derive(Debug, Default, serde::Serialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Lockouts {
+    /// Known to lose access.
+    pub locked_out: Vec<String>,
+    /// May lose access; they do not prevent the retirement.
+    pub notes: Vec<String>,
+}
+
+/// Checks the cluster against the active authorities. `now` is in Unix seconds.
+pub async fn find(
+    api: &Client,
+    board: &Board,
+    ring: &Ring,
+    active: &Material,
+    now: i64,
+) -> Result<Lockouts> {
+    let generation = active.id().to_string();
+    let mut locked_out = list(api, "/api/v1/nodes", "", |node| of_node(node, &generation)).await?;
+    let witness = |name| format!("witness {name}: remove it, and join it again afterwards");
+    locked_out.extend(board.witnesses.iter().map(|one| witness(&one.name)));
+    for secret in publish::previous_token_secrets(api, active).await? {
+        let secret = name(&secret);
+        locked_out.push(format!(
+            "copies of the token in Secret {secret}: recreate the Secret and hand out its new token"
+        ));
+    }
+    let signer = active.part(API_CERTIFICATE).unwrap_or_default().trim_end();
+    let lacks_signer = |map: &Value| {
+        let has_it = map["data"]["ca.crt"]
+            .as_str()
+            .is_some_and(|bundle| bundle.contains(signer));
+        (!has_it).then(|| format!("pods that use ConfigMap {}: it lacks the new CA", name(map)))
+    };
+    locked_out.extend(
+        list(
+            api,
+            "/api/v1/configmaps",
+            "metadata.name=kube-root-ca.crt",
+            lacks_signer,
+        )
+        .await?,
+    );
+
+    let mut notes = Vec::new();
+    for (client, at) in clients(board) {
+        let age = (now - at).max(0);
+        let line = format!(
+            "{}: previous credentials used {} ago",
+            client.escape_debug(),
+            ago(age)
+        );
+        if age < RECENT_SECONDS {
+            &mut locked_out
+        } else {
+            &mut notes
+        }
+        .push(line);
+    }
+    let is_older = |pod: &Value| (created(pod) <= ring.since).then(|| name(pod));
+    let pods = list(api, "/api/v1/pods", "status.phase=Running", is_older).await?;
+    notes.extend(some(
+        &pods,
+        "pods from before the rotation, which need a restart if they call the API and read ca.crt only once",
+    ));
+    let tokens: Vec<String> = publish::bootstrap_tokens(api)
+        .await?
+        .iter()
+        .map(name)
+        .collect();
+    notes.extend(some(&tokens, "bootstrap tokens that will be deleted"));
+    notes.push(
+        "kubeconfigs and store certificates that were copied before the rotation will stop working"
+            .into(),
+    );
+    Ok(Lockouts { locked_out, notes })
+}
+
+/// Why a Node would be locked out, if it would.
+fn of_node(node: &Value, generation: &str) -> Option<String> {
+    let annotation = |key: &str| node["metadata"]["annotations"][key].as_str();
+    let is_verified = annotation("trireme.io/verified-serving-certificate") == Some("true");
+    let lacks = if annotation(GENERATION_ANNOTATION) != Some(generation) {
+        "CA and client certificate"
+    } else if is_verified && annotation("trireme.io/serving-key-generation") != Some(generation) {
+        "serving certificate"
+    } else {
+        return None;
+    };
+    Some(format!(
+        "node {}: it has not confirmed its new {lacks}",
+        name(node)
+    ))
+}
+
+/// When any master last saw each client with previous credentials.
+fn clients(board: &Board) -> BTreeMap<&str, i64> {
+    let mut latest = BTreeMap::new();
+    for (client, at) in board.reported().flat_map(|(_, report)| &report.clients) {
+        let known = latest.entry(client.as_str()).or_insert(*at);
+        *known = (*at).max(*known);
+    }
+    latest
+}
+
+fn some(names: &[String], text: &str) -> Option<String> {
+    let shown = names
+        .iter()
+        .take(EXAMPLES)
+        .cloned()
+        .collect::<Vec<_>>()
+        .join(", ");
+    let more = if names.len() > EXAMPLES { ", ..." } else { "" };
+    (!names.is_empty()).then(|| format!("{text}: {} ({shown}{more})", names.len()))
+}
+
+fn ago(seconds: i64) -> String {
+    match seconds {
+        ..120 => format!("{seconds}s"),
+        120..7200 => format!("{}m", seconds / 60),
+        _ => format!("{}h", seconds / 3600),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_node_needs_its_client_certificate_and_any_verified_serving_certificate() {
+        let lacks = |annotations: Value| {
+            of_node(
+                &json!({"metadata": {"name": "n", "annotations": annotations}}),
+                "2",
+            )
+        };
+        assert!(lacks(Value::Null).unwrap().ends_with("client certificate"));
+        assert!(lacks(json!({GENERATION_ANNOTATION: "1"})).is_some());
+        assert_eq!(lacks(json!({GENERATION_ANNOTATION: "2"})), None);
+        let mut real =
+            json!({GENERATION_ANNOTATION: "2", "trireme.io/verified-serving-certificate": "true"});
+        assert!(
+            lacks(real.clone())
+                .unwrap()
+                .ends_with("serving certificate")
+        );
+        real["trireme.io/serving-key-generation"] = "2".into();
+        assert_eq!(lacks(real), None);
+    }
+}

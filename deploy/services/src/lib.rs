@@ -1,0 +1,17 @@
+//! The background tasks of a master, beside its store member, API server and controllers.
+//!
+//! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
+//! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
+//! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
+//!
+//! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "operates a real machine: no part of it ever runs inside a simulation"
+)]
+
+pub mod archive;
+pub mod certificates;
+pub mod keys;
+pub mod store_key;
+pub mod vip;

@@ -1,0 +1,15 @@
+//! The parts that roles and commands share.
+//!
+//! - [`run`]: runtimes and signals; [`telemetry`]: logs and traces; [`notify`], [`exit`]: reports to the service manager.
+//! - [`output`], [`progress`]: a command's results and its status line.
+//! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
+
+pub(crate) mod access;
+pub(crate) mod client;
+pub(crate) mod exit;
+pub(crate) mod notify;
+pub(crate) mod output;
+pub(crate) mod progress;
+pub(crate) mod run;
+pub(crate) mod telemetry;
+pub(crate) mod this_master;

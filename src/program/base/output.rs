@@ -1,0 +1,111 @@
+//! What commands print: lines that survive a closed pipe, tables, sizes.
+
+use std::io::{self, Write};
+
+use crate::base::progress;
+
+/// A line on stdout, at once. Nobody may be reading any more (`trireme … | head`).
+pub(crate) fn say(line: &str) {
+    let _paused = progress::pause();
+    let mut out = io::stdout().lock();
+    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+}
+
+/// A line on stderr.
+pub(crate) fn complain(line: &str) {
+    let _paused = progress::pause();
+    let _ = writeln!(io::stderr().lock(), "{line}");
+}
+
+/// An error with its causes, on one line.
+pub(crate) fn chain(error: &anyhow::Error) -> String {
+    client::errors::chain(error.as_ref())
+}
+
+/// Columns as wide as their widest cell; the last one open.
+pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
+    let width = |column: usize| {
+        let cells = rows
+            .iter()
+            .filter_map(|row| row.get(column))
+            .map(|cell| cell.chars().count());
+        cells
+            .chain([head.get(column).map_or(0, |name| name.len())])
+            .max()
+            .unwrap_or(0)
+    };
+    let widths: Vec<usize> = (0..head.len()).map(width).collect();
+    let line = |cells: Vec<&str>| {
+        let padded = cells
+            .iter()
+            .zip(&widths)
+            .map(|(cell, width)| format!("{cell:width$}"));
+        padded.collect::<Vec<_>>().join("  ").trim_end().to_string()
+    };
+    let mut lines = vec![line(head.to_vec())];
+    lines.extend(
+        rows.iter()
+            .map(|row| line(row.iter().map(String::as_str).collect())),
+    );
+    lines.join("\n")
+}
+
+/// A size for people: `1.5 GiB`.
+pub(crate) fn size(bytes: i64) -> String {
+    let mut value = bytes as f64;
+    for unit in ["B", "KiB", "MiB", "GiB"] {
+        if value.abs() < 1024.0 {
+            let digits = if unit == "B" { 0 } else { 1 };
+            return format!("{value:.digits$} {unit}");
+        }
+        value /= 1024.0;
+    }
+    format!("{value:.1} TiB")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cause_is_said_once() {
+        let inner = anyhow::anyhow!("no such file");
+        assert_eq!(
+            chain(&inner.context("cannot read x")),
+            "cannot read x: no such file"
+        );
+        let inner = anyhow::anyhow!("no such file");
+        let outer = inner
+            .context("cannot read x: no such file")
+            .context("cannot start");
+        assert_eq!(chain(&outer), "cannot start: cannot read x: no such file");
+        let inner = kube::Error::Service("no such server".into());
+        let outer = anyhow::Error::new(inner).context("cannot ask");
+        assert_eq!(chain(&outer), "cannot ask: no such server");
+    }
+
+    #[test]
+    fn columns_align() {
+        let rows = [
+            vec!["a".into(), "long cell".into()],
+            vec!["longer".into(), String::new()],
+        ];
+        assert_eq!(
+            table(&["ID", "NAME"], &rows),
+            "ID      NAME\na       long cell\nlonger"
+        );
+    }
+
+    #[test]
+    fn sizes_are_readable() {
+        for (bytes, text) in [
+            (0, "0 B"),
+            (1023, "1023 B"),
+            (1536, "1.5 KiB"),
+            (16 << 30, "16.0 GiB"),
+            (3 << 40, "3.0 TiB"),
+        ] {
+            assert_eq!(size(bytes), text);
+        }
+    }
+}

@@ -1,0 +1,63 @@
+//! Former module paths in `log-level` filters. A log target is a module path, and settings outlive a module's move.
+
+/// The former and the current path of each module that logs.
+const MOVED: &[(&str, &str)] = &[
+    ("deploy::archive", "services::archive"),
+    ("trireme::address", "services::certificates"),
+    ("trireme::apiserver", "trireme::roles::apiserver"),
+    ("trireme::certs", "services::certificates"),
+    ("trireme::control_plane", "trireme::roles::control_plane"),
+    ("trireme::keys", "services::keys"),
+    ("trireme::manifests", "controllers::manifests"),
+    ("trireme::node", "trireme::roles::node"),
+    ("trireme::process", "trireme::roles::process"),
+    ("trireme::run", "trireme::base::run"),
+    ("trireme::server", "trireme::roles::server"),
+    ("trireme::store", "trireme::roles::store"),
+    ("trireme::telemetry", "trireme::base::telemetry"),
+    ("trireme::upgrade::follow", "trireme::roles::format_level"),
+    ("trireme::vip", "services::vip"),
+];
+
+/// Extends a filter to the current paths of the former ones that it names.
+pub(super) fn expand(filter: &str) -> String {
+    let mut directives = Vec::from_iter(
+        filter
+            .split(',')
+            .map(|directive| directive.split_once('=').unwrap_or((directive, "trace"))),
+    );
+    // Of two directives for one target the last counts, so the more specific one goes last.
+    directives.sort_by_key(|(target, _)| target.len());
+    let mut expanded = String::new();
+    for (target, level) in directives.iter().filter(|(target, _)| !target.is_empty()) {
+        for (former, current) in MOVED {
+            let child = target.strip_prefix(former);
+            if let Some(child) = child.or(former.starts_with(target).then_some("")) {
+                expanded += &format!("{current}{child}={level},");
+            }
+        }
+    }
+    expanded + filter
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn former_paths_select_the_moved_modules() {
+        for (filter, added) in [
+            ("info,raft_store=debug,", ""),
+            (
+                "info,trireme::vip::keeper=debug",
+                "services::vip::keeper=debug,",
+            ),
+            (
+                "deploy::archive=off,deploy",
+                "services::archive=trace,services::archive=off,",
+            ),
+        ] {
+            assert_eq!(expand(filter), format!("{added}{filter}"));
+        }
+    }
+}

@@ -1,0 +1,75 @@
+//! The master on this machine, for commands that are given no other cluster.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow};
+use deploy::config::ServerConfig;
+use deploy::config::values::Url;
+use deploy::master::{self, CONFIG_FILE, KUBECONFIG};
+
+use crate::base::access::Cluster;
+use crate::cli::{Connection, MACHINE_DIR};
+
+/// A master's directory and settings.
+pub(crate) struct ThisMaster {
+    pub(crate) dir: PathBuf,
+    pub(crate) config: ServerConfig,
+}
+
+impl ThisMaster {
+    /// The master in the default directory, if there is one.
+    pub(crate) fn find() -> Result<Option<ThisMaster>> {
+        let dir = Path::new(MACHINE_DIR);
+        is_in(dir).then(|| ThisMaster::open(dir)).transpose()
+    }
+
+    /// The master in `dir`.
+    pub(crate) fn open(dir: &Path) -> Result<ThisMaster> {
+        if !is_in(dir) {
+            let dir = dir.display();
+            return Err(anyhow!(
+                "there is no master in {dir}: run this on a master, or pass its directory with --dir"
+            ));
+        }
+        let config = master::settings(dir).with_context(|| {
+            format!(
+                "cannot read the settings of the master in {}",
+                dir.display()
+            )
+        })?;
+        Ok(ThisMaster {
+            dir: dir.to_path_buf(),
+            config,
+        })
+    }
+
+    /// The endpoints of its store, with the administrator's credentials.
+    pub(crate) fn connection(&self) -> Connection {
+        let urls = self.config.store.advertise_client_urls.iter();
+        let file = |name: &str| Some(self.dir.join("pki").join(name));
+        Connection {
+            endpoints: urls.map(Url::to_string).collect(),
+            cacert: file("ca.crt"),
+            cert: file("admin.crt"),
+            key: file("admin.key"),
+            ..Connection::default()
+        }
+    }
+
+    /// The admin kubeconfig.
+    pub(crate) fn kubeconfig(&self) -> PathBuf {
+        self.dir.join(KUBECONFIG)
+    }
+
+    /// The API, as the administrator.
+    pub(crate) async fn cluster(&self) -> Result<Cluster> {
+        Cluster::open(&[self.kubeconfig()], None).await
+    }
+}
+
+/// Settings that cannot be read count as present, so that the reason is reported.
+fn is_in(dir: &Path) -> bool {
+    let found = dir.join(CONFIG_FILE).metadata();
+    !found.is_err_and(|error| error.kind() == ErrorKind::NotFound)
+}

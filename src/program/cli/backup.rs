@@ -1,0 +1,228 @@
+//! The flags of `trireme backup`, `trireme migrate`, `trireme set-address` and `trireme reconnect`, and the
+//! names in a master's certificate.
+
+use std::path::PathBuf;
+
+use clap::{ArgGroup, Args, Subcommand};
+use deploy::config::values::Url;
+use serde::Serialize;
+
+use super::Format;
+use super::{ArchiveArguments, Connection, ListArguments, MACHINE_DIR, MachineArguments};
+
+/// `trireme backup`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme backup secret
+  trireme backup save /backups/monday.backup
+  trireme backup verify /backups/monday.backup
+  trireme backup restore /backups/monday.backup --secret-file backup.secret --address 10.0.1.1
+  trireme backup list
+  trireme backup restore /mnt/backups --at 2027-01-31T14:05:00Z --secret-file backup.secret --address 10.0.1.1
+  trireme backup restore /backups/monday.backup --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380
+  trireme backup import /backups/etcd.snapshot --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380")]
+pub(crate) struct BackupArguments {
+    #[command(subcommand)]
+    pub(crate) action: BackupCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Print the secret that a restore of this cluster's backups needs
+    Secret {
+        /// The directory of this master
+        #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+        dir: PathBuf,
+    },
+    /// Save a running cluster to a file, and verify it. On a master the file includes the cluster's
+    /// keys and settings, sealed with the backup secret
+    Save {
+        /// The file to write
+        file: PathBuf,
+        /// The directory of the master whose keys are included [default: /etc/trireme, if its master
+        /// is a member of the cluster]
+        #[arg(long, value_name = "DIR")]
+        dir: Option<PathBuf>,
+        #[command(flatten)]
+        connection: Connection,
+    },
+    /// List the scheduled backups in a target, and the ranges that can be restored
+    List(ListArguments),
+    /// Check that a backup is complete and undamaged
+    Verify {
+        /// The backup
+        file: PathBuf,
+        /// Also check that the secret in this file opens the backup's keys
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
+    },
+    /// Show a backup's revision, size and origin
+    Status {
+        /// The backup
+        file: PathBuf,
+        /// Output format
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Restore a backup as the first master of a cluster, or as a store member's data directory
+    ///
+    /// With --address it sets up this machine as `trireme init` does, with the backup's data, keys
+    /// and settings; the other masters then join. Without, it creates only --data-dir, for the member
+    /// --name (default: `default`).
+    Restore(Box<RestoreArguments>),
+    /// Create a new cluster member's data directory from an etcd database
+    Import {
+        /// A file from `etcdctl snapshot save`, or member/snap/db of a stopped etcd
+        file: PathBuf,
+        /// The name of this member
+        #[arg(long, default_value = DEFAULT_MEMBER)]
+        name: String,
+        /// The data directory to create; it must be empty
+        #[arg(long, value_name = "DIR")]
+        data_dir: PathBuf,
+        #[command(flatten)]
+        cluster: NewCluster,
+    },
+}
+
+/// The name of a store member that is given none.
+pub(crate) const DEFAULT_MEMBER: &str = "default";
+
+/// `trireme backup restore`.
+#[derive(Debug, Args)]
+#[command(
+    group(ArgGroup::new("result").args(["address", "data_dir"]).multiple(true).required(true)),
+    group(
+        ArgGroup::new("of_a_master")
+            .args(["authorities", "names", "control_plane", "set", "kubeconfig"])
+            .multiple(true)
+            .requires("address")
+    ),
+    mut_arg("initial_cluster", |argument| argument.conflicts_with("address"))
+)]
+pub(crate) struct RestoreArguments {
+    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX
+    pub(crate) file: PathBuf,
+    #[command(flatten)]
+    pub(crate) archive: ArchiveArguments,
+    /// A file with the secret that `trireme backup secret` printed; /dev/stdin reads it from a pipe
+    #[arg(long, value_name = "FILE")]
+    pub(crate) secret_file: Option<PathBuf>,
+    /// For a backup without keys: a copy of a former master's pki directory
+    #[arg(long, value_name = "DIR", conflicts_with = "secret_file")]
+    pub(crate) authorities: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) machine: MachineArguments,
+    #[command(flatten)]
+    pub(crate) cluster: NewCluster,
+}
+
+/// The store that a restore creates.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "The new cluster")]
+pub(crate) struct NewCluster {
+    /// All members of a new standalone store [default: only this one, at https://127.0.0.1:2380]
+    #[arg(long, value_name = "NAME=URL,...")]
+    pub(crate) initial_cluster: Option<String>,
+    /// Distinguishes clusters restored from the same file with the same members
+    #[arg(long, value_name = "TOKEN", default_value = "trireme")]
+    pub(crate) initial_cluster_token: String,
+    /// Amount to add to the revision [default: the revision becomes the time in microseconds]
+    #[arg(long, value_name = "N")]
+    pub(crate) bump_revision: Option<i64>,
+}
+
+impl Default for NewCluster {
+    fn default() -> NewCluster {
+        NewCluster {
+            initial_cluster: None,
+            initial_cluster_token: "trireme".into(),
+            bump_revision: None,
+        }
+    }
+}
+
+/// `trireme migrate`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme migrate from-kubeadm etcd.snapshot --address 10.0.0.1
+  trireme migrate from-kubeadm etcd.snapshot --address 10.0.1.1 --kubernetes-dir copy/kubernetes
+  trireme migrate to-kubeadm export")]
+pub(crate) struct MigrateArguments {
+    #[command(subcommand)]
+    pub(crate) direction: MigrateCommand,
+}
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum MigrateCommand {
+    /// Set up this machine as the first master, with a kubeadm cluster's data, keys and settings
+    ///
+    /// It changes none of kubeadm's files and starts nothing.
+    FromKubeadm(Box<FromKubeadmArguments>),
+    /// On a running master: write a snapshot, a pki directory and a configuration for kubeadm
+    ToKubeadm {
+        /// The directory to create; it will hold unencrypted keys
+        #[arg(value_name = "DIR")]
+        target: PathBuf,
+        /// The directory of this master
+        #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+        dir: PathBuf,
+    },
+}
+
+/// `trireme migrate from-kubeadm`.
+#[derive(Debug, Args)]
+pub(crate) struct FromKubeadmArguments {
+    /// A file from `etcdctl snapshot save`, or member/snap/db of a stopped etcd
+    pub(crate) snapshot: PathBuf,
+    /// kubeadm's directory, or a copy, with pki/ and optionally manifests/
+    #[arg(long, value_name = "DIR", default_value = "/etc/kubernetes")]
+    pub(crate) kubernetes_dir: PathBuf,
+    /// Flags of kubeadm's control plane to leave out
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    pub(crate) skip_flags: Vec<String>,
+    #[command(flatten)]
+    pub(crate) machine: MachineArguments,
+}
+
+/// `trireme set-address`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme set-address 10.0.0.9")]
+pub(crate) struct SetAddressArguments {
+    /// The address or host name at which other machines reach this one from now on
+    pub(crate) address: String,
+    /// The directory of this master
+    #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
+    pub(crate) dir: PathBuf,
+}
+
+/// `trireme reconnect`.
+#[derive(Debug, Args)]
+#[command(after_help = "\
+Examples:
+  trireme reconnect https://10.0.1.1:6443")]
+pub(crate) struct ReconnectArguments {
+    /// The API URL of any master, or of their load balancer
+    #[arg(value_name = "URL")]
+    pub(crate) server: Url,
+    /// The node's kubeconfig; a stock kubelet's works too
+    #[arg(
+        long,
+        value_name = "FILE",
+        default_value = "/etc/trireme/node.kubeconfig"
+    )]
+    pub(crate) kubeconfig: PathBuf,
+}
+
+/// The settings of `trireme server` that its certificates follow.
+#[derive(Debug, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) struct CertificateFlags {
+    /// Additional names and addresses in the API's serving certificate, if it is from `init` or `join`
+    #[arg(long, value_name = "NAME,...", help_heading = "API")]
+    tls_san: Vec<String>,
+}

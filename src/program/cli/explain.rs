@@ -1,0 +1,42 @@
+//! The flags of `trireme explain`.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+use super::Format;
+
+/// `trireme explain`.
+#[derive(Debug, Args)]
+#[command(
+    arg_required_else_help = true,
+    after_help = "\
+Examples:
+  trireme explain pod web-0 -n shop          why it is pending or not ready
+  trireme explain deployment/web -o json     why its rollout is stuck
+  trireme explain namespace shop             why it is still Terminating
+  trireme explain widgets.example.com blue   the same for any object
+  trireme explain pod web-0 --kubeconfig k --scheduler-config profiles.yaml"
+)]
+pub(crate) struct ExplainArguments {
+    /// The resource type, as kubectl names it, or TYPE/NAME
+    #[arg(value_name = "TYPE")]
+    pub(crate) resource: String,
+    /// The name of the object
+    pub(crate) name: Option<String>,
+    /// Its namespace [default: the context's, else default]
+    #[arg(short, long, value_name = "NAME")]
+    pub(crate) namespace: Option<String>,
+    /// Output format
+    #[arg(short, long, value_enum, default_value_t)]
+    pub(crate) output: Format,
+    /// Kubeconfig [default: KUBECONFIG, ~/.kube/config, that of `trireme dev`]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) kubeconfig: Option<PathBuf>,
+    /// Kubeconfig context [default: the current one]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) context: Option<String>,
+    /// For a pod: the KubeSchedulerConfiguration of the scheduler [default: upstream's defaults]
+    #[arg(long, value_name = "FILE")]
+    pub(crate) scheduler_config: Option<PathBuf>,
+}

@@ -1,0 +1,24 @@
+//! The operator's commands.
+//!
+//! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
+//! - Credentials: [`certs`], [`keys`].
+//! - Data: [`backup`], [`recover`], [`migrate`].
+//! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
+
+pub(crate) mod address;
+pub(crate) mod backup;
+pub(crate) mod certs;
+pub(crate) mod explain;
+pub(crate) mod init;
+pub(crate) mod join;
+pub(crate) mod keys;
+pub(crate) mod man;
+pub(crate) mod member;
+pub(crate) mod migrate;
+pub(crate) mod recover;
+pub(crate) mod region;
+pub(crate) mod reset;
+pub(crate) mod status;
+pub(crate) mod support_bundle;
+pub(crate) mod token;
+pub(crate) mod upgrade;

@@ -1,0 +1,157 @@
+//! `trireme backup`: [`save`], [`restore`], [`archive`], and the commands that inspect a file or print the secret.
+
+mod archive;
+pub(crate) mod restore;
+pub(crate) mod save;
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::{Context, Result};
+use deploy::backup::{SealedKeys, Secret};
+use raft_store::backup::Progress;
+use raft_store::backup::import::EtcdSnapshot;
+use raft_store::backup::live::Directories;
+use raft_store::backup::saved::{self, Format as FileFormat, Summary};
+use raft_store::engine::rocks::{RocksConfig, RocksEngine};
+use raft_store::member::format::MemberFiles;
+use seams::Seams;
+use serde_json::json;
+
+use self::archive::PlainFile;
+use crate::base::output::say;
+use crate::base::this_master::ThisMaster;
+use crate::cli::{BackupArguments, BackupCommand, Format};
+
+pub(crate) use restore::explain_revision;
+
+/// Memory of the engine while a state is read or made.
+const ENGINE_BYTES: usize = 128 << 20;
+
+/// The data directories of members that do not run.
+pub(crate) fn directories(seams: &Seams) -> Directories {
+    let rocks = RocksConfig {
+        memory_bytes: ENGINE_BYTES,
+        ..RocksConfig::default()
+    };
+    Directories {
+        seams: seams.clone(),
+        open_engine: Arc::new(move |dir| Ok(Arc::new(RocksEngine::open(dir, &rocks)?))),
+        format: Arc::new(MemberFiles),
+    }
+}
+
+/// Runs the command.
+pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
+    let seams = Seams::real();
+    match arguments.action {
+        BackupCommand::Secret { dir } => {
+            say(&Secret::ensure(&ThisMaster::open(&dir)?.dir)?.to_string());
+            Ok(())
+        }
+        BackupCommand::Save {
+            file,
+            dir,
+            connection,
+        } => save::run(&file, dir.as_deref(), &connection).await,
+        BackupCommand::Verify { file, secret_file } => {
+            verify(&file, secret_file.as_deref(), &seams)
+        }
+        BackupCommand::Status { file, output } => {
+            PlainFile::open(&file, None)?;
+            let summary = saved::verify(&*seams.disk, &file, &mut progress())?;
+            let keys = SealedKeys::of_file(&file)?;
+            say(&match output {
+                Format::Table => describe(&summary, keys.as_ref()),
+                Format::Json => document(&summary, keys.as_ref()).to_string(),
+            });
+            Ok(())
+        }
+        BackupCommand::List(arguments) => archive::list(&arguments).await,
+        BackupCommand::Restore(arguments) if archive::is_requested(&arguments) => {
+            archive::restore(&arguments).await
+        }
+        BackupCommand::Restore(arguments) => {
+            let plain = PlainFile::open(&arguments.file, arguments.secret_file.as_deref())?;
+            let (summary, mut source) = saved::open(&*seams.disk, &plain.path, &mut progress())?;
+            if let FileFormat::Etcd(report) = &summary.format {
+                restore::warn(report);
+            }
+            let keys = SealedKeys::of_file(&plain.path)?;
+            restore::run(&mut *source, summary.hash, keys, &arguments)
+        }
+        BackupCommand::Import {
+            file,
+            name,
+            data_dir,
+            cluster,
+        } => {
+            let target = restore::target(&name, &data_dir, &cluster)?;
+            let mut snapshot = EtcdSnapshot::open(&*seams.disk, &file, &mut progress())?;
+            restore::warn(snapshot.report());
+            let fingerprint = snapshot.fingerprint();
+            restore::member(&mut snapshot, fingerprint, &target, &cluster)
+        }
+    }
+}
+
+fn verify(file: &Path, secret_file: Option<&Path>, seams: &Seams) -> Result<()> {
+    let plain = PlainFile::open(file, secret_file)?;
+    let summary = saved::verify(&*seams.disk, &plain.path, &mut progress())?;
+    let keys = SealedKeys::of_file(&plain.path)?;
+    let mut verdict = format!("{} is complete and undamaged", file.display());
+    if let Some(path) = secret_file.filter(|_| plain.path == file) {
+        let keys = keys.as_ref().context("the backup holds no keys")?;
+        keys.open(&Secret::read(path)?)?;
+        verdict.push_str(", and the secret opens its keys");
+    }
+    say(&format!(
+        "{verdict}\n\n{}",
+        describe(&summary, keys.as_ref())
+    ));
+    Ok(())
+}
+
+fn describe(summary: &Summary, keys: Option<&SealedKeys>) -> String {
+    let keys = match keys {
+        Some(keys) => format!(
+            "sealed with the secret that has the ID {}",
+            keys.secret_id()
+        ),
+        None => "none".to_string(),
+    };
+    format!("{summary}\ncredentials    {keys}")
+}
+
+fn document(summary: &Summary, keys: Option<&SealedKeys>) -> serde_json::Value {
+    let header = &summary.header;
+    json!({
+        "format": match summary.format {
+            FileFormat::Archive(number) => json!(number),
+            FileFormat::Etcd(_) => json!("etcd"),
+        },
+        "clusterID": format!("{:016x}", header.cluster_id),
+        "memberID": format!("{:016x}", header.member_id),
+        "revision": header.revision,
+        "compactRevision": header.compact_revision,
+        "term": header.term,
+        "index": header.index,
+        "takenAtMillis": header.taken_at_ms,
+        "storeVersion": header.store_version,
+        "keys": summary.keys,
+        "leases": summary.leases,
+        "bytes": summary.bytes,
+        "fileBytes": summary.file_bytes,
+        "sha256": summary.hash.iter().map(|byte| format!("{byte:02x}")).collect::<String>(),
+        "secretID": keys.map(SealedKeys::secret_id),
+    })
+}
+
+/// Shows the progress of a store operation on a terminal.
+pub(crate) fn progress() -> impl FnMut(Progress) + Send {
+    let line = crate::base::progress::Progress::start("reading");
+    move |now: Progress| {
+        line.step(now.stage);
+        line.bytes(now.bytes, None);
+    }
+}

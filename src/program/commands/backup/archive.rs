@@ -1,0 +1,218 @@
+//! `trireme backup list`, and the part of `trireme backup restore` that reads a backup target.
+
+use std::fs::Permissions;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, anyhow, bail};
+use deploy::backup::Secret;
+use deploy::config::BackupLocation;
+use jiff::SignedDuration;
+use serde_json::{Value, json};
+use services::archive::{self, Listing, Point, Position, S3Options, Target};
+use tempfile::TempDir;
+
+use super::restore;
+use crate::base::output::{complain, say, size, table};
+use crate::base::progress::Progress;
+use crate::base::run;
+use crate::base::this_master::ThisMaster;
+use crate::cli::{Format, ListArguments, RestoreArguments, S3Arguments};
+
+/// A running cluster writes at least every few seconds, so a longer pause means that no timestamps were recorded.
+const PAUSE_WARNING: SignedDuration = SignedDuration::from_secs(5);
+
+/// Whether a restore reads a backup target instead of a file.
+pub(crate) fn is_requested(arguments: &RestoreArguments) -> bool {
+    let path = &arguments.file;
+    arguments.archive.at.is_some() || path.is_dir() || path.to_string_lossy().contains("://")
+}
+
+/// `trireme backup restore TARGET`.
+pub(crate) async fn restore(arguments: &RestoreArguments) -> Result<()> {
+    let location = location(&arguments.file)?;
+    let target = open(&location, &arguments.archive.s3, from_environment())?;
+    let point = arguments.archive.at.unwrap_or(Point::Latest);
+    let (secret, scratch) = (restore::secret(arguments)?, scratch()?);
+    let progress = Progress::start("reading the backup");
+    let report = |segments| {
+        progress.step("replaying segments");
+        progress.count(segments, None);
+    };
+    let mut replayed = archive::replay(&target, point, &secret, scratch.path(), &report).await?;
+    drop(progress);
+    for warning in &replayed.warnings {
+        complain(&format!("warning: {warning}"));
+    }
+    let reached = replayed.reached;
+    if let Some(next) = replayed.next
+        && next.time.duration_since(reached.time) > PAUSE_WARNING
+    {
+        complain(&format!(
+            "warning: the archive has no timestamps between {reached} and {next}. To restore a write in between, \
+             pass its revision"
+        ));
+    }
+    say(&format!(
+        "read {reached} from {} and the archive",
+        replayed.backup
+    ));
+    restore::run(
+        &mut *replayed.source,
+        replayed.fingerprint,
+        replayed.keys,
+        arguments,
+    )
+}
+
+/// A backup file, or a temporary decrypted copy of one that is sealed as a whole.
+pub(crate) struct PlainFile {
+    pub(crate) path: PathBuf,
+    _scratch: Option<TempDir>,
+}
+
+impl PlainFile {
+    pub(crate) fn open(file: &Path, secret_file: Option<&Path>) -> Result<Self> {
+        if !archive::is_sealed(file) {
+            let path = file.to_path_buf();
+            return Ok(Self {
+                path,
+                _scratch: None,
+            });
+        }
+        let secret_file = secret_file.with_context(|| {
+            let file = file.display();
+            format!("{file} is encrypted as a whole: `backup verify` and `backup restore` read it with --secret-file")
+        })?;
+        let scratch = scratch()?;
+        let path = scratch.path().join("backup");
+        archive::unseal(file, &Secret::read(secret_file)?, &path)?;
+        Ok(Self {
+            path,
+            _scratch: Some(scratch),
+        })
+    }
+}
+
+/// A private directory for decrypted data. `/tmp` is not the default, since it is often in memory.
+fn scratch() -> Result<TempDir> {
+    let parent = std::env::var_os("TMPDIR").map_or("/var/tmp".into(), PathBuf::from);
+    tempfile::Builder::new()
+        .prefix("trireme-restore-")
+        .permissions(Permissions::from_mode(0o700))
+        .tempdir_in(&parent)
+        .with_context(|| {
+            format!(
+                "cannot create a directory in {}: set TMPDIR",
+                parent.display()
+            )
+        })
+}
+
+/// `trireme backup list`.
+pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
+    let target = match &arguments.target {
+        Some(target) => open(&location(target)?, &arguments.s3, from_environment())?,
+        None => own_target(arguments)?,
+    };
+    let listings = archive::list(&target).await?;
+    match arguments.output {
+        Format::Json => {
+            say(&json!({"clusters": Vec::from_iter(listings.iter().map(document))}).to_string())
+        }
+        Format::Table if listings.is_empty() => {
+            complain(&format!("there are no backups in {target}"))
+        }
+        Format::Table => {
+            say(&Vec::from_iter(listings.iter().map(describe)).join("\n\n"));
+            for problem in listings.iter().flat_map(|listing| &listing.problems) {
+                complain(&format!("warning: {problem}"));
+            }
+        }
+    }
+    Ok(())
+}
+
+fn own_target(arguments: &ListArguments) -> Result<Target> {
+    let master = ThisMaster::open(&arguments.dir).context("no target is given")?;
+    let config = &master.config.backup;
+    let location = config.location(&master.config.store.data_dir);
+    let Some(location) = location.map_err(|why| anyhow!(why))? else {
+        bail!("backups are off on this master: its backup-target is none");
+    };
+    let environment = [
+        run::environment(),
+        deploy::master::environment(&master.dir)?,
+    ]
+    .concat();
+    open(
+        &location,
+        &arguments.s3,
+        S3Options::of_master(config, environment),
+    )
+}
+
+fn location(target: &Path) -> Result<BackupLocation> {
+    let text = target.to_string_lossy();
+    if text.contains("://") {
+        return text.parse().map_err(|why: String| anyhow!(why));
+    }
+    let dir = target
+        .canonicalize()
+        .with_context(|| format!("cannot open {text}"))?;
+    match dir.is_dir() {
+        true => Ok(BackupLocation::Directory(dir)),
+        false => bail!("{text} is not a backup target: pass a directory or s3://BUCKET/PREFIX"),
+    }
+}
+
+fn from_environment() -> S3Options {
+    S3Options {
+        environment: run::environment(),
+        ..S3Options::default()
+    }
+}
+
+fn open(location: &BackupLocation, flags: &S3Arguments, defaults: S3Options) -> Result<Target> {
+    let options = S3Options {
+        endpoint: flags.s3_endpoint.clone().or(defaults.endpoint),
+        region: flags.s3_region.clone().or(defaults.region),
+        ca_file: flags.s3_ca_file.clone().or(defaults.ca_file),
+        environment: defaults.environment,
+    };
+    Ok(Target::open(location, &options)?)
+}
+
+fn describe(listing: &Listing) -> String {
+    let rows = listing.backups.iter().map(|record| {
+        vec![
+            format!("{:.0}", record.time),
+            record.revision.to_string(),
+            record.keys.to_string(),
+            size(record.bytes as i64),
+            record.master.escape_debug().to_string(),
+            format!("backups/{}", record.file),
+        ]
+    });
+    let head = ["TAKEN", "REVISION", "KEYS", "SIZE", "MASTER", "FILE"];
+    let mut lines = vec![
+        listing.location.clone(),
+        table(&head, &Vec::from_iter(rows)),
+    ];
+    for window in &listing.windows {
+        lines.push(format!("any point from {} to {}", window.from, window.to));
+    }
+    lines.join("\n")
+}
+
+fn document(listing: &Listing) -> Value {
+    let position = |at: Position| json!({"revision": at.revision, "time": at.time.to_string()});
+    let windows = listing.windows.iter();
+    let windows = windows.map(|one| json!({"from": position(one.from), "to": position(one.to)}));
+    json!({
+        "location": listing.location,
+        "backups": listing.backups,
+        "windows": Vec::from_iter(windows),
+        "problems": listing.problems,
+    })
+}

@@ -1,0 +1,340 @@
+//! `trireme backup restore`: a snapshot becomes a store member's data directory or, with keys, a whole master.
+
+use std::fs;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use deploy::backup::{KeyCheck, SealedKeys, Secret, WithoutFormerMasters};
+use deploy::master::{Master, Shared, Start};
+use deploy::systemd::Unit;
+use raft_store::backup::boundary::MemberInfo;
+use raft_store::backup::import::EtcdReport;
+use raft_store::backup::restore::{DEFAULT_REVISION_BUMP, Restored, Target, parse_initial_cluster};
+use raft_store::backup::successor::{FirstRevision, Successor};
+use raft_store::backup::{BackupError, Source};
+use seams::Seams;
+
+use super::{directories, progress};
+use crate::base::output::{complain, say};
+use crate::base::run;
+use crate::cli::{DEFAULT_MEMBER, MACHINE_DIR, MachineArguments, NewCluster, RestoreArguments};
+use crate::commands::init;
+
+const ENCRYPTION_SETTING: &str = "encryption-provider-config";
+
+/// Restores a source as the flags say. `fingerprint` identifies its state.
+pub(crate) fn run(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    keys: Option<SealedKeys>,
+    arguments: &RestoreArguments,
+) -> Result<()> {
+    let (machine, cluster) = (&arguments.machine, &arguments.cluster);
+    if machine.address.is_none() {
+        let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
+        let target = target(name, &machine.data_dir, cluster)?;
+        member(source, fingerprint, &target, cluster)?;
+        if keys.is_some() {
+            complain(
+                "note: the backup's keys were not restored; --address restores a whole master",
+            );
+        }
+        return Ok(());
+    }
+    let shared = open_keys(keys, arguments)?;
+    first_master(source, fingerprint, shared, machine, cluster, |missing| {
+        complain(&format!(
+            "warning: objects that are encrypted with the {missing} stay unreadable until that is in \
+             the master's encryption configuration"
+        ));
+        Ok(())
+    })?;
+    say("Nodes that know only former addresses need `trireme reconnect URL` and a restart.");
+    Ok(())
+}
+
+/// The secret of `--secret-file`.
+pub(crate) fn secret(arguments: &RestoreArguments) -> Result<Secret> {
+    let path = arguments.secret_file.as_deref().context(
+        "the backup is sealed: pass --secret-file with the output of `trireme backup secret`, which is \
+         also in pki/backup.secret of every former master",
+    )?;
+    Ok(Secret::read(path)?)
+}
+
+fn open_keys(keys: Option<SealedKeys>, arguments: &RestoreArguments) -> Result<Shared> {
+    match (keys, &arguments.authorities) {
+        (_, Some(dir)) => {
+            let mut shared = Shared::default();
+            shared.import_authorities(dir)?;
+            let encryption = dir.join("encryption.yaml");
+            if encryption.try_exists()? {
+                shared.set(ENCRYPTION_SETTING, serde_json::to_value(encryption)?)?;
+            }
+            Ok(shared)
+        }
+        (Some(keys), None) => Ok(keys.open(&secret(arguments)?)?),
+        (None, None) => bail!(
+            "the backup holds no keys: pass --authorities with a copy of a former master's pki directory"
+        ),
+    }
+}
+
+/// Sets up this machine as the only master of a cluster with the source's data, and prints how to go on. After an
+/// error nothing is left. `on_missing_keys` decides about data that the master could not decrypt.
+pub(crate) fn first_master(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    mut shared: Shared,
+    machine: &MachineArguments,
+    cluster: &NewCluster,
+    on_missing_keys: impl FnOnce(&str) -> Result<()>,
+) -> Result<()> {
+    let mut master = init::master(machine)?;
+    master.check(&Start::Found)?;
+    let is_encryption = |(key, _): &mut (String, String)| key == ENCRYPTION_SETTING;
+    for (key, path) in master.settings.extract_if(.., is_encryption) {
+        shared.set(&key, path.into())?;
+    }
+    let target = Target {
+        cluster: vec![MemberInfo {
+            id: 0,
+            name: master.name.clone(),
+            peer_urls: vec![master.peer_url().to_string()],
+        }],
+        ..target(&master.name, &master.data_dir, cluster)?
+    };
+    let existed = master.data_dir.exists();
+    let mut source = WithoutFormerMasters(source);
+    let mut source = KeyCheck::new(&mut source, shared.encryption());
+    // The data comes first: a master without it would found an empty cluster.
+    let created = write(&mut source, fingerprint, &target, cluster).and_then(|written| {
+        let missing = source.missing()?;
+        if !missing.is_empty() {
+            on_missing_keys(&missing.join(" and the "))?;
+        }
+        master.create(&shared, Start::Restored)?;
+        Ok(written)
+    });
+    let (restored, first) = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;
+    tell(&target, &restored);
+    explain_revision(first, cluster.bump_revision.is_none());
+    next_steps(&master, &shared)?;
+    if let Some(path) = &machine.kubeconfig {
+        master
+            .inheriting(&shared)?
+            .administrator()?
+            .merge_into(path)?;
+    }
+    Ok(())
+}
+
+/// Empties a data directory that was empty before, unless another process has taken it meanwhile.
+fn undo(data_dir: &Path, existed: bool, error: &anyhow::Error) {
+    if let Some(BackupError::InUse { .. } | BackupError::NotEmpty { .. }) = error.downcast_ref() {
+        return;
+    }
+    // The first error is the one to report; the next attempt names what is left.
+    for entry in fs::read_dir(data_dir).into_iter().flatten().flatten() {
+        if entry.file_name() != "lost+found" {
+            let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+        }
+    }
+    if !existed {
+        let _ = fs::remove_dir(data_dir);
+    }
+}
+
+fn next_steps(master: &Master, shared: &Shared) -> Result<()> {
+    let mut create = format!("{} token create --master", run::program());
+    if master.dir != Path::new(MACHINE_DIR) {
+        create.push_str(&format!(" --dir {}", master.dir.display()));
+    }
+    say(&format!(
+        "Make sure that no former master runs. Then start {name}:\n{start}\n\
+         and let the other masters join by\n  {create}",
+        name = master.name,
+        start = init::start_of(Unit::Master, &master.dir)?,
+    ));
+    let url = master.inheriting(shared)?.api_url();
+    if url.host != master.address {
+        say(&format!(
+            "Clients and joining machines use {url}, which must lead to this master."
+        ));
+    }
+    if !shared.files.contains_key("pki/backup.secret") {
+        say(&deploy::backup::secret_notice(&master.dir)?);
+    }
+    Ok(())
+}
+
+/// The member that the flags describe.
+pub(super) fn target(name: &str, data_dir: &Path, cluster: &NewCluster) -> Result<Target> {
+    let members = match &cluster.initial_cluster {
+        Some(text) => parse_initial_cluster(text)?,
+        None => vec![MemberInfo {
+            id: 0,
+            name: name.into(),
+            peer_urls: vec!["https://127.0.0.1:2380".into()],
+        }],
+    };
+    Ok(Target {
+        name: name.into(),
+        cluster: members,
+        token: cluster.initial_cluster_token.clone(),
+        data_dir: data_dir.into(),
+        revision_bump: cluster.bump_revision.unwrap_or(DEFAULT_REVISION_BUMP),
+    })
+}
+
+/// Creates the data directory of a store member, and prints what it holds.
+pub(super) fn member(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    target: &Target,
+    cluster: &NewCluster,
+) -> Result<()> {
+    let (restored, first) = write(source, fingerprint, target, cluster)?;
+    tell(target, &restored);
+    explain_revision(first, cluster.bump_revision.is_none());
+    Ok(())
+}
+
+fn write(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    target: &Target,
+    cluster: &NewCluster,
+) -> Result<(Restored, FirstRevision)> {
+    let seams = Seams::real();
+    let files = directories(&seams);
+    let successor = Successor {
+        seams: &seams,
+        format: &*files.format,
+        states: &files,
+        by_clock: cluster.bump_revision.is_none(),
+    };
+    Ok(successor.restore(source, fingerprint, target, &mut progress())?)
+}
+
+/// Says so if the revision that was printed is provisional, or may not be unique.
+pub(crate) fn explain_revision(first: FirstRevision, by_clock: bool) {
+    match first {
+        FirstRevision::Deferred => say(
+            "The revision and the cluster ID are provisional: the members agree on the final ones \
+             when they first start.",
+        ),
+        FirstRevision::Bumped if by_clock => complain(
+            "warning: this machine's clock is wrong, so the revision was bumped by a billion instead. \
+             After an earlier restore, that may reuse revisions: set the clock and run this again",
+        ),
+        FirstRevision::Bumped | FirstRevision::Clock => {}
+    }
+}
+
+/// Prints the notes on an etcd database.
+pub(crate) fn warn(report: &EtcdReport) {
+    for warning in warnings(report) {
+        complain(&format!("note: {warning}"));
+    }
+}
+
+/// What an operator ought to know before trusting an import.
+fn warnings(report: &EtcdReport) -> Vec<String> {
+    let mut found = Vec::new();
+    if !report.hash_checked {
+        found.push(
+            "the file has no hash (it was copied, not saved by `etcdctl snapshot save`), so that \
+             damage may go unnoticed"
+                .to_string(),
+        );
+    }
+    if report.orphans > 0 {
+        found.push(format!(
+            "{} keys name a lease that does not exist; they are imported without one",
+            report.orphans
+        ));
+    }
+    if report.auth_enabled {
+        found.push(
+            "etcd authentication was enabled; users and roles are not imported: access is by \
+             client certificate"
+                .to_string(),
+        );
+    }
+    found
+}
+
+fn tell(target: &Target, restored: &Restored) {
+    let Restored {
+        identity,
+        revision,
+        totals,
+    } = restored;
+    say(&format!(
+        "{} holds member {} ({:016x}) of the new cluster {:016x} with {} keys, at revision {revision}",
+        target.data_dir.display(),
+        identity.name,
+        identity.member_id,
+        identity.cluster_id,
+        totals.keys,
+    ));
+    let others: Vec<&str> = identity
+        .members
+        .iter()
+        .filter(|member| member.id != identity.member_id)
+        .map(|member| member.name.as_str())
+        .collect();
+    if !others.is_empty() {
+        say(&format!(
+            "do the same, with the same file, list and token, for {}; then start the members",
+            others.join(", ")
+        ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_member_is_alone_unless_others_are_named() {
+        let of = |members: Option<&str>| {
+            let cluster = NewCluster {
+                initial_cluster: members.map(str::to_string),
+                bump_revision: Some(7),
+                ..NewCluster::default()
+            };
+            target("a", Path::new("/x"), &cluster)
+        };
+        let alone = of(None).unwrap();
+        assert_eq!((alone.cluster.len(), alone.revision_bump), (1, 7));
+        let three = "a=https://a:1,b=https://b:1,c=https://c:1";
+        assert_eq!(of(Some(three)).unwrap().cluster.len(), 3);
+        assert!(of(Some("nonsense")).is_err());
+    }
+
+    #[test]
+    fn an_import_warns_of_what_is_lost() {
+        let clean = EtcdReport {
+            revision: 5,
+            compact_revision: 0,
+            keys: 1,
+            leases: 0,
+            orphans: 0,
+            applied_index: 9,
+            term: 2,
+            hash_checked: true,
+            auth_enabled: false,
+            page_size: 4096,
+        };
+        assert!(warnings(&clean).is_empty());
+        let poor = EtcdReport {
+            hash_checked: false,
+            orphans: 2,
+            auth_enabled: true,
+            ..clean
+        };
+        assert_eq!(warnings(&poor).len(), 3);
+    }
+}

@@ -1,0 +1,313 @@
+//! Reads the [`Facts`] of an explanation. Only the subject must be readable; other failures are reported with the result.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt::Write;
+use std::sync::Arc;
+
+use anyhow::{Context, Result, anyhow, bail};
+use client::{clock, errors};
+use futures::{StreamExt, stream};
+use http::Request;
+use http::header::ACCEPT;
+use serde_json::Value;
+use tokio::time::{Duration, timeout};
+
+use super::discovery::{self, Discovery, Resource, Wanted};
+use super::facts::{Facts, Object, text};
+use super::{rollout, terminating};
+use crate::base::access::Cluster;
+
+const JSON: &str = "application/json";
+/// The contents of Secrets and of large objects stay on the server.
+const METADATA: &str =
+    "application/json;as=PartialObjectMetadataList;g=meta.k8s.io;v=v1,application/json";
+/// The kinds whose spec or status explains their finalizers.
+const READ_WHOLE: [&str; 4] = [
+    "Pod",
+    "PersistentVolumeClaim",
+    "PersistentVolume",
+    "ResourceClaim",
+];
+
+/// One unresponsive aggregated API must not take the whole deadline.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+const PARALLEL: usize = 8;
+const PAGE_SIZE: usize = 500;
+const PAGES_MAX: usize = 20;
+const NODES_MAX: usize = 100;
+
+/// A list request.
+struct Listing {
+    resource: Resource,
+    /// `&`-prefixed parameters.
+    query: String,
+    accept: &'static str,
+}
+
+pub(super) async fn facts(
+    cluster: &Cluster,
+    wanted: Wanted<'_>,
+    namespace: &str,
+    name: &str,
+) -> Result<Facts> {
+    let client = cluster.client()?;
+    let discovery = discover(&client).await?;
+    let Some(resource) = discovery.find(wanted) else {
+        let (Wanted::Name(name) | Wanted::Kind { kind: name, .. }) = wanted;
+        bail!("the server doesn't have a resource type {name:?}");
+    };
+    if ["", ".", ".."].contains(&name) || name.contains('/') {
+        bail!("invalid resource name {name:?}");
+    }
+    let subject = get(&client, resource, Some(namespace), name).await?;
+    let subject = subject.with_context(|| {
+        format!(
+            "{} {name:?} not found",
+            resource.qualified(&resource.plural)
+        )
+    })?;
+    let scope = if subject.is("", "Namespace") {
+        Some(name)
+    } else {
+        subject.namespace()
+    };
+
+    let mut listings = related(&subject, &discovery);
+    // The events of cluster-scoped objects are in another namespace.
+    let of_subject = scope
+        .is_none()
+        .then(|| format!(",involvedObject.uid={}", subject.uid()));
+    let selector = escape(&format!("type=Warning{}", of_subject.unwrap_or_default()));
+    listings.extend(listing(
+        &discovery,
+        "v1",
+        "Event",
+        format!("&fieldSelector={selector}"),
+        JSON,
+    ));
+    let lists = listings
+        .into_iter()
+        .map(|listing| list(client.clone(), listing, scope.map(str::to_string)));
+    let lists: Vec<_> = stream::iter(Vec::from_iter(lists))
+        .buffered(PARALLEL)
+        .collect()
+        .await;
+    let (objects, failures): (Vec<_>, Vec<_>) = lists.into_iter().unzip();
+    let (events, related) = objects
+        .into_iter()
+        .flatten()
+        .partition(|one| one.is("", "Event"));
+
+    let mut facts = Facts {
+        now: clock::now(&*cluster.seams.clock),
+        subject,
+        related,
+        nodes: HashMap::new(),
+        warnings: warnings(events),
+        stale: discovery.stale.clone(),
+        unreadable: failures.into_iter().flatten().collect(),
+    };
+    read_nodes(&client, &discovery, &mut facts).await;
+    Ok(facts)
+}
+
+async fn discover(client: &kube::Client) -> Result<Discovery> {
+    let mut discovery = Discovery::default();
+    for path in ["/api", "/apis"] {
+        let list = request(client, path, discovery::ACCEPT)
+            .await
+            .context("API discovery failed")?;
+        discovery
+            .add(&list.context("API discovery failed: the server is not a Kubernetes API server")?);
+    }
+    Ok(discovery)
+}
+
+/// The lists that can explain the subject.
+fn related(subject: &Object, discovery: &Discovery) -> Vec<Listing> {
+    let of_kind = |api_version: &str, kind: &str, query: &str, accept| {
+        listing(discovery, api_version, kind, query.into(), accept)
+    };
+    let has = |finalizer: &str| subject.finalizers().any(|known| known == finalizer);
+    if !subject.is_terminating() {
+        if !rollout::applies(subject) {
+            return Vec::new();
+        }
+        // `matchExpressions` are left out: ownership narrows the result.
+        let labels = subject.spec()["selector"]["matchLabels"]
+            .as_object()
+            .into_iter()
+            .flatten();
+        let labels = Vec::from_iter(labels.map(|(key, value)| format!("{key}={}", text(value))));
+        let query = format!("&labelSelector={}", escape(&labels.join(",")));
+        let sets = of_kind("apps/v1", "ReplicaSet", &query, METADATA)
+            .filter(|_| subject.is("apps", "Deployment"));
+        return sets
+            .into_iter()
+            .chain(of_kind("v1", "Pod", &query, JSON))
+            .collect();
+    }
+    if subject.is("", "Namespace") || has(terminating::FOREGROUND) {
+        let is_confined = subject.is("", "Namespace") || subject.resource.is_namespaced;
+        let resources = discovery.resources.iter();
+        let resources = resources.filter(|one| {
+            one.is_collected && one.kind != "Event" && (one.is_namespaced || !is_confined)
+        });
+        let all = resources.map(|resource| Listing {
+            accept: if READ_WHOLE.contains(&&*resource.kind) {
+                JSON
+            } else {
+                METADATA
+            },
+            resource: resource.clone(),
+            query: String::new(),
+        });
+        return all.collect();
+    }
+    let api_version = format!("{}/", text(&subject.spec()["group"]));
+    let instances = of_kind(
+        &api_version,
+        text(&subject.spec()["names"]["kind"]),
+        "",
+        METADATA,
+    );
+    let instances = instances.filter(|_| has(terminating::CRD_CLEANUP));
+    let pods = of_kind("v1", "Pod", "", JSON).filter(|_| has(terminating::CLAIM_PROTECTION));
+    instances.into_iter().chain(pods).collect()
+}
+
+fn listing(
+    discovery: &Discovery,
+    api_version: &str,
+    kind: &str,
+    query: String,
+    accept: &'static str,
+) -> Option<Listing> {
+    let resource = discovery.find(Wanted::Kind { api_version, kind })?.clone();
+    Some(Listing {
+        resource,
+        query,
+        accept,
+    })
+}
+
+/// The objects that were read, and why they are not all.
+async fn list(
+    client: kube::Client,
+    listing: Listing,
+    namespace: Option<String>,
+) -> (Vec<Object>, Option<String>) {
+    let Listing {
+        resource,
+        query,
+        accept,
+    } = listing;
+    let (path, name) = (
+        resource.path(namespace.as_deref()),
+        resource.qualified(&resource.plural),
+    );
+    let (resource, mut objects, mut token) = (Arc::new(resource), Vec::new(), String::new());
+    for _ in 0..PAGES_MAX {
+        let page = request(
+            &client,
+            &format!("{path}?limit={PAGE_SIZE}{query}{token}"),
+            accept,
+        )
+        .await;
+        let mut page = match page.and_then(|page| page.context("the resource is not served")) {
+            Ok(page) => page,
+            Err(error) => return (objects, Some(format!("cannot list {name}: {error}"))),
+        };
+        if let Some(Value::Array(values)) = page.get_mut("items").map(Value::take) {
+            objects.extend(values.into_iter().map(|value| Object {
+                resource: resource.clone(),
+                value,
+            }));
+        }
+        token = match text(&page["metadata"]["continue"]) {
+            "" => return (objects, None),
+            token => format!("&continue={}", escape(token)),
+        };
+    }
+    let failure = format!("only the first {} {name} were read", objects.len());
+    (objects, Some(failure))
+}
+
+async fn get(
+    client: &kube::Client,
+    resource: &Resource,
+    namespace: Option<&str>,
+    name: &str,
+) -> Result<Option<Object>> {
+    let value = request(
+        client,
+        &format!("{}/{}", resource.path(namespace), escape(name)),
+        JSON,
+    )
+    .await?;
+    Ok(value.map(|value| Object {
+        resource: Arc::new(resource.clone()),
+        value,
+    }))
+}
+
+async fn request(client: &kube::Client, path: &str, accept: &str) -> Result<Option<Value>> {
+    let request = Request::get(path).header(ACCEPT, accept).body(Vec::new())?;
+    let response = timeout(REQUEST_TIMEOUT, client.request::<Value>(request)).await;
+    let response = response.map_err(|_| anyhow!("no response within {REQUEST_TIMEOUT:?}"))?;
+    errors::if_found(response).map_err(|error| anyhow!(errors::message(&error)))
+}
+
+/// Adds the nodes of the pods that are terminating or not ready.
+async fn read_nodes(client: &kube::Client, discovery: &Discovery, facts: &mut Facts) {
+    let Some(resource) = discovery.find(Wanted::Name("nodes")) else {
+        return;
+    };
+    let pods = facts.related.iter().chain([&facts.subject]);
+    let pods = pods.filter(|one| one.is("", "Pod") && (one.is_terminating() || !one.is_ready()));
+    let names: BTreeSet<String> = pods
+        .filter_map(|pod| pod.spec()["nodeName"].as_str().map(str::to_string))
+        .collect();
+    for name in names.into_iter().take(NODES_MAX) {
+        match get(client, resource, None, &name).await {
+            Ok(node) => drop(facts.nodes.insert(name, node)),
+            Err(error) => {
+                return facts
+                    .unreadable
+                    .push(format!("cannot get node {name}: {error}"));
+            }
+        }
+    }
+}
+
+fn warnings(mut events: Vec<Object>) -> HashMap<String, String> {
+    let time = |event: &Object| {
+        let event = &event.value;
+        let times = [
+            &event["lastTimestamp"],
+            &event["eventTime"],
+            &event["series"]["lastObservedTime"],
+        ];
+        times
+            .into_iter()
+            .filter_map(|time| text(time).parse::<jiff::Timestamp>().ok())
+            .max()
+    };
+    events.sort_by_cached_key(time);
+    let entry = |Object { value, .. }: &Object| {
+        let warning = format!("{}: {}", text(&value["reason"]), text(&value["message"]));
+        (text(&value["involvedObject"]["uid"]).to_string(), warning)
+    };
+    events.iter().map(entry).collect()
+}
+
+/// Percent-encodes a path segment or a query value.
+pub(super) fn escape(value: &str) -> String {
+    value.bytes().fold(String::new(), |mut out, byte| {
+        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            true => out.push(char::from(byte)),
+            false => drop(write!(out, "%{byte:02X}")),
+        }
+        out
+    })
+}

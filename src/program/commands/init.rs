@@ -1,0 +1,162 @@
+//! `trireme init`: the first master of a cluster.
+
+use std::path::{Path, absolute};
+
+use anyhow::{Context, Result, bail};
+use deploy::config::{self, ServerConfig, Sources};
+use deploy::join::discovery::Pin;
+use deploy::master::{Master, Ports, Shared, Start};
+use deploy::systemd::Unit;
+use node::announcer::Segment;
+
+use crate::base::output::say;
+use crate::base::run;
+use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
+
+/// Settings that certificates and checks depend on, and the flags that set them.
+const DERIVED: [(&str, &str); 7] = [
+    ("name", "--name"),
+    ("data-dir", "--data-dir"),
+    ("advertise-api-urls", "--address and --api-port"),
+    ("advertise-client-urls", "--address and --client-port"),
+    ("initial-advertise-peer-urls", "--address and --peer-port"),
+    ("initial-cluster", "`trireme join` for the other masters"),
+    ("join", "`trireme join`"),
+];
+
+/// Runs the command.
+pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
+    let mut master = master(&arguments.machine)?;
+    if let Some(file) = &arguments.config {
+        master.settings.splice(..0, settings(Some(file), &[])?);
+    }
+    if let Some(vip) = arguments.vip {
+        master.settings.push(("vip".into(), vip.to_string()));
+    }
+    check_vip(&master.settings)?;
+    // The server checks this one only when it starts.
+    for (_, range) in master
+        .settings
+        .iter()
+        .filter(|(key, _)| key == "service-cluster-ip-range")
+    {
+        if let Err(why) = apiserver::allocation::Settings::of_blocks(range) {
+            bail!("service-cluster-ip-range: {why}");
+        }
+    }
+    let mut shared = Shared::default();
+    let master = master.inheriting(&shared)?;
+    if let Some(dir) = &arguments.authorities {
+        shared.import_authorities(dir)?;
+    }
+    master.create(&shared, Start::Found)?;
+    let entry = master.administrator()?;
+    let pins: Vec<String> = Pin::of(&entry.authority)
+        .iter()
+        .map(Pin::to_string)
+        .collect();
+    let mut create = vec![run::program(), "token create".into()];
+    if master.dir != Path::new(MACHINE_DIR) {
+        create.push(format!("--dir {}", master.dir.display()));
+    }
+    say(&format!(
+        "{name} is ready to start:\n{start}\n\
+         then reach the cluster with\n  export KUBECONFIG={kubeconfig}\n\
+         and let others join by\n  {create}            (nodes)\n  {create} --master   (masters)\n\
+         The pin of the cluster is {pins}",
+        name = master.name,
+        start = start_of(Unit::Master, &master.dir)?,
+        create = create.join(" "),
+        kubeconfig = master.kubeconfig().display(),
+        pins = pins.join(" "),
+    ));
+    say(&deploy::backup::secret_notice(&master.dir)?);
+    // At last: there is a master, whatever is wrong with that file.
+    match &arguments.machine.kubeconfig {
+        Some(path) => Ok(entry.merge_into(path)?),
+        None => Ok(()),
+    }
+}
+
+/// The commands that start a machine's role: in the foreground, or as a service.
+pub(crate) fn start_of(unit: Unit, dir: &Path) -> Result<String> {
+    let own = std::env::current_exe().context("cannot find the path of the trireme executable")?;
+    let service = unit.write(&own, dir);
+    let service = service.context("cannot write the systemd unit")?;
+    let (program, role) = (run::program(), unit.role());
+    let config = dir.join(format!("{role}.yaml"));
+    Ok(format!(
+        "  {program} {role} --config {}\nor, now and whenever the machine boots, as a service:\n  \
+         systemctl enable --now {}",
+        config.display(),
+        service.display()
+    ))
+}
+
+/// The master that the flags describe.
+pub(crate) fn master(machine: &MachineArguments) -> Result<Master> {
+    let name = match &machine.name {
+        Some(name) => name.clone(),
+        None => node_name()?,
+    };
+    // What starts the master later does so from elsewhere.
+    let absolute = |path| absolute(path).context("cannot find the current directory");
+    Ok(Master {
+        dir: absolute(&machine.dir)?,
+        data_dir: absolute(&machine.data_dir)?,
+        address: machine
+            .address
+            .clone()
+            .context("pass --address with the address at which other machines reach this one")?,
+        names: machine.names.clone(),
+        ports: Ports {
+            api: machine.api_port,
+            client: machine.client_port,
+            peer: machine.peer_port,
+        },
+        control_plane: machine.control_plane.clone(),
+        settings: [settings(None, &machine.set)?, machine.placement().collect()].concat(),
+        name,
+    })
+}
+
+/// The validated settings of a file and of `--set`, by their canonical names.
+fn settings(file: Option<&Path>, set: &[(String, String)]) -> Result<Vec<(String, String)>> {
+    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
+    let given = config::given::<ServerConfig>(&Sources {
+        file: file.map(Path::to_path_buf),
+        flags: set.iter().map(flag).collect(),
+        ..Sources::default()
+    })?;
+    let settings = config::listed(&given);
+    for (key, _) in &settings {
+        if let Some((_, flag)) = DERIVED.iter().find(|(derived, _)| derived == key) {
+            bail!("{key} cannot be set here: use {flag}");
+        }
+    }
+    Ok(settings)
+}
+
+/// The machine's own name, in lower case, as nodes are named.
+pub(crate) fn node_name() -> Result<String> {
+    Ok(run::host_name()?.to_lowercase())
+}
+
+/// Rejects a `vip` among the settings of a new cluster that this machine could not hold.
+fn check_vip(settings: &[(String, String)]) -> Result<()> {
+    let value = |wanted: &str| {
+        let found = settings.iter().rfind(|(key, _)| key == wanted);
+        found.map(|(_, value)| value.as_str())
+    };
+    let Some(address) = value("vip").and_then(|vip| vip.parse().ok()) else {
+        return Ok(());
+    };
+    let segment = Segment::find(address, value("vip-interface")).context(
+        "cannot use the virtual IP: choose one in this machine's subnet, or pass --set vip-interface=NAME",
+    )?;
+    // Without the capability to probe, the master reports a conflict when it runs.
+    if let Ok(Some(mac)) = run::runtime()?.block_on(segment.conflict()) {
+        bail!("the host {mac} has the address {address}: choose an unused one for the virtual IP");
+    }
+    Ok(())
+}

@@ -1,0 +1,129 @@
+//! `trireme certs status`, `rotate` and `retire`: the authorities and the service account key.
+
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail};
+use deploy::keys::keyring::Keyring;
+use deploy::keys::ring::{Kind, Phase, Ring};
+use serde_json::json;
+use services::keys::lockout::{self, Lockouts};
+use services::keys::now;
+use tokio::time::timeout;
+
+use super::session::Session;
+use crate::base::output::say;
+use crate::cli::{Format, RotationCommand};
+
+/// For listing all nodes, pods and token Secrets.
+const LOCKOUT_TIMEOUT: Duration = Duration::from_secs(300);
+
+/// Runs the command.
+pub(crate) async fn run(dir: &Path, command: &RotationCommand) -> Result<()> {
+    let mut session = Session::open(dir, Kind::Authorities).await?;
+    match command {
+        RotationCommand::Status { output } => status(&session, *output).await,
+        RotationCommand::Rotate(wait) => rotate(&mut session, wait.timeout.0).await,
+        RotationCommand::Retire { force, wait } => {
+            retire(&mut session, *force, wait.timeout.0).await
+        }
+    }
+}
+
+async fn rotate(session: &mut Session, timeout: Duration) -> Result<()> {
+    // Between rotations the operator may have changed the files, so they are adopted anew.
+    let idle = Some(session.ring()).filter(|ring| ring.keys.len() > 1);
+    session
+        .rotate("certs rotate", &idle.unwrap_or_default(), timeout)
+        .await?;
+    say(&format!(
+        "New certificates and tokens come from the new authorities; the previous ones are still trusted.\n\
+         Hand out {} again. `trireme certs status` lists who else needs new credentials.\n\
+         Then end the trust in the previous authorities with `trireme certs retire`.",
+        session.master.kubeconfig().display()
+    ));
+    session.print_warnings();
+    Ok(())
+}
+
+async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result<()> {
+    if !session.can_retire().await? {
+        say("there are no previous authorities");
+        return Ok(());
+    }
+    if let Some(lockouts) = lockouts(session).await? {
+        print(&lockouts);
+        if !force && !lockouts.locked_out.is_empty() {
+            bail!(
+                "retiring the previous authorities would lock out the above; nothing was changed. Pass --force to do it anyway"
+            );
+        }
+    }
+    session.drive(session.ring().retiring(), timeout).await?;
+    say("The previous authorities and service account keys are no longer trusted.");
+    session.print_warnings();
+    Ok(())
+}
+
+async fn status(session: &Session, output: Format) -> Result<()> {
+    let (ring, lockouts) = (session.ring(), lockouts(session).await?);
+    if output == Format::Json {
+        let mut status = session.status_json();
+        status["active"] = json!(ring.active);
+        status["alsoTrusted"] = json!(ring.inactive().collect::<Vec<_>>());
+        status["retirement"] = json!(lockouts);
+        say(&serde_json::to_string_pretty(&status)?);
+        return Ok(());
+    }
+    say(&summary(&ring));
+    session.print_status();
+    if let Some(lockouts) = lockouts {
+        say("");
+        print(&lockouts);
+    }
+    Ok(())
+}
+
+fn summary(ring: &Ring) -> String {
+    let others: Vec<String> = ring.inactive().map(ToString::to_string).collect();
+    match (&ring.active, others.as_slice()) {
+        (None, _) => "Authorities: those in the masters' files".into(),
+        (Some(active), []) => format!("Authorities: generation {active}"),
+        (Some(active), _) => format!(
+            "Authorities: generation {active}; also trusted: {}",
+            others.join(", ")
+        ),
+    }
+}
+
+/// `None` unless previous authorities await their retirement.
+async fn lockouts(session: &Session) -> Result<Option<Lockouts>> {
+    let ring = session.ring();
+    let (Phase::Idle, Some(active), [_, _, ..]) = (ring.phase, &ring.active, ring.keys.as_slice())
+    else {
+        return Ok(None);
+    };
+    let held = Keyring::load(session.local.pki(), Kind::Authorities)?;
+    let cluster = session.master.cluster().await?;
+    let (api, now) = (cluster.client()?, now(&cluster.seams));
+    let found = lockout::find(&api, &session.board, &ring, held.get(active)?, now);
+    let found = timeout(LOCKOUT_TIMEOUT, found)
+        .await
+        .context("the API did not respond")?;
+    found
+        .context("cannot determine who would be locked out")
+        .map(Some)
+}
+
+fn print(lockouts: &Lockouts) {
+    say(match lockouts.locked_out.is_empty() {
+        true => "No node, token or recent client depends on the previous authorities.",
+        false => "Retiring the previous authorities locks out:",
+    });
+    for line in &lockouts.locked_out {
+        say(&format!("  {line}"));
+    }
+    for line in &lockouts.notes {
+        say(&format!("Note: {line}"));
+    }
+}

@@ -1,0 +1,88 @@
+//! `trireme migrate`: from a kubeadm cluster to a master, and back.
+
+use std::fs::{self, DirBuilder};
+use std::os::unix::fs::DirBuilderExt;
+use std::path::Path;
+
+use anyhow::{Context, Result, bail};
+use deploy::kubeadm::{Export, Import, Stored};
+use deploy::master::{MasterError, Shared};
+use raft_store::backup::import::EtcdSnapshot;
+use seams::Seams;
+
+use crate::base::client::Client;
+use crate::base::output::{complain, say};
+use crate::base::this_master::ThisMaster;
+use crate::cli::{FromKubeadmArguments, MigrateArguments, MigrateCommand, NewCluster};
+use crate::commands::backup::{progress, restore, save};
+
+/// Runs the command.
+pub(crate) async fn run(arguments: MigrateArguments) -> Result<()> {
+    match arguments.direction {
+        MigrateCommand::FromKubeadm(arguments) => from_kubeadm(&arguments),
+        MigrateCommand::ToKubeadm { target, dir } => {
+            let master = ThisMaster::open(&dir)?;
+            let created = DirBuilder::new().mode(0o700).create(&target);
+            created.with_context(|| format!("cannot create {}", target.display()))?;
+            let written = to_kubeadm(&master, &target).await;
+            // The first error is the one to report; the next attempt names what is left.
+            written.inspect_err(|_| drop(fs::remove_dir_all(&target)))
+        }
+    }
+}
+
+fn from_kubeadm(arguments: &FromKubeadmArguments) -> Result<()> {
+    let seams = Seams::real();
+    let open = || EtcdSnapshot::open(&*seams.disk, &arguments.snapshot, &mut progress());
+    let stored = Stored::read(&mut open()?)?;
+    let import = Import::read(&arguments.kubernetes_dir, &stored, &arguments.skip_flags)?;
+    for flag in &import.left_out {
+        complain(&format!("warning: not carried over: {flag}"));
+    }
+    let mut snapshot = open()?;
+    restore::warn(snapshot.report());
+    let fingerprint = snapshot.fingerprint();
+    let created = restore::first_master(
+        &mut snapshot,
+        fingerprint,
+        import.shared,
+        &arguments.machine,
+        &NewCluster::default(),
+        |missing| {
+            bail!(
+                "some objects are encrypted with the {missing}, which the API server's configuration \
+                 lacks: pass the right one with --set encryption-provider-config=FILE"
+            )
+        },
+    );
+    created.map_err(|error| match error.downcast_ref() {
+        Some(MasterError::Config(_)) => {
+            error.context("a flag is not supported (--skip-flags NAME leaves it out)")
+        }
+        _ => error,
+    })
+}
+
+async fn to_kubeadm(master: &ThisMaster, target: &Path) -> Result<()> {
+    let shared = Shared::read(&master.dir)?;
+    save::plain(
+        &target.join("etcd.snapshot"),
+        &Client::new(&master.connection())?,
+    )
+    .await?;
+    if Shared::read(&master.dir)? != shared {
+        bail!("the master's keys changed meanwhile: run this again after the rotation");
+    }
+    let export = Export::of(&shared, &master.config)?;
+    export.write(target)?;
+    if !export.left_out.is_empty() {
+        let settings = export.left_out.join(", ");
+        complain(&format!("warning: not carried over: {settings}"));
+    }
+    say(&format!(
+        "{} has etcd.snapshot, kubeadm.yaml and pki, with unencrypted keys.\n\
+         Stop all masters now: later writes are not in the snapshot.",
+        target.display()
+    ));
+    Ok(())
+}

@@ -1,0 +1,269 @@
+//! `trireme reset`: undoes `init` or `join` on this machine.
+//!
+//! It plans first and changes nothing before the operator agrees. A master leaves its cluster before it stops, so the
+//! others keep their quorum. The settings are deleted last, so an interrupted reset can be run again.
+//!
+//! - [`member`]: the master's store member; [`service`]: stopping its process and the node's.
+
+mod member;
+mod service;
+
+use std::fs;
+use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::path::{Path, PathBuf, absolute};
+
+use anyhow::{Context, Result, bail};
+use deploy::config::{self, NodeConfig, Sources, StoreConfig};
+use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
+use node::agent::reset;
+use seams::Seams;
+
+use crate::base::output::{chain, complain, say};
+use crate::base::progress::Progress;
+use crate::cli::{MACHINE_DIR, ResetArguments};
+use member::Member;
+
+const NODE_FILE: &str = "node.yaml";
+
+/// The files and directories that `init`, `join` and the roles write, in the order of deletion.
+const FILES: [&str; 13] = [
+    "trireme-server.service",
+    "trireme-node.service",
+    "trireme-store.service",
+    "admin.kubeconfig",
+    "node.kubeconfig",
+    "node.pem",
+    "node.generation",
+    "files",
+    "pki",
+    "unfinished",
+    NODE_FILE,
+    WITNESS_FILE,
+    CONFIG_FILE,
+];
+
+/// Everything that a reset of this machine removes.
+struct Plan {
+    dir: PathBuf,
+    is_forced: bool,
+    member: Option<Member>,
+    node: Option<NodeConfig>,
+    files: Vec<PathBuf>,
+}
+
+/// Runs the command.
+pub(crate) async fn run(arguments: ResetArguments) -> Result<()> {
+    let plan = Plan::survey(&arguments).await?;
+    let steps = plan.steps();
+    if steps.is_empty() {
+        say(&format!(
+            "nothing to reset: {} holds no master and no node",
+            plan.dir.display()
+        ));
+        return Ok(());
+    }
+    say(&format!("A reset will:\n  {}", steps.join("\n  ")));
+    if arguments.dry_run {
+        return Ok(());
+    }
+    if !arguments.yes {
+        confirm()?;
+    }
+    plan.apply().await?;
+    say("This machine is reset.");
+    if let Some(name) = plan.node.and_then(|node| node.hostname_override) {
+        say(&format!(
+            "Delete its Node from the cluster: kubectl delete node {name}"
+        ));
+    }
+    let kept = entries(&plan.dir)?;
+    if !kept.is_empty() {
+        say(&format!("Other files were kept: {}", list(&kept)));
+    }
+    Ok(())
+}
+
+impl Plan {
+    async fn survey(arguments: &ResetArguments) -> Result<Plan> {
+        let dir = absolute(&arguments.dir).context("cannot find the current directory")?;
+        let present = entries(&dir)?;
+        let has = |name: &str| present.contains(&dir.join(name));
+        let is_witness = master::is_witness(&dir);
+        if has(WITNESS_FILE) && !is_witness {
+            bail!(
+                "{} holds a standalone store, which `trireme init` did not set up",
+                dir.display()
+            );
+        }
+        let mut plan = Plan {
+            dir: dir.clone(),
+            is_forced: arguments.force,
+            member: None,
+            node: None,
+            files: Vec::new(),
+        };
+        let mut store = match has(CONFIG_FILE) {
+            true => plan
+                .unless_forced(master::settings(&dir).map_err(Into::into))?
+                .map(|config| config.store),
+            false if is_witness => {
+                plan.unless_forced(master::witness_settings(&dir).map_err(Into::into))?
+            }
+            false => None,
+        };
+        // The data of a master whose settings are gone. The default data directory belongs to the default directory.
+        if store.is_none() && (arguments.data_dir.is_some() || dir == Path::new(MACHINE_DIR)) {
+            store = Some(StoreConfig::default());
+        }
+        if let Some(mut store) = store {
+            store.data_dir = arguments.data_dir.clone().unwrap_or(store.data_dir);
+            plan.member = Member::find(&dir, &store)?;
+            plan.files.extend(
+                member::records(&store)
+                    .into_iter()
+                    .filter(|path| path.exists()),
+            );
+        }
+        if let Some(mut member) = plan.member.take() {
+            let found = member.find_cluster().await;
+            plan.unless_forced(found)?;
+            plan.member = Some(member);
+        }
+        if has(NODE_FILE) {
+            let settings = config::load(&Sources {
+                file: Some(dir.join(NODE_FILE)),
+                ..Sources::default()
+            });
+            plan.node = plan.unless_forced(settings.map_err(Into::into))?;
+        }
+        // `pki` and `files` are common names: they are ours only beside one of our files.
+        let is_master = [
+            CONFIG_FILE,
+            WITNESS_FILE,
+            "unfinished",
+            "pki/certificates.yaml",
+        ]
+        .iter()
+        .any(|name| dir.join(name).exists());
+        if is_master || has(NODE_FILE) || has("node.pem") {
+            let is_record = |path: &&PathBuf| path.extension().is_some_and(|it| it == "member");
+            plan.files.extend(present.iter().filter(is_record).cloned());
+            let ours = FILES
+                .iter()
+                .filter(|name| has(name) && (is_master || name.contains("node")));
+            plan.files.extend(ours.map(|name| dir.join(name)));
+        }
+        Ok(plan)
+    }
+
+    /// An error stops the reset; with `--force` it is a warning.
+    fn unless_forced<T>(&self, result: Result<T>) -> Result<Option<T>> {
+        match result {
+            Ok(value) => Ok(Some(value)),
+            Err(error) if self.is_forced => {
+                complain(&format!("warning: {}", chain(&error)));
+                Ok(None)
+            }
+            Err(error) => bail!(
+                "{}\nFix this and run it again, or add --force to reset this machine anyway.",
+                chain(&error)
+            ),
+        }
+    }
+
+    fn steps(&self) -> Vec<String> {
+        let mut steps = Vec::from_iter(self.member.iter().flat_map(Member::steps));
+        let runtime = self
+            .node
+            .as_ref()
+            .and_then(|node| node.agent.runtime_socket());
+        if let Some(socket) = runtime {
+            steps.push(format!(
+                "remove all pods of {} with their temporary volumes and logs, the pod network and the rules of Services",
+                socket.display()
+            ));
+        }
+        if !self.files.is_empty() {
+            steps.push(format!("delete {}", list(&self.files)));
+        }
+        if self.files.contains(&self.dir.join("pki")) && !master::is_witness(&self.dir) {
+            steps.push("keep backups, but not their secret: save the output of `trireme backup secret` first".into());
+        }
+        steps
+    }
+
+    async fn apply(&self) -> Result<()> {
+        let progress = Progress::start("stopping the node");
+        let node_file = self.dir.join(NODE_FILE);
+        service::stop("node", &node_file).await?;
+        service::ensure_ended("node", &node_file)?;
+        if let Some(member) = &self.member {
+            progress.step("leaving the cluster");
+            self.unless_forced(member.leave().await)?;
+        }
+        progress.step("stopping the master");
+        service::stop("server", &self.dir.join(CONFIG_FILE)).await?;
+        service::stop("store", &self.dir.join(WITNESS_FILE)).await?;
+        if let Some(member) = &self.member {
+            member.delete_data().await?;
+        }
+        let agent = self
+            .node
+            .as_ref()
+            .map(crate::roles::node::agent::config)
+            .transpose();
+        if let Some(agent) = self
+            .unless_forced(agent.map_err(Into::into))?
+            .flatten()
+            .flatten()
+        {
+            progress.step("removing pods");
+            let removed = reset::remove_pods(&agent).await;
+            self.unless_forced(removed.context("cannot remove the pods"))?;
+            let removed = reset::remove_state(&agent, &Seams::real().tasks()).await;
+            self.unless_forced(removed.context("cannot clean up after the node"))?;
+        }
+        self.files.iter().try_for_each(|path| delete(path))
+    }
+}
+
+fn confirm() -> Result<()> {
+    if !io::stdin().is_terminal() {
+        bail!("cannot prompt without a terminal: review the plan above, then add --yes");
+    }
+    let _ = write!(io::stderr(), "Type `reset` to continue: ");
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    if line.trim() != "reset" {
+        bail!("nothing was done");
+    }
+    Ok(())
+}
+
+/// The paths in a directory, sorted; none if it does not exist.
+fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
+    let entries = match fs::read_dir(dir) {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
+        entries => entries.and_then(|all| all.map(|entry| Ok(entry?.path())).collect()),
+    };
+    let mut paths: Vec<PathBuf> =
+        entries.with_context(|| format!("cannot read {}", dir.display()))?;
+    paths.sort();
+    Ok(paths)
+}
+
+/// Deletes a file or a tree. It does not follow links.
+fn delete(path: &Path) -> Result<()> {
+    let deleted = fs::symlink_metadata(path).and_then(|metadata| match metadata.is_dir() {
+        true => fs::remove_dir_all(path),
+        false => fs::remove_file(path),
+    });
+    match deleted {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
+        deleted => deleted.with_context(|| format!("cannot delete {}", path.display())),
+    }
+}
+
+fn list(paths: &[PathBuf]) -> String {
+    Vec::from_iter(paths.iter().map(|path| path.display().to_string())).join(", ")
+}

@@ -1,0 +1,262 @@
+//! The store member of a master that is reset: its place in the cluster, and its data.
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow, bail};
+use deploy::config::StoreConfig;
+use deploy::config::values::Url;
+use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
+use raft_store::backup::recover;
+use raft_store::member::Identity;
+use raft_store::pb::etcdserverpb;
+use raft_store::wal::{Wal, WalConfig};
+use seams::Seams;
+use tokio::time::{Instant, sleep};
+
+use super::{delete, entries};
+use crate::base::client::Client;
+use crate::base::this_master::ThisMaster;
+use crate::cli::Connection;
+
+/// How long a removed member may take to notice it and exit.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The kind of the log records that hold a membership.
+const MEMBERSHIP_KIND: u8 = 2;
+const READ_BYTES: usize = 4 << 20;
+
+/// A member with data on this machine.
+pub(super) struct Member {
+    /// The master's directory.
+    dir: PathBuf,
+    data_dir: PathBuf,
+    cluster: Cluster,
+}
+
+enum Cluster {
+    /// The other members could not be asked.
+    Unknown,
+    /// It is not a member: it never joined, or was removed.
+    None,
+    /// It is the only voter.
+    Alone,
+    /// It has this ID among other voters.
+    Shared {
+        client: Box<Client>,
+        id: u64,
+        others: Vec<String>,
+    },
+}
+
+impl Member {
+    /// The member in the data directory, unless that is empty.
+    pub(super) fn find(dir: &Path, store: &StoreConfig) -> Result<Option<Member>> {
+        let data_dir = store.data_dir.clone();
+        let data = data_files(&data_dir)?;
+        if data.is_empty() {
+            return Ok(None);
+        }
+        // A wrong --data-dir must not cost anything else.
+        if ![IDENTITY_FILE, LOCK_FILE, WAL_DIR]
+            .iter()
+            .any(|name| data.contains(&data_dir.join(name)))
+            || dir.starts_with(&data_dir)
+        {
+            bail!(
+                "{} is not a store's own data directory: empty it yourself, if you mean to",
+                data_dir.display()
+            );
+        }
+        Ok(Some(Member {
+            dir: dir.to_path_buf(),
+            data_dir,
+            cluster: Cluster::Unknown,
+        }))
+    }
+
+    /// Finds out whether it has a cluster to leave.
+    pub(super) async fn find_cluster(&mut self) -> Result<()> {
+        let found = self.cluster().await;
+        self.cluster = found.context("cannot tell the other masters that this one leaves")?;
+        Ok(())
+    }
+
+    async fn cluster(&self) -> Result<Cluster> {
+        let path = self.data_dir.join(IDENTITY_FILE);
+        let identity: Identity = match std::fs::read(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Cluster::None),
+            json => serde_json::from_slice(&json?)
+                .with_context(|| format!("cannot read {}", path.display()))?,
+        };
+        if identity.retired == Some(raft_store::member::identity::Retired::Removed) {
+            return Ok(Cluster::None);
+        }
+        if deploy::master::is_witness(&self.dir) {
+            bail!(
+                "a witness has no credentials for that: run `trireme member remove {:x}` on a master, and let the witness run until it exits",
+                identity.member_id
+            );
+        }
+        let client = match self.lock()? {
+            None => Client::new(&ThisMaster::open(&self.dir)?.connection())?,
+            Some(lock) => {
+                drop(lock);
+                let peers = self.recorded_peers()?;
+                if peers.is_empty() {
+                    return Ok(Cluster::Alone);
+                }
+                client_of_peers(&ThisMaster::open(&self.dir)?, &peers)?
+            }
+        };
+        let members = client.members().await?;
+        let (own, others): (Vec<etcdserverpb::Member>, Vec<_>) = members
+            .into_iter()
+            .partition(|member| member.id == identity.member_id);
+        Ok(
+            match (own.is_empty(), others.iter().all(|other| other.is_learner)) {
+                (true, _) => Cluster::None,
+                (false, true) => Cluster::Alone,
+                (false, false) => Cluster::Shared {
+                    client: Box::new(client.of_all(&others)?),
+                    id: identity.member_id,
+                    others: others
+                        .into_iter()
+                        .map(|other| other.name)
+                        .filter(|name| !name.is_empty())
+                        .collect(),
+                },
+            },
+        )
+    }
+
+    /// The peer URLs of the other members, from the log of the stopped member.
+    fn recorded_peers(&self) -> Result<Vec<String>> {
+        let seams = Seams::real();
+        let files = crate::commands::backup::directories(&seams);
+        let dirs = std::slice::from_ref(&self.data_dir);
+        let plan = recover::plan(dirs, &seams, &*files.format, &files)?;
+        let mut members = plan.absent.clone();
+        let own = &plan.candidates[plan.chosen];
+        // After a crash the applied state is older than the log, which may hold later memberships.
+        let (log, _) =
+            Wal::open_to_read(&self.data_dir.join(WAL_DIR), &seams, WalConfig::default())?;
+        let mut next = own.standing.applied.map_or(0, |applied| applied.index + 1);
+        let end = log.last().map_or(0, |last| last.index + 1);
+        while next < end {
+            let records = log.read(next, end, READ_BYTES)?;
+            next = records
+                .last()
+                .context("the Raft log ends early")?
+                .position
+                .index
+                + 1;
+            if let Some(record) = records
+                .iter()
+                .rfind(|record| record.kind == MEMBERSHIP_KIND)
+            {
+                members = files
+                    .format
+                    .decode_membership(&record.payload)
+                    .map_err(|why| anyhow!(why))?;
+            }
+        }
+        members.retain(|member| member.id != own.identity.member_id);
+        Ok(members
+            .into_iter()
+            .flat_map(|member| member.peer_urls)
+            .collect())
+    }
+
+    pub(super) fn steps(&self) -> Vec<String> {
+        let data = format!("delete the store's data in {}", self.data_dir.display());
+        match &self.cluster {
+            Cluster::Unknown => vec![
+                "leave this master in its cluster's members, if it has one: run `trireme member remove` on another".into(),
+                format!("{data}, which may be the last copy"),
+            ],
+            Cluster::None => vec![data],
+            Cluster::Alone => vec![format!("{data}. This is the only master: THE CLUSTER AND ALL ITS OBJECTS ARE LOST")],
+            Cluster::Shared { others, .. } => {
+                vec![format!("remove this master from its cluster, which continues with {}", others.join(", ")), data]
+            }
+        }
+    }
+
+    /// Removes it from its cluster, which rejects that if it would lose quorum.
+    pub(super) async fn leave(&self) -> Result<()> {
+        let Cluster::Shared { client, id, .. } = &self.cluster else {
+            return Ok(());
+        };
+        let Err(error) = client.store.member_remove(*id).await else {
+            return Ok(());
+        };
+        // The member may have exited before it responded.
+        match client.members().await {
+            Ok(members) if members.iter().all(|member| member.id != *id) => Ok(()),
+            _ => Err(error).context(
+                "cannot remove this master from its cluster (`trireme status` shows who is down)",
+            ),
+        }
+    }
+
+    /// Empties the data directory, which may be a mount point. A member that has left exits by itself.
+    pub(super) async fn delete_data(&self) -> Result<()> {
+        let has_left = matches!(self.cluster, Cluster::Shared { .. });
+        let deadline = Instant::now() + EXIT_TIMEOUT;
+        let _lock = loop {
+            match self.lock()? {
+                Some(lock) => break lock,
+                None if has_left && Instant::now() < deadline => sleep(POLL_INTERVAL).await,
+                None => bail!("the master is still running: stop it, and run this again"),
+            }
+        };
+        // The identity goes first, so that what an interruption leaves is no member; the lock file marks it as ours.
+        let lock_file = self.data_dir.join(LOCK_FILE);
+        delete(&self.data_dir.join(IDENTITY_FILE))?;
+        for path in data_files(&self.data_dir)?
+            .iter()
+            .filter(|path| **path != lock_file)
+        {
+            delete(path)?;
+        }
+        delete(&lock_file)
+    }
+
+    /// The lock of the data directory; `None` while the member runs.
+    fn lock(&self) -> Result<Option<Box<dyn Send + Sync>>> {
+        let path = self.data_dir.join(LOCK_FILE);
+        match Seams::real().disk.lock(&path) {
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+            lock => lock
+                .map(Some)
+                .with_context(|| format!("cannot lock {}", path.display())),
+        }
+    }
+}
+
+/// The member's records outside the master's directory.
+pub(super) fn records(store: &StoreConfig) -> Vec<PathBuf> {
+    crate::roles::store::record(store, None).files
+}
+
+/// The log has no client URLs, so the other members are assumed to use this master's client port.
+fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client> {
+    let own = master.config.store.advertise_client_urls.first();
+    let port = own.context("this master has no client URL")?.port;
+    let endpoint = |peer: &String| {
+        let url: Url = peer.parse().map_err(|why: String| anyhow!(why))?;
+        Ok(Url { port, ..url }.to_string())
+    };
+    Client::new(&Connection {
+        endpoints: peers.iter().map(endpoint).collect::<Result<_>>()?,
+        ..master.connection()
+    })
+}
+
+fn data_files(data_dir: &Path) -> Result<Vec<PathBuf>> {
+    let mut files = entries(data_dir)?;
+    files.retain(|path| !path.ends_with("lost+found"));
+    Ok(files)
+}

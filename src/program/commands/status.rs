@@ -1,0 +1,324 @@
+//! `trireme status`: how a cluster is, on one screen.
+//!
+//! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
+//! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
+//! - [`regions`]: where the members are, and which losses the cluster survives
+//! - [`backups`]: the age of the last good one, and the lag of the archive
+//!
+//! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
+//! nothing up.
+
+mod backups;
+mod certificates;
+mod leaders;
+mod masters;
+mod members;
+pub(crate) mod regions;
+mod webhooks;
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, bail};
+use futures::future::{OptionFuture, join_all};
+use serde_json::{Map, Value};
+use tokio::time::{Instant, sleep};
+
+use crate::base::access::{self, Cluster};
+use crate::base::client::{self, Client};
+use crate::base::output::{chain, complain, say, table};
+use crate::base::this_master::ThisMaster;
+use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
+use crate::commands::upgrade::survey::Survey;
+use certificates::Certificate;
+
+/// How long whoever is asked may take.
+const PATIENCE: Duration = Duration::from_secs(2);
+
+/// For so long what does not serve is asked again: a master that was just started is there in a moment.
+const MOMENT: Duration = Duration::from_millis(1500);
+const PAUSE: Duration = Duration::from_millis(200);
+
+/// Runs the command.
+pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
+    let (connection, kubeconfig) = whom(&arguments)?;
+    let store = match &connection {
+        Some(connection) => Some(Client::new(connection)?.impatient()?),
+        None => None,
+    };
+    let context = arguments.context.as_deref();
+    let cluster = match kubeconfig.is_empty() {
+        true => None,
+        false => Some(Cluster::open(&kubeconfig, context).await),
+    };
+    let (cluster, unopened) = match cluster.transpose() {
+        Ok(cluster) => (cluster, None),
+        // The store can be looked at all the same.
+        Err(error) if store.is_some() => (None, Some(chain(&error))),
+        Err(error) => return Err(error),
+    };
+    let began = Instant::now();
+    let mut report = ask(store.as_ref(), cluster.as_ref()).await?;
+    // Scripts want what is, and ask again themselves.
+    while arguments.output == Format::Table && report.unwell() != (0, 0) && began.elapsed() < MOMENT
+    {
+        sleep(PAUSE).await;
+        report = ask(store.as_ref(), cluster.as_ref()).await?;
+    }
+    report.unopened = unopened;
+    if let Some(dir) = &arguments.dir {
+        report.certificates.extend(certificates::of_machine(dir)?);
+    }
+    let troubles = report.troubles();
+    match arguments.output {
+        Format::Table => {
+            say(&report.tables().join("\n\n"));
+            let warnings = report.masters.iter().flat_map(masters::warnings);
+            warnings.for_each(|warning| complain(&warning));
+            let warnings = report.backups.iter().flat_map(backups::warnings);
+            warnings.for_each(|warning| complain(&warning));
+            let layout = report.regions.iter().flat_map(regions::Report::warnings);
+            for problem in report.webhooks.iter().cloned().chain(layout) {
+                complain(&format!("warning: {problem}"));
+            }
+            troubles.iter().for_each(|trouble| complain(trouble));
+        }
+        Format::Json => say(&report.document(&troubles).to_string()),
+    }
+    report.verdict(&troubles)
+}
+
+/// The document of `trireme status -o json`. It leaves no connection open, so it can be polled.
+pub(crate) async fn document(store: Option<&Client>, cluster: &Cluster) -> Result<Value> {
+    let scoped = store.map(Client::scoped).transpose()?;
+    let report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
+    Ok(report.document(&report.troubles()))
+}
+
+/// Which store and which API: those of one cluster. What is named counts; else what the environment
+/// names, else the user's own local cluster, else that of the master on this machine.
+fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Vec<PathBuf>)> {
+    let (connection, kubeconfig) = (&arguments.connection, arguments.kubeconfig.clone());
+    if let Some(dir) = &connection.data {
+        let config = kubeconfig.or_else(|| there(dir.join("kubeconfig")));
+        return Ok((Some(connection.clone()), Vec::from_iter(config)));
+    }
+    if !connection.is_empty() {
+        return Ok((Some(connection.clone()), Vec::from_iter(kubeconfig)));
+    }
+    if let Some((store, config)) = arguments.dir.as_deref().and_then(of_dir) {
+        return Ok((Some(store), Vec::from_iter(kubeconfig.or(config))));
+    }
+    let config = kubeconfig
+        .map(|path| vec![path])
+        .or_else(access::from_environment);
+    if client::is_in_environment() {
+        return Ok((Some(connection.clone()), config.unwrap_or_default()));
+    }
+    if let Some(config) = config {
+        // What a cluster writes lies beside the way to its store.
+        let first = config.iter().find(|path| path.exists());
+        let store = first
+            .and_then(|path| of_dir(path.parent()?))
+            .map(|(store, _)| store);
+        return Ok((store, config));
+    }
+    let own = [access::default_dir().ok(), Some(MACHINE_DIR.into())];
+    let found = own.iter().flatten().find_map(|dir| of_dir(dir));
+    let (store, config) = found.context(
+        "no cluster found: start one with `trireme dev`, or pass --data, --kubeconfig or --endpoints",
+    )?;
+    Ok((Some(store), Vec::from_iter(config)))
+}
+
+fn there(path: PathBuf) -> Option<PathBuf> {
+    path.exists().then_some(path)
+}
+
+/// The ways to store and API that lie in a directory: of a local cluster, or of the master on this machine,
+/// by the administrator's certificates.
+pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
+    if dir.join("etcdctl.env").exists() {
+        let connection = Connection {
+            data: Some(dir.to_path_buf()),
+            ..Connection::default()
+        };
+        return Some((connection, there(dir.join("kubeconfig"))));
+    }
+    let master = ThisMaster::open(dir).ok()?;
+    let connection = master.connection();
+    there(connection.key.clone()?)?;
+    Some((connection, there(master.kubeconfig())))
+}
+
+/// All that was found out.
+struct Report {
+    members: Vec<members::Report>,
+    regions: Option<regions::Report>,
+    masters: Vec<masters::Report>,
+    leaders: Vec<leaders::Report>,
+    certificates: Vec<Certificate>,
+    backups: Vec<backups::Report>,
+    /// Problems of webhooks, which do not make the control plane unhealthy.
+    webhooks: Vec<String>,
+    /// `None` without a quorum.
+    upgrade: Option<Survey>,
+    /// Why the API was not asked at all.
+    unopened: Option<String>,
+    now: SystemTime,
+}
+
+async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report> {
+    let members = OptionFuture::from(store.map(async |client| {
+        let members = members::ask(client).await?;
+        let shown = join_all(members.iter().map(|member| shown(client, member)));
+        let (shown, regions) = tokio::join!(shown, regions::ask(client, &members));
+        anyhow::Ok((members, shown, regions))
+    }));
+    let (members, masters, leaders, webhooks, upgrade) = tokio::join!(
+        members,
+        OptionFuture::from(cluster.map(masters::ask)),
+        OptionFuture::from(cluster.map(leaders::ask)),
+        OptionFuture::from(cluster.map(webhooks::ask)),
+        OptionFuture::from(store.map(Survey::take)),
+    );
+    let (members, shown, regions) = members.transpose()?.unwrap_or_default();
+    let masters = masters.unwrap_or_default();
+    // Where no server answers, who leads is one more thing that nobody can tell.
+    let leaders = leaders.filter(|_| masters.iter().any(masters::answers));
+    let mut certificates: Vec<Certificate> = shown.into_iter().flatten().collect();
+    certificates.extend(masters::certificates(&masters));
+    let urls = masters
+        .iter()
+        .filter(|one| masters::answers(one))
+        .map(masters::url);
+    let backups = OptionFuture::from(cluster.map(|cluster| backups::ask(cluster, urls))).await;
+    Ok(Report {
+        backups: backups.unwrap_or_default(),
+        members,
+        regions,
+        masters,
+        leaders: leaders.unwrap_or_default(),
+        certificates,
+        webhooks: webhooks.unwrap_or_default(),
+        upgrade: upgrade.and_then(Result::ok),
+        unopened: None,
+        now: SystemTime::now(),
+    })
+}
+
+/// The certificate that a member shows; none in plain text, or if it shows none.
+async fn shown(client: &Client, member: &members::Report) -> Option<Certificate> {
+    let net = &*client.seams.net;
+    let validity = certificates::shown(&member.endpoint, net).await.ok()?;
+    Some(Certificate {
+        of: format!("member {}", member.endpoint),
+        validity,
+    })
+}
+
+impl Report {
+    /// A table for every kind of part that there is.
+    fn tables(&self) -> Vec<String> {
+        let leader = members::leader_index(&self.members);
+        let members = self.members.iter().map(|one| members::row(one, leader));
+        let certificates = self.certificates.iter();
+        let certificates = certificates.map(|one| certificates::row(one, self.now));
+        let parts: [(&[&str], Vec<Vec<String>>); 5] = [
+            (&members::HEAD, members.collect()),
+            (
+                &masters::HEAD,
+                self.masters.iter().map(masters::row).collect(),
+            ),
+            (
+                &leaders::HEAD,
+                self.leaders.iter().map(leaders::row).collect(),
+            ),
+            (&certificates::HEAD, certificates.collect()),
+            (
+                &backups::HEAD,
+                self.backups.iter().map(backups::row).collect(),
+            ),
+        ];
+        let there = parts.iter().filter(|(_, rows)| !rows.is_empty());
+        let regions = self.regions.iter().flat_map(regions::Report::tables);
+        there
+            .map(|(head, rows)| table(head, rows))
+            .chain(regions)
+            .collect()
+    }
+
+    fn document(&self, troubles: &[String]) -> Value {
+        let leader = members::leader_index(&self.members);
+        let members = self
+            .members
+            .iter()
+            .map(|one| members::document(one, leader));
+        let certificates = self.certificates.iter();
+        let certificates = certificates.map(|one| certificates::document(one, self.now));
+        let topology = self.regions.as_ref().map(regions::Report::document);
+        let parts = [
+            ("members", members.collect()),
+            (
+                "apiServers",
+                self.masters.iter().map(masters::document).collect(),
+            ),
+            (
+                "leaders",
+                self.leaders.iter().map(leaders::document).collect(),
+            ),
+            ("certificates", certificates.collect()),
+            ("backups", serde_json::json!(self.backups)),
+            ("webhookWarnings", self.webhooks.clone().into()),
+            ("topology", Value::from(topology)),
+            ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
+            ("troubles", troubles.to_vec().into()),
+        ];
+        let parts = parts
+            .into_iter()
+            .map(|(name, value)| (name.to_string(), value));
+        Value::Object(parts.collect::<Map<_, _>>())
+    }
+
+    /// A line for everything that is not well.
+    fn troubles(&self) -> Vec<String> {
+        let members = self.members.iter().flat_map(|member| {
+            let troubles = members::troubles(member).into_iter();
+            troubles.map(|trouble| format!("{}: {trouble}", member.endpoint))
+        });
+        let masters = self.masters.iter().flat_map(masters::troubles);
+        let leaders = self.leaders.iter().filter_map(leaders::troubles);
+        let certificates = self.certificates.iter();
+        let certificates = certificates.filter_map(|one| certificates::troubles(one, self.now));
+        let members = members.chain(self.regions.iter().flat_map(regions::Report::troubles));
+        let parts = members.chain(self.unopened.clone()).chain(masters);
+        let parts = parts.chain(self.upgrade.iter().flat_map(Survey::troubles));
+        parts.chain(leaders).chain(certificates).collect()
+    }
+
+    /// How many members and API servers are unhealthy.
+    fn unwell(&self) -> (usize, usize) {
+        let members = self.members.iter();
+        let masters = self.masters.iter();
+        (
+            members
+                .filter(|one| !members::troubles(one).is_empty())
+                .count(),
+            masters
+                .filter(|one| !masters::troubles(one).is_empty())
+                .count(),
+        )
+    }
+
+    fn verdict(&self, troubles: &[String]) -> Result<()> {
+        match self.unwell() {
+            (0, 0) if troubles.is_empty() => Ok(()),
+            (0, 0) => bail!("the cluster is unhealthy"),
+            (0, unready) => bail!(
+                "{unready} of {} API servers are unhealthy",
+                self.masters.len()
+            ),
+            (unwell, _) => bail!("{unwell} of {} members are unhealthy", self.members.len()),
+        }
+    }
+}

@@ -1,0 +1,299 @@
+//! The members of the store, each asked itself.
+
+use anyhow::Result;
+use futures::future::{select_ok, try_join_all};
+use raft_store::pb::etcdserverpb::{Member, StatusResponse};
+use raft_store::release::Release;
+use raft_store::{Error, Store};
+use serde_json::{Value, json};
+
+use crate::base::client::Client;
+use crate::base::output::size;
+use crate::commands::upgrade::survey::release_text;
+
+/// What one member says of itself.
+pub(super) struct Report {
+    pub(super) endpoint: String,
+    answer: Result<StatusResponse, Error>,
+    release: Option<Release>,
+    /// How its answer contradicts another member's.
+    conflict: Option<String>,
+}
+
+/// Asks all members.
+pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
+    let listed = async { ask_each(client, &endpoints(client).await).await };
+    // An endpoint that was named may be missing from the list, because it is in another cluster.
+    let named = ask_each(client, client.endpoints());
+    let (mut reports, named) = tokio::try_join!(listed, named)?;
+    for report in named {
+        let is_known = reports
+            .iter()
+            .any(|known| cluster(known) == cluster(&report));
+        if cluster(&report).is_some() && !is_known {
+            reports.push(report);
+        }
+    }
+    mark_conflicts(&mut reports);
+    Ok(reports)
+}
+
+async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
+    let asked = endpoints.iter().map(async |endpoint| {
+        let store = client.of_one(endpoint)?.store;
+        let (answer, releases) = tokio::join!(store.status(), store.releases());
+        let own = answer.as_ref().ok().map(id);
+        let mut releases = releases.into_iter().flatten();
+        anyhow::Ok(Report {
+            endpoint: endpoint.clone(),
+            release: releases.find(|release| Some(release.member) == own),
+            answer,
+            conflict: None,
+        })
+    });
+    try_join_all(asked).await
+}
+
+/// Marks the members that show a split: another cluster than the first one's, or a second leader.
+fn mark_conflicts(reports: &mut [Report]) {
+    let mut first: Option<(u64, String)> = None;
+    let mut leader: Option<(u64, String)> = None;
+    for report in reports {
+        let (Some(own), Ok(status)) = (cluster(report), &report.answer) else {
+            continue;
+        };
+        let (first, at) = first.get_or_insert((own, report.endpoint.clone()));
+        if *first != own {
+            report.conflict = Some(format!(
+                "split cluster: it is in cluster {own:x}, and {at} in cluster {first:x}"
+            ));
+        } else if role(status) == "leader" {
+            let (first, at) = leader.get_or_insert((id(status), report.endpoint.clone()));
+            report.conflict = (*first != id(status))
+                .then(|| format!("split cluster: both it and {at} claim to be the leader"));
+        }
+    }
+}
+
+fn cluster(report: &Report) -> Option<u64> {
+    Some(report.answer.as_ref().ok()?.header.as_ref()?.cluster_id)
+}
+
+/// All members that the cluster knows of; without a quorum those that were named.
+async fn endpoints(client: &Client) -> Vec<String> {
+    // Any member's view will do while there is no leader. Both are asked at once, so that a cluster that
+    // answers nothing costs one wait.
+    let (current, any) = tokio::join!(current_members(client), client.store.members(false));
+    let members = current.or_else(|_| any.map(|list| list.members));
+    let members = members.unwrap_or_default();
+    let urls = members
+        .iter()
+        .filter_map(|member| member.client_ur_ls.first());
+    let urls: Vec<String> = urls.cloned().collect();
+    if urls.is_empty() {
+        client.endpoints().to_vec()
+    } else {
+        urls
+    }
+}
+
+/// The members as of now, by whoever is the first to know: one that was just removed may not know it.
+async fn current_members(client: &Client) -> Result<Vec<Member>> {
+    let asked = client.endpoints().iter().map(|endpoint| {
+        Box::pin(async move {
+            let one = client.of_one(endpoint)?;
+            anyhow::Ok(one.store.members(true).await?.members)
+        })
+    });
+    Ok(select_ok(asked).await?.0)
+}
+
+pub(super) const HEAD: [&str; 13] = [
+    "ENDPOINT", "ID", "ROLE", "VERSION", "DISK", "LIVE", "QUOTA", "TERM", "INDEX", "APPLIED",
+    "LAG", "BEHIND", "RELEASE",
+];
+
+/// A row of the table; `leader` is what [`leader_index`] found.
+pub(super) fn row(report: &Report, leader: Option<u64>) -> Vec<String> {
+    let Ok(status) = &report.answer else {
+        return vec![report.endpoint.clone(), String::new(), "unreachable".into()];
+    };
+    vec![
+        report.endpoint.clone(),
+        format!("{:016x}", id(status)),
+        role(status).into(),
+        status.version.clone(),
+        size(status.db_size),
+        size(status.db_size_in_use),
+        size(status.db_size_quota),
+        status.raft_term.to_string(),
+        status.raft_index.to_string(),
+        status.raft_applied_index.to_string(),
+        lag(status).to_string(),
+        behind(status, leader).map_or(String::new(), |entries| entries.to_string()),
+        report.release.as_ref().map_or(String::new(), release_text),
+    ]
+}
+
+/// The same for scripts.
+pub(super) fn document(report: &Report, leader: Option<u64>) -> Value {
+    match &report.answer {
+        Err(error) => json!({ "endpoint": report.endpoint, "errors": [error.to_string()] }),
+        Ok(status) => json!({
+            "endpoint": report.endpoint,
+            "id": format!("{:016x}", id(status)),
+            "role": role(status),
+            "leader": format!("{:016x}", status.leader),
+            "version": status.version,
+            "release": report.release.as_ref().and_then(|release| release.version.as_ref()),
+            "formatLevel": report.release.as_ref().map(|release| release.newest_level),
+            "revision": status.header.as_ref().map_or(0, |header| header.revision),
+            "diskBytes": status.db_size,
+            "liveBytes": status.db_size_in_use,
+            "quotaBytes": status.db_size_quota,
+            "term": status.raft_term,
+            "index": status.raft_index,
+            "appliedIndex": status.raft_applied_index,
+            "lag": lag(status),
+            "behindLeader": behind(status, leader),
+            "errors": status.errors.iter().chain(&report.conflict).collect::<Vec<_>>(),
+        }),
+    }
+}
+
+/// What is wrong with a member.
+pub(super) fn troubles(report: &Report) -> Vec<String> {
+    match &report.answer {
+        Err(error) => vec![error.to_string()],
+        Ok(status) if status.leader == 0 && status.errors.is_empty() => {
+            vec![Error::NoLeader.to_string()]
+        }
+        Ok(status) => status
+            .errors
+            .iter()
+            .chain(&report.conflict)
+            .cloned()
+            .collect(),
+    }
+}
+
+/// Whether a member has a leader; `None` if it does not respond.
+pub(super) fn has_leader(report: &Report) -> Option<bool> {
+    Some(report.answer.as_ref().ok()?.leader != 0)
+}
+
+/// How far the log of the leader goes, as it says itself.
+pub(super) fn leader_index(reports: &[Report]) -> Option<u64> {
+    let answers = reports.iter().filter_map(|one| one.answer.as_ref().ok());
+    let mut leaders = answers.filter(|status| role(status) == "leader");
+    leaders.next().map(|status| status.raft_index)
+}
+
+/// Entries that a member has and has not applied.
+fn lag(status: &StatusResponse) -> u64 {
+    status.raft_index.saturating_sub(status.raft_applied_index)
+}
+
+/// Entries that the leader has and a member has not; members were asked one after the other, as it were.
+fn behind(status: &StatusResponse, leader: Option<u64>) -> Option<u64> {
+    leader.map(|index| index.saturating_sub(status.raft_index))
+}
+
+fn id(status: &StatusResponse) -> u64 {
+    status.header.as_ref().map_or(0, |header| header.member_id)
+}
+
+fn role(status: &StatusResponse) -> &'static str {
+    match (
+        status.leader == id(status) && status.leader != 0,
+        status.is_learner,
+    ) {
+        (true, _) => "leader",
+        (false, true) => "learner",
+        (false, false) => "follower",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use raft_store::pb::etcdserverpb::ResponseHeader;
+
+    fn report(leader: u64, errors: &[&str]) -> Report {
+        let header = Some(ResponseHeader {
+            member_id: 7,
+            ..ResponseHeader::default()
+        });
+        let errors = errors.iter().map(ToString::to_string).collect();
+        let status = StatusResponse {
+            header,
+            leader,
+            errors,
+            ..StatusResponse::default()
+        };
+        Report {
+            endpoint: "https://a:1".into(),
+            answer: Ok(status),
+            release: None,
+            conflict: None,
+        }
+    }
+
+    #[test]
+    fn a_member_without_leader_or_with_an_alarm_is_not_well() {
+        assert!(troubles(&report(7, &[])).is_empty());
+        assert_eq!(troubles(&report(0, &[])), ["etcdserver: no leader"]);
+        assert_eq!(troubles(&report(7, &["alarm:NOSPACE"])), ["alarm:NOSPACE"]);
+        let down = Report {
+            endpoint: "x".into(),
+            answer: Err(Error::Timeout),
+            release: None,
+            conflict: None,
+        };
+        assert_eq!(troubles(&down).len(), 1);
+        assert_eq!(row(&down, None)[2], "unreachable");
+    }
+
+    #[test]
+    fn another_cluster_or_a_second_leader_is_a_split() {
+        let member = |cluster_id, member_id, leader| {
+            let mut one = report(leader, &[]);
+            let header = one.answer.as_mut().unwrap().header.as_mut().unwrap();
+            (header.cluster_id, header.member_id) = (cluster_id, member_id);
+            one
+        };
+        let splits = |mut all: [Report; 2]| {
+            mark_conflicts(&mut all);
+            all.iter().flat_map(troubles).count()
+        };
+        assert_eq!(splits([member(1, 7, 7), member(1, 8, 7)]), 0);
+        assert_eq!(splits([member(1, 7, 7), member(2, 8, 9)]), 1);
+        assert_eq!(splits([member(1, 7, 7), member(1, 8, 8)]), 1);
+    }
+
+    #[test]
+    fn the_leader_is_known_by_its_own_id() {
+        assert_eq!(row(&report(7, &[]), None)[2], "leader");
+        assert_eq!(row(&report(8, &[]), None)[2], "follower");
+        assert_eq!(
+            document(&report(8, &[]), None)["leader"],
+            "0000000000000008"
+        );
+    }
+
+    #[test]
+    fn lag_is_told_of_the_own_log_and_of_the_leader_s() {
+        let at = |leader, index, applied| {
+            let mut one = report(leader, &[]);
+            let status = one.answer.as_mut().unwrap();
+            (status.raft_index, status.raft_applied_index) = (index, applied);
+            one
+        };
+        let all = [at(8, 90, 80), at(7, 100, 100)];
+        let leader = leader_index(&all);
+        assert_eq!(leader, Some(100));
+        assert_eq!(row(&all[0], leader)[10..12], ["10", "10"]);
+        assert_eq!(document(&all[1], leader)["behindLeader"], 0);
+        assert_eq!(row(&all[0], leader_index(&all[..1]))[11], "");
+    }
+}

@@ -1,0 +1,126 @@
+//! `trireme upgrade`: shows the members' releases, and raises the cluster's format level.
+//!
+//! - [`survey`]: the level and the releases, and what prevents finalizing
+
+pub(crate) mod survey;
+
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use raft_store::Store;
+use raft_store::release::{self, NEWEST, OLDEST};
+use serde_json::json;
+use services::store_key;
+use tokio::time::{Instant, sleep};
+
+use self::survey::Survey;
+use crate::base::client::Client;
+use crate::base::output::{say, table};
+use crate::cli::{Format, UpgradeArguments, UpgradeCommand};
+
+/// Members notice a new level within a second; this leaves room for a slow disk.
+const MARK_TIMEOUT: Duration = Duration::from_secs(20);
+const MARK_POLL_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Runs the command.
+pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
+    let client = Client::new(&arguments.connection)?;
+    match arguments.command {
+        UpgradeCommand::Status { output } => status(&client, output).await,
+        UpgradeCommand::Finalize => finalize(&client).await,
+    }
+}
+
+/// Fails unless the cluster allows this release's formats. `feature` is the subject of the error message.
+pub(crate) async fn require_finalized(store: &dyn Store, feature: &str) -> Result<()> {
+    let level = release::level(store).await?;
+    ensure!(
+        level >= NEWEST,
+        "{feature} needs format level {NEWEST}, and the cluster has level {level}: upgrade all masters, then run \
+         `trireme upgrade finalize`"
+    );
+    Ok(())
+}
+
+async fn status(client: &Client, output: Format) -> Result<()> {
+    let survey = Survey::take(client).await?;
+    if output == Format::Json {
+        let members = survey.members.iter().map(|member| {
+            let release = member.release.as_ref();
+            json!({
+                "id": format!("{:016x}", member.id),
+                "name": member.name,
+                "reachable": release.is_some(),
+                "release": release.and_then(|release| release.version.as_ref()),
+                "formatLevel": release.map(|release| release.newest_level),
+            })
+        });
+        let mut document = survey.summary();
+        document["members"] = members.collect();
+        document["blockers"] = survey.blockers().into();
+        say(&document.to_string());
+        return Ok(());
+    }
+    let rows = survey.members.iter().map(|member| {
+        let newest = member.release.as_ref().map(|release| release.newest_level);
+        vec![
+            member.name.clone(),
+            format!("{:016x}", member.id),
+            member.release_text(),
+            newest.map_or(String::new(), |level| level.to_string()),
+        ]
+    });
+    let head = ["NAME", "ID", "RELEASE", "READS LEVEL"];
+    say(&table(&head, &rows.collect::<Vec<_>>()));
+    say(&format!("\n{}", survey.verdict()));
+    Ok(())
+}
+
+async fn finalize(client: &Client) -> Result<()> {
+    let stored = store_key::read(&client.store, release::KEY).await;
+    let stored = stored.context("cannot read the cluster's format level")?;
+    let level = match &stored {
+        Some(stored) => release::parse_level(&stored.value)?,
+        None => OLDEST,
+    };
+    crate::roles::format_level::check_known(level)?;
+    if level < NEWEST {
+        let blockers = Survey::take(client).await?.blockers();
+        ensure!(
+            blockers.is_empty(),
+            "cannot finalize, and nothing was changed: {}",
+            blockers.join("; ")
+        );
+        let expected = stored.map_or(0, |stored| stored.mod_revision);
+        let value = Some(NEWEST.to_string().into_bytes());
+        // A failed compare means that another `finalize` came first; the wait below verifies the result.
+        store_key::swap(&client.store, release::KEY, expected, value)
+            .await
+            .context("cannot tell whether the format level was raised: run the command again")?;
+    }
+    wait_until_marked(client).await?;
+    say(&format!(
+        "the upgrade is finalized: the cluster has format level {NEWEST}, and older releases no longer start"
+    ));
+    Ok(())
+}
+
+/// Waits until every member has recorded the level in its data directory.
+async fn wait_until_marked(client: &Client) -> Result<()> {
+    let deadline = Instant::now() + MARK_TIMEOUT;
+    loop {
+        let unmarked = Survey::take(client).await.map(|survey| survey.unmarked());
+        match unmarked {
+            Ok(names) if names.is_empty() => return Ok(()),
+            _ if Instant::now() < deadline => sleep(MARK_POLL_INTERVAL).await,
+            Ok(names) => bail!(
+                "the cluster has format level {NEWEST}, but {} did not confirm it: start it with this release, \
+                 then run the command again",
+                names.join(", ")
+            ),
+            Err(error) => {
+                return Err(error.context("cannot confirm the new level: run the command again"));
+            }
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The cluster's format level and the release of each member, asked live: a stored record would outlast a rollback.
+
+use anyhow::{Context, Result};
+use futures::future::join_all;
+use raft_store::release::{self, NEWEST, Release};
+use serde_json::{Value, json};
+
+use crate::base::client::Client;
+
+/// The state of an upgrade.
+pub(crate) struct Survey {
+    pub(crate) level: u32,
+    pub(crate) members: Vec<MemberRelease>,
+}
+
+/// One member, voter or not.
+pub(crate) struct MemberRelease {
+    pub(crate) id: u64,
+    pub(crate) name: String,
+    /// `None` if the member is unreachable.
+    pub(crate) release: Option<Release>,
+}
+
+/// Asks the members at these endpoints for their own releases and their peers'. A member may appear several times.
+async fn releases<'a>(
+    client: &Client,
+    endpoints: impl Iterator<Item = &'a String>,
+) -> Vec<Release> {
+    let asked = endpoints.map(async |endpoint| {
+        let one = client.of_one(endpoint).ok()?.impatient().ok()?;
+        one.store.releases().await.ok()
+    });
+    let answers = join_all(asked).await;
+    answers.into_iter().flatten().flatten().collect()
+}
+
+/// The RELEASE column.
+pub(crate) fn release_text(release: &Release) -> String {
+    let version = release.version.as_deref();
+    version.unwrap_or("older (not reported)").to_string()
+}
+
+impl MemberRelease {
+    pub(super) fn release_text(&self) -> String {
+        let release = self.release.as_ref();
+        release.map_or("unreachable".to_string(), release_text)
+    }
+
+    fn label(&self) -> String {
+        match self.name.as_str() {
+            "" => format!("member {:016x}", self.id),
+            name => name.to_string(),
+        }
+    }
+}
+
+impl Survey {
+    /// Needs a quorum.
+    pub(crate) async fn take(client: &Client) -> Result<Survey> {
+        let mut members = client.members().await?;
+        members.sort_by(|a, b| a.name.cmp(&b.name));
+        let urls = members.iter().filter_map(|one| one.client_ur_ls.first());
+        let (level, releases) = tokio::join!(release::level(&client.store), releases(client, urls));
+        let members = members.iter().map(|member| MemberRelease {
+            id: member.id,
+            name: member.name.clone(),
+            release: releases.iter().find(|one| one.member == member.id).cloned(),
+        });
+        Ok(Survey {
+            level: level.context("cannot tell the state of the upgrade")?,
+            members: members.collect(),
+        })
+    }
+
+    /// The reasons why the level cannot be raised to [`NEWEST`] now.
+    pub(super) fn blockers(&self) -> Vec<String> {
+        let blocker = |member: &MemberRelease| match &member.release {
+            None => Some(format!(
+                "{} is unreachable: start it, or remove it with `trireme member remove`",
+                member.label()
+            )),
+            Some(release) if release.newest_level < NEWEST => Some(format!(
+                "{} runs an older release: upgrade it",
+                member.label()
+            )),
+            Some(_) => None,
+        };
+        let members = self.members.iter().filter(|_| self.level < NEWEST);
+        members.filter_map(blocker).collect()
+    }
+
+    /// The members whose data directories are not known to be marked with [`NEWEST`].
+    pub(super) fn unmarked(&self) -> Vec<String> {
+        let is_marked = |release: &Release| release.directory_level >= NEWEST;
+        let members = self.members.iter();
+        let unmarked = members.filter(|member| !member.release.as_ref().is_some_and(is_marked));
+        unmarked.map(MemberRelease::label).collect()
+    }
+
+    /// A line for each member that runs a release too old for the cluster.
+    pub(crate) fn troubles(&self) -> Vec<String> {
+        let is_old = |release: &Release| release.newest_level < self.level;
+        let members = self.members.iter();
+        let old = members.filter(|member| member.release.as_ref().is_some_and(is_old));
+        old.map(|member| {
+            let (name, level) = (member.label(), self.level);
+            format!("{name} does not read the cluster's format level {level}: upgrade it")
+        })
+        .collect()
+    }
+
+    fn can_finalize(&self) -> bool {
+        self.level < NEWEST && self.blockers().is_empty()
+    }
+
+    /// The level, for scripts.
+    pub(crate) fn summary(&self) -> Value {
+        json!({ "formatLevel": self.level, "canFinalize": self.can_finalize() })
+    }
+
+    /// The level and the next step, for people.
+    pub(super) fn verdict(&self) -> String {
+        let level = self.level;
+        let head = match (level >= NEWEST, self.can_finalize()) {
+            (true, _) => "the upgrade is finalized.",
+            (false, true) => {
+                "all members are upgraded. They can be rolled back until you run `trireme upgrade finalize`."
+            }
+            (false, false) => "members can be rolled back. The upgrade cannot be finalized yet:",
+        };
+        let details = self.blockers().into_iter().chain(self.troubles());
+        let details: String = details.map(|line| format!("\n  {line}")).collect();
+        format!("The format level is {level}: {head}{details}")
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_store::release::OLDEST;
+
+    use super::*;
+
+    /// Members a, b, ... with the levels that they read and have marked.
+    fn survey(level: u32, members: &[Option<(u32, u32)>]) -> Survey {
+        let members = (1..).zip('a'..).zip(members).map(|((id, name), levels)| {
+            let release = levels.map(|levels| {
+                let mut release = Release::unreported(id);
+                (release.newest_level, release.directory_level) = levels;
+                release
+            });
+            let name = name.to_string();
+            MemberRelease { id, name, release }
+        });
+        let members = members.collect();
+        Survey { level, members }
+    }
+
+    #[test]
+    fn old_and_unreachable_members_block_finalizing() {
+        let (new, old) = (Some((NEWEST, OLDEST)), Some((OLDEST, OLDEST)));
+        let mixed = survey(OLDEST, &[new, old, None]);
+        let blockers = mixed.blockers();
+        assert_eq!(blockers.len(), 2);
+        assert!(blockers[0].starts_with("b runs an older release"));
+        assert!(blockers[1].starts_with("c is unreachable"));
+        assert!(!mixed.can_finalize() && mixed.troubles().is_empty());
+        assert!(survey(OLDEST, &[new, new]).can_finalize());
+    }
+
+    #[test]
+    fn a_finalized_cluster_reports_old_and_unmarked_members() {
+        let levels = [(NEWEST, NEWEST), (NEWEST, OLDEST), (OLDEST, OLDEST)];
+        let finalized = survey(NEWEST, &levels.map(Some));
+        assert!(!finalized.can_finalize() && finalized.blockers().is_empty());
+        assert_eq!(finalized.unmarked(), ["b", "c"]);
+        assert_eq!(finalized.troubles().len(), 1);
+        assert!(finalized.verdict().contains("\n  c does not read"));
+    }
+}

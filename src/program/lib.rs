@@ -1,0 +1,85 @@
+//! The program `trireme`: parses the command line and hands over to the role or command.
+//!
+//! Each module imports only from those before it:
+//!
+//! - `embedded`: the version and the console's files; `cli`: the command line.
+//! - `base`: runtimes, logs, output and connections.
+//! - `roles`: the long-running processes; `commands`: the operator's commands.
+//! - `console`: the server of the web console; `dev`: a cluster on this machine, with its console.
+#![allow(
+    clippy::disallowed_methods,
+    reason = "the outermost layer, which hands the real world to what runs"
+)]
+
+mod base;
+mod cli;
+mod commands;
+mod console;
+mod dev;
+mod embedded;
+mod roles;
+
+use std::process::ExitCode;
+
+use clap::{CommandFactory, Parser};
+
+use self::base::{exit, output, run};
+use self::cli::{Cli, Command};
+use self::commands::{
+    address, backup, certs, explain, init, join, keys, man, member, migrate, recover, region,
+    reset, status, support_bundle, token, upgrade,
+};
+use self::roles::{apiserver, control_plane, node, server, store};
+
+pub use embedded::Embedded;
+
+/// Runs the command line of this process.
+pub fn main(embedded: Embedded) -> ExitCode {
+    embedded::set(embedded);
+    deploy::local::process::die_with_parent();
+    let done = match Cli::parse().command {
+        Command::Store(arguments) => store::run(arguments),
+        Command::Server(arguments) => server::run(arguments),
+        Command::Apiserver(arguments) => apiserver::run(arguments),
+        Command::ControllerManager(arguments) => control_plane::run_controllers(arguments),
+        Command::CloudControllerManager(arguments) => control_plane::run_cloud(arguments),
+        Command::Scheduler(arguments) => control_plane::run_scheduler(arguments),
+        Command::Node(arguments) => node::run(arguments),
+        Command::Dev(arguments) => dev::run(*arguments),
+        Command::Region(arguments) => run::command(region::run(arguments)),
+        Command::Holder { config } => deploy::local::holder::run(&config).map_err(Into::into),
+        Command::Init(arguments) => init::run(&arguments),
+        Command::Join(arguments) => run::command(join::run(*arguments)),
+        Command::Reset(arguments) => run::command(reset::run(arguments)),
+        Command::Token(arguments) => run::command(token::run(arguments)),
+        Command::Certs(arguments) => certs::run(&arguments),
+        Command::Secrets(arguments) => run::command(keys::secrets::run(arguments)),
+        Command::Member(arguments) => run::command(member::run(arguments)),
+        Command::Backup(arguments) => run::command(backup::run(arguments)),
+        Command::Migrate(arguments) => run::command(migrate::run(arguments)),
+        Command::SetAddress(arguments) => address::set(&arguments),
+        Command::Reconnect(arguments) => run::command(address::reconnect(arguments)),
+        Command::Recover(arguments) => run::command(recover::run(arguments)),
+        Command::Status(arguments) => run::command(status::run(arguments)),
+        Command::Upgrade(arguments) => run::command(upgrade::run(arguments)),
+        Command::Explain(arguments) => run::command(explain::run(arguments)),
+        Command::Console(arguments) => run::command(console::run(arguments)),
+        Command::Man { dir } => man::run(&dir),
+        Command::SupportBundle(arguments) => run::command(support_bundle::run(arguments)),
+        Command::Completion { shell } => {
+            let mut script = Vec::new();
+            clap_complete::generate(shell, &mut Cli::command(), "trireme", &mut script);
+            output::say(String::from_utf8_lossy(&script).trim_end());
+            Ok(())
+        }
+    };
+    match done {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            if !error.is::<exit::Said>() {
+                output::complain(&format!("error: {}", output::chain(&error)));
+            }
+            ExitCode::from(exit::code(&error))
+        }
+    }
+}

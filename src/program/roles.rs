@@ -1,0 +1,15 @@
+//! The long-running processes. Each composes components from other crates.
+//!
+//! - [`store`]: a store member; [`apiserver`](mod@apiserver): an API server. Both follow the [`format_level`].
+//! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
+//!   their connection to the API when they run alone.
+//! - [`server`]: a master, which is all but the node, with its [`store_metrics`].
+
+pub(crate) mod apiserver;
+pub(crate) mod control_plane;
+pub(crate) mod format_level;
+pub(crate) mod node;
+pub(crate) mod process;
+pub(crate) mod server;
+pub(crate) mod store;
+pub(crate) mod store_metrics;

@@ -1,0 +1,341 @@
+//! `trireme apiserver`, and the API server within `trireme server`.
+
+mod access;
+mod options;
+
+use std::os::fd::OwnedFd;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use apiserver::admission::WebhookCredentials;
+use apiserver::aggregation::ProxyCertificate;
+use apiserver::audit;
+use apiserver::authentication::jwt::PublicKey;
+use apiserver::discovery::{Addresses, Build};
+use apiserver::encryption::Encryption;
+use apiserver::instance::Api;
+use apiserver::outbound::backend::{Backends, KubeletFiles};
+use apiserver::outbound::kubeconfig;
+use apiserver::service_account_tokens::{self, Issuer, SigningKey};
+use apiserver::start::Parts;
+use apiserver::{server, tls::Tls};
+use client::metrics::metrics;
+use deploy::config::values::Url;
+use deploy::config::{self, ApiConfig, ApiServerConfig, Sources};
+use raft_store::Store;
+use raft_store::remote::{RemoteConfig, RemoteStore};
+use raft_store::server::tls::{ClientFiles, ClientTls};
+use seams::{Seams, Tasks};
+use services::keys::{Live, TokenKeys, pending_encryption};
+use tokio::time::sleep;
+
+use crate::base::notify;
+use crate::base::run::{self, Signals};
+use crate::base::telemetry;
+use crate::cli::ApiServerArguments;
+pub(crate) use options::tls_policy;
+
+/// How long a webhook may take to answer.
+const WEBHOOK_PATIENCE: Duration = Duration::from_secs(30);
+
+/// Runs an API server until it is told to stop.
+pub(crate) fn run(arguments: Box<ApiServerArguments>) -> Result<()> {
+    let config: ApiServerConfig = config::load(&Sources {
+        file: arguments.config.clone(),
+        environment: run::environment(),
+        flags: arguments.flags(),
+    })?;
+    let settings = telemetry::Settings::for_api_server(&config);
+    run::serving(run::serving_runtime()?, &settings, alone(&config))
+}
+
+async fn alone(config: &ApiServerConfig) -> Result<()> {
+    let mut signals = Signals::new()?;
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let store = Arc::new(remote(config, &seams, &tasks)?);
+    let serving = start(&config.api, &config.name, store.clone(), &seams, &tasks).await?;
+    notify::ready();
+    let signal = tokio::select! {
+        signal = signals.next() => signal,
+        stopped = crate::roles::format_level::unknown_level(&*store) => return Err(stopped.into()),
+    };
+    tracing::info!(
+        signal,
+        "shutting down the API server: closing watches and draining requests"
+    );
+    notify::stopping();
+    let end = async {
+        serving.leave().await;
+        serving.shutdown().await;
+        tasks.shutdown().await;
+    };
+    signals.drain(Duration::MAX, end).await;
+    Ok(())
+}
+
+fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<RemoteStore> {
+    let endpoints = config.etcd_servers.iter().map(Url::to_string);
+    let mut remote = RemoteConfig::new(endpoints);
+    if let Some(ca) = &config.etcd_cafile {
+        let identity = config
+            .etcd_certfile
+            .clone()
+            .zip(config.etcd_keyfile.clone());
+        let files = ClientFiles {
+            ca: ca.clone(),
+            identity,
+            server_name: None,
+        };
+        let tls = ClientTls::load(files, &*seams.disk)?;
+        // Nobody serves a store's metrics here: reloads show in the log.
+        tls.watch(
+            seams.disk.clone(),
+            raft_store::metrics::Metrics::new(),
+            tasks,
+        );
+        remote.tls = Some(tls);
+    }
+    Ok(RemoteStore::new(remote, seams, tasks)?)
+}
+
+/// A running API server; its tasks end before those of its store.
+pub(crate) struct Serving {
+    tasks: Tasks,
+    api: Arc<Api>,
+    encryption: Option<Arc<Encryption>>,
+    delay: Duration,
+    listener: Option<OwnedFd>,
+}
+
+impl Serving {
+    /// The server itself, for components of the same process.
+    pub(crate) fn api(&self) -> &Arc<Api> {
+        &self.api
+    }
+
+    /// A duplicate of the listening socket, which keeps it open.
+    pub(crate) fn listener(&self) -> Option<OwnedFd> {
+        self.listener.as_ref()?.try_clone().ok()
+    }
+
+    /// The parts that a key rotation updates.
+    pub(crate) fn live(&self, config: &ApiConfig) -> Live {
+        Live {
+            api: self.api.clone(),
+            encryption: self.encryption.clone(),
+            config: Arc::new(config.clone()),
+            token_keys,
+        }
+    }
+
+    /// How long [`Self::leave`] takes.
+    pub(crate) fn delay(&self) -> Duration {
+        self.delay
+    }
+
+    /// Lets readiness fail for some time, so that balancers send clients elsewhere; all else goes on.
+    pub(crate) async fn leave(&self) {
+        self.api.leave();
+        sleep(self.delay).await;
+    }
+
+    /// Takes no more requests, ends watches and finishes what is under way.
+    pub(crate) async fn shutdown(self) {
+        drop(self.listener);
+        self.api.tasks.shutdown().await;
+        self.tasks.shutdown().await;
+    }
+}
+
+/// Starts an API server over a store.
+pub(crate) async fn start(
+    config: &ApiConfig,
+    name: &str,
+    store: Arc<dyn Store>,
+    seams: &Seams,
+    tasks: &Tasks,
+) -> Result<Serving> {
+    telemetry::notices(config.options.notices());
+    let tasks = tasks.child();
+    let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
+        return Err(anyhow!(
+            "tls-cert-file and tls-private-key-file are not set"
+        ));
+    };
+    let tls = Tls::load_with(cert, key, tls_policy(&config.options.common), &*seams.disk)
+        .with_context(|| format!("cannot use {} and {}", cert.display(), key.display()))?;
+    tls.watch(seams.disk.clone(), &tasks);
+    let address = config.listen_api_url.authority();
+    let listener = seams.net.listen(&address).await;
+    let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+    let mut parts = parts(config, name, seams, &tasks)?;
+    let encryption = encryption(config, seams, &tasks)?;
+    parts.encryption.clone_from(&encryption);
+    let api = Api::start(store, parts, seams, &tasks);
+    let socket = listener.socket().map(|socket| socket.try_clone_to_owned());
+    let socket = socket.transpose()?;
+    let bound = server::serve(listener, tls, api.clone())?;
+    tracing::info!(%bound, "serving the Kubernetes API");
+    let delay = config.shutdown_delay_duration.0;
+    Ok(Serving {
+        tasks,
+        api,
+        delay,
+        listener: socket,
+        encryption,
+    })
+}
+
+fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {
+    let bytes = seams.disk.read(path);
+    bytes.with_context(|| format!("cannot read {}", path.display()))
+}
+
+fn wrong(path: &Path, why: String) -> anyhow::Error {
+    anyhow!("{}: {why}", path.display())
+}
+
+fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result<Parts> {
+    let advertised = config.advertise_api_urls.first();
+    let address = advertised.unwrap_or(&config.listen_api_url).authority();
+    let issuer = issuer(config, &address, seams)?;
+    Ok(Parts {
+        name: name.to_string(),
+        authentication: access::authentication(config, issuer.as_ref(), seams, tasks)?,
+        authorization: access::authorization(config, seams)?,
+        issuer,
+        addresses: Addresses {
+            default: address,
+            rules: Vec::new(),
+        },
+        backends: backends(config, seams)?,
+        proxy_certificate: proxy_certificate(config, seams)?,
+        webhook_credentials: webhook_credentials(config, seams)?,
+        services: options::services(config)?,
+        build: build(),
+        settings: config::listed(config),
+        goaway_chance: config.goaway_chance,
+        compaction_interval: config.etcd_compaction_interval.0,
+        encryption: None,
+        seats: config.max_requests_inflight + config.max_mutating_requests_inflight,
+        memory_limit: config.memory_limit.bytes(),
+        audit: audit(config, seams)?,
+        more_metrics: |out| metrics().write(out),
+        options: options::api(config),
+    })
+}
+
+/// The credentials for admission webhooks.
+fn webhook_credentials(config: &ApiConfig, seams: &Seams) -> Result<WebhookCredentials> {
+    let Some(path) = &config.admission_control_config_file else {
+        return Ok(WebhookCredentials::default());
+    };
+    WebhookCredentials::load(path, &*seams.disk).map_err(|why| wrong(path, why))
+}
+
+/// Who issues tokens of service accounts, if there is a key.
+fn issuer(config: &ApiConfig, address: &str, seams: &Seams) -> Result<Option<Arc<Issuer>>> {
+    let Some((signing, others)) = token_keys(config, seams)? else {
+        return Ok(None);
+    };
+    let settings = service_account_tokens::Config {
+        issuer: config.service_account_issuer.clone(),
+        api_audiences: config.audiences(),
+        max_expiration_seconds: None,
+        extends_expiration: true,
+        jwks_uri: None,
+        external_address: address.to_string(),
+    };
+    Ok(Some(Arc::new(Issuer::new(settings, signing, others))))
+}
+
+/// The key that signs service account tokens and those that verify them, as the files have them now.
+fn token_keys(config: &ApiConfig, seams: &Seams) -> Result<Option<TokenKeys>> {
+    let Some(path) = config.signing_key_file() else {
+        return Ok(None);
+    };
+    let pem = read(path, seams)?;
+    let signing = SigningKey::from_pem(&pem).map_err(|why| wrong(path, why))?;
+    let mut others = PublicKey::from_pem(&pem).unwrap_or_default();
+    others.extend(options::verifying_keys(config, seams)?);
+    Ok(Some((signing, others)))
+}
+
+/// What is encrypted at rest.
+fn encryption(config: &ApiConfig, seams: &Seams, tasks: &Tasks) -> Result<Option<Arc<Encryption>>> {
+    let Some(path) = &config.encryption_provider_config else {
+        return pending_encryption(config, seams, tasks);
+    };
+    let loaded = Encryption::load(path.clone(), seams, tasks);
+    Ok(Some(loaded.map_err(|why| anyhow!("{why}"))?))
+}
+
+/// What is recorded of requests.
+fn audit(config: &ApiConfig, seams: &Seams) -> Result<Option<audit::Config>> {
+    let Some(path) = &config.audit_policy_file else {
+        return Ok(None);
+    };
+    let policy = audit::policy::Policy::parse(&read(path, seams)?);
+    let policy = policy.map_err(|why| wrong(path, why))?;
+    let log = config
+        .audit_log_path
+        .clone()
+        .map(|path| audit::log::Config {
+            path,
+            max_megabytes: config.audit_log_maxsize,
+            max_backups: config.audit_log_maxbackup,
+            max_days: config.audit_log_maxage,
+        });
+    let webhook = match &config.audit_webhook_config_file {
+        None => None,
+        Some(path) => {
+            let (client, url) = kubeconfig::client(path, WEBHOOK_PATIENCE, seams)
+                .map_err(|why| anyhow!("{why}"))?;
+            Some(audit::webhook::Config { client, url })
+        }
+    };
+    let is_anywhere = log.is_some() || webhook.is_some();
+    Ok(is_anywhere.then_some(audit::Config {
+        policy,
+        log,
+        webhook,
+    }))
+}
+
+/// The client certificate for aggregated API servers.
+fn proxy_certificate(config: &ApiConfig, seams: &Seams) -> Result<ProxyCertificate> {
+    let certificate = config.proxy_client_cert_file.clone();
+    let Some((certificate, key)) = certificate.zip(config.proxy_client_key_file.clone()) else {
+        return Ok(ProxyCertificate::default());
+    };
+    ProxyCertificate::load(certificate, key, &*seams.disk)
+        .map_err(|why| anyhow!("proxy-client-cert-file: {why}"))
+}
+
+/// How kubelets are reached.
+fn backends(config: &ApiConfig, seams: &Seams) -> Result<Arc<Backends>> {
+    let certificate = config.kubelet_client_certificate.clone();
+    let files = KubeletFiles {
+        client: certificate.zip(config.kubelet_client_key.clone()),
+        authority: config.kubelet_certificate_authority.clone(),
+    };
+    let types = config.kubelet_preferred_address_types.clone();
+    Backends::load(files, types, seams)
+        .map_err(|why| anyhow!("cannot load the kubelet client certificates: {why}"))
+}
+
+/// What was built, of `VERSION (COMMIT DATE)`.
+fn build() -> Build {
+    let long = crate::embedded::version();
+    let inner = long.split_once('(').map_or("", |(_, rest)| rest);
+    let inner = inner.trim_end_matches(')');
+    let (commit, date) = inner.rsplit_once(' ').unwrap_or((inner, ""));
+    Build {
+        commit,
+        date,
+        ..Build::default()
+    }
+}

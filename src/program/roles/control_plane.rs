@@ -1,0 +1,333 @@
+//! The controllers and the scheduler, which run in one of many processes at a time: each process is a
+//! candidate, within a master (`trireme server`) or by itself (`trireme controller-manager`).
+//!
+//! Whoever leads writes under the fence of its term, so that a leader that was deposed changes nothing
+//! more. When the process is told to stop, Leases are given up before anything else ends.
+
+mod extenders;
+mod locality;
+pub(crate) mod settings;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::Result;
+use apiserver::in_process::InProcess;
+use apiserver::instance::Api;
+use apiserver::user::User;
+use client::election::{self, Dead, Replaceable};
+use client::transport::transport;
+use client::{Access, Elector, Identity, Leadership};
+use controllers::Manifests;
+use controllers::cloud;
+use controllers::manager::{CONTROLLERS, Manager};
+use controllers::{Row, Settings};
+use deploy::config::values::Span;
+use deploy::config::{
+    self, CloudConfig, ControllerManagerConfig, ElectionConfig, SchedulerConfig, ServerConfig,
+    Sources,
+};
+use raft_store::member::Member;
+use scheduler::metrics::Metrics;
+use scheduler::run::Scheduler;
+use seams::{Seams, Tasks};
+use tokio::time::sleep;
+
+use crate::base::run;
+use crate::base::telemetry;
+use crate::cli::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
+use crate::roles::process::{self, Process, https};
+
+/// Components: their Leases, and whose changes objects say theirs are.
+const CONTROLLER_MANAGER: &str = "kube-controller-manager";
+const CLOUD_CONTROLLER_MANAGER: &str = "cloud-controller-manager";
+const SCHEDULER: &str = "kube-scheduler";
+const MANIFESTS: &str = "trireme-manifests";
+
+/// Upstream's HTTPS ports.
+const CONTROLLER_MANAGER_PORT: u16 = 10257;
+const SCHEDULER_PORT: u16 = 10259;
+
+/// Between two looks whether the API server is ready.
+const BOOTSTRAP_LOOK: Duration = Duration::from_millis(100);
+
+/// `trireme controller-manager`.
+pub(crate) fn run_controllers(arguments: Box<ControllerManagerArguments>) -> Result<()> {
+    let config: ControllerManagerConfig = config::load(&Sources {
+        file: arguments.config.clone(),
+        environment: run::environment(),
+        flags: arguments.flags(),
+    })?;
+    settings::check(CONTROLLERS, &config.controllers.controllers)?;
+    let services = settings::blocks("service-cluster-ip-range", &config.service_cluster_ip_range)?;
+    process::run_async(
+        &config.process,
+        CONTROLLER_MANAGER,
+        async |process: &Process| {
+            telemetry::notices(config.options.notices());
+            if !config.use_service_account_credentials {
+                tracing::warn!(
+                    "use-service-account-credentials=false has no effect: each controller has its own"
+                );
+            }
+            let mut settings = settings::controllers(&config.controllers, None, &process.seams)?;
+            settings.node_ipam.services = services;
+            https::serve(&config.options, CONTROLLER_MANAGER_PORT, process).await?;
+            Candidate::of(process, &config.election).control(
+                CONTROLLERS,
+                CONTROLLER_MANAGER,
+                settings,
+            );
+            Ok(())
+        },
+    )
+}
+
+/// `trireme cloud-controller-manager`.
+pub(crate) fn run_cloud(arguments: Box<CloudArguments>) -> Result<()> {
+    let config: CloudConfig = config::load(&Sources {
+        file: arguments.config.clone(),
+        environment: run::environment(),
+        flags: arguments.flags(),
+    })?;
+    settings::check(cloud::CONTROLLERS, &config.controllers)?;
+    let settings = settings::cloud(&config)?;
+    process::run(&config.process, CLOUD_CONTROLLER_MANAGER, |process| {
+        let candidate = Candidate::of(process, &config.election);
+        candidate.control(cloud::CONTROLLERS, CLOUD_CONTROLLER_MANAGER, settings);
+        Ok(())
+    })
+}
+
+/// `trireme scheduler`.
+pub(crate) fn run_scheduler(arguments: Box<SchedulerArguments>) -> Result<()> {
+    let config: SchedulerConfig = config::load(&Sources {
+        file: arguments.config.clone(),
+        environment: run::environment(),
+        flags: arguments.flags(),
+    })?;
+    process::run_async(&config.process, SCHEDULER, async |process: &Process| {
+        telemetry::notices(config.options.notices());
+        let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;
+        https::serve(&config.options, SCHEDULER_PORT, process).await?;
+        Candidate::of(process, &config.election).schedule(scheduling)
+    })
+}
+
+/// The controllers and the scheduler of a master.
+pub(crate) struct ControlPlane {
+    tasks: Tasks,
+}
+
+impl ControlPlane {
+    /// Runs what the settings want, over the API server of the same process.
+    pub(crate) fn start(
+        config: &ServerConfig,
+        api: &Arc<Api>,
+        member: &Member,
+        seams: &Seams,
+        tasks: &Tasks,
+    ) -> Result<ControlPlane> {
+        let tasks = tasks.child();
+        let control_plane = &config.control_plane;
+        settings::check(CONTROLLERS, &control_plane.controllers.controllers)?;
+        let replaceable = locality::replaceable(member, &tasks);
+        if !control_plane.election.leader_elect {
+            tracing::warn!(
+                "leader-elect=false has no effect on a master, since others can join at any time"
+            );
+        }
+        let candidate = |component| Candidate {
+            process: member.name().to_string(),
+            access: in_process(component, api),
+            election: ElectionConfig {
+                leader_elect: true,
+                ..control_plane.election.clone()
+            },
+            dead: Some(member.silent_watch()),
+            // Each master has its own directory of manifests, so that Lease moves only when it must.
+            replaceable: (component != MANIFESTS).then(|| replaceable.clone()),
+            api: Some(api.clone()),
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+        };
+        if control_plane.enable_controllers {
+            let settings = settings::master_controllers(config, api, seams)?;
+            candidate(CONTROLLER_MANAGER).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
+        }
+        if control_plane.enable_scheduler {
+            let file = control_plane.scheduler_config.as_deref();
+            candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?)?;
+        }
+        if let Some(dir) = &control_plane.manifests_dir {
+            candidate(MANIFESTS).keep_applied(dir);
+        }
+        Ok(ControlPlane { tasks })
+    }
+
+    /// Gives up what it leads, and ends.
+    pub(crate) async fn shutdown(&self) {
+        self.tasks.shutdown().await;
+    }
+}
+
+/// One who would lead.
+struct Candidate {
+    /// The name of the process, which no other candidate has.
+    process: String,
+    access: Access,
+    election: ElectionConfig,
+    dead: Option<Dead>,
+    replaceable: Option<Replaceable>,
+    /// The API server of the same process.
+    api: Option<Arc<Api>>,
+    seams: Seams,
+    tasks: Tasks,
+}
+
+impl Candidate {
+    /// A process of its own.
+    fn of(process: &Process, election: &ElectionConfig) -> Candidate {
+        Candidate {
+            process: process.name.clone(),
+            access: process.access.clone(),
+            election: election.clone(),
+            dead: None,
+            replaceable: None,
+            api: None,
+            seams: process.seams.clone(),
+            tasks: process.tasks.clone(),
+        }
+    }
+
+    fn elector(&self, lease: election::Config) -> Elector {
+        let own = self.access.client(&Identity::Component, None);
+        let config = election::Config {
+            lease_duration: self.election.leader_elect_lease_duration.0,
+            renew_deadline: self.election.leader_elect_renew_deadline.0,
+            retry_period: self.election.leader_elect_retry_period.0,
+            ..lease
+        };
+        Elector::new(config, &own, self.dead.clone(), &self.seams, &self.tasks)
+            .replacing(self.replaceable.clone())
+    }
+
+    /// Runs controllers whenever this candidate leads. Their informers are warm before.
+    fn control(&self, rows: &[Row], lease: &str, settings: Settings) {
+        let (access, seams) = (self.access.clone(), &self.seams);
+        let manager = Arc::new(Manager::new(rows, access, settings, seams, &self.tasks));
+        manager.warm();
+        if !self.election.leader_elect {
+            self.tasks.supervise("controllers", move |tasks| {
+                let manager = manager.clone();
+                async move { manager.run(None, &tasks).await }
+            });
+            return;
+        }
+        let elector = self.elector(election::Config::new(lease, &self.process));
+        self.compete("controllers", elector, move |term| {
+            let manager = manager.clone();
+            async move { manager.lead(term).await }
+        });
+    }
+
+    /// Does its work whenever it is elected. Before its API server has given the components their roles,
+    /// nobody could do anything.
+    fn compete<F>(
+        &self,
+        name: &'static str,
+        elector: Elector,
+        lead: impl FnMut(Leadership) -> F + Clone + Send + 'static,
+    ) where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let (elector, api) = (Arc::new(elector), self.api.clone());
+        self.tasks.supervise(name, move |tasks| {
+            let (elector, api, lead) = (elector.clone(), api.clone(), lead.clone());
+            async move {
+                tokio::select! {
+                    () = bootstrapped(api) => elector.run(&tasks, lead).await,
+                    () = tasks.cancelled() => {}
+                }
+            }
+        });
+    }
+
+    /// Keeps a directory of manifests applied whenever this candidate leads.
+    fn keep_applied(&self, dir: &Path) {
+        let elector = self.elector(election::Config::new(MANIFESTS, &self.process));
+        let (access, seams, dir) = (self.access.clone(), self.seams.clone(), dir.to_path_buf());
+        self.compete("manifests", elector, move |term: Leadership| {
+            let manifests = Manifests {
+                dir: dir.clone(),
+                client: access.client(&Identity::Component, Some(&term.fence)),
+                seams: seams.clone(),
+            };
+            async move { manifests.run(&term.tasks).await }
+        });
+    }
+
+    /// Schedules whenever this candidate leads.
+    fn schedule(mut self, config: scheduler::config::Config) -> Result<()> {
+        if let Some(times) = config.election {
+            self.election = ElectionConfig {
+                leader_elect_lease_duration: Span(times.lease_duration),
+                leader_elect_renew_deadline: Span(times.renew_deadline),
+                leader_elect_retry_period: Span(times.retry_period),
+                ..self.election
+            };
+        }
+        let (namespace, name) = config.lease.clone();
+        let lease = election::Config {
+            namespace,
+            ..election::Config::new(&name, &self.process)
+        };
+        let is_alone = !config.leader_elect || !self.election.leader_elect;
+        let extenders = extenders::reach(&config.extenders, &self.seams)?;
+        let (access, seams) = (self.access.clone(), &self.seams);
+        let metrics = Metrics::default();
+        metrics.publish();
+        let scheduler = Scheduler::new(access, config, &self.process, metrics, seams, &self.tasks);
+        let scheduler = Arc::new(scheduler.extended(extenders));
+        if is_alone {
+            self.tasks.supervise("scheduler", move |tasks| {
+                let scheduler = scheduler.clone();
+                async move { scheduler.run(None, &tasks).await }
+            });
+            return Ok(());
+        }
+        self.compete("scheduler", self.elector(lease), move |term| {
+            let scheduler = scheduler.clone();
+            async move { scheduler.lead(term).await }
+        });
+        Ok(())
+    }
+}
+
+/// Waits until the API server of the same process has what every cluster has.
+async fn bootstrapped(api: Option<Arc<Api>>) {
+    let Some(api) = api else { return };
+    while !api.is_bootstrapped.load(Ordering::Acquire) {
+        sleep(BOOTSTRAP_LOOK).await;
+    }
+}
+
+/// Access to the API server of the same process, as a component of the cluster.
+fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
+    let api = api.clone();
+    Access::new(component, move |identity| {
+        let user = match identity.user() {
+            Some((name, groups)) => User {
+                name,
+                groups,
+                ..User::default()
+            },
+            // Whoever may write files on a master is an administrator.
+            None if component == MANIFESTS => User::new(MANIFESTS, &["system:masters"]),
+            None => User::new(&format!("system:{component}"), &[]),
+        };
+        transport(InProcess::new(api.clone(), user))
+    })
+}

@@ -1,0 +1,89 @@
+//! Running processes follow the format level: a member marks its data directory, and a process that does not know the
+//! level stops.
+
+use std::time::Duration;
+
+use anyhow::Result;
+use raft_store::Store;
+use raft_store::member::{FailureKind, Member};
+use raft_store::pb::etcdserverpb::RangeResponse;
+use raft_store::release::{self, NEWEST, OLDEST};
+use services::store_key;
+use tokio::time::sleep;
+
+use crate::base::exit::Stopped;
+use crate::base::output::chain;
+
+/// A member reads its own state. `upgrade finalize` waits for this.
+const MEMBER_INTERVAL: Duration = Duration::from_secs(1);
+/// A standalone API server reads over the network.
+const REMOTE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// Makes a member report this program's version and follow the level, until it stops.
+pub(crate) fn start(member: &Member) {
+    member.set_version(crate::embedded::version());
+    let own = member.clone();
+    member.tasks().supervise("format level", move |domain| {
+        domain
+            .token()
+            .run_until_cancelled_owned(follow(own.clone()))
+    });
+}
+
+async fn follow(member: Member) {
+    let mut last_error = None;
+    loop {
+        let error = adopt(&member).await.err().map(|error| chain(&error));
+        if error.is_some() && error != last_error {
+            tracing::error!(error, "cannot follow the cluster's format level");
+        }
+        last_error = error;
+        sleep(member.seams().clock.until_tick(MEMBER_INTERVAL)).await;
+    }
+}
+
+async fn adopt(member: &Member) -> Result<()> {
+    // The data of a quarantined member is wrong.
+    if member.is_quarantined() {
+        return Ok(());
+    }
+    let level = level_in(&member.mvcc().range(&store_key::local_read(release::KEY))?)?;
+    if level > member.own_release().directory_level {
+        let own = member.clone();
+        let adopted = member.tasks().blocking(move || own.adopt_level(level));
+        adopted.await?;
+    }
+    Ok(())
+}
+
+/// Returns once the store has a level that this program does not know.
+pub(crate) async fn unknown_level(store: &dyn Store) -> Stopped {
+    loop {
+        // The API server reports a store that fails.
+        if let Ok(response) = store.range(store_key::local_read(release::KEY)).await
+            && let Ok(level) = level_in(&response)
+            && let Err(stopped) = check_known(level)
+        {
+            return stopped;
+        }
+        sleep(REMOTE_INTERVAL).await;
+    }
+}
+
+/// Rejects a level that is newer than this program.
+pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
+    if level <= NEWEST {
+        return Ok(());
+    }
+    Err(Stopped {
+        kind: FailureKind::Directory,
+        reason: format!(
+            "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
+        ),
+    })
+}
+
+fn level_in(response: &RangeResponse) -> Result<u32, release::LevelError> {
+    let stored = response.kvs.first();
+    stored.map_or(Ok(OLDEST), |stored| release::parse_level(&stored.value))
+}

@@ -1,0 +1,225 @@
+//! A joined node follows the rotation of the cluster's authorities: it updates its trust and its client certificate,
+//! tells the agent, and confirms on its Node.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use client::remote::{Config, Source};
+use client::{Identity, errors};
+use deploy::join::discovery::Pin;
+use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION};
+use deploy::kubeconfig;
+use deploy::pki::rotation::is_issued_by;
+use http::header::CONTENT_TYPE;
+use kube::Client;
+use node::config::{ClusterKeys, KeyUpdates};
+use seams::{Backoff, Seams, Tasks};
+use serde_json::{Value, json};
+use tokio::time::{sleep, timeout};
+
+use super::{agent, certificate};
+use crate::base::output::chain;
+use crate::roles::process::{Process, own_file};
+
+/// Between polls. Nodes may read the ConfigMap only once a rotation has created it, so they cannot watch it.
+const POLL_INTERVAL: Duration = Duration::from_secs(30);
+const BACKOFF: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+/// The API client has read changed certificate files after this time.
+const RELOAD_DELAY: Duration = Duration::from_secs(6);
+/// Above the wait for a certificate.
+const TURN_TIMEOUT: Duration = Duration::from_secs(180);
+
+/// A node whose certificate `trireme join` obtained.
+#[derive(Clone)]
+pub(super) struct Follower {
+    node: String,
+    kubeconfig: PathBuf,
+    /// Its certificate and key.
+    certificate: PathBuf,
+    /// `client-ca-file`, which is the operator's to update.
+    client_ca_file: Option<PathBuf>,
+    updates: KeyUpdates,
+    api: Client,
+    seams: Seams,
+    tasks: Tasks,
+}
+
+impl Follower {
+    /// `None` if the kubeconfig has other credentials.
+    pub(super) fn new(
+        node: &str,
+        kubeconfig: &Path,
+        client_ca_file: Option<&Path>,
+        process: &Process,
+    ) -> Result<Option<Follower>> {
+        let config = Config::kubeconfig(kubeconfig, None, &*process.seams.disk)?;
+        let Some(certificate) = own_file(&config).filter(|_| config.ca.is_some()) else {
+            return Ok(None);
+        };
+        Ok(Some(Follower {
+            node: node.into(),
+            kubeconfig: kubeconfig.into(),
+            certificate: certificate.into(),
+            client_ca_file: client_ca_file.map(Into::into),
+            updates: KeyUpdates::default(),
+            api: process.access.client(&Identity::Component, None),
+            seams: process.seams.clone(),
+            tasks: process.tasks.clone(),
+        }))
+    }
+
+    /// Follows until the process stops. Returns the channel for the agent, with the stored keys in it.
+    pub(super) fn start(self) -> Result<KeyUpdates> {
+        let stored = match self.seams.disk.read(&self.generation_file()) {
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => Vec::new(),
+            stored => stored
+                .with_context(|| format!("cannot read {}", self.generation_file().display()))?,
+        };
+        self.tell_agent(&String::from_utf8_lossy(&stored))?;
+        let updates = self.updates.clone();
+        self.tasks.clone().supervise("authorities", move |owner| {
+            owner.token().run_until_cancelled_owned(self.clone().run())
+        });
+        Ok(updates)
+    }
+
+    async fn run(self) {
+        let (mut backoff, mut confirmed) = (Backoff::new(BACKOFF.0, BACKOFF.1), Value::Null);
+        loop {
+            let result = timeout(TURN_TIMEOUT, self.turn(&mut confirmed)).await;
+            let wait = match result.context("the API did not respond").flatten() {
+                Ok(()) => {
+                    backoff.reset();
+                    self.seams.rng.jitter(POLL_INTERVAL)
+                }
+                Err(error) => {
+                    tracing::warn!(
+                        error = chain(&error),
+                        "cannot follow the cluster's authorities"
+                    );
+                    backoff.next(&*self.seams.rng)
+                }
+            };
+            sleep(wait).await;
+        }
+    }
+
+    /// `confirmed` is the ConfigMap's data that this node has completely followed.
+    async fn turn(&self, confirmed: &mut Value) -> Result<()> {
+        let request = http::Request::get(AUTHORITIES).body(Vec::new())?;
+        let data = match self.api.request::<Value>(request).await {
+            Ok(mut map) => map["data"].take(),
+            // The authorities were never rotated.
+            Err(error) if errors::is_not_found(&error) || errors::is_forbidden(&error) => {
+                return Ok(());
+            }
+            Err(error) => return Err(error.into()),
+        };
+        let text = |key: &str| {
+            data[key]
+                .as_str()
+                .with_context(|| format!("{AUTHORITIES} has no {key}"))
+        };
+        let (bundle, signer, generation) =
+            (text("ca.crt")?, text("signer.crt")?, text("generation")?);
+        self.trust(bundle).await?;
+        self.renew(signer).await?;
+        if data != *confirmed {
+            let (disk, file, stored) = (
+                self.seams.disk.clone(),
+                self.generation_file(),
+                generation.to_string(),
+            );
+            self.tasks
+                .blocking(move || disk.write_atomic(&file, stored.as_bytes()))
+                .await?;
+        }
+        let trusted = Pin::of(&self.tell_agent(generation)?);
+        let has_signer = Pin::of(signer.as_bytes())
+            .iter()
+            .all(|pin| trusted.contains(pin));
+        ensure!(
+            has_signer,
+            "client-ca-file lacks the cluster's new CA: add ca.crt of {AUTHORITIES}"
+        );
+        if data != *confirmed {
+            sleep(RELOAD_DELAY).await;
+            self.confirm(generation).await?;
+            tracing::info!(
+                generation,
+                "updated the node's trust and client certificate"
+            );
+            confirmed.clone_from(&data);
+        }
+        Ok(())
+    }
+
+    /// Replaces the kubeconfig's authorities. A bundle that shares none with them would cut the node off.
+    async fn trust(&self, bundle: &str) -> Result<()> {
+        let current = match Config::kubeconfig(&self.kubeconfig, None, &*self.seams.disk)?.ca {
+            Some(Source::File(path)) => self.seams.disk.read(&path)?,
+            Some(Source::Bytes(pem)) => pem,
+            None => Vec::new(),
+        };
+        api::tls::Authorities::from_pem(bundle.as_bytes()).map_err(anyhow::Error::msg)?;
+        let current = Pin::of(&current);
+        let overlaps = Pin::of(bundle.as_bytes())
+            .iter()
+            .any(|pin| current.contains(pin));
+        ensure!(
+            overlaps,
+            "{AUTHORITIES} has none of the authorities that this node trusts"
+        );
+        let (path, bundle) = (self.kubeconfig.clone(), bundle.to_string());
+        Ok(self
+            .tasks
+            .blocking(move || kubeconfig::set_authority(&path, bundle.as_bytes()))
+            .await?)
+    }
+
+    async fn renew(&self, signer: &str) -> Result<()> {
+        let is_current = || {
+            anyhow::Ok(is_issued_by(
+                &self.seams.disk.read(&self.certificate)?,
+                signer.as_bytes(),
+            ))
+        };
+        if !is_current()? {
+            certificate::obtain(&self.node, &self.api, &self.certificate).await?;
+            ensure!(
+                is_current()?,
+                "the new client certificate is from another CA"
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns the client CA that the agent now has.
+    fn tell_agent(&self, generation: &str) -> Result<Vec<u8>> {
+        let client_ca = agent::client_ca(
+            self.client_ca_file.as_deref(),
+            &self.kubeconfig,
+            &*self.seams.disk,
+        )?;
+        self.updates.set(ClusterKeys {
+            client_ca: client_ca.clone(),
+            generation: generation.into(),
+        });
+        Ok(client_ca)
+    }
+
+    async fn confirm(&self, generation: &str) -> Result<()> {
+        let patch = json!({"metadata": {"annotations": {GENERATION_ANNOTATION: generation}}});
+        let request = http::Request::patch(format!("/api/v1/nodes/{}", self.node))
+            .header(CONTENT_TYPE, "application/merge-patch+json")
+            .body(serde_json::to_vec(&patch)?)?;
+        let patched = self.api.request::<Value>(request).await;
+        patched.map(drop).context("cannot annotate the Node")
+    }
+
+    /// Keeps the generation across restarts, which would otherwise renew every token.
+    fn generation_file(&self) -> PathBuf {
+        self.certificate.with_extension("generation")
+    }
+}

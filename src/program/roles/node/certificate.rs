@@ -1,0 +1,169 @@
+//! The certificate by which a node speaks for itself: asked for when it joins, and anew before it ends, as
+//! kubelets do it.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use anyhow::{Context, Result, bail};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use client::Identity;
+use client::remote::Config;
+use deploy::pki::{NodeKey, Validity};
+use kube::Client;
+use seams::{Backoff, Seams};
+use serde_json::{Value, json};
+use tokio::time::{Instant, sleep};
+
+use crate::base::output::chain;
+use crate::roles::process::{Process, own_file};
+
+const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests";
+
+/// How long the signature may take.
+const PATIENCE: Duration = Duration::from_secs(120);
+const PAUSE: Duration = Duration::from_millis(500);
+
+/// Between two looks at the clock, which may jump.
+const LOOK: Duration = Duration::from_secs(3600);
+/// Between two attempts to renew, after failures more and more.
+const RETRY: (Duration, Duration) = (Duration::from_secs(10), LOOK);
+
+/// Has a new key of a node certified, and keeps both in one file.
+pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> {
+    let key = NodeKey::generate(node)?;
+    let body = json!({
+        "apiVersion": "certificates.k8s.io/v1",
+        "kind": "CertificateSigningRequest",
+        "metadata": {"generateName": "node-csr-"},
+        "spec": {
+            "request": STANDARD.encode(&key.request),
+            "signerName": "kubernetes.io/kube-apiserver-client-kubelet",
+            "usages": ["digital signature", "client auth"],
+        },
+    });
+    let request = http::Request::post(REQUESTS)
+        .header(http::header::CONTENT_TYPE, "application/json")
+        .body(serde_json::to_vec(&body)?)?;
+    let made: Value = api
+        .request(request)
+        .await
+        .context("cannot create a CertificateSigningRequest")?;
+    let name = made["metadata"]["name"].as_str().unwrap_or_default();
+    let certificate = signed(api, &format!("{REQUESTS}/{name}")).await?;
+    Ok(key.keep(&certificate, file)?)
+}
+
+async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
+    let deadline = Instant::now() + PATIENCE;
+    loop {
+        let request: Value = api
+            .request(http::Request::get(path).body(Vec::new())?)
+            .await?;
+        if let Some(certificate) = request["status"]["certificate"].as_str() {
+            return Ok(STANDARD.decode(certificate)?);
+        }
+        let conditions = request["status"]["conditions"].as_array();
+        for condition in conditions.into_iter().flatten() {
+            if let Some(kind @ ("Denied" | "Failed")) = condition["type"].as_str() {
+                bail!(
+                    "the CertificateSigningRequest was rejected ({kind}): {}",
+                    condition["message"]
+                );
+            }
+        }
+        if Instant::now() > deadline {
+            bail!("{path} was not signed in time: check that a controller manager is running");
+        }
+        sleep(PAUSE).await;
+    }
+}
+
+/// Renews the certificate that a node's own kubeconfig names until the tasks end, if it is one that
+/// [`obtain`] keeps. Clients read the file again by themselves.
+pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<()> {
+    let seams = process.seams.clone();
+    let config = Config::kubeconfig(kubeconfig, None, &*seams.disk)?;
+    let Some(file) = own_file(&config).map(Path::to_path_buf) else {
+        return Ok(());
+    };
+    let renewal = Renewal {
+        node: node.into(),
+        api: process.access.client(&Identity::Component, None),
+        // Nodes that joined together do not come back together.
+        share: 0.7 + 0.2 * seams.rng.below(1000) as f64 / 1000.0,
+        file,
+        seams,
+    };
+    let owner = process.tasks.clone();
+    process.tasks.core("certificate", async move {
+        tokio::select! {
+            () = renewal.run() => {}
+            () = owner.cancelled() => {}
+        }
+    });
+    Ok(())
+}
+
+struct Renewal {
+    node: String,
+    api: Client,
+    file: PathBuf,
+    /// The part of its life after which a certificate is renewed.
+    share: f64,
+    seams: Seams,
+}
+
+impl Renewal {
+    async fn run(self) {
+        let mut backoff = Backoff::new(RETRY.0, RETRY.1);
+        loop {
+            let wait = match self.turn().await {
+                Ok(wait) => {
+                    backoff.reset();
+                    wait
+                }
+                Err(error) => {
+                    tracing::warn!(
+                        error = chain(&error),
+                        "cannot renew the node's client certificate"
+                    );
+                    backoff.next(&*self.seams.rng)
+                }
+            };
+            sleep(wait).await;
+        }
+    }
+
+    /// Renews the certificate if that is due; yields when to look again.
+    async fn turn(&self) -> Result<Duration> {
+        let due = due(&Validity::of(&self.file)?, self.share);
+        if let Ok(left) = due.duration_since(self.seams.clock.wall()) {
+            return Ok(left.clamp(PAUSE, LOOK));
+        }
+        obtain(&self.node, &self.api, &self.file).await?;
+        tracing::info!("renewed the node's client certificate");
+        // One that lives for minutes may be due at once.
+        Ok(RETRY.0)
+    }
+}
+
+fn due(validity: &Validity, share: f64) -> SystemTime {
+    let life = validity.until.duration_since(validity.from);
+    validity.from + life.unwrap_or_default().mul_f64(share)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_is_renewed_late_in_its_life() {
+        let at = |days: u64| SystemTime::UNIX_EPOCH + Duration::from_secs(days * 24 * 3600);
+        let year = Validity {
+            from: at(100),
+            until: at(200),
+        };
+        assert_eq!(due(&year, 0.75), at(175));
+    }
+}

@@ -1,0 +1,185 @@
+//! What processes beside masters share: their way to the API, their end, and where they are looked at.
+
+pub(crate) mod https;
+
+use std::future::ready;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, Result, anyhow};
+use axum::Router;
+use axum::http::StatusCode;
+use axum::routing::get;
+use client::Access;
+use client::metrics::metrics;
+use client::remote::{self, Config, Remote, Source};
+use deploy::config::ProcessConfig;
+use deploy::kubeconfig;
+use seams::{Seams, Tasks};
+use tokio::net::TcpListener;
+use tokio::sync::watch;
+
+use crate::base::exit::Said;
+use crate::base::notify;
+use crate::base::run::{self, Signals};
+use crate::base::telemetry;
+
+/// A process that reaches the API from outside.
+pub(crate) struct Process {
+    /// Unique in the cluster.
+    pub(crate) name: String,
+    pub(crate) access: Access,
+    /// Where the masters are, whenever they change.
+    pub(crate) masters: watch::Receiver<Vec<String>>,
+    pub(crate) seams: Seams,
+    /// Told to end before the connections do.
+    pub(crate) tasks: Tasks,
+}
+
+/// Runs a component until it is told to stop or its tasks fail. `start` starts it, on the process's tasks.
+pub(crate) fn run(
+    config: &ProcessConfig,
+    agent: &'static str,
+    start: impl FnOnce(&Process) -> Result<()>,
+) -> Result<()> {
+    run_async(config, agent, async |process: &Process| start(process))
+}
+
+/// Like [`run`], for a component whose start is asynchronous.
+pub(crate) fn run_async(
+    config: &ProcessConfig,
+    agent: &'static str,
+    start: impl AsyncFnOnce(&Process) -> Result<()>,
+) -> Result<()> {
+    let settings = telemetry::Settings::for_process(config, agent);
+    run::serving(
+        run::serving_runtime()?,
+        &settings,
+        alone(config, agent, start),
+    )
+}
+
+async fn alone(
+    config: &ProcessConfig,
+    agent: &'static str,
+    start: impl AsyncFnOnce(&Process) -> Result<()>,
+) -> Result<()> {
+    let mut signals = Signals::new()?;
+    let seams = run::seams().await?;
+    let (links, tasks) = (seams.tasks(), seams.tasks());
+    let (access, masters) = access(config, agent, &seams, &links)?;
+    let process = Process {
+        name: config.name.clone().unwrap_or_else(machine),
+        access,
+        masters,
+        seams,
+        tasks,
+    };
+    tracing::info!(
+        version = crate::embedded::version(),
+        name = process.name,
+        "starting"
+    );
+    for url in &config.listen_metrics_urls {
+        serve(&url.authority(), &links).await?;
+    }
+    let serving = async {
+        start(&process).await?;
+        notify::ready();
+        process.tasks.cancelled().await;
+        anyhow::Ok(())
+    };
+    tokio::select! {
+        served = serving => served?,
+        signal = signals.next() => tracing::info!(signal, "stopping"),
+    }
+    notify::stopping();
+    let end = async {
+        process.tasks.shutdown().await;
+        links.shutdown().await;
+    };
+    signals.drain(Duration::MAX, end).await;
+    match process.tasks.failure() {
+        // `Tasks::fail` has logged it.
+        Some(reason) => Err(Said::new(&anyhow!("{reason}")).into()),
+        None => Ok(()),
+    }
+}
+
+/// The way to all masters: those that the settings name, or the kubeconfig, and those that come later.
+fn access(
+    config: &ProcessConfig,
+    agent: &str,
+    seams: &Seams,
+    tasks: &Tasks,
+) -> Result<(Access, watch::Receiver<Vec<String>>)> {
+    let path = config
+        .kubeconfig
+        .as_deref()
+        .context("kubeconfig is not set")?;
+    let mut remote = Config::kubeconfig(path, None, &*seams.disk)?;
+    // A joined node updates its kubeconfig when the authorities are rotated.
+    remote.ca_kubeconfig = own_file(&remote).map(|_| path.into());
+    remote.servers = match config.servers.as_slice() {
+        [] => {
+            let named = kubeconfig::servers(path, None)?.into_iter();
+            named.map(|server| server.url).collect()
+        }
+        servers => servers.iter().map(ToString::to_string).collect(),
+    };
+    Ok(Remote::lasting_access(agent, &remote, seams, tasks)?)
+}
+
+/// The name of this machine, as far as it has one.
+fn machine() -> String {
+    let name = run::host_name().ok().filter(|name| !name.is_empty());
+    name.unwrap_or_else(|| "trireme".into())
+}
+
+/// Whether the process is well, and what it counts, in plain text.
+async fn serve(address: &str, tasks: &Tasks) -> Result<()> {
+    let listener = TcpListener::bind(address).await;
+    let listener = listener.with_context(|| format!("cannot listen on {address}"))?;
+    let (router, ends) = (router(tasks), tasks.token());
+    tasks.spawn("probes", async move {
+        let serving = axum::serve(listener, router);
+        let served = serving.with_graceful_shutdown(ends.cancelled_owned()).await;
+        if let Err(error) = served {
+            tracing::warn!(%error, "the health and metrics server stopped");
+        }
+    });
+    Ok(())
+}
+
+fn router(tasks: &Tasks) -> Router {
+    let (counted, checked) = (tasks.clone(), tasks.clone());
+    let figures = move || {
+        let mut text = String::new();
+        metrics().write(&mut text);
+        counted.panics().write_metrics(&mut text);
+        ready(text)
+    };
+    let readiness = move || {
+        ready(match checked.panics().check() {
+            Ok(()) => (StatusCode::OK, "ok".to_string()),
+            Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, failure),
+        })
+    };
+    let mut router = Router::new()
+        .route("/metrics", get(figures))
+        .route("/readyz", get(readiness));
+    for path in ["/healthz", "/livez"] {
+        router = router.route(path, get(|| async { "ok" }));
+    }
+    router
+}
+
+/// The file with both certificate and key, as a node writes it, if the configuration names one.
+pub(crate) fn own_file(config: &Config) -> Option<&Path> {
+    match &config.certificate {
+        Some((Source::File(certificate), Source::File(key))) if certificate == key => {
+            Some(certificate)
+        }
+        _ => None,
+    }
+}

@@ -1,0 +1,180 @@
+//! `trireme server`: a master, which is a member of the store, an API server, controllers and scheduler
+//! in one process.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use anyhow::Result;
+use deploy::backup::{Secret, secret_notice};
+use deploy::config::{self, ServerConfig, Sources};
+use deploy::keys::local::Local;
+use deploy::master::KUBECONFIG;
+use deploy::pki::front_proxy;
+use raft_store::member::config as member;
+use services::archive;
+use services::certificates;
+use services::keys::Master;
+use services::vip::Vip;
+
+use crate::base::run::{self, Signals};
+use crate::base::telemetry;
+use crate::cli::ServerArguments;
+use crate::roles::apiserver;
+use crate::roles::control_plane::ControlPlane;
+use crate::roles::store;
+use crate::roles::store_metrics::StoreMetrics;
+
+/// Runs a master until it is told to stop.
+pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
+    let mut config: ServerConfig = config::load(&Sources {
+        file: arguments.config.clone(),
+        environment: run::environment(),
+        flags: arguments.flags(),
+    })?;
+    let settings = telemetry::Settings::for_store(&config.store);
+    let record = store::record(&config.store, arguments.config.as_deref());
+    run::serving(run::serving_runtime()?, &settings, async {
+        // A master serves everything else without it.
+        if let Err(error) = front_proxy::complete(&mut config.api) {
+            let error = format!("{:#}", anyhow::Error::from(error));
+            tracing::warn!(
+                error,
+                "cannot create the front proxy's certificate; aggregated APIs will reject requests"
+            );
+        }
+        certificates::follow_settings(&config);
+        ensure_secret(&config);
+        let keys = Local::of(&config, arguments.config.as_deref());
+        serve(&config, arguments.config.as_deref(), record, keys).await
+    })
+}
+
+/// Creates the secret of a starting master that an earlier release set up.
+fn ensure_secret(config: &ServerConfig) {
+    let pki = config
+        .store
+        .peer_cert_file
+        .as_deref()
+        .and_then(Path::parent);
+    let Some(dir) = pki.and_then(Path::parent) else {
+        return;
+    };
+    if !dir.join(KUBECONFIG).exists() || Secret::path(dir).exists() {
+        return;
+    }
+    match secret_notice(dir) {
+        Ok(notice) => tracing::warn!("{}", notice.replace('\n', " ")),
+        Err(error) => tracing::warn!(
+            error = seams::error_chain(&error),
+            "cannot create the backup secret"
+        ),
+    }
+}
+
+/// The API server keeps the history that clients ask for, and reads that of the store as it is made: half as much
+/// will do there.
+fn member(config: &ServerConfig) -> member::Config {
+    let mut member = store::member_config(&config.store);
+    member.limits.ring_bytes /= 2;
+    member.limits.log_cache_bytes /= 2;
+    member
+}
+
+async fn serve(
+    config: &ServerConfig,
+    file: Option<&Path>,
+    record: member::RecordConfig,
+    keys: Option<Local>,
+) -> Result<()> {
+    let mut signals = Signals::new()?;
+    let seams = run::seams().await?;
+    let Some(member) = store::start(
+        member(config),
+        store::options(&config.store, record),
+        seams.clone(),
+        &mut signals,
+    )
+    .await?
+    else {
+        return Ok(());
+    };
+    let _metrics = StoreMetrics::publish(&member);
+    let tasks = seams.tasks();
+    let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));
+    if let Some(keys) = keys.as_ref().filter(|_| !config.store.join.is_empty()) {
+        tokio::select! {
+            () = keys.catch_up() => {}
+            told = store::until_told(&member, &mut signals) => {
+                member.shutdown().await;
+                return told;
+            }
+        }
+    }
+    let backups =
+        archive::Service::start(&config.backup, file, run::environment(), &member, &tasks);
+    let backups = match backups {
+        Ok(backups) => backups,
+        Err(error) => {
+            member.shutdown().await;
+            return Err(error.into());
+        }
+    };
+    certificates::renew(config.api.tls_cert_file.as_deref(), &seams, &tasks);
+    let serving = apiserver::start(
+        &config.api,
+        &config.store.name,
+        Arc::new(member.clone()),
+        &seams,
+        &tasks,
+    )
+    .await;
+    let serving = match serving {
+        Ok(serving) => serving,
+        Err(error) => {
+            member.shutdown().await;
+            return Err(error);
+        }
+    };
+    if !config.store.zone.is_empty() {
+        serving.api().zone.get_or_init(|| config.store.zone.clone());
+    }
+    let control_plane = ControlPlane::start(config, serving.api(), &member, &seams, &tasks);
+    let control_plane = match control_plane {
+        Ok(control_plane) => control_plane,
+        Err(error) => {
+            serving.shutdown().await;
+            member.shutdown().await;
+            return Err(error);
+        }
+    };
+    let vip = Vip::start(
+        &config.vip,
+        &member,
+        serving.api(),
+        serving.listener(),
+        &tasks,
+    );
+    if let Some(keys) = keys {
+        keys.follow(serving.live(&config.api));
+    }
+    store::until_told(&member, &mut signals).await?;
+    let bound = config.store.shutdown_timeout.0 + serving.delay();
+    let drain = async {
+        // The store's leadership goes first: whoever takes over the rest writes there.
+        member.hand_over().await;
+        control_plane.shutdown().await;
+        serving.leave().await;
+        // Requests that are under way need the store.
+        match vip {
+            Some(vip) => vip.hand_over(serving.shutdown()).await,
+            None => serving.shutdown().await,
+        }
+        if let Some(backups) = backups {
+            backups.shutdown().await;
+        }
+        member.shutdown().await;
+        tasks.shutdown().await;
+    };
+    signals.drain(bound, drain).await;
+    Ok(())
+}
