@@ -49,8 +49,8 @@ skip needs_kubeadm "they need etcd, etcdctl and the programs that KUBEADM and KU
     test -x "${KUBEADM:-}" -a -x "${KUBE_APISERVER:-}" -a -x "$(command -v etcd)" -a -x "$(command -v etcdctl)"
 skip needs_kube_scheduler "KUBE_SCHEDULER names no kube-scheduler of upstream" test -x "${KUBE_SCHEDULER:-}"
 skip needs_old_release "OLD_TRIREME names no binary of the oldest supported release (make soak builds it)" test -x "${OLD_TRIREME:-}"
-skip needs_shared "../shared, with upstream's fixtures, is not beside the repository" \
-    test -d "$(dirname "$0")/../../shared"
+skip needs_shared "TEST_DATA (default: ../shared) names no folder with the public test data; see CONTRIBUTING.md" \
+    test -d "${TEST_DATA:-$(dirname "$0")/../../shared}/golden"
 skip needs_upstream_api "UPSTREAM_API names no copy of upstream's api folder" test -d "${UPSTREAM_API:-}"
 skip needs_rbac_fixtures "RBAC_FIXTURES names no copy of upstream's RBAC test data" test -d "${RBAC_FIXTURES:-}"
 

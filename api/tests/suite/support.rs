@@ -1,4 +1,4 @@
-//! Shared test data: upstream's fixtures in `../shared`.
+//! Shared test data: upstream's fixtures in `$TEST_DATA`.
 
 #![allow(
     clippy::disallowed_methods,
@@ -35,16 +35,16 @@ impl Fixture {
     }
 }
 
-/// A folder of `../shared`.
+/// A folder of `$TEST_DATA`.
 fn shared(name: &str) -> PathBuf {
-    let shared = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared");
+    let shared = PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA"));
     shared.join(name)
 }
 
-/// The rows of a table in `../shared/facts`, by column.
+/// The rows of a table in `$TEST_DATA/facts`, by column.
 pub(crate) fn facts(table: &str) -> Vec<HashMap<String, String>> {
     let path = shared("facts").join(format!("{table}.csv"));
-    let text = std::fs::read_to_string(path).expect("the fact tables in ../shared");
+    let text = std::fs::read_to_string(path).expect("the fact tables in $TEST_DATA");
     let mut lines = text.lines().map(cells);
     let header = lines.next().expect("a header");
     lines
@@ -72,9 +72,9 @@ fn cells(line: &str) -> Vec<String> {
     found
 }
 
-/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on) in `../shared/golden`.
+/// Upstream's fixtures (`GROUP.VERSION.KIND.json` and so on) in `$TEST_DATA/golden`.
 pub(crate) fn fixtures() -> Vec<Fixture> {
-    let entries = std::fs::read_dir(shared("golden")).expect("the fixtures in ../shared");
+    let entries = std::fs::read_dir(shared("golden")).expect("the fixtures in $TEST_DATA");
     let names = entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok());
     let mut fixtures: Vec<Fixture> = names
         .filter_map(|name| fixture(name.strip_suffix(".json")?))

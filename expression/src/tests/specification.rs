@@ -1,6 +1,6 @@
 //! The conformance cases of google/cel-spec (Apache-2.0).
 
-use std::path::Path;
+use std::path::PathBuf;
 
 use super::textproto::Message;
 use crate::meter::Meter;
@@ -183,7 +183,8 @@ fn verdict(case: &'static Message) -> Option<Result<(), String>> {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "the cases are files")]
 fn the_language_conforms_needs_shared() {
-    let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpus/cel-spec");
+    let folder = PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA"))
+        .join("corpus/cel-spec");
     let (mut passed, mut failed) = (0, Vec::new());
     for file in FILES.split(' ') {
         let text = std::fs::read_to_string(folder.join(format!("{file}.textproto"))).unwrap();

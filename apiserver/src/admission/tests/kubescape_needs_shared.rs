@@ -1,4 +1,4 @@
-//! The policies of kubescape/cel-admission-library with their cases, from `../shared/corpus`.
+//! The policies of kubescape/cel-admission-library with their cases, from `$TEST_DATA/corpus`.
 #![allow(clippy::disallowed_methods, reason = "reads test data")]
 
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use crate::catalog::split_group_version;
 use crate::testing::{Answer, Server};
 
 fn read(path: &Path) -> Value {
-    let text = std::fs::read(path).expect("the corpus in ../shared");
+    let text = std::fs::read(path).expect("the corpus in $TEST_DATA");
     let (doc, _) = api::codec::yaml::parse(&text).unwrap();
     serde_json::from_str(&doc.to_string()).unwrap()
 }
@@ -57,7 +57,8 @@ async fn create(server: &Server, object: &Value, query: &str) -> Answer {
 
 #[tokio::test]
 async fn every_case_has_the_expected_verdict() {
-    let corpus = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/corpus/kubescape");
+    let corpus = PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA"))
+        .join("corpus/kubescape");
     let template = |name: &str| read(&corpus.join("test-resources").join(name));
     let server = Server::start().await;
     for namespace in ["default", "test-namespace"] {

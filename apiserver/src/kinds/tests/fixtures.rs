@@ -1,5 +1,5 @@
 //! Upstream's fixtures have nonsense in every field: it is judged, and nothing breaks over it. They
-//! are in `../shared/golden`.
+//! are in `$TEST_DATA/golden`.
 
 use std::path::PathBuf;
 
@@ -18,7 +18,8 @@ use crate::testing::Server;
     reason = "tests read fixtures from the disk"
 )]
 fn fixtures() -> Vec<(&'static Resource, Doc)> {
-    let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../shared/golden");
+    let folder =
+        PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA")).join("golden");
     let mut found = Vec::new();
     for resource in resources()
         .iter()
@@ -34,7 +35,7 @@ fn fixtures() -> Vec<(&'static Resource, Doc)> {
             found.push((resource, doc));
         }
     }
-    assert!(found.len() > 50, "{} fixtures in ../shared", found.len());
+    assert!(found.len() > 50, "{} fixtures in $TEST_DATA", found.len());
     found
 }
 

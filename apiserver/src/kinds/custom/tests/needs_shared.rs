@@ -1,4 +1,4 @@
-//! Public definitions and their examples, from `../shared/corpus`.
+//! Public definitions and their examples, from `$TEST_DATA/corpus`.
 #![allow(clippy::disallowed_methods, reason = "reads the corpus from the disk")]
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,8 +12,8 @@ use api::edit::{keep, remove_path};
 use super::{CustomKind, Written, compiled, write_definition};
 
 fn corpus(folder: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
-        .join("../../shared/corpus")
+    PathBuf::from(std::env::var_os("TEST_DATA").expect("cargo sets TEST_DATA"))
+        .join("corpus")
         .join(folder)
 }
 
