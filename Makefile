@@ -76,7 +76,6 @@ test: setup-test ## everything that must hold before a change is merged
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck deploy/install.sh deploy/package.sh
-	cargo test --workspace --doc --locked --quiet
 	@# Tests are built with the planted bugs: the binaries are built without.
 	cargo check --locked $(SHIPPED)
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \

@@ -3,24 +3,7 @@
 //!
 //! A check reads like the rule that it is. The collector finds a field's path from its place in
 //! the document (elements as `[0]`, entries of maps as `[key]`, all else as `.field`), so no check
-//! carries paths around, and a pod's rules are the same inside of a Deployment:
-//!
-//! ```
-//! use api::doc::Doc;
-//! use apiserver::validation::{At, Errors};
-//!
-//! let doc = Doc::literal(r#"{"apiVersion":"v1","kind":"Pod","spec":{"containers":[{"name":"A.b"}]}}"#);
-//! let mut errors = Errors::default();
-//! for container in At::root(&doc).path(&["spec", "containers"]).items() {
-//!     if errors.need(container.get("name"), "") {
-//!         errors.names(container.get("name"), api::name::dns_1123_label);
-//!     }
-//!     errors.need(container.get("terminationMessagePath"), "");
-//! }
-//! let texts: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
-//! assert!(texts[0].starts_with(r#"spec.containers[0].name: Invalid value: "A.b": a lowercase RFC"#));
-//! assert_eq!(texts[1], "spec.containers[0].terminationMessagePath: Required value");
-//! ```
+//! carries paths around, and a pod's rules are the same inside of a Deployment. The test below is an example.
 //!
 //! - [`At`], [`errors`] and [`mod@place`]: the vocabulary
 //! - `internal`, `diff`: values, and what differs between them, as errors show them
@@ -58,4 +41,32 @@ pub use errors::{Errors, Raw};
 pub fn canonical(doc: &mut Doc, schema: &Type) -> Outcome<()> {
     conform(doc, schema, Unknown::Keep).map_err(|error| Status::bad_request(error.to_string()))?;
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn errors_take_their_path_from_the_cursor() {
+        let doc = Doc::literal(
+            r#"{"apiVersion":"v1","kind":"Pod","spec":{"containers":[{"name":"A.b"}]}}"#,
+        );
+        let mut errors = Errors::default();
+        for container in At::root(&doc).path(&["spec", "containers"]).items() {
+            if errors.need(container.get("name"), "") {
+                errors.names(container.get("name"), api::name::dns_1123_label);
+            }
+            errors.need(container.get("terminationMessagePath"), "");
+        }
+        let texts: Vec<String> = errors.into_vec().iter().map(ToString::to_string).collect();
+        assert!(
+            texts[0]
+                .starts_with(r#"spec.containers[0].name: Invalid value: "A.b": a lowercase RFC"#)
+        );
+        assert_eq!(
+            texts[1],
+            "spec.containers[0].terminationMessagePath: Required value"
+        );
+    }
 }
