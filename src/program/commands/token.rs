@@ -24,7 +24,6 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use crate::base::access::Cluster;
-use crate::base::client::Client;
 use crate::base::output::{say, size, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Format, TokenArguments, TokenCommand};
@@ -153,7 +152,9 @@ async fn drop_stale_signatures(client: &Client, kubeconfig: &str) -> Result<()> 
 
 /// Collects the bundle for a joining master.
 async fn bundle(cluster: &Cluster, master: &ThisMaster) -> Result<Bundle> {
-    let mut members = Client::new(&master.connection())?.members().await?;
+    let mut members = crate::base::client::Client::new(&master.connection())?
+        .members()
+        .await?;
     // A member that was added and has not started may be the one that joins.
     members.retain(|member| !member.name.is_empty());
     let mut shared = Shared::read(&master.dir).context(UNREADABLE)?;

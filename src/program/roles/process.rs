@@ -12,7 +12,7 @@ use axum::http::StatusCode;
 use axum::routing::get;
 use client::Access;
 use client::metrics::metrics;
-use client::remote::{self, Config, Remote, Source};
+use client::remote::{Config, Remote, Source};
 use deploy::config::ProcessConfig;
 use deploy::kubeconfig;
 use seams::{Seams, Tasks};

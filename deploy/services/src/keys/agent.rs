@@ -229,7 +229,7 @@ impl Agent {
             let led = leader::lead(&self.master, live, &board, ring).await;
             result = led.and(result);
         }
-        report.problem = result.as_ref().err().map(chain);
+        report.problem = result.as_ref().err().map(|error| chain(error.as_ref()));
         board.submit(&member, member.id(), &report).await?;
         let is_settled = report.acknowledged || report.refusal.is_some();
         let wait = match ring.phase {
