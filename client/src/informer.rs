@@ -9,7 +9,7 @@
 //! An object that the view cannot read is never reported as deleted: it stays as it was last read. If it
 //! never was, it is missing, so code that acts on absence checks [`Informer::unreadable`] first.
 
-use std::any::{Any, TypeId};
+use std::any::{TypeId, type_name};
 use std::collections::{BTreeMap, HashMap};
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,7 @@ use tokio::sync::{Notify, watch};
 use tokio::time::timeout;
 
 use crate::key::{Key, View};
+use crate::object::{self, Decode, Object, downcast, downcast_all};
 use crate::queue::Queue;
 use crate::store::{Index, IndexBy, Store};
 
@@ -130,10 +131,17 @@ struct Inner {
     known: Mutex<HashMap<(TypeId, Source), Known>>,
 }
 
+/// All that the shared code of informers needs of a [`View`].
+#[derive(Clone, Copy)]
+struct ViewType {
+    id: TypeId,
+    name: &'static str,
+    decode: Decode,
+}
+
 /// An [`Informer`] of any view.
 struct Known {
-    informer: Box<dyn Any + Send>,
-    progress: Arc<Progress>,
+    shared: Arc<Shared>,
     /// Somebody asked for it who keeps it until [`Informers::stop`].
     is_kept: bool,
     /// How many [`Borrowed`] there are of it.
@@ -191,26 +199,34 @@ impl Informers {
     }
 
     fn find_or_start<V: View>(&self, source: Source, claim: fn(&mut Known)) -> Informer<V> {
-        let mut all = lock(&self.inner.known);
-        let key = (TypeId::of::<V>(), source.clone());
-        let found = all
-            .get(&key)
-            .and_then(|known| known.informer.downcast_ref());
-        let informer = found.cloned().unwrap_or_else(|| self.start::<V>(source));
-        claim(all.entry(key).or_insert_with(|| Known {
-            informer: Box::new(informer.clone()),
-            progress: informer.shared.progress.clone(),
-            is_kept: false,
-            borrowers: 0,
-        }));
-        informer
+        let view = ViewType {
+            id: TypeId::of::<V>(),
+            name: type_name::<V>(),
+            decode: object::decode::<V>,
+        };
+        Informer {
+            shared: self.claim(view, source, claim),
+            view: PhantomData,
+        }
     }
 
-    fn start<V: View>(&self, source: Source) -> Informer<V> {
+    fn claim(&self, view: ViewType, source: Source, claim: fn(&mut Known)) -> Arc<Shared> {
+        let mut all = lock(&self.inner.known);
+        let entry = all.entry((view.id, source.clone()));
+        let known = entry.or_insert_with(|| Known {
+            shared: self.start(view, source),
+            is_kept: false,
+            borrowers: 0,
+        });
+        claim(known);
+        known.shared.clone()
+    }
+
+    fn start(&self, view: ViewType, source: Source) -> Arc<Shared> {
         let tasks = self.inner.tasks.child();
-        let informer = Informer::<V>::new(tasks.clone());
+        let informer = Arc::new(Shared::new(view, tasks.clone()));
         let (client, seams) = (self.inner.client.clone(), self.inner.seams.clone());
-        let shared = informer.shared.clone();
+        let shared = informer.clone();
         tasks.supervise("informer", move |run| {
             let following = follow::follow(
                 source.clone(),
@@ -226,16 +242,15 @@ impl Informers {
     /// Ends an informer that nobody needs any more, such as that of a resource which is no longer served.
     /// One that is [`Borrowed`] ends when it is returned.
     pub fn stop<V: View>(&self, informer: &Informer<V>) {
-        self.release(informer, |known| known.is_kept = false);
+        self.release(&informer.shared, |known| known.is_kept = false);
         // Whoever waits for all does not wait for this one.
         lock(&self.used).retain(|used| !Arc::ptr_eq(used, &informer.shared.progress));
     }
 
     /// Gives up a claim on an informer, and ends it if that was the last.
-    fn release<V>(&self, informer: &Informer<V>, give_up: fn(&mut Known)) {
-        let shared = &informer.shared;
+    fn release(&self, shared: &Shared, give_up: fn(&mut Known)) {
         lock(&self.inner.known).retain(|_, known| {
-            if !Arc::ptr_eq(&known.progress, &shared.progress) {
+            if !Arc::ptr_eq(&known.shared.progress, &shared.progress) {
                 return true;
             }
             give_up(known);
@@ -251,9 +266,13 @@ impl Informers {
     /// informer may lack objects.
     pub fn failing_resource(&self) -> Option<String> {
         let known = lock(&self.inner.known);
-        let mut failing = known
-            .iter()
-            .filter(|(_, known)| known.progress.has_server_error.load(Ordering::Acquire));
+        let mut failing = known.iter().filter(|(_, known)| {
+            known
+                .shared
+                .progress
+                .has_server_error
+                .load(Ordering::Acquire)
+        });
         failing
             .next()
             .map(|((_, source), _)| source.resource.clone())
@@ -262,7 +281,9 @@ impl Informers {
     /// The objects that any informer cannot read, whichever handle asked for it.
     pub fn unreadable(&self) -> Vec<Arc<Unreadable>> {
         let known = lock(&self.inner.known);
-        let all = known.values().map(|known| known.progress.unreadable());
+        let all = known
+            .values()
+            .map(|known| known.shared.progress.unreadable());
         all.flatten().collect()
     }
 
@@ -289,24 +310,63 @@ impl Informers {
     }
 }
 
-type Handler<V> = Box<dyn Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync>;
+type Handler = Box<dyn Fn(Option<&Arc<dyn Object>>, Option<&Arc<dyn Object>>) + Send + Sync>;
 
-struct Subscriber<V> {
+struct Subscriber {
     is_wanted: Arc<AtomicBool>,
-    handler: Handler<V>,
+    handler: Handler,
 }
 
-struct Shared<V> {
-    store: Arc<RwLock<Store<V>>>,
+struct Shared {
+    view: ViewType,
+    store: Arc<RwLock<Store>>,
     /// Locked while changes are made and told, so that all are told in order.
-    subscribers: Mutex<Vec<Subscriber<V>>>,
+    subscribers: Mutex<Vec<Subscriber>>,
     progress: Arc<Progress>,
     tasks: Tasks,
 }
 
+impl Shared {
+    fn new(view: ViewType, tasks: Tasks) -> Self {
+        Self {
+            view,
+            store: Arc::default(),
+            subscribers: Mutex::default(),
+            progress: Arc::new(Progress {
+                is_synced: watch::Sender::new(false),
+                version: watch::Sender::new(0),
+                ask_again: Notify::new(),
+                has_server_error: AtomicBool::new(false),
+                unreadable: Mutex::default(),
+            }),
+            tasks,
+        }
+    }
+
+    fn store(&self) -> RwLockReadGuard<'_, Store> {
+        let store = self.store.read();
+        store.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn subscribe(&self, handler: Handler) -> Subscription {
+        let is_wanted = Arc::new(AtomicBool::new(true));
+        let mut subscribers = lock(&self.subscribers);
+        let subscriber = Subscriber {
+            is_wanted: is_wanted.clone(),
+            handler,
+        };
+        let objects = self.store().list();
+        for object in objects {
+            self.notify(&subscriber, None, Some(&object));
+        }
+        subscribers.push(subscriber);
+        Subscription { is_wanted }
+    }
+}
+
 /// All objects of a kind, or some, as the API server has them.
 pub struct Informer<V> {
-    shared: Arc<Shared<V>>,
+    shared: Arc<Shared>,
     view: PhantomData<V>,
 }
 
@@ -320,48 +380,26 @@ impl<V> Clone for Informer<V> {
 }
 
 impl<V: View> Informer<V> {
-    fn new(tasks: Tasks) -> Self {
-        let shared = Shared {
-            store: Arc::default(),
-            subscribers: Mutex::default(),
-            progress: Arc::new(Progress {
-                is_synced: watch::Sender::new(false),
-                version: watch::Sender::new(0),
-                ask_again: Notify::new(),
-                has_server_error: AtomicBool::new(false),
-                unreadable: Mutex::default(),
-            }),
-            tasks,
-        };
-        Self {
-            shared: Arc::new(shared),
-            view: PhantomData,
-        }
-    }
-
-    fn store(&self) -> RwLockReadGuard<'_, Store<V>> {
-        let store = self.shared.store.read();
-        store.unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// One object. Objects of the cluster are in the namespace "".
     pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<V>> {
-        self.store().get(namespace, name)
+        self.shared.store().get(namespace, name).map(downcast)
     }
 
     /// All objects, by namespace and name.
     pub fn list(&self) -> Vec<Arc<V>> {
-        self.store().list()
+        let objects = self.shared.store().list();
+        downcast_all(objects)
     }
 
     /// The objects of a namespace, by name.
     pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<V>> {
-        self.store().in_namespace(namespace)
+        let objects = self.shared.store().in_namespace(namespace);
+        downcast_all(objects)
     }
 
     /// Whether a namespace has any objects.
     pub fn has_any_in(&self, namespace: &str) -> bool {
-        self.store().has_any_in(namespace)
+        self.shared.store().has_any_in(namespace)
     }
 
     /// The objects that exist, but whose current version the view cannot read.
@@ -377,12 +415,12 @@ impl<V: View> Informer<V> {
 
     /// How many objects there are.
     pub fn len(&self) -> usize {
-        self.store().len()
+        self.shared.store().len()
     }
 
     /// There are no objects.
     pub fn is_empty(&self) -> bool {
-        self.store().is_empty()
+        self.shared.store().is_empty()
     }
 
     /// An index; who asks for one of the same name gets the same.
@@ -396,17 +434,10 @@ impl<V: View> Informer<V> {
         &self,
         handler: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
     ) -> Subscription {
-        let is_wanted = Arc::new(AtomicBool::new(true));
-        let mut subscribers = lock(&self.shared.subscribers);
-        let subscriber = Subscriber {
-            is_wanted: is_wanted.clone(),
-            handler: Box::new(handler),
-        };
-        for object in self.list() {
-            self.shared.notify(&subscriber, None, Some(&object));
-        }
-        subscribers.push(subscriber);
-        Subscription { is_wanted }
+        self.shared.subscribe(Box::new(move |old, new| {
+            let (old, new) = (old.cloned().map(downcast), new.cloned().map(downcast));
+            handler(old.as_ref(), new.as_ref());
+        }))
     }
 
     /// Adds to a queue the keys of what a change concerns; like [`Self::on_change`].
@@ -416,7 +447,7 @@ impl<V: View> Informer<V> {
         keys: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) -> I + Send + Sync + 'static,
     ) -> Subscription
     where
-        K: Clone + Ord + Send + 'static,
+        K: Clone + Ord + Send + Sync + 'static,
         I: IntoIterator<Item = K>,
     {
         let queue = queue.clone();

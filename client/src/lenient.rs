@@ -32,13 +32,13 @@ where
     let request = request.map_err(kube::Error::BuildRequest)?;
     let text = api.clone().into_client().request_text(request).await?;
     let list = serde_json::from_str(&text);
-    let list = list.or_else(|_| serde_json::from_value(repaired(text.as_bytes())?));
+    let list = list.or_else(|_| crate::from_value(repaired(text.as_bytes())?));
     list.map_err(kube::Error::SerdeError)
 }
 
 /// Parses and repairs an event or a list.
 pub(crate) fn repaired(bytes: &[u8]) -> Result<Value> {
-    let mut value = serde_json::from_slice(&pruned(bytes))?;
+    let mut value = crate::from_slice(&pruned(bytes))?;
     repair(&mut value, false);
     Ok(value)
 }
@@ -146,7 +146,7 @@ mod tests {
         assert_eq!(repaired(br#"{"drivers":null}"#).unwrap(), json!({}));
         let service = br#"{"metadata":{"name":"s"},"status":{"conditions":[
             {"type":"t","status":"True","lastTransitionTime":null,"reason":"r","message":""}]}}"#;
-        let service: Service = serde_json::from_value(repaired(service).unwrap()).unwrap();
+        let service: Service = crate::from_value(repaired(service).unwrap()).unwrap();
         let conditions = service.status.unwrap().conditions.unwrap();
         assert_eq!(conditions[0].last_transition_time.0.to_string(), DEMANDED.1);
     }

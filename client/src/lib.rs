@@ -6,7 +6,8 @@
 //! - [`remote`]: servers over HTTPS, with failover
 //! - [`key`]: names of objects, and what is held of them
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
-//!   [`reflector`], the [`store`] with its indexes; [`lenient`]: repairs of what Rust's types cannot read
+//!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
+//! - `json`, `precompiled`: one parser per type; `object`: views with their type erased
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes
@@ -25,15 +26,19 @@ pub mod election;
 pub mod errors;
 pub mod in_tree;
 pub mod informer;
+mod json;
 pub mod key;
 pub mod lenient;
 pub mod lru;
 pub mod metrics;
+mod object;
+#[cfg(not(test))]
+mod precompiled;
 pub mod queue;
 pub mod recorder;
-pub mod reflector;
+mod reflector;
 pub mod remote;
-pub mod store;
+mod store;
 #[cfg(test)]
 pub(crate) mod testing;
 pub mod transport;
@@ -41,9 +46,10 @@ pub mod transport;
 pub use api::fence::Fence;
 pub use election::{Elector, Leadership};
 pub use informer::{Borrowed, Informer, Informers, Selection, Subscription, Unreadable};
+pub use json::{from_slice, from_value, to_value};
 pub use key::{Key, Partial, View};
 pub use queue::Queue;
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;
-pub use store::Index;
+pub use store::{Index, IndexBy};
 pub use transport::{Access, Identity, Transport};

@@ -10,6 +10,7 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -17,7 +18,10 @@ use seams::{Rng, lock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
+use self::any_key::{AnyKey, downcast};
 use crate::metrics::{QueueSeries, Ticket, metrics};
+
+mod any_key;
 
 /// The first wait after a failure, and the longest.
 pub const FAILURE_WAIT: (Duration, Duration) =
@@ -32,44 +36,20 @@ const BUCKET_PER_SECOND: f64 = 10.0;
 
 /// Keys that want to be worked on. Clones are the same queue.
 pub struct Queue<K> {
-    inner: Arc<Inner<K>>,
+    inner: Arc<Inner>,
+    key: PhantomData<fn(K) -> K>,
 }
 
 impl<K> Clone for Queue<K> {
     fn clone(&self) -> Self {
         Self {
             inner: self.inner.clone(),
+            key: PhantomData,
         }
     }
 }
 
-struct Inner<K> {
-    rng: Arc<dyn Rng>,
-    failure_wait: (Duration, Duration),
-    state: Mutex<State<K>>,
-    /// A key can be taken, or one comes earlier than those who wait know.
-    wake: Notify,
-    series: QueueSeries,
-}
-
-struct State<K> {
-    /// Those that can be taken, in order; all of them are in `dirty`.
-    ready: VecDeque<K>,
-    /// Those that want to be worked on, and since when.
-    dirty: BTreeMap<K, Instant>,
-    /// Those that a worker has, and since when.
-    processing: BTreeMap<K, Ticket>,
-    /// Those that come later, by time; the number keeps equal times apart.
-    later: BTreeMap<(Instant, u64), K>,
-    later_at: BTreeMap<K, (Instant, u64)>,
-    number: u64,
-    failures: BTreeMap<K, u32>,
-    tokens: f64,
-    tokens_at: Instant,
-    is_closed: bool,
-}
-
-impl<K: Clone + Ord + Send + 'static> Queue<K> {
+impl<K: Clone + Ord + Send + Sync + 'static> Queue<K> {
     /// An empty queue. Metrics have its name.
     pub fn new(name: &str, rng: Arc<dyn Rng>) -> Self {
         Self::with_wait(name, rng, FAILURE_WAIT)
@@ -77,6 +57,94 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
 
     /// The same with another first and longest wait after failures.
     pub fn with_wait(name: &str, rng: Arc<dyn Rng>, failure_wait: (Duration, Duration)) -> Self {
+        Self {
+            inner: Arc::new(Inner::new(name, rng, failure_wait)),
+            key: PhantomData,
+        }
+    }
+
+    /// Adds a key, unless it waits already.
+    pub fn add(&self, key: K) {
+        self.inner.add(Arc::new(key));
+    }
+
+    /// Adds a key after a while; the earliest of several times counts.
+    pub fn add_after(&self, key: K, delay: Duration) {
+        self.inner.add_after(Arc::new(key), delay);
+    }
+
+    /// Adds a key that failed, after a while that grows with its failures.
+    pub fn retry(&self, key: K) {
+        self.inner.retry(Arc::new(key));
+    }
+
+    /// A key failed no more: its next failure is its first.
+    pub fn forget(&self, key: &K) {
+        self.inner.state().failures.remove::<dyn AnyKey>(key);
+    }
+
+    /// How often a key failed since it was last forgotten.
+    pub fn failures(&self, key: &K) -> u32 {
+        let state = self.inner.state();
+        *state.failures.get::<dyn AnyKey>(key).unwrap_or(&0)
+    }
+
+    /// The next key, once there is one; none after the queue was closed. Whoever gets one says when it is
+    /// [done](Self::done).
+    pub async fn next(&self) -> Option<K> {
+        let key = self.inner.next().await?;
+        Some(downcast::<K>(&*key).clone())
+    }
+
+    /// The worker that had a key is done with it.
+    pub fn done(&self, key: &K) {
+        self.inner.done(key);
+    }
+
+    /// Ends the queue: whoever waits gets nothing, and nothing is added any more.
+    pub fn close(&self) {
+        self.inner.close();
+    }
+
+    /// How many keys can be taken now.
+    pub fn len(&self) -> usize {
+        self.inner.state().ready.len()
+    }
+
+    /// No key can be taken now.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+}
+
+struct Inner {
+    rng: Arc<dyn Rng>,
+    failure_wait: (Duration, Duration),
+    state: Mutex<State>,
+    /// A key can be taken, or one comes earlier than those who wait know.
+    wake: Notify,
+    series: QueueSeries,
+}
+
+struct State {
+    /// Those that can be taken, in order; all of them are in `dirty`.
+    ready: VecDeque<Arc<dyn AnyKey>>,
+    /// Those that want to be worked on, and since when.
+    dirty: BTreeMap<Arc<dyn AnyKey>, Instant>,
+    /// Those that a worker has, and since when.
+    processing: BTreeMap<Arc<dyn AnyKey>, Ticket>,
+    /// Those that come later, by time; the number keeps equal times apart.
+    later: BTreeMap<(Instant, u64), Arc<dyn AnyKey>>,
+    later_at: BTreeMap<Arc<dyn AnyKey>, (Instant, u64)>,
+    number: u64,
+    failures: BTreeMap<Arc<dyn AnyKey>, u32>,
+    tokens: f64,
+    tokens_at: Instant,
+    is_closed: bool,
+}
+
+impl Inner {
+    fn new(name: &str, rng: Arc<dyn Rng>, failure_wait: (Duration, Duration)) -> Self {
         let state = State {
             ready: VecDeque::new(),
             dirty: BTreeMap::new(),
@@ -89,32 +157,27 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
             tokens_at: Instant::now(),
             is_closed: false,
         };
-        let inner = Inner {
+        Self {
             rng,
             failure_wait,
             state: Mutex::new(state),
             wake: Notify::new(),
             series: metrics().queue(name),
-        };
-        Self {
-            inner: Arc::new(inner),
         }
     }
 
-    fn state(&self) -> MutexGuard<'_, State<K>> {
-        lock(&self.inner.state)
+    fn state(&self) -> MutexGuard<'_, State> {
+        lock(&self.state)
     }
 
-    /// Adds a key, unless it waits already.
-    pub fn add(&self, key: K) {
+    fn add(&self, key: Arc<dyn AnyKey>) {
         let mut state = self.state();
         if self.make_ready(&mut state, key, Instant::now()) {
-            self.inner.wake.notify_one();
+            self.wake.notify_one();
         }
     }
 
-    /// Adds a key after a while; the earliest of several times counts.
-    pub fn add_after(&self, key: K, delay: Duration) {
+    fn add_after(&self, key: Arc<dyn AnyKey>, delay: Duration) {
         if delay.is_zero() {
             return self.add(key);
         }
@@ -133,39 +196,26 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
         let place = (at, state.number);
         state.later.insert(place, key.clone());
         state.later_at.insert(key, place);
-        self.inner.wake.notify_one();
+        self.wake.notify_one();
     }
 
-    /// Adds a key that failed, after a while that grows with its failures.
-    pub fn retry(&self, key: K) {
+    fn retry(&self, key: Arc<dyn AnyKey>) {
         let delay = {
-            let (first, longest) = self.inner.failure_wait;
+            let (first, longest) = self.failure_wait;
             let mut state = self.state();
             let failures = state.failures.entry(key.clone()).or_default();
             let wait = first * (1 << (*failures).min(FAILURES_MAX));
             *failures = failures.saturating_add(1);
-            let own = self.inner.rng.jitter(wait.min(longest));
+            let own = self.rng.jitter(wait.min(longest));
             own.max(state.take_token(Instant::now()))
         };
-        self.inner.series.retries.inc();
+        self.series.retries.inc();
         self.add_after(key, delay);
     }
 
-    /// A key failed no more: its next failure is its first.
-    pub fn forget(&self, key: &K) {
-        self.state().failures.remove(key);
-    }
-
-    /// How often a key failed since it was last forgotten.
-    pub fn failures(&self, key: &K) -> u32 {
-        self.state().failures.get(key).copied().unwrap_or_default()
-    }
-
-    /// The next key, once there is one; none after the queue was closed. Whoever gets one says when it is
-    /// [done](Self::done).
-    pub async fn next(&self) -> Option<K> {
+    async fn next(&self) -> Option<Arc<dyn AnyKey>> {
         loop {
-            let woken = self.inner.wake.notified();
+            let woken = self.wake.notified();
             tokio::pin!(woken);
             // From here on no waking is missed.
             woken.as_mut().enable();
@@ -178,10 +228,10 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
                 self.collect_due(&mut state, now);
                 if let Some(key) = state.ready.pop_front() {
                     let since = state.dirty.remove(&key);
-                    let ticket = self.inner.series.took(since.map(|since| now - since), now);
+                    let ticket = self.series.took(since.map(|since| now - since), now);
                     state.processing.insert(key.clone(), ticket);
                     if !state.ready.is_empty() {
-                        self.inner.wake.notify_one();
+                        self.wake.notify_one();
                     }
                     return Some(key);
                 }
@@ -197,47 +247,36 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
         }
     }
 
-    /// The worker that had a key is done with it.
-    pub fn done(&self, key: &K) {
+    fn done(&self, key: &dyn AnyKey) {
         let mut state = self.state();
         let now = Instant::now();
         if let Some(ticket) = state.processing.remove(key) {
-            self.inner.series.worked(ticket, now);
+            self.series.worked(ticket, now);
         }
-        if state.dirty.contains_key(key) {
-            state.ready.push_back(key.clone());
-            self.inner.wake.notify_one();
+        if let Some((key, _)) = state.dirty.get_key_value(key) {
+            let key = key.clone();
+            state.ready.push_back(key);
+            self.wake.notify_one();
         }
     }
 
-    /// Ends the queue: whoever waits gets nothing, and nothing is added any more.
-    pub fn close(&self) {
+    fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
-        self.inner.series.depth.add(-count(&state.dirty));
+        self.series.depth.add(-count(&state.dirty));
         state.ready.clear();
         state.dirty.clear();
         state.later.clear();
         state.later_at.clear();
-        self.inner.wake.notify_waiters();
-    }
-
-    /// How many keys can be taken now.
-    pub fn len(&self) -> usize {
-        self.state().ready.len()
-    }
-
-    /// No key can be taken now.
-    pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.wake.notify_waiters();
     }
 
     /// Marks a key as wanting work; whether it can be taken now and could not before.
-    fn make_ready(&self, state: &mut State<K>, key: K, now: Instant) -> bool {
+    fn make_ready(&self, state: &mut State, key: Arc<dyn AnyKey>, now: Instant) -> bool {
         if state.is_closed || state.dirty.contains_key(&key) {
             return false;
         }
-        self.inner.series.added();
+        self.series.added();
         state.dirty.insert(key.clone(), now);
         if state.processing.contains_key(&key) {
             return false;
@@ -246,7 +285,7 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
         true
     }
 
-    fn collect_due(&self, state: &mut State<K>, now: Instant) {
+    fn collect_due(&self, state: &mut State, now: Instant) {
         while let Some(entry) = state.later.first_entry() {
             if entry.key().0 > now {
                 return;
@@ -258,7 +297,7 @@ impl<K: Clone + Ord + Send + 'static> Queue<K> {
     }
 }
 
-impl<K> State<K> {
+impl State {
     /// Takes a token out of the bucket; how long until it is there.
     fn take_token(&mut self, now: Instant) -> Duration {
         let refilled = (now - self.tokens_at).as_secs_f64() * BUCKET_PER_SECOND;
@@ -268,7 +307,7 @@ impl<K> State<K> {
     }
 }
 
-impl<K> Drop for Inner<K> {
+impl Drop for Inner {
     fn drop(&mut self) {
         let state = self.state.get_mut();
         let state = state.unwrap_or_else(PoisonError::into_inner);
@@ -283,10 +322,10 @@ fn count<K, V>(map: &BTreeMap<K, V>) -> i64 {
     i64::try_from(map.len()).unwrap_or_default()
 }
 
-impl<K: fmt::Debug + Ord> fmt::Debug for Queue<K> {
+impl<K: fmt::Debug + Ord + 'static> fmt::Debug for Queue<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let state = lock(&self.inner.state);
-        let waiting: BTreeSet<&K> = state.dirty.keys().collect();
+        let waiting: BTreeSet<&K> = state.dirty.keys().map(|key| downcast(&**key)).collect();
         f.debug_struct("Queue")
             .field("waiting", &waiting)
             .field("later", &state.later_at.len())

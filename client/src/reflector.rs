@@ -15,14 +15,15 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ListMeta;
 use kube::core::Status;
 use serde::Deserialize;
 
-use crate::key::{Key, View};
+use crate::key::Key;
+use crate::object::Object;
 
 /// The annotation of the bookmark that ends the initial events.
 const INITIAL_EVENTS_END: &str = "k8s.io/initial-events-end";
 
 /// What to ask for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Ask {
+pub(crate) enum Ask {
     /// A watch that begins with all objects.
     Stream,
     /// A page of a list.
@@ -40,7 +41,7 @@ pub enum Ask {
 /// What a watch says.
 #[derive(Debug, Deserialize)]
 #[serde(tag = "type", content = "object", rename_all = "UPPERCASE")]
-pub enum Event<V> {
+pub(crate) enum Event<V> {
     /// An object is new, or was there before the watch began.
     Added(V),
     /// An object changed.
@@ -55,7 +56,7 @@ pub enum Event<V> {
 
 impl<V> Event<V> {
     /// The same event with its object converted.
-    pub fn map<W>(self, convert: impl FnOnce(V) -> W) -> Event<W> {
+    pub(crate) fn map<W>(self, convert: impl FnOnce(V) -> W) -> Event<W> {
         match self {
             Self::Added(object) => Event::Added(convert(object)),
             Self::Modified(object) => Event::Modified(convert(object)),
@@ -68,7 +69,7 @@ impl<V> Event<V> {
 
 /// How far a watch has come.
 #[derive(Debug, Deserialize)]
-pub struct Bookmark {
+pub(crate) struct Bookmark {
     metadata: BookmarkMeta,
 }
 
@@ -83,26 +84,16 @@ struct BookmarkMeta {
 
 /// A page of a list.
 #[derive(Debug, Deserialize)]
-pub struct Page<V> {
+pub(crate) struct Page<V> {
     #[serde(default)]
-    metadata: ListMeta,
+    pub(crate) metadata: ListMeta,
     #[serde(default = "Vec::new")]
-    items: Vec<V>,
-}
-
-impl<V> Page<V> {
-    /// The same page with its objects converted.
-    pub fn map<W>(self, convert: impl FnMut(V) -> W) -> Page<W> {
-        Page {
-            metadata: self.metadata,
-            items: self.items.into_iter().map(convert).collect(),
-        }
-    }
+    pub(crate) items: Vec<V>,
 }
 
 /// What an answer does to the copy.
 #[derive(Debug)]
-pub enum Effect<V> {
+pub(crate) enum Effect<V> {
     /// Nothing.
     None,
     /// A new or changed object.
@@ -128,7 +119,7 @@ enum State<V> {
 }
 
 /// What is known of the server's objects.
-pub struct Reflector<V> {
+pub(crate) struct Reflector<V> {
     state: State<V>,
     knows_streams: bool,
     /// The last attempt to fill the copy was a stream, and it failed.
@@ -145,9 +136,9 @@ impl<V> Default for Reflector<V> {
     }
 }
 
-impl<V: View> Reflector<V> {
+impl<V: Object> Reflector<V> {
     /// What to ask for next, whenever no answer is on its way.
-    pub fn ask(&mut self) -> Ask {
+    pub(crate) fn ask(&mut self) -> Ask {
         match &self.state {
             State::Following { version } => Ask::Watch {
                 version: version.clone(),
@@ -167,7 +158,7 @@ impl<V: View> Reflector<V> {
     }
 
     /// The version up to which the copy is as the server has it.
-    pub fn version(&self) -> Option<&str> {
+    pub(crate) fn version(&self) -> Option<&str> {
         match &self.state {
             State::Following { version } => Some(version),
             _ => None,
@@ -175,15 +166,15 @@ impl<V: View> Reflector<V> {
     }
 
     /// An event of a watch.
-    pub fn event(&mut self, event: Event<V>) -> Effect<V> {
+    pub(crate) fn event(&mut self, event: Event<V>) -> Effect<V> {
         if let (State::Cold, false) = (&self.state, matches!(event, Event::Error(_))) {
             self.state = State::Filling {
                 objects: BTreeMap::new(),
             };
         }
         match event {
-            Event::Added(object) | Event::Modified(object) => self.put(lean(object)),
-            Event::Deleted(object) => self.remove(lean(object)),
+            Event::Added(object) | Event::Modified(object) => self.put(object),
+            Event::Deleted(object) => self.remove(object),
             Event::Bookmark(bookmark) => self.bookmark(bookmark),
             Event::Error(status) => {
                 self.refused(&status);
@@ -195,7 +186,7 @@ impl<V: View> Reflector<V> {
     fn put(&mut self, object: V) -> Effect<V> {
         match &mut self.state {
             State::Filling { objects } => {
-                objects.insert(Key::of(&object), object);
+                objects.insert(object.key(), object);
                 Effect::None
             }
             State::Following { version } => {
@@ -209,7 +200,7 @@ impl<V: View> Reflector<V> {
     fn remove(&mut self, object: V) -> Effect<V> {
         match &mut self.state {
             State::Filling { objects } => {
-                objects.remove(&Key::of(&object));
+                objects.remove(&object.key());
                 Effect::None
             }
             State::Following { version } => {
@@ -245,14 +236,14 @@ impl<V: View> Reflector<V> {
     }
 
     /// A page of a list.
-    pub fn page(&mut self, page: Page<V>) -> Effect<V> {
+    pub(crate) fn page(&mut self, page: Page<V>) -> Effect<V> {
         self.has_stream_failed = false;
         let mut objects = match std::mem::replace(&mut self.state, State::Cold) {
             State::Paging { objects, .. } => objects,
             _ => BTreeMap::new(),
         };
-        let items = page.items.into_iter().map(lean);
-        objects.extend(items.map(|object| (Key::of(&object), object)));
+        let items = page.items.into_iter();
+        objects.extend(items.map(|object| (object.key(), object)));
         let ListMeta {
             resource_version,
             continue_,
@@ -274,14 +265,14 @@ impl<V: View> Reflector<V> {
 
     /// A stream or a list ended before it had filled the copy: the next attempt is of the other kind.
     /// A server may ignore `sendInitialEvents`, or reject it with any code.
-    pub fn fill_failed(&mut self) {
+    pub(crate) fn fill_failed(&mut self) {
         if matches!(self.state, State::Cold | State::Filling { .. }) {
             self.has_stream_failed = !self.has_stream_failed;
         }
     }
 
     /// The server refused what it was asked for.
-    pub fn refused(&mut self, status: &Status) {
+    pub(crate) fn refused(&mut self, status: &Status) {
         match (&self.state, status.code) {
             // What was asked for is no longer there.
             (_, 410) => self.state = State::Cold,
@@ -307,17 +298,10 @@ fn is_too_large(status: &Status) -> bool {
     })
 }
 
-fn follow<V: View>(version: &mut String, object: &V) {
-    if let Some(newer) = &object.meta().resource_version {
+fn follow<V: Object>(version: &mut String, object: &V) {
+    if let Some(newer) = &object.object_meta().resource_version {
         version.clone_from(newer);
     }
-}
-
-/// Who owns which field is of no use here and takes more room than all the rest. And what was just read has
-/// room for more in all its lists; a clone has not.
-fn lean<V: View>(mut object: V) -> V {
-    object.meta_mut().managed_fields = None;
-    object.clone()
 }
 
 #[cfg(test)]

@@ -3,93 +3,87 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
+use std::marker::PhantomData;
 use std::sync::{Arc, PoisonError, RwLock};
 
 use seams::Tasks;
 
 use crate::key::{Key, View};
+use crate::object::{Object, downcast_all, downcast_ref};
 
 /// What changed: what there was and what there is now.
-pub type Change<V> = (Option<Arc<V>>, Option<Arc<V>>);
+pub(crate) type Change = (Option<Arc<dyn Object>>, Option<Arc<dyn Object>>);
 
 /// The keys under which an index finds an object.
 pub type IndexBy<V> = fn(&V) -> Vec<String>;
 
-type Names<V> = BTreeMap<Arc<str>, Arc<V>>;
+type IndexFn = Box<dyn Fn(&dyn Object) -> Vec<String> + Send + Sync>;
+
+type Names = BTreeMap<Arc<str>, Arc<dyn Object>>;
 
 /// What an index finds under one key. Most find a few objects, and a tree takes the room of eleven.
-enum Bucket<V> {
-    Few(Vec<(Key, Arc<V>)>),
-    Many(BTreeMap<Key, Arc<V>>),
+enum Bucket {
+    Few(Vec<(Key, Arc<dyn Object>)>),
+    Many(BTreeMap<Key, Arc<dyn Object>>),
 }
 
 /// Objects of a bucket that is no tree.
 const FEW: usize = 8;
 
 /// Objects and their indexes.
-pub struct Store<V> {
-    namespaces: BTreeMap<Arc<str>, Names<V>>,
+#[derive(Default)]
+pub(crate) struct Store {
+    namespaces: BTreeMap<Arc<str>, Names>,
     len: usize,
-    indexes: Vec<Indexed<V>>,
+    indexes: Vec<Indexed>,
 }
 
-struct Indexed<V> {
+struct Indexed {
     name: &'static str,
-    by: IndexBy<V>,
+    by: IndexFn,
     /// Counts the panics of `by`.
     tasks: Tasks,
-    buckets: BTreeMap<String, Bucket<V>>,
+    buckets: BTreeMap<String, Bucket>,
 }
 
-impl<V> Default for Store<V> {
-    fn default() -> Self {
-        Self {
-            namespaces: BTreeMap::new(),
-            len: 0,
-            indexes: Vec::new(),
-        }
-    }
-}
-
-impl<V: View> Store<V> {
+impl Store {
     /// One object.
-    pub fn get(&self, namespace: &str, name: &str) -> Option<Arc<V>> {
+    pub(crate) fn get(&self, namespace: &str, name: &str) -> Option<Arc<dyn Object>> {
         self.namespaces.get(namespace)?.get(name).cloned()
     }
 
     /// All objects.
-    pub fn list(&self) -> Vec<Arc<V>> {
+    pub(crate) fn list(&self) -> Vec<Arc<dyn Object>> {
         let mut all = Vec::with_capacity(self.len);
         all.extend(self.namespaces.values().flat_map(BTreeMap::values).cloned());
         all
     }
 
     /// The objects of a namespace.
-    pub fn in_namespace(&self, namespace: &str) -> Vec<Arc<V>> {
+    pub(crate) fn in_namespace(&self, namespace: &str) -> Vec<Arc<dyn Object>> {
         let names = self.namespaces.get(namespace);
         names.map_or_else(Vec::new, |names| names.values().cloned().collect())
     }
 
     /// Whether a namespace has any objects.
-    pub fn has_any_in(&self, namespace: &str) -> bool {
+    pub(crate) fn has_any_in(&self, namespace: &str) -> bool {
         self.namespaces.contains_key(namespace)
     }
 
     /// How many there are.
-    pub fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.len
     }
 
     /// There are none.
-    pub fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.len == 0
     }
 
     /// A new or changed object. One that took the place of another of its name is a deletion and a
     /// creation.
-    pub fn put(&mut self, object: V) -> Vec<Change<V>> {
-        let key = self.known_as(Key::of(&object));
-        let new = Arc::new(object);
+    pub(crate) fn put(&mut self, new: Arc<dyn Object>) -> Vec<Change> {
+        let key = self.known_as(new.key());
         let names = self.namespaces.entry(key.namespace.clone()).or_default();
         let old = names.insert(key.name.clone(), new.clone());
         self.len += usize::from(old.is_none());
@@ -97,7 +91,7 @@ impl<V: View> Store<V> {
             index.change(&key, old.as_ref(), Some(&new));
         }
         match old {
-            Some(old) if old.meta().uid != new.meta().uid => {
+            Some(old) if old.object_meta().uid != new.object_meta().uid => {
                 vec![(Some(old), None), (None, Some(new))]
             }
             old => vec![(old, Some(new))],
@@ -117,13 +111,13 @@ impl<V: View> Store<V> {
     }
 
     /// An object is gone; this is how it was last.
-    pub fn remove(&mut self, last: V) -> Option<Change<V>> {
-        self.take(&Key::of(&last))?;
-        Some((Some(Arc::new(last)), None))
+    pub(crate) fn remove(&mut self, last: Arc<dyn Object>) -> Option<Change> {
+        self.take(&last.key())?;
+        Some((Some(last), None))
     }
 
     /// Removes an object by its key.
-    pub(crate) fn take(&mut self, key: &Key) -> Option<Arc<V>> {
+    pub(crate) fn take(&mut self, key: &Key) -> Option<Arc<dyn Object>> {
         let names = self.namespaces.get_mut(&*key.namespace)?;
         let old = names.remove(&*key.name)?;
         if names.is_empty() {
@@ -137,7 +131,7 @@ impl<V: View> Store<V> {
     }
 
     /// These are all objects there are. What did not change is no change.
-    pub fn replace(&mut self, objects: BTreeMap<Key, V>) -> Vec<Change<V>> {
+    pub(crate) fn replace(&mut self, objects: BTreeMap<Key, Arc<dyn Object>>) -> Vec<Change> {
         let mut changes = Vec::new();
         let known = self.namespaces.iter().flat_map(|(namespace, names)| {
             names.keys().map(move |name| Key {
@@ -151,15 +145,15 @@ impl<V: View> Store<V> {
         }
         for (key, object) in objects {
             let known = self.get(&key.namespace, &key.name);
-            let version = |object: &V| object.meta().resource_version.clone();
-            if known.is_none_or(|known| version(&known) != version(&object)) {
+            let version = &object.object_meta().resource_version;
+            if known.is_none_or(|known| known.object_meta().resource_version != *version) {
                 changes.extend(self.put(object));
             }
         }
         changes
     }
 
-    fn index(&mut self, name: &'static str, by: IndexBy<V>, tasks: &Tasks) -> usize {
+    fn index(&mut self, name: &'static str, by: IndexFn, tasks: &Tasks) -> usize {
         if let Some(at) = self.indexes.iter().position(|index| index.name == name) {
             return at;
         }
@@ -171,23 +165,23 @@ impl<V: View> Store<V> {
             buckets,
         };
         for object in self.list() {
-            index.change(&Key::of(&*object), None, Some(&object));
+            index.change(&object.key(), None, Some(&object));
         }
         self.indexes.push(index);
         self.indexes.len() - 1
     }
 }
 
-impl<V: View> Indexed<V> {
+impl Indexed {
     /// The keys of an object; none if the index function panics on it.
-    fn keys(&self, object: &V) -> Vec<String> {
+    fn keys(&self, object: &Arc<dyn Object>) -> Vec<String> {
         let keys = self
             .tasks
-            .isolate_call("informer index", || (self.by)(object));
+            .isolate_call("informer index", || (self.by)(&**object));
         keys.unwrap_or_default()
     }
 
-    fn change(&mut self, key: &Key, old: Option<&Arc<V>>, new: Option<&Arc<V>>) {
+    fn change(&mut self, key: &Key, old: Option<&Arc<dyn Object>>, new: Option<&Arc<dyn Object>>) {
         for value in old.map(|old| self.keys(old)).unwrap_or_default() {
             if let Some(bucket) = self.buckets.get_mut(&value)
                 && bucket.is_empty_without(key)
@@ -208,8 +202,8 @@ impl<V: View> Indexed<V> {
     }
 }
 
-impl<V> Bucket<V> {
-    fn put(&mut self, key: &Key, new: &Arc<V>) {
+impl Bucket {
+    fn put(&mut self, key: &Key, new: &Arc<dyn Object>) {
         match self {
             Self::Few(objects) => {
                 match objects.binary_search_by(|(known, _)| known.cmp(key)) {
@@ -243,7 +237,7 @@ impl<V> Bucket<V> {
         }
     }
 
-    fn list(&self) -> Vec<Arc<V>> {
+    fn list(&self) -> Vec<Arc<dyn Object>> {
         match self {
             Self::Few(objects) => objects.iter().map(|(_, object)| object.clone()).collect(),
             Self::Many(objects) => objects.values().cloned().collect(),
@@ -260,8 +254,9 @@ impl<V> Bucket<V> {
 
 /// An index over the objects of an informer.
 pub struct Index<V> {
-    store: Arc<RwLock<Store<V>>>,
+    store: Arc<RwLock<Store>>,
     at: usize,
+    view: PhantomData<V>,
 }
 
 impl<V> Clone for Index<V> {
@@ -269,23 +264,25 @@ impl<V> Clone for Index<V> {
         Self {
             store: self.store.clone(),
             at: self.at,
+            view: PhantomData,
         }
     }
 }
 
 impl<V: View> Index<V> {
     pub(crate) fn new(
-        store: &Arc<RwLock<Store<V>>>,
+        store: &Arc<RwLock<Store>>,
         name: &'static str,
         by: IndexBy<V>,
         tasks: &Tasks,
     ) -> Self {
         let mut locked = store.write().unwrap_or_else(PoisonError::into_inner);
-        let at = locked.index(name, by, tasks);
+        let at = locked.index(name, Box::new(move |one| by(downcast_ref(one))), tasks);
         drop(locked);
         Self {
             store: store.clone(),
             at,
+            view: PhantomData,
         }
     }
 
@@ -293,7 +290,7 @@ impl<V: View> Index<V> {
     pub fn get(&self, key: &str) -> Vec<Arc<V>> {
         let store = self.store.read().unwrap_or_else(PoisonError::into_inner);
         let bucket = store.indexes[self.at].buckets.get(key);
-        bucket.map_or_else(Vec::new, Bucket::list)
+        downcast_all(bucket.map_or_else(Vec::new, Bucket::list))
     }
 
     /// How many objects are under a key.
@@ -311,17 +308,20 @@ mod tests {
     use super::*;
     use k8s_openapi::api::core::v1::ConfigMap;
 
-    fn object(name: &str, uid: &str, version: &str) -> ConfigMap {
+    fn object(name: &str, uid: &str, version: &str) -> Arc<dyn Object> {
         let mut object = ConfigMap::default();
         object.metadata.namespace = Some("a".to_string());
         object.metadata.name = Some(name.to_string());
         object.metadata.uid = Some(uid.to_string());
         object.metadata.resource_version = Some(version.to_string());
-        object
+        Arc::new(object)
     }
 
-    fn told(changes: &[Change<ConfigMap>]) -> Vec<String> {
-        let one = |object: &Option<Arc<ConfigMap>>| match object {
+    fn told(changes: &[Change]) -> Vec<String> {
+        let one = |object: &Option<Arc<dyn Object>>| match object
+            .as_deref()
+            .map(downcast_ref::<ConfigMap>)
+        {
             Some(object) => format!(
                 "{}:{}@{}",
                 object.name(),
@@ -347,7 +347,7 @@ mod tests {
             object("replaced", "2", "7"),
             object("new", "1", "8"),
         ];
-        let now = now.into_iter().map(|object| (Key::of(&object), object));
+        let now = now.into_iter().map(|object| (object.key(), object));
         assert_eq!(
             told(&store.replace(now.collect())),
             [

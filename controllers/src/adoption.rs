@@ -193,7 +193,7 @@ pub fn wake_changed<O: Owned>(
 }
 
 /// The same for a queue whose keys are more than the objects' keys.
-pub fn wake_changed_as<O: Owned, K: Clone + Ord + Send + 'static>(
+pub fn wake_changed_as<O: Owned, K: Clone + Ord + Send + Sync + 'static>(
     owners: &Informer<O>,
     queue: &Queue<K>,
     as_key: fn(Key) -> K,
@@ -436,7 +436,7 @@ mod tests {
     use crate::pod::Pod;
 
     fn pod(metadata: Value) -> Pod {
-        serde_json::from_value(json!({"metadata": metadata})).unwrap()
+        client::from_value(json!({"metadata": metadata})).unwrap()
     }
 
     fn owned_by(uid: &str) -> Value {
@@ -478,7 +478,7 @@ mod tests {
     #[test]
     fn owners_and_orphans_find_each_other_by_a_label() {
         let selector: Selector =
-            serde_json::from_value(json!({"matchLabels": {"app": "web"}})).unwrap();
+            client::from_value(json!({"matchLabels": {"app": "web"}})).unwrap();
         let owner = pod(json!({"namespace": "ns", "uid": "1"}));
         let orphan = by_controller(&pod(
             json!({"namespace": "ns", "labels": {"app": "web", "x": "y"}}),
@@ -486,7 +486,7 @@ mod tests {
         let keys = candidate_keys(&owner, &selector);
         assert!(orphan.contains(&keys[1]) && orphan.contains(&selector_key(&owner, &selector)));
         assert_eq!(by_controller(&pod(owned_by("1"))), [keys[0].clone()]);
-        let all: Selector = serde_json::from_value(json!({})).unwrap();
+        let all: Selector = client::from_value(json!({})).unwrap();
         assert!(orphan.contains(&selector_key(&owner, &all)));
     }
 }

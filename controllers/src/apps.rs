@@ -295,14 +295,14 @@ mod tests {
 
     #[test]
     fn the_views_read_objects() {
-        let rc: ReplicationController = serde_json::from_value(json!({
+        let rc: ReplicationController = client::from_value(json!({
             "metadata": {"name": "rc"},
             "spec": {"replicas": 2, "selector": {"a": "b"}, "template": {"metadata": {"labels": {"a": "b"}}}},
             "status": {"replicas": 1}
         })).unwrap();
         assert_eq!((rc.spec.replicas, rc.status.replicas), (2, 1));
         assert!(rc.spec.selector.matches(Some(rc.spec.template.labels())));
-        let set: StatefulSet = serde_json::from_value(json!({
+        let set: StatefulSet = client::from_value(json!({
             "spec": {"replicas": 0, "updateStrategy": {"type": "RollingUpdate", "rollingUpdate": {"partition": 2}},
                      "ordinals": {"start": 5}, "selector": {"matchLabels": {}}, "template": {}}
         })).unwrap();

@@ -207,7 +207,7 @@ pub(crate) mod tests {
             });
             let versions: Vec<_> = versions.collect();
             let group = json!({"metadata": {"name": group}, "versions": versions});
-            serde_json::from_value::<APIGroupDiscovery>(group).unwrap()
+            client::from_value::<APIGroupDiscovery>(group).unwrap()
         });
         Catalog::read(groups)
     }

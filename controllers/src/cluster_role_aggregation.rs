@@ -119,7 +119,7 @@ mod tests {
     }
 
     fn read(value: Value) -> ClusterRole {
-        serde_json::from_value(value).unwrap()
+        client::from_value(value).unwrap()
     }
 
     #[test]

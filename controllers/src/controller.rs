@@ -86,17 +86,24 @@ impl Error {
 
 /// A controller of one term of leadership.
 #[async_trait]
-pub trait Controller: Sized + Send + Sync + 'static {
+pub trait Controller: Send + Sync + 'static {
     /// What it syncs.
     type Key: Clone + Ord + Debug + Send + Sync + 'static;
 
     /// How long a key waits after its first failure, and at most after many in a row.
-    const FAILURE_WAIT: (Duration, Duration) = queue::FAILURE_WAIT;
+    fn failure_wait() -> (Duration, Duration)
+    where
+        Self: Sized,
+    {
+        queue::FAILURE_WAIT
+    }
 
     /// Gets its informers from the context, and makes their changes add keys to the queue. It does nothing
     /// besides, and keeps the subscriptions: it is also called, and dropped, where nobody leads, so that
     /// informers are warm.
-    fn start(context: &Context, queue: &Queue<Self::Key>) -> Self;
+    fn start(context: &Context, queue: &Queue<Self::Key>) -> Self
+    where
+        Self: Sized;
 
     /// Keys that are synced at a time.
     fn workers(&self) -> usize {
@@ -114,7 +121,10 @@ pub trait Controller: Sized + Send + Sync + 'static {
 
     /// The namespace in which a key's sync creates objects. After a failure the key is retried as soon
     /// as admission may decide differently there, such as when a quota has room again.
-    fn creates_in(key: &Self::Key) -> Option<&str> {
+    fn creates_in(key: &Self::Key) -> Option<&str>
+    where
+        Self: Sized,
+    {
         let _ = key;
         None
     }

@@ -123,7 +123,7 @@ mod tests {
 
     fn at(version: &str) -> Pod {
         let value = serde_json::json!({"metadata": {"resourceVersion": version}});
-        serde_json::from_value(value).unwrap()
+        client::from_value(value).unwrap()
     }
 
     #[tokio::test]

@@ -34,7 +34,7 @@ mod tests {
 
     #[test]
     fn a_selector_reads_as_in_go() {
-        let selector: LabelSelector = serde_json::from_value(serde_json::json!({
+        let selector: LabelSelector = client::from_value(serde_json::json!({
             "matchLabels": {"a": "b", "c": "d"},
             "matchExpressions": [{"key": "e", "operator": "In", "values": ["f", "g"]}]
         }))

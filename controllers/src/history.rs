@@ -174,7 +174,8 @@ pub async fn create<O: Owned>(
         Err(error) if errors::is_already_exists(&error) => {
             let name = body["metadata"]["name"].as_str().unwrap_or_default();
             let known = api.get(name).await?;
-            let wanted = Revision::deserialize(body).map_err(kube::Error::SerdeError)?;
+            let wanted: Revision =
+                client::from_value(body.clone()).map_err(kube::Error::SerdeError)?;
             Ok((known.data == wanted.data).then_some(known))
         }
         Err(error) => Err(error),
@@ -214,7 +215,7 @@ mod tests {
         data["spec"]["template"]["$patch"] = "replace".into();
         data["spec"]["template"]["metadata"]["creationTimestamp"] = Value::Null;
         let value = json!({"metadata": {"name": name}, "revision": number, "data": data});
-        Arc::new(serde_json::from_value(value).unwrap())
+        Arc::new(client::from_value(value).unwrap())
     }
 
     #[test]
@@ -274,7 +275,7 @@ mod tests {
             json!({"spec": 1}),
         ] {
             let one = json!({"data": {"spec": {"template": foreign}}, "revision": i64::MAX});
-            let all: [Arc<Revision>; 1] = [serde_json::from_value(one).map(Arc::new).unwrap()];
+            let all: [Arc<Revision>; 1] = [client::from_value(one).map(Arc::new).unwrap()];
             assert_eq!(all[0].template().value(), Value::Null);
             assert!(matches!(
                 wanted(&all, &snapshot(&template("x"))),

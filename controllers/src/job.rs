@@ -73,7 +73,9 @@ pub(crate) struct Jobs {
 impl Controller for Jobs {
     type Key = Wake;
 
-    const FAILURE_WAIT: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+    fn failure_wait() -> (Duration, Duration) {
+        (Duration::from_secs(1), Duration::from_secs(60))
+    }
 
     fn start(context: &Context, queue: &Queue<Wake>) -> Self {
         let control = PodControl::new(context, "job-controller");

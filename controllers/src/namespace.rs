@@ -53,7 +53,9 @@ pub(crate) struct Namespaces {
 impl Controller for Namespaces {
     type Key = Key;
 
-    const FAILURE_WAIT: (Duration, Duration) = (Duration::from_millis(5), Duration::from_secs(60));
+    fn failure_wait() -> (Duration, Duration) {
+        (Duration::from_millis(5), Duration::from_secs(60))
+    }
 
     fn start(context: &Context, queue: &Queue<Key>) -> Self {
         let namespaces = context.informers.of::<Namespace>();

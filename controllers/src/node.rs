@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_node_keeps_what_is_listed_and_drops_the_rest() {
-        let node: Node = serde_json::from_value(serde_json::json!({
+        let node: Node = client::from_value(serde_json::json!({
             "apiVersion": "v1", "kind": "Node",
             "metadata": {"name": "n1", "labels": {ZONE_LABEL: "a", "empty": ""}},
             "spec": {"podCIDR": "10.0.0.0/24", "podCIDRs": ["10.0.0.0/24", "fd00::/64"],

@@ -554,7 +554,7 @@ mod tests {
     use super::*;
 
     fn pod(value: serde_json::Value) -> Pod {
-        serde_json::from_value(value).unwrap()
+        client::from_value(value).unwrap()
     }
 
     #[test]

@@ -224,7 +224,7 @@ mod tests {
     #[test]
     fn a_pod_is_its_template_under_its_owner() {
         let owner: ReplicaSet =
-            serde_json::from_value(json!({"metadata": {"name": "web", "uid": "1"}})).unwrap();
+            client::from_value(json!({"metadata": {"name": "web", "uid": "1"}})).unwrap();
         let template = Template::new(json!({
             "metadata": {"labels": {"a": "b"}, "annotations": {"c": "d"}, "name": "ignored"},
             "spec": {"containers": [{"name": "c"}]}}));

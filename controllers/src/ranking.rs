@@ -107,7 +107,7 @@ mod tests {
         if all["metadata"]["uid"].is_null() {
             all["metadata"]["uid"] = name.into();
         }
-        Arc::new(serde_json::from_value(all).unwrap())
+        Arc::new(client::from_value(all).unwrap())
     }
 
     fn ready(since: &str, restarts: i32) -> Value {

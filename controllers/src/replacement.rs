@@ -192,7 +192,7 @@ mod tests {
     fn only_young_pods_that_fail_or_are_evicted_count() {
         let pod = |status: Value| -> Pod {
             let metadata = json!({"creationTimestamp": "1970-01-01T00:00:00Z"});
-            serde_json::from_value(json!({"metadata": metadata, "status": status})).unwrap()
+            client::from_value(json!({"metadata": metadata, "status": status})).unwrap()
         };
         let holds = |which| json!({"type": which, "status": "True"});
         let ready = pod(json!({"conditions": [holds("Ready")]}));

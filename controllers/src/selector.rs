@@ -148,7 +148,7 @@ mod tests {
     }
 
     fn selector(value: Value) -> Selector {
-        serde_json::from_value(value).unwrap()
+        client::from_value(value).unwrap()
     }
 
     #[test]

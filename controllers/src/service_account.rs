@@ -104,7 +104,7 @@ mod tests {
         let cluster = Cluster::start().await;
         cluster.run(&[ROW]);
         let namespaces = Api::<Namespace>::all(cluster.admin.clone());
-        let namespace = serde_json::from_value(json!({"metadata": {"name": "a"}})).unwrap();
+        let namespace = client::from_value(json!({"metadata": {"name": "a"}})).unwrap();
         namespaces
             .create(&PostParams::default(), &namespace)
             .await

@@ -226,7 +226,7 @@ mod tests {
         let secrets = Api::<Secret>::namespaced(cluster.admin.clone(), "a");
         let secret = |name: &str, account: &str| {
             let secret = json!({"metadata": {"name": name, "annotations": {plan::ACCOUNT: account}}, "type": TYPE});
-            serde_json::from_value::<Secret>(secret).unwrap()
+            client::from_value::<Secret>(secret).unwrap()
         };
         secrets
             .create(&PostParams::default(), &secret("s", "default"))

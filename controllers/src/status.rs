@@ -80,7 +80,7 @@ mod tests {
             "selector": {"matchLabels": {"app": "web"}},
             "template": {"metadata": {"labels": {"app": "web"}},
                 "spec": {"containers": [{"name": "c", "image": "x"}]}}}});
-        let set: apps::ReplicaSet = serde_json::from_value(set).unwrap();
+        let set: apps::ReplicaSet = client::from_value(set).unwrap();
         let client = &cluster.admin;
         let sets: Api<apps::ReplicaSet> = Api::namespaced(client.clone(), "ns");
         sets.create(&PostParams::default(), &set).await.unwrap();

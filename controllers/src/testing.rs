@@ -115,6 +115,11 @@ impl Drop for Cluster {
     }
 }
 
+/// Decodes a fixture.
+pub(crate) fn from<T: DeserializeOwned>(value: serde_json::Value) -> T {
+    client::from_value(value).unwrap()
+}
+
 /// Waits until there is no object of a name.
 pub(crate) async fn gone<K>(objects: &kube::Api<K>, name: &str)
 where

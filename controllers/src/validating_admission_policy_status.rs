@@ -98,7 +98,7 @@ mod tests {
             "matchConstraints": {"resourceRules": [{"apiGroups": ["apps"], "apiVersions": ["v1"],
                 "operations": ["CREATE"], "resources": ["deployments"]}]},
             "validations": [{"expression": "object.spec.replicas > 1"}]}});
-        let policy = serde_json::from_value(policy).unwrap();
+        let policy = client::from_value(policy).unwrap();
         policies
             .create(&PostParams::default(), &policy)
             .await

@@ -79,7 +79,7 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> File<T> {
     fn load(&self) -> io::Result<T> {
         match fs::read(&self.path) {
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
-            bytes => Ok(serde_json::from_slice(&bytes?)?),
+            bytes => Ok(client::from_slice(&bytes?)?),
         }
     }
 }

@@ -57,7 +57,7 @@ pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
     let Some(bytes) = files::if_exists(std::fs::read(path))? else {
         return Ok(None);
     };
-    Ok(Some(serde_json::from_slice(&bytes)?))
+    Ok(Some(client::from_slice(&bytes)?))
 }
 
 /// Replaces a file atomically. Only root can read it. Callers serialize writes to one path.

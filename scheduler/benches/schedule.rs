@@ -28,7 +28,7 @@ fn node(at: usize) -> Arc<Node> {
             HOST: name, ZONE: format!("zone-{}", at % 3), "kubernetes.io/os": "linux", "kubernetes.io/arch": "amd64"}},
         "status": {"allocatable": {"cpu": "4", "memory": "32Gi", "pods": "110"}},
     });
-    Arc::new(serde_json::from_value(node).unwrap())
+    Arc::new(client::from_value(node).unwrap())
 }
 
 /// A pod of one of 100 groups of 100.
@@ -58,7 +58,7 @@ fn pod(at: usize, kind: &str) -> Arc<Pod> {
     }
     let name = format!("pod-{at:05}");
     let pod = json!({"metadata": {"name": name, "uid": name, "namespace": "default", "labels": {"app": app}}, "spec": spec});
-    Arc::new(serde_json::from_value(pod).unwrap())
+    Arc::new(client::from_value(pod).unwrap())
 }
 
 fn measure(kind: &str, nodes: &[Arc<Node>]) {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use client::{EventType, Informer, Recorder, clock, conditions, errors};
 use http::header::CONTENT_TYPE;
-use k8s_openapi::api::core::v1::{self as core, ObjectReference};
+use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::api::resource::v1::ResourceClaim;
 use kube::Api;
 use seams::{Seams, Tasks};
@@ -24,7 +24,7 @@ use crate::cycle::Reservation;
 use crate::extenders::Extenders;
 use crate::framework::{Code, Point};
 use crate::metrics::{Durations, Laps};
-use crate::views::Pod;
+use crate::views::{Pod, PodConditions};
 pub(crate) use volumes::Shown;
 
 /// For one request.
@@ -378,12 +378,11 @@ impl Writer {
     /// The types of a pod's conditions, which the cache does not hold. Where they cannot be read, only their
     /// order is at stake.
     async fn condition_types(&self, pod: &Pod) -> Vec<String> {
-        let pods: Api<core::Pod> = Api::namespaced(self.client.clone(), pod.namespace());
+        let pods: Api<PodConditions> = Api::namespaced(self.client.clone(), pod.namespace());
         let Ok(Ok(pod)) = timeout(WRITE_TIMEOUT, pods.get(pod.name())).await else {
             return Vec::new();
         };
-        let conditions = pod.status.and_then(|status| status.conditions);
-        let conditions = conditions.unwrap_or_default().into_iter();
+        let conditions = pod.status.conditions.into_iter();
         conditions.map(|condition| condition.type_).collect()
     }
 

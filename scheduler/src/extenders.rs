@@ -207,11 +207,11 @@ impl Extenders {
 
     fn args(&self, extender: &Extender, pod: &core::Pod, nodes: &[&str]) -> Value {
         if extender.knows_nodes {
-            return json!({"Pod": pod, "Nodes": null, "NodeNames": nodes});
+            return json!({"Pod": value(pod), "Nodes": null, "NodeNames": nodes});
         }
         let nodes = nodes.iter().filter_map(|name| self.nodes.get("", name));
         let items: Vec<_> = nodes.map(|node| value(&*node)).collect();
-        json!({"Pod": pod, "Nodes": {"metadata": {}, "items": items}, "NodeNames": null})
+        json!({"Pod": value(pod), "Nodes": {"metadata": {}, "items": items}, "NodeNames": null})
     }
 
     /// Which of the candidates for preemption remain, with the victims that extenders say.
@@ -236,12 +236,12 @@ impl Extenders {
             let args = match extender.knows_nodes {
                 true => {
                     let victims = by_node(&|pod| json!({"UID": pod.uid()}));
-                    json!({"Pod": &*pod, "NodeNameToVictims": null, "NodeNameToMetaVictims": victims})
+                    json!({"Pod": value(&*pod), "NodeNameToVictims": null, "NodeNameToMetaVictims": victims})
                 }
                 false => {
                     let whole = |pod: &Pod| self.pod(pod).map_or(Value::Null, |pod| value(&*pod));
                     let victims = by_node(&whole);
-                    json!({"Pod": &*pod, "NodeNameToVictims": victims, "NodeNameToMetaVictims": null})
+                    json!({"Pod": value(&*pod), "NodeNameToVictims": victims, "NodeNameToMetaVictims": null})
                 }
             };
             let answer = extender.call(post, &extender.preempt, &args).await;
@@ -389,7 +389,7 @@ fn unexplained() -> Rejection {
 
 fn value(object: &impl Serialize) -> Value {
     // Objects that were read can be written.
-    serde_json::to_value(object).unwrap_or_default()
+    client::to_value(object).unwrap_or_default()
 }
 
 /// A field whose name is written in any case, as Go reads it.

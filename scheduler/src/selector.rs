@@ -306,7 +306,8 @@ impl NodeRequirement {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     fn labels(interner: &mut Interner, pairs: &[(&str, &str)]) -> crate::intern::Labels {
         let owned: Vec<(String, String)> = pairs

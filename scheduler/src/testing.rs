@@ -44,7 +44,7 @@ pub(crate) fn node(name: &str, more: Value) -> Arc<Node> {
         "metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
         "status": {"allocatable": {"cpu": "4", "memory": "8Gi", "pods": "110"}},
     });
-    Arc::new(serde_json::from_value(merged(node, more)).unwrap())
+    Arc::new(client::from_value(merged(node, more)).unwrap())
 }
 
 /// A node of a zone.
@@ -59,7 +59,7 @@ pub(crate) fn pod(name: &str, more: Value) -> Arc<Pod> {
         "metadata": {"name": name, "namespace": "default", "uid": name},
         "spec": {"schedulerName": "default-scheduler", "containers": [{"name": "c", "image": "i"}]},
     });
-    Arc::new(serde_json::from_value(merged(pod, more)).unwrap())
+    Arc::new(client::from_value(merged(pod, more)).unwrap())
 }
 
 /// A pod that asks for cpu.

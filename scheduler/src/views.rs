@@ -7,6 +7,7 @@ pub mod cluster;
 mod labels;
 pub mod node;
 pub mod pod;
+mod pod_conditions;
 pub mod storage;
 
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity as Text;
@@ -17,6 +18,7 @@ pub use cluster::{Service, StatefulSet};
 pub use labels::Labels;
 pub use node::Node;
 pub use pod::Pod;
+pub(crate) use pod_conditions::PodConditions;
 pub use storage::{
     CsiDriver, CsiNode, CsiStorageCapacity, PersistentVolume, PersistentVolumeClaim, StorageClass,
     VolumeAttachment,

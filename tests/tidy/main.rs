@@ -64,6 +64,11 @@ fn openraft_stays_behind_one_module() {
 }
 
 #[test]
+fn components_share_one_json_parser() {
+    holds(sources::json_parsers);
+}
+
+#[test]
 fn every_source_file_is_part_of_a_crate() {
     holds(sources::reachable);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use regex::Regex;
 use toml::Value;
 
 use crate::tree::{Member, Tree};
@@ -37,6 +38,24 @@ pub(crate) fn openraft(tree: &Tree) -> Vec<String> {
     tree.rust_files()
         .filter(|(path, text)| is_outside(path) && text.contains("openraft::"))
         .map(|(path, _)| format!("{path} uses openraft: ask `Consensus` instead"))
+        .collect()
+}
+
+/// Complains about calls that compile a second parser for the components' types.
+pub(crate) fn json_parsers(tree: &Tree) -> Vec<String> {
+    // It reads no API object, and tolerates invalid UTF-8 in the fields that it skips.
+    const EXEMPT: &str = "node/src/images/credentials.rs";
+    let components = ["controllers/", "node/", "scheduler/"];
+    let call = Regex::new(r"serde_json::(\{[^}]*)?(?<name>from_value|from_slice)")
+        .expect("a valid pattern");
+    tree.rust_files()
+        .filter(|(path, _)| *path != EXEMPT && components.iter().any(|dir| path.starts_with(dir)))
+        .filter_map(|(path, text)| {
+            let name = &call.captures(text)?["name"];
+            Some(format!(
+                "{path} uses serde_json::{name}: use client::{name}"
+            ))
+        })
         .collect()
 }
 
@@ -250,6 +269,16 @@ mod tests {
             ("c/tests/support/inner.rs", ""),
         ]);
         assert_eq!(reachable(&tree), Vec::<String>::new());
+    }
+
+    #[test]
+    fn a_second_json_parser_is_found() {
+        let tree = Tree::of(&[
+            ("node/a.rs", "serde_json::from_slice(bytes)"),
+            ("node/b.rs", "use serde_json::{Value, from_value};"),
+            ("node/c.rs", "use serde_json::{json}; client::from_value(v)"),
+        ]);
+        assert_eq!(json_parsers(&tree).len(), 2);
     }
 
     #[test]

@@ -10,7 +10,7 @@ fn volume(fields: Value) -> InTree {
 }
 
 fn meta(meta: Value) -> ObjectMeta {
-    serde_json::from_value(meta).unwrap()
+    crate::from_value(meta).unwrap()
 }
 
 /// What the driver calls the volume of a PersistentVolume `pv` whose claim is in `ns`.
@@ -185,8 +185,7 @@ fn affinity(labels: Value, terms: &[&[(&str, &str)]]) -> Vec<Vec<String>> {
         json!({"matchExpressions": all.collect::<Vec<_>>()})
     });
     let terms: Vec<_> = terms.collect();
-    let required: NodeSelector =
-        serde_json::from_value(json!({"nodeSelectorTerms": terms})).unwrap();
+    let required: NodeSelector = crate::from_value(json!({"nodeSelectorTerms": terms})).unwrap();
     let labels = meta(json!({"labels": labels})).labels;
     let required = (!terms.is_empty()).then_some(&required);
     let disk = volume(json!({"gcePersistentDisk": {"pdName": "d"}}));
@@ -230,7 +229,7 @@ fn the_driver_s_label_takes_the_place_of_the_zone_s() {
         affinity(json!({ZONE: "a"}), &[&[("x", "y")]]),
         [["x=y", "topology.gke.io/zone=a"]]
     );
-    let azure: NodeSelector = serde_json::from_value(json!({"nodeSelectorTerms": [
+    let azure: NodeSelector = crate::from_value(json!({"nodeSelectorTerms": [
         {"matchExpressions": [{"key": ZONE, "operator": "In", "values": ["a"]}]}]}))
     .unwrap();
     let disk = volume(json!({"azureDisk": {"diskURI": "/a/b"}}));

@@ -8,19 +8,20 @@ use seams::lock;
 
 use super::decode::{Item, Unreadable};
 use super::{Shared, Subscriber};
-use crate::key::{Key, View};
+use crate::key::Key;
+use crate::object::Object;
 use crate::reflector::Effect;
 use crate::store::{Change, Store};
 
-impl<V: View> Shared<V> {
+impl Shared {
     /// Applies an effect. An object is marked unreadable before the store changes and unmarked after
     /// it, so that a reader never finds it in neither place.
-    pub(super) fn apply(&self, effect: Effect<Item<V>>) {
+    pub(super) fn apply(&self, effect: Effect<Item>) {
         match effect {
             Effect::None => {}
             Effect::Put(Item::Read(object)) => self.change(|store| {
                 let was_unreadable = !lock(&self.progress.unreadable).is_empty();
-                let key = was_unreadable.then(|| Key::of(&object));
+                let key = was_unreadable.then(|| object.key());
                 let changes = store.put(object);
                 if let Some(key) = key {
                     lock(&self.progress.unreadable).remove(&key);
@@ -28,10 +29,10 @@ impl<V: View> Shared<V> {
                 changes
             }),
             Effect::Put(ref item @ Item::Unreadable(ref object)) => {
-                self.mark_unreadable(Key::of(item), object);
+                self.mark_unreadable(item.key(), object);
             }
             Effect::Remove(item) => self.change(|store| {
-                let key = Key::of(&item);
+                let key = item.key();
                 lock(&self.progress.unreadable).remove(&key);
                 match item {
                     Item::Read(last) => store.remove(last),
@@ -45,16 +46,16 @@ impl<V: View> Shared<V> {
         }
     }
 
-    fn replace(&self, store: &mut Store<V>, items: BTreeMap<Key, Item<V>>) -> Vec<Change<V>> {
+    fn replace(&self, store: &mut Store, items: BTreeMap<Key, Item>) -> Vec<Change> {
         let mut unreadable = BTreeMap::new();
         let objects = items.into_iter().filter_map(|(key, item)| match item {
             Item::Read(object) => Some((key, object)),
             Item::Unreadable(object) => {
                 self.mark_unreadable(key.clone(), &object);
                 let last = store.get(&key.namespace, &key.name);
-                let last = last.filter(|last| last.meta().uid == object.metadata.uid);
+                let last = last.filter(|last| last.object_meta().uid == object.metadata.uid);
                 unreadable.insert(key.clone(), object);
-                last.map(|last| (key, V::clone(&last)))
+                last.map(|last| (key, last))
             }
         });
         let objects = objects.collect();
@@ -66,7 +67,7 @@ impl<V: View> Shared<V> {
     fn mark_unreadable(&self, key: Key, object: &Arc<Unreadable>) {
         let known = lock(&self.progress.unreadable).insert(key.clone(), object.clone());
         if known.is_none() {
-            let (view, error) = (std::any::type_name::<V>(), &object.error);
+            let (view, error) = (self.view.name, &object.error);
             tracing::warn!(view, %key, error, "cannot read an object; ignoring its changes");
         }
     }
@@ -86,16 +87,16 @@ impl<V: View> Shared<V> {
     }
 
     /// Changes the objects and tells it.
-    fn change<C>(&self, change: impl FnOnce(&mut Store<V>) -> C)
+    fn change<C>(&self, change: impl FnOnce(&mut Store) -> C)
     where
-        C: IntoIterator<Item = Change<V>>,
+        C: IntoIterator<Item = Change>,
     {
         let mut subscribers = lock(&self.subscribers);
         let changes = {
             let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
             change(&mut store)
         };
-        let is_wanted = |one: &Subscriber<V>| one.is_wanted.load(Ordering::Acquire);
+        let is_wanted = |one: &Subscriber| one.is_wanted.load(Ordering::Acquire);
         subscribers.retain(is_wanted);
         for (old, new) in changes {
             for one in subscribers.iter().filter(|one| is_wanted(one)) {
@@ -105,12 +106,17 @@ impl<V: View> Shared<V> {
     }
 
     /// Calls a handler. If it panics, it misses this change and nothing else.
-    pub(super) fn notify(&self, to: &Subscriber<V>, old: Option<&Arc<V>>, new: Option<&Arc<V>>) {
+    pub(super) fn notify(
+        &self,
+        to: &Subscriber,
+        old: Option<&Arc<dyn Object>>,
+        new: Option<&Arc<dyn Object>>,
+    ) {
         let handled = self
             .tasks
             .isolate_call("informer handler", || (to.handler)(old, new));
         if let (Err(panic), Some(object)) = (handled, new.or(old)) {
-            let (view, key) = (std::any::type_name::<V>(), Key::of(&**object));
+            let (view, key) = (self.view.name, object.key());
             tracing::error!(view, %key, %panic, "an informer's handler skipped a change");
         }
     }

@@ -38,6 +38,6 @@ impl<V> Deref for Borrowed<V> {
 impl<V> Drop for Borrowed<V> {
     fn drop(&mut self) {
         self.from
-            .release(&self.informer, |known| known.borrowers -= 1);
+            .release(&self.informer.shared, |known| known.borrowers -= 1);
     }
 }

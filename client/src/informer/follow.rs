@@ -13,10 +13,9 @@ use kube::core::Status;
 use seams::{Backoff, Rng, Seams};
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use super::decode::{self, Item};
+use super::decode::{Decoder, Item};
 use super::lines::{Lines, without_managed_fields};
 use super::{Shared, Source};
-use crate::key::View;
 use crate::reflector::{Ask, Event, Reflector};
 
 /// The server ends watches after a time between these, as client-go asks it to.
@@ -135,10 +134,10 @@ enum Asked {
 }
 
 /// Keeps objects as the server has them, for ever.
-pub(super) async fn follow<V: View>(
+pub(super) async fn follow(
     source: Source,
     client: kube::Client,
-    shared: Arc<Shared<V>>,
+    shared: Arc<Shared>,
     seams: Seams,
 ) {
     let mut reflector = Reflector::default();
@@ -192,11 +191,11 @@ fn retry_after(broken: &Broken) -> Duration {
 }
 
 /// Asks once, and takes what comes until it ends.
-async fn ask<V: View>(
+async fn ask(
     source: &Source,
     client: &kube::Client,
-    shared: &Shared<V>,
-    reflector: &mut Reflector<Item<V>>,
+    shared: &Shared,
+    reflector: &mut Reflector<Item>,
     rng: &dyn Rng,
 ) -> Result<Asked, Broken> {
     let ask = reflector.ask();
@@ -208,10 +207,14 @@ async fn ask<V: View>(
     if !response.status().is_success() {
         return Err(Broken::Refused(refusal(response).await));
     }
+    let decoder = Decoder {
+        decode: shared.view.decode,
+        tasks: &shared.tasks,
+    };
     if let Ask::List { .. } = ask {
         let body = timeout(ANSWER_TIMEOUT, response.into_body().collect()).await;
         let body = body.map_err(|_| Broken::Silent)??.to_bytes();
-        let page = decode::page(&body, &shared.tasks)?;
+        let page = decoder.page(&body)?;
         shared.apply(reflector.page(page));
         shared.knows(reflector.version());
         return Ok(Asked::Page);
@@ -243,7 +246,7 @@ async fn ask<V: View>(
         };
         lines.add(data);
         while let Some(line) = lines.next() {
-            let event = decode::event(&without_managed_fields(&line), &shared.tasks)?;
+            let event = decoder.event(&without_managed_fields(&line))?;
             if let Event::Error(status) = event {
                 return Err(Broken::Refused(status));
             }
@@ -262,7 +265,7 @@ async fn refusal(response: Response<Body>) -> Box<Status> {
         Ok(Ok(body)) => body.to_bytes(),
         _ => Bytes::new(),
     };
-    let status = serde_json::from_slice(&bytes);
+    let status = crate::from_slice(&bytes);
     Box::new(status.unwrap_or_else(|_| {
         let text = String::from_utf8_lossy(&bytes);
         Status::failure(text.trim(), "").with_code(code)

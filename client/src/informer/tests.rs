@@ -56,7 +56,7 @@ fn maps(client: &kube::Client) -> Api<ConfigMap> {
 
 async fn create(client: &kube::Client, name: &str, x: &str) {
     let map = json!({"metadata": {"name": name}, "data": {"x": x}});
-    let map = serde_json::from_value(map).unwrap();
+    let map = crate::from_value(map).unwrap();
     maps(client)
         .create(&PostParams::default(), &map)
         .await
@@ -253,7 +253,7 @@ async fn a_new_leader_knows_what_had_happened_before_its_term() {
     let handle = informers.handle();
     let quiet = handle.of::<ConfigMap>();
     handle.synced().await;
-    let namespace = serde_json::from_value(json!({"metadata": {"name": "later"}})).unwrap();
+    let namespace = crate::from_value(json!({"metadata": {"name": "later"}})).unwrap();
     let namespaces: Api<k8s_openapi::api::core::v1::Namespace> = Api::all(client.clone());
     let made = namespaces.create(&PostParams::default(), &namespace).await;
     let version = made.unwrap().metadata.resource_version.unwrap();

@@ -1,13 +1,13 @@
 //! Stories of a reflector.
 
 use k8s_openapi::api::core::v1::ConfigMap;
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 
 use super::*;
+use crate::{View, from_value};
 
 fn object(name: &str, version: &str) -> Value {
-    json!({"metadata": {"name": name, "namespace": "a", "resourceVersion": version,
-        "managedFields": [{"manager": "x"}]}})
+    json!({"metadata": {"name": name, "namespace": "a", "resourceVersion": version}})
 }
 
 fn event(kind: &str, object: Value) -> Event<ConfigMap> {
@@ -32,10 +32,7 @@ fn refusal(code: u16) -> Status {
 }
 
 fn told(effect: Effect<ConfigMap>) -> String {
-    let name = |object: &ConfigMap| {
-        assert!(object.metadata.managed_fields.is_none());
-        object.name().to_string()
-    };
+    let name = |object: &ConfigMap| object.name().to_string();
     match effect {
         Effect::None => String::new(),
         Effect::Put(object) => format!("put {}", name(&object)),

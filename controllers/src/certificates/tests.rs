@@ -30,7 +30,7 @@ pub(super) fn pkcs10(name: &str, organization: &str, names: &[&str]) -> String {
 }
 
 pub(super) fn csr(signer: &str, usages: &[&str], request: &str) -> CertificateSigningRequest {
-    let mut csr: CertificateSigningRequest = serde_json::from_value(json!({
+    let mut csr: CertificateSigningRequest = client::from_value(json!({
         "metadata": {"name": "x", "creationTimestamp": "2026-01-01T00:00:00Z"},
         "spec": {"signerName": signer, "usages": usages, "request": ""},
     }))

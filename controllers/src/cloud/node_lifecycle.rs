@@ -175,7 +175,7 @@ mod tests {
                 "spec": {"providerID": id, "taints": [{"key": taint, "effect": NO_SCHEDULE}]},
                 "status": {"conditions": [{"type": "Ready", "status": ready}]},
             });
-            before(&serde_json::from_value(node).unwrap(), now)
+            before(&client::from_value(node).unwrap(), now)
         };
         let (old, new) = ("2026-01-01T00:00:00Z", "2026-01-01T00:00:30Z");
         assert_eq!(step("True", "x", "i", old), Step::Nothing);

@@ -23,7 +23,7 @@ pub(super) struct AdmissionWait<K> {
     subscriptions: OnceLock<[Subscription; 3]>,
 }
 
-impl<K: Clone + Ord + Send + 'static> AdmissionWait<K> {
+impl<K: Clone + Ord + Send + Sync + 'static> AdmissionWait<K> {
     pub(super) fn new(informers: &Informers, queue: &Queue<K>) -> Self {
         Self {
             informers: informers.handle(),

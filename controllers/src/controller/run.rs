@@ -3,6 +3,7 @@
 //! A panic in a sync fails that key. Any other ends the context's tasks; restarting them is left to
 //! [`crate::manager`].
 
+use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,42 +17,24 @@ use crate::context::Context;
 /// A resync adds so many keys, then pauses, so that real changes do not queue behind all objects.
 const RESYNC_PACE: (usize, Duration) = (50, Duration::from_millis(100));
 
-struct Runner<C: Controller> {
+/// Generic over the key alone, so that most controllers share one instance.
+struct Runner<K> {
     context: Context,
-    controller: C,
-    queue: Queue<C::Key>,
-    admission: AdmissionWait<C::Key>,
+    controller: Box<dyn Controller<Key = K>>,
+    creates_in: fn(&K) -> Option<&str>,
+    queue: Queue<K>,
+    admission: AdmissionWait<K>,
 }
 
 /// Runs a controller until the context's tasks end.
 pub async fn run<C: Controller>(context: Context) {
-    let runner = Arc::new(Runner::<C>::start(context));
-    let (context, queue) = (&runner.context, &runner.queue);
-    let running = async {
-        context.informers.caught_up(context.since).await;
-        for _ in 0..runner.controller.workers().max(1) {
-            let runner = runner.clone();
-            let working = async move {
-                while let Some(key) = runner.queue.next().await {
-                    runner.work(key).await;
-                }
-            };
-            let working = context
-                .tasks
-                .token()
-                .run_until_cancelled_owned(Box::pin(working));
-            context.tasks.spawn(context.name, working);
-        }
-        tokio::join!(runner.controller.background(queue), runner.resync());
-    };
-    context.tasks.token().run_until_cancelled(running).await;
-    queue.close();
+    Arc::new(Runner::start::<C>(context)).run().await;
 }
 
 /// Syncs each key that a new controller has, once.
 #[cfg(test)]
 pub(super) async fn sync_once<C: Controller>(context: Context) {
-    let runner = Runner::<C>::start(context);
+    let runner = Runner::start::<C>(context);
     let (context, queue) = (&runner.context, &runner.queue);
     context.informers.caught_up(context.since).await;
     let syncing = async {
@@ -69,15 +52,39 @@ pub(super) async fn sync_once<C: Controller>(context: Context) {
     }
 }
 
-impl<C: Controller> Runner<C> {
-    fn start(context: Context) -> Self {
-        let queue = Queue::with_wait(context.name, context.seams.rng.clone(), C::FAILURE_WAIT);
+impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
+    fn start<C: Controller<Key = K>>(context: Context) -> Self {
+        let queue = Queue::with_wait(context.name, context.seams.rng.clone(), C::failure_wait());
         Self {
-            controller: C::start(&context, &queue),
+            controller: Box::new(C::start(&context, &queue)),
+            creates_in: C::creates_in,
             admission: AdmissionWait::new(&context.informers, &queue),
             context,
             queue,
         }
+    }
+
+    async fn run(self: Arc<Self>) {
+        let (context, queue) = (&self.context, &self.queue);
+        let running = async {
+            context.informers.caught_up(context.since).await;
+            for _ in 0..self.controller.workers().max(1) {
+                let runner = self.clone();
+                let working = async move {
+                    while let Some(key) = runner.queue.next().await {
+                        runner.work(key).await;
+                    }
+                };
+                let working = context
+                    .tasks
+                    .token()
+                    .run_until_cancelled_owned(Box::pin(working));
+                context.tasks.spawn(context.name, working);
+            }
+            tokio::join!(self.controller.background(queue), self.resync());
+        };
+        context.tasks.token().run_until_cancelled(running).await;
+        queue.close();
     }
 
     async fn resync(&self) {
@@ -94,9 +101,9 @@ impl<C: Controller> Runner<C> {
     }
 
     /// Syncs one key, and says when it is synced again.
-    async fn work(&self, key: C::Key) {
+    async fn work(&self, key: K) {
         let (name, queue) = (self.context.name, &self.queue);
-        if let Some(namespace) = C::creates_in(&key) {
+        if let Some(namespace) = (self.creates_in)(&key) {
             self.admission.remove(namespace, &key);
         }
         let syncing = timeout(self.controller.deadline(), self.controller.sync(&key));
@@ -126,7 +133,7 @@ impl<C: Controller> Runner<C> {
                     tracing::debug!(controller = name, ?key, message, "requeued");
                 } else {
                     tracing::warn!(controller = name, ?key, message, "sync failed");
-                    if let Some(namespace) = C::creates_in(&key) {
+                    if let Some(namespace) = (self.creates_in)(&key) {
                         self.admission.insert(namespace, key.clone());
                     }
                 }

@@ -28,7 +28,7 @@ impl World {
         let cron = json!({"metadata": {"name": "c"}, "spec": {"schedule": "* * * * *",
             "jobTemplate": template, "concurrencyPolicy": "Forbid",
             "successfulJobsHistoryLimit": kept}});
-        let cron = serde_json::from_value(cron).unwrap();
+        let cron = client::from_value(cron).unwrap();
         crons.create(&PostParams::default(), &cron).await.unwrap();
         // Its last time was an hour ago.
         let hour = jiff::SignedDuration::from_secs(3600);

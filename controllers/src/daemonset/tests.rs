@@ -14,7 +14,7 @@ const ROWS: &[Row] = &[Row::of::<DaemonSets>(
 )];
 
 async fn add_node(nodes: &Api<core::Node>, name: &str) {
-    let node = serde_json::from_value(json!({"metadata": {"name": name}})).unwrap();
+    let node = client::from_value(json!({"metadata": {"name": name}})).unwrap();
     nodes.create(&PostParams::default(), &node).await.unwrap();
     // A new node is tainted until it is ready.
     let patch = json!({"spec": {"taints": null}});
@@ -52,7 +52,7 @@ async fn a_daemon_set_follows_nodes_and_its_template() {
         "selector": {"matchLabels": {"app": "ds"}},
         "template": {"metadata": {"labels": {"app": "ds"}},
                      "spec": {"containers": [{"name": "c", "image": "v1"}]}}}});
-    let set: apps::DaemonSet = serde_json::from_value(set).unwrap();
+    let set: apps::DaemonSet = client::from_value(set).unwrap();
     sets.create(&PostParams::default(), &set).await.unwrap();
     settle(&sets, &pods, 1).await;
     add_node(&nodes, "b").await;

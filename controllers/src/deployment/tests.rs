@@ -37,7 +37,7 @@ impl Story {
             "replicas": 3, "selector": {"matchLabels": {"app": "web"}}, "strategy": strategy,
             "template": {"metadata": {"labels": {"app": "web"}},
                          "spec": {"containers": [{"name": "c", "image": "v1"}]}}}});
-        let web: apps::Deployment = serde_json::from_value(web).unwrap();
+        let web: apps::Deployment = client::from_value(web).unwrap();
         story
             .deployments
             .create(&PostParams::default(), &web)

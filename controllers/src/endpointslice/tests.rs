@@ -4,13 +4,13 @@ use k8s_openapi::api::core::v1::{Endpoints, Pod, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams, PostParams};
-use serde_json::{Value, json};
+use serde_json::json;
 
 use super::EndpointSlices;
 use crate::controller::Row;
 use crate::endpoints::EndpointsController;
 use crate::endpointslice_mirroring::Mirroring;
-use crate::testing::{Cluster, eventually, gone};
+use crate::testing::{Cluster, eventually, from, gone};
 
 const ROWS: &[Row] = &[
     Row::of::<EndpointSlices>("endpointslice-controller", "endpointslice-controller"),
@@ -20,10 +20,6 @@ const ROWS: &[Row] = &[
         "endpointslicemirroring-controller",
     ),
 ];
-
-fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
-}
 
 async fn addresses(slices: &Api<EndpointSlice>, service: &str) -> Vec<(String, Option<bool>)> {
     let of = ListParams::default().labels(&format!("kubernetes.io/service-name={service}"));

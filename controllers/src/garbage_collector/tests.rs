@@ -30,12 +30,9 @@ async fn make(maps: &Api<ConfigMap>, name: &str, owners: &[&ConfigMap]) -> Confi
 
 async fn make_owned(maps: &Api<ConfigMap>, name: &str, owners: Vec<Value>) -> ConfigMap {
     let map = json!({"metadata": {"name": name, "ownerReferences": owners}});
-    maps.create(
-        &PostParams::default(),
-        &serde_json::from_value(map).unwrap(),
-    )
-    .await
-    .unwrap()
+    maps.create(&PostParams::default(), &client::from_value(map).unwrap())
+        .await
+        .unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -141,7 +138,7 @@ async fn owners_are_who_they_are_and_not_who_has_their_name() {
     // The cluster's own objects may own what is in a namespace.
     let nodes = Api::<k8s_openapi::api::core::v1::Node>::all(cluster.admin.clone());
     let node: k8s_openapi::api::core::v1::Node =
-        serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap();
+        client::from_value(json!({"metadata": {"name": "n"}})).unwrap();
     let node = nodes.create(&PostParams::default(), &node).await.unwrap();
     make_owned(
         &maps,
@@ -163,7 +160,7 @@ async fn nothing_is_done_before_it_is_known_who_depends_on_whom() {
     let owner = make(&maps, "owner", &[]).await;
     let child = json!({"metadata": {"name": "child", "ownerReferences": [
         {"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner.metadata.uid}]}});
-    let child = serde_json::from_value(child).unwrap();
+    let child = client::from_value(child).unwrap();
     secrets
         .create(&PostParams::default(), &child)
         .await

@@ -313,7 +313,7 @@ mod tests {
 
     #[test]
     fn a_pod_uses_what_its_containers_use() {
-        let usage: PodUsage = serde_json::from_value(json!({
+        let usage: PodUsage = client::from_value(json!({
             "metadata": {"name": "p"}, "timestamp": "2026-01-01T00:00:00Z", "window": "30s",
             "containers": [{"name": "a", "usage": {"cpu": "100m", "memory": "1Ki"}},
                            {"name": "b", "usage": {"cpu": "0.25"}}]
@@ -352,7 +352,7 @@ mod tests {
                  requested resource (get m.external.metrics.k8s.io)",
             ),
         ] {
-            let spec = serde_json::from_value(spec).unwrap();
+            let spec = client::from_value(spec).unwrap();
             match metrics.measure("default", "a=b", &spec).await {
                 Measured::Failed(said) => assert_eq!(said, why),
                 _ => panic!("{spec:?} was measured"),
@@ -377,7 +377,7 @@ mod tests {
         let spec = json!({"type": "Object", "object": {
             "describedObject": {"kind": "Namespace", "name": "n", "apiVersion": "v1"},
             "metric": {"name": "m"}, "target": {"type": "Value", "value": "1"}}});
-        let spec = serde_json::from_value(spec).unwrap();
+        let spec = client::from_value(spec).unwrap();
         let measured = metrics.measure("n", "", &spec).await;
         assert!(matches!(measured, Measured::Object(1500)));
     }

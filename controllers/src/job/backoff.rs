@@ -120,7 +120,7 @@ mod tests {
     fn pod(ended: i64) -> Arc<Pod> {
         let state = json!({"terminated": {"exitCode": 1, "finishedAt": at(ended).to_string()}});
         let pod = json!({"status": {"containerStatuses": [{"name": "c", "state": state}]}});
-        Arc::new(serde_json::from_value(pod).unwrap())
+        Arc::new(client::from_value(pod).unwrap())
     }
 
     #[test]
@@ -203,7 +203,7 @@ mod tests {
             ),
         ] {
             let pod = json!({"metadata": meta, "spec": spec, "status": status});
-            let pod: Pod = serde_json::from_value(pod).unwrap();
+            let pod: Pod = client::from_value(pod).unwrap();
             assert_eq!(ended_at(&pod), at(want), "{name}");
         }
     }

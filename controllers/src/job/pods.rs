@@ -65,7 +65,7 @@ mod tests {
     use super::*;
 
     fn job(name: &str) -> Job {
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {"name": name, "namespace": "ns", "uid": "u"},
             "spec": {"template": {
                 "metadata": {"labels": {"a": "b"}, "finalizers": ["x"]},

@@ -129,11 +129,11 @@ mod tests {
 
     fn pod(status: Value) -> Pod {
         let pod = json!({"metadata": {"namespace": "default", "name": "mypod"}, "status": status});
-        serde_json::from_value(pod).unwrap()
+        client::from_value(pod).unwrap()
     }
 
     fn job(rules: Value) -> Job {
-        serde_json::from_value(json!({"spec": {"podFailurePolicy": {"rules": rules}}})).unwrap()
+        client::from_value(json!({"spec": {"podFailurePolicy": {"rules": rules}}})).unwrap()
     }
 
     fn ended(name: &str, code: i32) -> Value {
@@ -219,7 +219,7 @@ mod tests {
             ),
             (json!([{"succeededCount": 0}]), "", None),
         ] {
-            let policy: SuccessPolicy = serde_json::from_value(json!({"rules": rules})).unwrap();
+            let policy: SuccessPolicy = client::from_value(json!({"rules": rules})).unwrap();
             let found = is_enough(Some(&policy), 10, &Indexes::parse(succeeded, 10));
             let want = want.map(|at| format!("Matched rules at index {at}"));
             assert_eq!(found, want, "{policy:?} {succeeded}");

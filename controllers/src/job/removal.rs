@@ -62,7 +62,7 @@ mod tests {
             if parts[1] != "-" {
                 pod["metadata"]["annotations"] = json!({super::super::plan::INDEX: parts[1]});
             }
-            Arc::new(serde_json::from_value(pod).unwrap())
+            Arc::new(client::from_value(pod).unwrap())
         });
         pods.collect()
     }

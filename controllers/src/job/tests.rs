@@ -23,7 +23,7 @@ type LivePod = k8s_openapi::api::core::v1::Pod;
 fn job(name: &str, mut spec: Value) -> k8s_openapi::api::batch::v1::Job {
     spec["template"] =
         json!({"spec": {"restartPolicy": "Never", "containers": [{"name": "c", "image": "i"}]}});
-    serde_json::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
+    client::from_value(json!({"metadata": {"name": name}, "spec": spec})).unwrap()
 }
 
 async fn running(pods: &Api<LivePod>) -> Vec<LivePod> {

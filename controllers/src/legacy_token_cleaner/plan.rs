@@ -119,7 +119,7 @@ mod tests {
     }
 
     fn secret(created: &str, labels: Value) -> Secret {
-        serde_json::from_value(
+        client::from_value(
             json!({"metadata": {"name": "s", "creationTimestamp": created, "labels": labels}}),
         )
         .unwrap()
@@ -140,7 +140,7 @@ mod tests {
     #[test]
     fn only_what_is_old_unused_and_automatic_is_idle() {
         let account: ServiceAccount =
-            serde_json::from_value(json!({"secrets": [{"name": "s"}]})).unwrap();
+            client::from_value(json!({"secrets": [{"name": "s"}]})).unwrap();
         let other = ServiceAccount::default();
         const OLD: &str = "2024-01-01T00:00:00Z";
         for (name, secret, account, want) in [

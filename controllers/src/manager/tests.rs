@@ -126,12 +126,9 @@ async fn until_last_is_copied(maps: &[(&str, &str)], settings: Settings) -> Clus
     let api: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "default");
     for (name, key) in maps {
         let map = json!({"metadata": {"name": name}, "data": {*key: "1"}});
-        api.create(
-            &PostParams::default(),
-            &serde_json::from_value(map).unwrap(),
-        )
-        .await
-        .unwrap();
+        api.create(&PostParams::default(), &client::from_value(map).unwrap())
+            .await
+            .unwrap();
     }
     cluster.run_with(ROWS, settings);
     let (last, _) = maps.last().unwrap();
@@ -201,7 +198,7 @@ async fn controllers_act_in_their_own_names() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn warm_informers_have_their_objects_before_anybody_leads() {
     let cluster = Cluster::start().await;
-    let early = serde_json::from_value(json!({"metadata": {"name": "early"}})).unwrap();
+    let early = client::from_value(json!({"metadata": {"name": "early"}})).unwrap();
     let maps: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "default");
     maps.create(&PostParams::default(), &early).await.unwrap();
     let settings = Settings::default();

@@ -197,7 +197,7 @@ mod tests {
             let fields = json!([{"manager": manager, "operation": "Apply"}]);
             let metadata = json!({"name": "a", "managedFields": fields});
             let object: Value = json!({"apiVersion": "v1", "kind": "Pod", "metadata": metadata});
-            serde_json::from_value(object).unwrap()
+            client::from_value(object).unwrap()
         };
         assert!(is_ours(&by(MANAGER)));
         assert!(!is_ours(&by("kubectl")));

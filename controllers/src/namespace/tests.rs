@@ -18,19 +18,13 @@ async fn pods_go_before_everything_else() {
     let namespaces = Api::<Namespace>::all(cluster.admin.clone());
     let pod = json!({"metadata": {"name": "p", "finalizers": ["example.com/held"]},
         "spec": {"containers": [{"name": "c", "image": "i"}], "terminationGracePeriodSeconds": 0}});
-    pods.create(
-        &PostParams::default(),
-        &serde_json::from_value(pod).unwrap(),
-    )
-    .await
-    .unwrap();
+    pods.create(&PostParams::default(), &client::from_value(pod).unwrap())
+        .await
+        .unwrap();
     let map = json!({"metadata": {"name": "m"}});
-    maps.create(
-        &PostParams::default(),
-        &serde_json::from_value(map).unwrap(),
-    )
-    .await
-    .unwrap();
+    maps.create(&PostParams::default(), &client::from_value(map).unwrap())
+        .await
+        .unwrap();
     cluster.run(&[ROW]);
     namespaces
         .delete("a", &DeleteParams::default())

@@ -23,7 +23,7 @@ const ROWS: &[Row] = &[
 ];
 
 fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
+    client::from_value(value).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

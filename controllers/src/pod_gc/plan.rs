@@ -157,7 +157,7 @@ mod tests {
             let deleted = parts[0].ends_with('!').then(|| at(0).to_string());
             let node = parts[1].trim_matches('-');
             let (phase, reason) = parts[2].split_once('/').unwrap_or((parts[2], ""));
-            Arc::new(serde_json::from_value(json!({
+            Arc::new(client::from_value(json!({
                 "metadata": {"name": parts[0].trim_matches('!'), "uid": text, "deletionTimestamp": deleted,
                     "creationTimestamp": at(i64::try_from(age).unwrap()).to_string()},
                 "spec": {"nodeName": node},
@@ -172,7 +172,7 @@ mod tests {
         let nodes = texts.iter().map(|text| {
             let parts: Vec<&str> = text.split(' ').collect();
             Arc::new(
-                serde_json::from_value(json!({
+                client::from_value(json!({
                     "metadata": {"name": parts[0]},
                     "spec": {"taints": [{"key": parts[2], "effect": "NoExecute"}]},
                     "status": {"conditions": [{"type": "Ready", "status": parts[1]}]},

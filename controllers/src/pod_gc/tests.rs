@@ -16,21 +16,15 @@ async fn pods_of_nodes_that_are_off_are_removed() {
     let nodes = Api::<core::Node>::all(cluster.admin.clone());
     let node = json!({"metadata": {"name": "off"}, "spec": {"taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]}});
     nodes
-        .create(
-            &PostParams::default(),
-            &serde_json::from_value(node).unwrap(),
-        )
+        .create(&PostParams::default(), &client::from_value(node).unwrap())
         .await
         .unwrap();
     let pods = Api::<core::Pod>::namespaced(cluster.admin.clone(), "a");
     for (name, node) in [("off", json!("off")), ("on", json!("off"))] {
         let pod = json!({"metadata": {"name": name}, "spec": {"nodeName": node, "containers": [{"name": "c", "image": "i"}]}});
-        pods.create(
-            &PostParams::default(),
-            &serde_json::from_value(pod).unwrap(),
-        )
-        .await
-        .unwrap();
+        pods.create(&PostParams::default(), &client::from_value(pod).unwrap())
+            .await
+            .unwrap();
     }
     // Nobody ends it: its node is off.
     pods.delete("off", &DeleteParams::default()).await.unwrap();

@@ -97,8 +97,9 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
+    use client::from_value;
     use jiff::Timestamp;
-    use serde_json::{from_value, json};
+    use serde_json::json;
 
     use super::*;
     use crate::ranking::to_delete;

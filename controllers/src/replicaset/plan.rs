@@ -148,7 +148,7 @@ mod tests {
     }
 
     fn spec(replicas: i32) -> ReplicaSetSpec {
-        serde_json::from_value(
+        client::from_value(
             json!({"replicas": replicas, "selector": {"matchLabels": {"a": "b"}},
             "template": {"metadata": {"labels": {"a": "b", "c": "d"}}}}),
         )
@@ -161,7 +161,7 @@ mod tests {
         let pod = |at: usize| {
             let value = json!({"metadata": {"name": format!("p{at}"), "uid": at.to_string(), "labels": labels},
                 "spec": {"nodeName": "n"}, "status": {"phase": "Running", "conditions": [condition]}});
-            Arc::new(serde_json::from_value(value).unwrap())
+            Arc::new(client::from_value(value).unwrap())
         };
         (0..count).map(pod).collect()
     }

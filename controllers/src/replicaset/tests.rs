@@ -46,12 +46,12 @@ async fn a_replica_set_keeps_its_pods() {
     // An orphan that it selects is taken, not made again.
     let orphan = json!({"metadata": {"name": "orphan", "labels": {"app": "web"}},
         "spec": {"containers": [{"name": "c", "image": "x"}]}});
-    let orphan: core::Pod = serde_json::from_value(orphan).unwrap();
+    let orphan: core::Pod = client::from_value(orphan).unwrap();
     pods.create(&PostParams::default(), &orphan).await.unwrap();
     // Only now: a controller that runs may hear of the set before the orphan.
     cluster.run(ROWS);
     let set = object("ReplicaSet", json!({"matchLabels": {"app": "web"}}), 3);
-    let set: apps::ReplicaSet = serde_json::from_value(set).unwrap();
+    let set: apps::ReplicaSet = client::from_value(set).unwrap();
     sets.create(&PostParams::default(), &set).await.unwrap();
     let all = pods_of(&pods, "app=web", 3).await;
     assert!(
@@ -123,7 +123,7 @@ async fn a_quota_is_a_failure_that_is_told() {
         .ok();
     let rcs: Api<core::ReplicationController> = Api::namespaced(cluster.admin.clone(), "ns");
     let rc = object("ReplicationController", json!({"app": "web"}), 2);
-    let rc: core::ReplicationController = serde_json::from_value(rc).unwrap();
+    let rc: core::ReplicationController = client::from_value(rc).unwrap();
     rcs.create(&PostParams::default(), &rc).await.unwrap();
     let condition = eventually("the failure is told", || async {
         let status = rcs.get("web").await.unwrap().status?;

@@ -139,7 +139,7 @@ mod tests {
     fn quota(spec: Value, status: Value) -> (ResourceQuota, Doc) {
         let value = json!({"spec": spec, "status": status});
         (
-            serde_json::from_value(value.clone()).unwrap(),
+            client::from_value(value.clone()).unwrap(),
             Doc::literal(&value.to_string()),
         )
     }
@@ -185,7 +185,7 @@ mod tests {
 
     #[test]
     fn pods_free_what_they_no_longer_use() {
-        let pod = |pod: Value| serde_json::from_value::<Pod>(pod).unwrap();
+        let pod = |pod: Value| client::from_value::<Pod>(pod).unwrap();
         let plain = pod(json!({}));
         let ended = pod(json!({"status": {"phase": "Failed"}}));
         let limited = pod(json!({"spec": {"activeDeadlineSeconds": 5}}));

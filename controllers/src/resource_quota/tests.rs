@@ -18,20 +18,17 @@ async fn a_quota_learns_what_is_used_and_what_is_gone() {
     let pods = Api::<core::Pod>::namespaced(cluster.admin.clone(), "a");
     let quotas = Api::<ResourceQuota>::namespaced(cluster.admin.clone(), "a");
     for name in ["m", "n"] {
-        let map = serde_json::from_value(json!({"metadata": {"name": name}})).unwrap();
+        let map = client::from_value(json!({"metadata": {"name": name}})).unwrap();
         maps.create(&PostParams::default(), &map).await.unwrap();
     }
     let pod = json!({"metadata": {"name": "p"}, "spec": {"containers": [{"name": "c", "image": "i", "resources": {"requests": {"cpu": "300m"}}}]}});
-    pods.create(
-        &PostParams::default(),
-        &serde_json::from_value(pod).unwrap(),
-    )
-    .await
-    .unwrap();
+    pods.create(&PostParams::default(), &client::from_value(pod).unwrap())
+        .await
+        .unwrap();
     cluster.run(&[ROW]);
     let hard = json!({"configmaps": "5", "count/configmaps": "5", "pods": "5", "requests.cpu": "1", "services": "1"});
     let quota =
-        serde_json::from_value(json!({"metadata": {"name": "q"}, "spec": {"hard": hard}})).unwrap();
+        client::from_value(json!({"metadata": {"name": "q"}, "spec": {"hard": hard}})).unwrap();
     quotas.create(&PostParams::default(), &quota).await.unwrap();
     let until_used = async |want: Value| {
         eventually(&format!("{want} is used"), || async {

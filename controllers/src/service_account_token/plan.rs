@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     fn account() -> ServiceAccount {
-        serde_json::from_value(
+        client::from_value(
             json!({"metadata": {"namespace": "ns", "name": "sa", "uid": "u"},
             "secrets": [{"name": "one"}, {"name": "two"}]}),
         )
@@ -119,7 +119,7 @@ mod tests {
     }
 
     fn secret(data: Value) -> Secret {
-        serde_json::from_value(json!({"metadata": {"namespace": "ns", "name": "s", "annotations": {ACCOUNT: "sa"}}, "data": data})).unwrap()
+        client::from_value(json!({"metadata": {"namespace": "ns", "name": "s", "annotations": {ACCOUNT: "sa"}}, "data": data})).unwrap()
     }
 
     #[test]

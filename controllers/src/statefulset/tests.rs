@@ -46,7 +46,7 @@ async fn a_stateful_set_grows_renews_and_shrinks() {
                      "spec": {"containers": [{"name": "c", "image": "v1"}]}},
         "volumeClaimTemplates": [{"metadata": {"name": "data"}, "spec": {
             "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "1Gi"}}}}]}});
-    let set: apps::StatefulSet = serde_json::from_value(set).unwrap();
+    let set: apps::StatefulSet = client::from_value(set).unwrap();
     sets.create(&PostParams::default(), &set).await.unwrap();
     settle(&sets, &pods, 2).await;
     let first = pods.get("db-0").await.unwrap();

@@ -74,7 +74,7 @@ mod tests {
         ] {
             let job: Value = json!({"metadata": {"deletionTimestamp": deleted},
                 "spec": {"ttlSecondsAfterFinished": ttl}, "status": {"conditions": conditions}});
-            let job: Job = serde_json::from_value(job).unwrap();
+            let job: Job = client::from_value(job).unwrap();
             let now = format!("2026-01-01T00:00:{second:02}Z").parse().unwrap();
             assert_eq!(rest(&job, now), want.map(Duration::from_secs), "{name}");
         }

@@ -428,7 +428,7 @@ impl Binder {
 
     /// Starts the pod that empties a volume.
     async fn recycle(&self, volume: &str, pod: Value) -> Result<(), Error> {
-        let pod = serde_json::from_value(pod).map_err(|error| Error::other(error.to_string()))?;
+        let pod = client::from_value(pod).map_err(|error| Error::other(error.to_string()))?;
         let pods = self.recycler_pods();
         match pods.create(&PostParams::default(), &pod).await {
             Ok(made) => {

@@ -455,13 +455,13 @@ async fn a_volume_is_attached_where_a_pod_is_and_detached_after_it() {
 
 #[test]
 fn views_read_what_objects_say() {
-    let claim: Claim = serde_json::from_value(claim("c", None)).unwrap();
+    let claim: Claim = client::from_value(claim("c", None)).unwrap();
     assert!(!claim.has_class() && claim.class().is_empty());
     assert_eq!(
         claim.requested(),
         values::Quantity::parse("1024Mi").unwrap()
     );
-    let volume: Volume = serde_json::from_value(csi_volume("v")).unwrap();
+    let volume: Volume = client::from_value(csi_volume("v")).unwrap();
     assert_eq!(volume.spec.csi.as_ref().unwrap().driver, "d.example.com");
     let amounts: BTreeMap<String, Quantity> = BTreeMap::new();
     assert_eq!(amount(&amounts), values::Quantity::from_units(0));

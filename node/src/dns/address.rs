@@ -57,7 +57,7 @@ pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let path = config.run_dir.join(super::copy::ADDRESSES);
     let read = move || crate::files::if_exists(std::fs::read(path));
     if let Some(json) = tasks.blocking(read).await? {
-        set_on_loopback(&serde_json::from_slice::<Vec<IpAddr>>(&json)?, &[]).await?;
+        set_on_loopback(&client::from_slice::<Vec<IpAddr>>(&json)?, &[]).await?;
     }
     TABLE.remove(tasks).await
 }

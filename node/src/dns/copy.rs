@@ -21,7 +21,7 @@ where
     T: DeserializeOwned + Send + 'static,
 {
     let path = ctx.config.run_dir.join(name);
-    let read = move || io::Result::Ok(serde_json::from_slice(&std::fs::read(path)?)?);
+    let read = move || io::Result::Ok(client::from_slice(&std::fs::read(path)?)?);
     match ctx.tasks.blocking(read).await {
         Ok(value) => Some(value),
         Err(error) if error.kind() == ErrorKind::NotFound => None,

@@ -101,7 +101,7 @@ fn answers_follow_the_specification_also_from_a_saved_zone() {
         ("example.test.", A, "foreign"),
     ];
     let saved = serde_json::to_vec(&zone().snapshot()).unwrap();
-    let restored = Zone::from(serde_json::from_slice::<Saved>(&saved).unwrap());
+    let restored = Zone::from(client::from_slice::<Saved>(&saved).unwrap());
     for zone in [zone(), restored] {
         for (text, kind, expected) in cases {
             assert_eq!(ask(Some(&zone), text, kind), expected, "{text} {kind}");

@@ -51,7 +51,7 @@ impl Facts {
                 taints: Some(self.config.taints.clone()),
                 ..Default::default()
             }),
-            status: Some(serde_json::from_value(status.into())?),
+            status: Some(client::from_value(status.into())?),
         })
     }
 

@@ -216,7 +216,7 @@ async fn a_registered_node_is_complete_and_needs_no_further_write() {
         images: Some(Arc::default()),
         annotations: BTreeMap::new(),
     };
-    let (node, now) = (serde_json::from_value(node).unwrap(), agent.ctx.now());
+    let (node, now) = (client::from_value(node).unwrap(), agent.ctx.now());
     assert_eq!(facts.status_patch(&node, false, now), None);
     assert_eq!(facts.metadata_patch(&node, true), None);
     let report = facts.status_patch(&node, true, now).unwrap();

@@ -250,7 +250,7 @@ mod tests {
     /// The node as the server has it after it was created.
     fn created() -> Node {
         let plan = plan(&identity(), None, Failure::None, false, &[], now());
-        serde_json::from_value(plan.create.unwrap()).unwrap()
+        client::from_value(plan.create.unwrap()).unwrap()
     }
 
     #[test]

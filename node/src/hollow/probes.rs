@@ -96,7 +96,8 @@ impl Probes {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, from_value, json};
+    use client::from_value;
+    use serde_json::{Value, json};
 
     use super::*;
 

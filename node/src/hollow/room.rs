@@ -71,7 +71,8 @@ pub(super) fn shortage<'p>(
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     use super::*;
 

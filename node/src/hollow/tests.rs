@@ -69,7 +69,7 @@ impl World {
             "apiVersion": "v1", "kind": "Pod", "metadata": { "name": name }, "spec": spec,
         });
         pod["spec"]["automountServiceAccountToken"] = false.into();
-        let pod = serde_json::from_value(pod).unwrap();
+        let pod = client::from_value(pod).unwrap();
         self.pods()
             .create(&PostParams::default(), &pod)
             .await

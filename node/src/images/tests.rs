@@ -3,8 +3,9 @@
 mod store;
 
 use apiserver::testing::eventually;
+use client::from_value;
 use futures::future::join_all;
-use serde_json::{from_value, json};
+use serde_json::json;
 
 use super::credentials::tests::pull_secret;
 use super::*;

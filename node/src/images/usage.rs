@@ -104,7 +104,8 @@ impl Usage {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     use super::*;
 

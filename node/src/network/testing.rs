@@ -50,9 +50,9 @@ pub(crate) fn endpoint(address: impl ToString, node: &str) -> Value {
 }
 
 pub(crate) fn service(name: &str, spec: Value) -> Service {
-    serde_json::from_value(service_json(name, spec)).unwrap()
+    client::from_value(service_json(name, spec)).unwrap()
 }
 
 pub(crate) fn slice(service: &str, endpoints: &[Value]) -> Arc<SliceView> {
-    Arc::new(serde_json::from_value(slice_json(service, endpoints)).unwrap())
+    Arc::new(client::from_value(slice_json(service, endpoints)).unwrap())
 }

@@ -73,7 +73,7 @@ fn a_misconfigured_node_captures_no_traffic() {
 
 #[test]
 fn a_node_view_prefers_internal_addresses_and_drops_the_rest() {
-    let view: NodeView = serde_json::from_value(json!({
+    let view: NodeView = client::from_value(json!({
         "metadata": { "name": "n1", "labels": { "topology.kubernetes.io/zone": "z1" } },
         "spec": {
             "podCIDR": "10.244.1.9/24",

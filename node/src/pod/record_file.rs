@@ -60,7 +60,7 @@ pub(super) async fn load(ctx: &Context, uid: &str) -> Option<Record> {
 }
 
 fn decode(bytes: &[u8]) -> io::Result<Record> {
-    match serde_json::from_slice(bytes)? {
+    match client::from_slice(bytes)? {
         File {
             format: FORMAT,
             record,

@@ -75,7 +75,8 @@ impl RuntimeClasses {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     use super::*;
     use crate::test_node::TestNode;

@@ -108,7 +108,8 @@ fn parse_blocks(subuid: &str) -> Option<Range<u32>> {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     use super::*;
     use crate::test_node::TestNode;

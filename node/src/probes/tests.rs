@@ -3,7 +3,8 @@
 mod servers;
 
 use apiserver::testing::eventually;
-use serde_json::{Value, from_value, json};
+use client::from_value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;

@@ -350,7 +350,7 @@ async fn compare_diffs_with_full_loads(family: Family) {
                 let mut service = service("web", spec);
                 let ingress =
                     json!({ "loadBalancer": { "ingress": [{ "ip": address(family, 1, 9) }] } });
-                service.status = serde_json::from_value(ingress).unwrap();
+                service.status = client::from_value(ingress).unwrap();
                 translated(&service, &endpoints).frontends
             });
             let key = Key::new("default", &format!("s{n}"));

@@ -125,7 +125,7 @@ fn only_well_formed_virtual_ips_become_frontends() {
     }));
     let ingress = json!([{ "ip": "198.51.100.2" }, { "ip": "198.51.100.3", "ipMode": "Proxy" }]);
     let status = json!({ "loadBalancer": { "ingress": ingress } });
-    service.status = serde_json::from_value(status).unwrap();
+    service.status = client::from_value(status).unwrap();
     let frontends = translated(&service, &[]).frontends;
     let summary = frontends.iter().map(|(frontend, backend)| {
         let ranges = backend.source_ranges.as_ref().map(|ranges| ranges.len());

@@ -188,7 +188,8 @@ pub(crate) fn is_critical(pod: &Pod) -> bool {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use serde_json::{Value, from_value, json};
+    use client::from_value;
+    use serde_json::{Value, json};
 
     use super::*;
 

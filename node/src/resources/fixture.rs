@@ -5,10 +5,11 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use client::from_value;
 use client::{Informers, Recorder, View};
 use k8s_openapi::api::core::v1::Pod;
 use seams::Seams;
-use serde_json::{Value, from_value, json};
+use serde_json::{Value, json};
 use tempfile::TempDir;
 
 use super::amounts::{CPU, MEMORY};

@@ -188,7 +188,7 @@ mod tests {
             "state": state, "lastState": last });
         let pod = json!({ "metadata": { "name": "p" },
             "status": { "initContainerStatuses": [status] } });
-        match select_run(&serde_json::from_value(pod).unwrap(), "c", previous) {
+        match select_run(&client::from_value(pod).unwrap(), "c", previous) {
             Ok(run) => format!("{} {}", run.id, run.attempt),
             Err(message) => message.replace(r#"container "c" in pod "p""#, "it"),
         }

@@ -122,7 +122,7 @@ mod tests {
         let pod = |state: &Value, last: &Value| -> Pod {
             let status = json!({ "name": "c", "state": state, "lastState": last });
             let pod = json!({ "status": { "containerStatuses": [status] } });
-            serde_json::from_value(pod).unwrap()
+            client::from_value(pod).unwrap()
         };
         let run = json!({ "containerID": "r://a", "exitCode": 139, "reason": "a\"b" });
         let (exited, running) = (json!({ "terminated": run }), json!({ "running": {} }));

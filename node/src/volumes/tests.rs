@@ -22,7 +22,7 @@ use crate::config::Config;
 use crate::context::Context;
 
 pub(crate) fn object<T: DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
+    client::from_value(value).unwrap()
 }
 
 /// The pod `web/app`.

@@ -211,7 +211,7 @@ mod tests {
     fn claim(version: u64, node: &str, more: Value) -> Arc<PersistentVolumeClaim> {
         let claim = json!({"metadata": {"namespace": "default", "name": "data", "uid": "u",
             "resourceVersion": version.to_string(), "annotations": {SELECTED_NODE: node}}});
-        Arc::new(serde_json::from_value(merged(claim, more)).unwrap())
+        Arc::new(client::from_value(merged(claim, more)).unwrap())
     }
 
     /// A volume that only zone a reaches.
@@ -224,7 +224,7 @@ mod tests {
                 "nodeAffinity": {"required": {"nodeSelectorTerms": [{"matchExpressions": [zone]}]}},
             },
         });
-        Arc::new(serde_json::from_value(volume).unwrap())
+        Arc::new(client::from_value(volume).unwrap())
     }
 
     fn bound() -> Value {

@@ -210,7 +210,7 @@ fn preferences_decide_among_nodes_that_do() {
 #[test]
 fn siblings_of_a_service_are_spread_without_being_asked() {
     let mut cluster = Cluster::new((0..4).map(|i| node(&format!("n{i}"), json!({}))));
-    let service = serde_json::from_value(json!({"metadata": {"name": "s", "namespace": "default"},
+    let service = client::from_value(json!({"metadata": {"name": "s", "namespace": "default"},
         "spec": {"selector": {"app": "web"}}}))
     .unwrap();
     cluster.cache.snapshot_mut().workloads.set_service(&service);
@@ -307,8 +307,8 @@ fn counts_follow_nodes_and_namespaces_that_change() {
         ),
     ));
     assert!(cluster.place(&pod("q", by_namespace.clone())).is_err());
-    let two = serde_json::from_value(json!({"metadata": {"name": "two", "labels": {"team": "x"}}}))
-        .unwrap();
+    let two =
+        client::from_value(json!({"metadata": {"name": "two", "labels": {"team": "x"}}})).unwrap();
     cluster.cache.snapshot_mut().set_namespace(&two);
     assert_eq!(cluster.place(&pod("q", by_namespace)).unwrap(), "b");
 }

@@ -89,7 +89,8 @@ pub(super) fn is_left(device: &Device, taken: &[Share], wanted: &Share) -> bool 
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, from_value, json};
+    use client::from_value;
+    use serde_json::{Value, json};
 
     use super::*;
 

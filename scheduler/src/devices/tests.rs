@@ -22,7 +22,7 @@ const GPU: &str = "example.com/gpu";
 const STEPS: u64 = 10_000;
 
 fn read<T: DeserializeOwned>(object: Value) -> Arc<T> {
-    Arc::new(serde_json::from_value(object).unwrap())
+    Arc::new(client::from_value(object).unwrap())
 }
 
 /// Devices of a node, which are its pool.

@@ -337,8 +337,7 @@ impl Peers {
         let claims = "/apis/resource.k8s.io/v1/namespaces/default/resourceclaims";
         let claims = self.get(claims).await["items"].as_array().cloned();
         let claims = claims.unwrap_or_default().into_iter();
-        let claims =
-            claims.map(|claim| -> ResourceClaim { serde_json::from_value(claim).unwrap() });
+        let claims = claims.map(|claim| -> ResourceClaim { client::from_value(claim).unwrap() });
         let allocated =
             claims.filter_map(|claim| Some((claim.metadata.name?, claim.status?.allocation?)));
         allocated.collect()
@@ -350,7 +349,7 @@ impl Peers {
         let pods = pods["items"].as_array().cloned().unwrap_or_default();
         let pods = pods
             .into_iter()
-            .map(|pod| -> Pod { serde_json::from_value(pod).unwrap() });
+            .map(|pod| -> Pod { client::from_value(pod).unwrap() });
         let pods = pods.filter(|pod| pod.is_assigned() && !pod.is_terminating());
         pods.map(|pod| (pod.uid().to_string(), pod.priority))
             .collect()

@@ -13,7 +13,7 @@ const ZONE: &str = "topology.kubernetes.io/zone";
 const TOO_MANY: &str = "0/1 nodes are available: 1 node(s) exceed max volume count.";
 
 fn read<T: DeserializeOwned>(object: Value) -> Arc<T> {
-    Arc::new(serde_json::from_value(object).unwrap())
+    Arc::new(client::from_value(object).unwrap())
 }
 
 /// A claim that is bound to a volume with a source.

@@ -56,7 +56,8 @@ pub(crate) fn hint(pod: &Pod, event: &Event<'_>) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     #[test]
     fn tolerations_cover_taints() {

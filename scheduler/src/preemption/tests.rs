@@ -72,7 +72,7 @@ fn the_node_that_hurts_least_is_chosen() {
 
 #[test]
 fn spent_budgets_are_spared_if_possible() {
-    let budget: PodDisruptionBudget = serde_json::from_value(json!({
+    let budget: PodDisruptionBudget = client::from_value(json!({
         "metadata": {"name": "b", "namespace": "default"},
         "spec": {"selector": {"matchLabels": {"app": "x"}}},
         "status": {"disruptionsAllowed": 0},

@@ -659,7 +659,8 @@ fn pod_level(raw: &Raw, total: &mut Requests) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     fn pod(spec: serde_json::Value, status: serde_json::Value) -> Pod {
         from_value(json!({"metadata": {"name": "p"}, "spec": spec, "status": status})).unwrap()

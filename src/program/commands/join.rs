@@ -269,7 +269,7 @@ async fn become_node(
     }
     // Of clusters that kubeadm made too, whoever joins may ask for nodes.
     if let Ok(node) = get(api, &format!("/api/v1/nodes/{name}")).await
-        && serde_json::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
+        && client::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
     {
         bail!(
             "a node named {name} is already Ready: stop it, or give this machine another name with --name"

@@ -68,7 +68,7 @@ mod tests {
                 json!({"type": kind, "status": "True", "lastUpdateTime": ago(*minutes)})
             })
             .collect();
-        let mut csr: CertificateSigningRequest = serde_json::from_value(json!({
+        let mut csr: CertificateSigningRequest = client::from_value(json!({
             "metadata": {"name": "x", "creationTimestamp": ago(hours * 60)},
             "spec": {"signerName": "a/b", "request": ""},
             "status": {"conditions": conditions},

@@ -182,7 +182,7 @@ mod tests {
     use super::*;
 
     fn service(spec: Value) -> Service {
-        serde_json::from_value(json!({"spec": spec})).unwrap()
+        client::from_value(json!({"spec": spec})).unwrap()
     }
 
     fn ips(texts: &[&str]) -> Vec<IpAddr> {
@@ -261,7 +261,7 @@ mod tests {
         let node = |name: &str, ready: &str| {
             let node = json!({"metadata": {"name": name}, "status": {"conditions": [
                 {"type": "Ready", "status": ready}]}});
-            Arc::new(serde_json::from_value(node).unwrap())
+            Arc::new(client::from_value(node).unwrap())
         };
         assert_eq!(alive(&[node("a", "True"), node("b", "Unknown")]), ["a"]);
         let lost = [node("a", "Unknown"), node("b", "Unknown")];

@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     fn node(value: Value) -> Node {
-        serde_json::from_value(value).unwrap()
+        client::from_value(value).unwrap()
     }
 
     fn address(type_: &str, address: &str) -> NodeAddress {

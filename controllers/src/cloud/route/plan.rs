@@ -78,7 +78,7 @@ mod tests {
     #[test]
     fn routes_follow_nodes() {
         let node = |name: &str, blocks: &[&str]| -> Node {
-            serde_json::from_value(
+            client::from_value(
                 json!({"metadata": {"name": name, "uid": name}, "spec": {"podCIDRs": blocks}}),
             )
             .unwrap()

@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     fn service(metadata: Value, spec: Value) -> Service {
-        serde_json::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
+        client::from_value(json!({"metadata": metadata, "spec": spec})).unwrap()
     }
 
     #[test]
@@ -254,7 +254,7 @@ mod tests {
         let node = |metadata: Value, taints: Value| -> bool {
             let unknown = json!({"conditions": [{"type": "Ready", "status": "Unknown"}]});
             let node = json!({"metadata": metadata, "spec": {"taints": taints}, "status": unknown});
-            serves(&serde_json::from_value(node).unwrap())
+            serves(&client::from_value(node).unwrap())
         };
         assert!(node(json!({}), json!([])));
         let excluded = json!({"labels": {EXCLUDE_BALANCERS_LABEL: ""}});

@@ -21,17 +21,13 @@ use crate::cloud::{self, service::plan::FINALIZER};
 use crate::controller::Row;
 use crate::settings::Settings;
 use crate::taint::UNINITIALIZED;
-use crate::testing::{Cluster, eventually, gone};
+use crate::testing::{Cluster, eventually, from, gone};
 
 const ROWS: &[Row] = &[
     Row::of::<ServiceController>("service-lb-controller", "service-controller"),
     Row::of::<CloudNodes>("cloud-node-controller", "node-controller"),
     Row::of::<RouteController>("node-route-controller", "route-controller"),
 ];
-
-fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
-}
 
 async fn ready_node(cluster: &Cluster, node: Value) {
     let nodes: Api<Node> = Api::all(cluster.admin.clone());

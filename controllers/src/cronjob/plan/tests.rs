@@ -15,12 +15,12 @@ fn cron(spec: Value) -> CronJob {
         all[key] = value.clone();
     }
     let cron = json!({"metadata": {"name": "mycron", "namespace": "ns", "uid": "u", "creationTimestamp": CREATED}, "spec": all});
-    serde_json::from_value(cron).unwrap()
+    client::from_value(cron).unwrap()
 }
 
 fn job(name: &str, status: Value) -> Arc<Job> {
     let job = json!({"metadata": {"name": name, "namespace": "ns", "uid": name}, "status": status});
-    Arc::new(serde_json::from_value(job).unwrap())
+    Arc::new(client::from_value(job).unwrap())
 }
 
 fn ended(name: &str, how: &str, start: &str) -> Arc<Job> {
@@ -36,7 +36,7 @@ fn status(last: Option<&str>, active: &[&str]) -> CronJobStatus {
         .iter()
         .map(|name| json!({"name": name, "uid": name}))
         .collect();
-    serde_json::from_value(json!({"lastScheduleTime": last, "active": active})).unwrap()
+    client::from_value(json!({"lastScheduleTime": last, "active": active})).unwrap()
 }
 
 fn reasons(due: &Due) -> Vec<&str> {

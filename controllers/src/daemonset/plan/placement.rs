@@ -63,7 +63,7 @@ impl Placement {
     /// What a template asks of nodes.
     pub(crate) fn new(template: &Template) -> Self {
         let mut template = template.value();
-        let spec = Spec::deserialize(template["spec"].take()).unwrap_or_default();
+        let spec: Spec = client::from_value(template["spec"].take()).unwrap_or_default();
         let mut tolerations = spec.tolerations;
         tolerations.extend(borne(spec.host_network));
         let required = spec.affinity.node_affinity;

@@ -9,7 +9,7 @@ use crate::template::Template;
 const NOW: &str = "2026-01-01T01:00:00Z";
 
 fn set(strategy: Value, spec: Value) -> DaemonSet {
-    serde_json::from_value(json!({
+    client::from_value(json!({
         "metadata": {"name": "ds", "namespace": "ns", "uid": "d", "generation": 2},
         "spec": {"selector": {"matchLabels": {"a": "b"}}, "updateStrategy": strategy,
                  "template": {"metadata": {"labels": {"a": "b"}}, "spec": spec}},
@@ -19,7 +19,7 @@ fn set(strategy: Value, spec: Value) -> DaemonSet {
 
 fn node(name: &str, taints: Value) -> Arc<Node> {
     Arc::new(
-        serde_json::from_value(
+        client::from_value(
             json!({"metadata": {"name": name, "labels": {"kubernetes.io/hostname": name}},
                                            "spec": {"taints": taints}}),
         )
@@ -48,7 +48,7 @@ fn pod(word: &str) -> Arc<Pod> {
         }
         phase => value["status"]["phase"] = phase.into(),
     }
-    Arc::new(serde_json::from_value(value).unwrap())
+    Arc::new(client::from_value(value).unwrap())
 }
 
 fn look(

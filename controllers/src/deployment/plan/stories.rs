@@ -20,7 +20,7 @@ fn limit(text: &str) -> Value {
 }
 
 fn deployment_of(replicas: i32, image: &str, surge: &str, missing: &str) -> Deployment {
-    serde_json::from_value(json!({
+    client::from_value(json!({
         "metadata": {"name": "web", "namespace": "ns", "uid": "d", "generation": 2},
         "spec": {
             "replicas": replicas,
@@ -38,7 +38,7 @@ fn deployment_of(replicas: i32, image: &str, surge: &str, missing: &str) -> Depl
 /// are younger.
 fn set(image: &str, revision: i32, replicas: i32, available: i32) -> Arc<ReplicaSet> {
     Arc::new(
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {
                 "name": format!("web-{image}"), "namespace": "ns", "uid": image, "generation": 1,
                 "creationTimestamp": format!("2026-01-01T00:{revision:02}:00Z"),
@@ -390,7 +390,7 @@ fn a_rollback_takes_a_former_template() {
 #[test]
 fn what_selects_everything_is_left_alone() {
     let mut web = deployment(1, "v1");
-    web.spec.selector = serde_json::from_value(json!({})).unwrap();
+    web.spec.selector = client::from_value(json!({})).unwrap();
     assert_eq!(
         told(&plan_of(&web, &[])),
         ["SelectingAll: This deployment is selecting all pods. \
@@ -402,7 +402,7 @@ fn what_selects_everything_is_left_alone() {
 fn a_failure_of_a_set_is_a_failure_of_the_deployment() {
     let web = deployment(1, "v1");
     let mut failing = ReplicaSet::clone(&set("v1", 1, 1, 0));
-    failing.status.conditions = serde_json::from_value(json!([{"type": "ReplicaFailure",
+    failing.status.conditions = client::from_value(json!([{"type": "ReplicaFailure",
         "status": "True", "reason": "FailedCreate", "message": "quota"}]))
     .unwrap();
     let plan = plan_of(&web, &[Arc::new(failing)]);

@@ -246,11 +246,11 @@ mod tests {
             pod["status"]["resourceClaimStatuses"] =
                 json!([{"name": "x", "resourceClaimName": "c"}]);
         }
-        Arc::new(serde_json::from_value(pod).unwrap())
+        Arc::new(client::from_value(pod).unwrap())
     }
 
     fn claim_of(status: Value, finalizers: Value) -> Claim {
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {
                 "name": "c", "namespace": "ns", "finalizers": finalizers,
                 "annotations": {POD_CLAIM_NAME: "x"},
@@ -264,7 +264,7 @@ mod tests {
     fn template() -> Arc<ResourceClaimTemplate> {
         let template = json!({"metadata": {"name": "t"}, "spec": {
             "metadata": {"labels": {"a": "b"}}, "spec": {"devices": {}}}});
-        Arc::new(serde_json::from_value(template).unwrap())
+        Arc::new(client::from_value(template).unwrap())
     }
 
     fn world(pod: &str, claims: &[Claim], has_template: bool) -> PodWorld {

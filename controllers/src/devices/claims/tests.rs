@@ -20,7 +20,7 @@ async fn a_claim_is_made_once_however_late_it_is_seen() {
     let request = json!({"name": "r", "exactly": {"deviceClassName": "c"}});
     let template =
         json!({"metadata": {"name": "t"}, "spec": {"spec": {"devices": {"requests": [request]}}}});
-    let template = serde_json::from_value(template).unwrap();
+    let template = client::from_value(template).unwrap();
     templates
         .create(&PostParams::default(), &template)
         .await
@@ -30,7 +30,7 @@ async fn a_claim_is_made_once_however_late_it_is_seen() {
         let pod: Value = json!({"metadata": {"name": name}, "spec": {
             "containers": [{"name": "c", "image": "i"}],
             "resourceClaims": [{"name": "x", "resourceClaimTemplateName": "t"}]}});
-        let pod = serde_json::from_value(pod).unwrap();
+        let pod = client::from_value(pod).unwrap();
         pods.create(&PostParams::default(), &pod).await.unwrap();
         eventually("the pod has its claim", || async {
             pods.get(name)

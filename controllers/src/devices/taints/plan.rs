@@ -119,7 +119,7 @@ mod tests {
     const ADDED: &str = "2026-01-01T00:00:00Z";
 
     fn pod() -> Pod {
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {"name": "p", "namespace": "ns", "uid": "p-1"},
             "spec": {"nodeName": "n", "resourceClaims": [{"name": "x", "resourceClaimName": "c"}]},
         }))
@@ -127,7 +127,7 @@ mod tests {
     }
 
     fn when(tolerations: Value, effect: &str, generation: i64) -> Option<String> {
-        let claim: Claim = serde_json::from_value(json!({
+        let claim: Claim = client::from_value(json!({
             "metadata": {"name": "c", "namespace": "ns"},
             "status": {
                 "allocation": {"devices": {"results": [
@@ -138,7 +138,7 @@ mod tests {
         .unwrap();
         let slice = |generation: i64, taints: Value| -> Arc<Slice> {
             Arc::new(
-                serde_json::from_value(json!({
+                client::from_value(json!({
                     "metadata": {"name": "s"},
                     "spec": {"driver": "d", "pool": {"name": "q", "generation": generation},
                              "devices": [{"name": "g0", "taints": taints}]},

@@ -3,10 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-
-fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
-}
+use crate::testing::from;
 
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()

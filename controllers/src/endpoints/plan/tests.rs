@@ -3,10 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-
-fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
-}
+use crate::testing::from;
 
 fn service(spec: Value) -> Service {
     let mut full = json!({"clusterIP": "10.1.0.1", "ipFamilies": ["IPv4"], "selector": {"app": "web"},

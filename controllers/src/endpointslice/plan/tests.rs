@@ -7,6 +7,7 @@ use k8s_openapi::api::discovery::v1::EndpointHints;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::testing::from;
 
 /// A cluster as one Service sees it.
 struct World {
@@ -18,10 +19,6 @@ struct World {
     max: usize,
     hinted: Hinted,
     names: usize,
-}
-
-fn from<T: serde::de::DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
 }
 
 fn service(spec: Value) -> Service {

@@ -19,7 +19,7 @@ fn job(spec: Value, status: Value) -> Job {
         known[key] = value.clone();
     }
     let job = json!({"metadata": {"name": "job", "namespace": "ns", "uid": "j"}, "spec": all, "status": known});
-    serde_json::from_value(job).unwrap()
+    client::from_value(job).unwrap()
 }
 
 /// `name phase`, with a `!` behind the name of one that is being deleted, then perhaps `i=index`,
@@ -55,7 +55,7 @@ fn pod(text: &str) -> Arc<Pod> {
     let restarts: i32 = value("r=").map_or(0, |restarts| restarts.parse().unwrap());
     let deleted = words[0].ends_with('!').then(|| at(end).to_string());
     Arc::new(
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {"name": name, "namespace": "ns", "uid": name, "annotations": annotations,
                 "finalizers": finalizers, "deletionTimestamp": deleted, "deletionGracePeriodSeconds": 0},
             "spec": {"nodeName": "n"},
@@ -417,7 +417,7 @@ fn ignored_failures_do_not_count() {
     let mut story = Story::new(job(policy, json!({})), &["a Failed"]);
     let mut disrupted = (*story.pods[0]).clone();
     disrupted.status.conditions =
-        serde_json::from_value(json!([{"type": "DisruptionTarget", "status": "True"}])).unwrap();
+        client::from_value(json!([{"type": "DisruptionTarget", "status": "True"}])).unwrap();
     story.pods = vec![Arc::new(disrupted)];
     let story = story.sync();
     assert_eq!((story.counts()[4], story.changes.create.len()), (0, 2));

@@ -9,7 +9,7 @@ use super::*;
 fn cidr(name: &str, blocks: &[&str], is_going: bool) -> Arc<ServiceCIDR> {
     let going = is_going.then_some("2026-01-01T00:00:00Z");
     Arc::new(
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {"name": name, "finalizers": [FINALIZER], "deletionTimestamp": going},
             "spec": {"cidrs": blocks},
         }))
@@ -18,7 +18,7 @@ fn cidr(name: &str, blocks: &[&str], is_going: bool) -> Arc<ServiceCIDR> {
 }
 
 fn address(text: &str) -> IPAddress {
-    serde_json::from_value(json!({
+    client::from_value(json!({
         "metadata": {"name": text, "labels": {MANAGED_BY: ALLOCATOR}},
         "spec": {"parentRef": {"name": "s", "resource": "services"}},
     }))
@@ -36,7 +36,7 @@ fn a_new_block_is_protected_and_ready() {
     let steps = plan(&one, &[Arc::new(one.clone())], [], at(0));
     assert_eq!(steps, [Step::Protect, Step::Tell(READY)]);
     one.metadata.finalizers = Some(vec![FINALIZER.to_owned()]);
-    one.status = serde_json::from_value(json!({"conditions": [{"type": "Ready", "status": "True",
+    one.status = client::from_value(json!({"conditions": [{"type": "Ready", "status": "True",
         "reason": "", "message": READY.message, "lastTransitionTime": "2026-01-01T00:00:00Z"}]}))
     .unwrap();
     assert_eq!(plan(&one, &[Arc::new(one.clone())], [], at(0)), []);

@@ -22,8 +22,7 @@ fn revision(name: &str, image: &str) -> Revision {
     let template = Template::new(json!({"metadata": {"labels": {"app": "db"}},
                                         "spec": {"containers": [{"image": image}]}}));
     let data: Value = serde_json::from_str(&history::snapshot(&template)).unwrap();
-    serde_json::from_value(json!({"metadata": {"name": name}, "data": data, "revision": 1}))
-        .unwrap()
+    client::from_value(json!({"metadata": {"name": name}, "data": data, "revision": 1})).unwrap()
 }
 
 impl Story {
@@ -40,7 +39,7 @@ impl Story {
             },
         });
         Self {
-            set: serde_json::from_value(set).unwrap(),
+            set: client::from_value(set).unwrap(),
             pods: pods.iter().map(|word| pod(word)).collect(),
             claims: HashMap::new(),
         }
@@ -52,7 +51,7 @@ impl Story {
     }
 
     fn rolling(mut self, rolling: Value) -> Self {
-        self.set.spec.update_strategy.rolling_update = serde_json::from_value(rolling).unwrap();
+        self.set.spec.update_strategy.rolling_update = client::from_value(rolling).unwrap();
         self
     }
 
@@ -60,7 +59,7 @@ impl Story {
         self.set.spec.volume_claim_templates =
             vec![json!({"metadata": {"name": "data", "labels": {"x": "y"}}, "spec": {"size": 1}})];
         self.set.spec.persistent_volume_claim_retention_policy = Some(
-            serde_json::from_value(json!({"whenDeleted": when_deleted, "whenScaled": when_scaled}))
+            client::from_value(json!({"whenDeleted": when_deleted, "whenScaled": when_scaled}))
                 .unwrap(),
         );
         for pod in &mut self.pods {
@@ -77,10 +76,8 @@ impl Story {
     fn claim(mut self, name: &str, metadata: Value) -> Self {
         let mut value = json!({"metadata": metadata});
         value["metadata"]["name"] = name.into();
-        self.claims.insert(
-            name.into(),
-            Arc::new(serde_json::from_value(value).unwrap()),
-        );
+        self.claims
+            .insert(name.into(), Arc::new(client::from_value(value).unwrap()));
         self
     }
 
@@ -161,7 +158,7 @@ fn pod(word: &str) -> Arc<Pod> {
         "leaving" => value["metadata"]["deletionTimestamp"] = NOW.into(),
         phase => value["status"]["phase"] = phase.into(),
     }
-    Arc::new(serde_json::from_value(value).unwrap())
+    Arc::new(client::from_value(value).unwrap())
 }
 
 fn told(replicas: i32, pods: &[&str]) -> Vec<String> {
@@ -439,7 +436,7 @@ fn a_pod_must_be_ready_for_a_while_to_count() {
 #[test]
 fn a_set_that_goes_is_only_counted() {
     let mut story = Story::new(2, &["0 new ready"]);
-    story.set.metadata.deletion_timestamp = serde_json::from_value(json!(NOW)).unwrap();
+    story.set.metadata.deletion_timestamp = client::from_value(json!(NOW)).unwrap();
     assert!(story.told().is_empty());
     assert_eq!(story.plan().status.replicas, 1);
 }

@@ -351,7 +351,7 @@ mod tests {
 
     fn pod(name: &str) -> Arc<Pod> {
         let pod = json!({"metadata": {"name": name, "namespace": "ns"}, "spec": {"nodeName": "n"}});
-        Arc::new(serde_json::from_value(pod).unwrap())
+        Arc::new(client::from_value(pod).unwrap())
     }
 
     /// A volume of a mode, wanted on nodes, with attachments: node, whether it is attached.
@@ -373,7 +373,7 @@ mod tests {
         World {
             driver: "d".into(),
             handle: "h".into(),
-            volume: Some(Arc::new(serde_json::from_value(volume).unwrap())),
+            volume: Some(Arc::new(client::from_value(volume).unwrap())),
             is_attachable: true,
             wanted: wanted
                 .iter()
@@ -480,9 +480,9 @@ mod tests {
         let mut taken = world("ReadWriteOnce", &["a", "b"], &[("a", true)]);
         let made =
             json!({"metadata": {"name": "made"}, "spec": {"accessModes": ["ReadWriteOnce"]}});
-        (taken.volume, taken.inline) = (None, Some(serde_json::from_value(made).unwrap()));
+        (taken.volume, taken.inline) = (None, Some(client::from_value(made).unwrap()));
         let elsewhere = json!({"metadata": {"name": "secret", "namespace": "other"}});
-        let elsewhere = Arc::new(serde_json::from_value(elsewhere).unwrap());
+        let elsewhere = Arc::new(client::from_value(elsewhere).unwrap());
         taken.wanted.get_mut("a").unwrap().push(elsewhere);
         assert_eq!(
             notes(&plan(&taken, &Memory::default(), now())),

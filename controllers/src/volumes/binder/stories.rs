@@ -28,7 +28,7 @@ fn claim(patch: Value) -> Claim {
         "status": {"phase": "Pending"},
     });
     merge(&mut object, patch);
-    serde_json::from_value(object).unwrap()
+    client::from_value(object).unwrap()
 }
 
 fn volume(name: &str, patch: Value) -> Volume {
@@ -39,12 +39,12 @@ fn volume(name: &str, patch: Value) -> Volume {
         "status": {"phase": "Available"},
     });
     merge(&mut object, patch);
-    serde_json::from_value(object).unwrap()
+    client::from_value(object).unwrap()
 }
 
 fn class(mode: &str, provisioner: &str) -> Arc<Class> {
     Arc::new(
-        serde_json::from_value(json!({
+        client::from_value(json!({
             "metadata": {"name": "k"}, "provisioner": provisioner, "volumeBindingMode": mode,
         }))
         .unwrap(),

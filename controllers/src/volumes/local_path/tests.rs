@@ -11,7 +11,7 @@ use crate::testing::{Cluster, eventually, gone};
 const NAME: &str = "pvc-1";
 
 fn object<T: DeserializeOwned>(value: Value) -> T {
-    serde_json::from_value(value).unwrap()
+    client::from_value(value).unwrap()
 }
 
 /// A node of our agent with this annotation for the volume.

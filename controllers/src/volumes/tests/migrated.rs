@@ -126,7 +126,7 @@ async fn the_driver_enlarges_a_volume() {
 #[test]
 fn a_volume_is_known_by_what_the_driver_calls_it() {
     let in_driver = |volume: Value| {
-        let volume: Volume = serde_json::from_value(volume).unwrap();
+        let volume: Volume = client::from_value(volume).unwrap();
         let source = volume.in_driver()?;
         Some((source.driver, source.volume_handle))
     };

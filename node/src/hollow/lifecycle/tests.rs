@@ -50,7 +50,7 @@ impl Story {
     }
 
     fn plan(&self) -> Plan {
-        let pod: Pod = serde_json::from_value(self.pod.clone()).unwrap();
+        let pod: Pod = client::from_value(self.pod.clone()).unwrap();
         plan(&Situation {
             pod: &pod,
             known: Timestamp::from_second(START).unwrap(),

@@ -192,7 +192,7 @@ impl Node {
         let path = self.config.cni_conf_dir.join("99-trireme.conflist");
         let read = || async { std::fs::read(&path).ok() };
         let list = eventually("the CNI configuration is written", read).await;
-        let list: Value = serde_json::from_slice(&list).unwrap();
+        let list: Value = client::from_slice(&list).unwrap();
         let host = Host::new().await;
         let mut result = Value::Null;
         for mut plugin in list["plugins"].as_array().unwrap().clone() {

@@ -1,6 +1,7 @@
 //! Admission of pods on a node with 2 CPUs, 1000 bytes of memory and room for 4 pods.
 
-use serde_json::{Value, from_value, json};
+use client::from_value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::runtime::cri;

@@ -1,6 +1,7 @@
 //! Pod specs and the CRI messages that they become.
 
-use serde_json::{Value, from_value, json};
+use client::from_value;
+use serde_json::{Value, json};
 
 use super::*;
 use crate::runtime::cri::NamespaceMode;

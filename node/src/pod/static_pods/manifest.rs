@@ -48,7 +48,7 @@ pub(super) fn decode(
 
     let uid = uid(&doc, path, node);
     api::defaults::apply(&mut doc, schema, &format!("{now:.0}"));
-    let mut pod: Pod = serde_json::from_slice(&to_json(&doc))?;
+    let mut pod: Pod = client::from_slice(&to_json(&doc))?;
     if pod.name().is_empty() {
         return Err(ManifestError::Invalid("metadata.name is required".into()));
     }

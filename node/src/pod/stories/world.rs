@@ -249,7 +249,7 @@ impl World {
         spec["nodeName"] = "n".into();
         spec["automountServiceAccountToken"] = false.into();
         let pod =
-            serde_json::from_value(json!({ "metadata": { "name": name }, "spec": spec })).unwrap();
+            client::from_value(json!({ "metadata": { "name": name }, "spec": spec })).unwrap();
         let created = self
             .pods()
             .create(&PostParams::default(), &pod)

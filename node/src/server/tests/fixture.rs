@@ -196,7 +196,7 @@ fn pod() -> PodEntry {
         ] },
     });
     PodEntry {
-        pod: Arc::new(serde_json::from_value(pod).unwrap()),
+        pod: Arc::new(client::from_value(pod).unwrap()),
         sandbox_id: Some("sandbox".into()),
         is_active: true,
         mirror_uid: Some("mirror".into()),

@@ -47,7 +47,7 @@ async fn talk(stream: BoxedStream, answer: Answer, seen: &Asked) {
     }
     let mut body = vec![0; length];
     stream.read_exact(&mut body).await.unwrap();
-    let args: Value = serde_json::from_slice(&body).unwrap();
+    let args: Value = client::from_slice(&body).unwrap();
     let body = answer(&verb, &args).to_string();
     seen.lock().unwrap().push((verb, args));
     let head = "HTTP/1.1 200 OK\r\nConnection: close\r\nContent-Length";
