@@ -4,7 +4,7 @@ use std::path::Path;
 use std::process::{Command, Stdio};
 use std::{fs, io};
 
-use deploy::local::network::packet_delay;
+use local::network::packet_delay;
 use seams::Wan;
 
 /// etcd's default, in milliseconds; its default election timeout is ten times that.

@@ -6,7 +6,7 @@
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::process::{Command, ExitCode, ExitStatus, Stdio};
+use std::process::{ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -164,14 +164,5 @@ pub fn end_with_outer() {
 ///
 /// With what it printed to standard error when it failed.
 pub fn system(program: &str, arguments: &[&str]) -> Result<String> {
-    let output = Command::new(program)
-        .args(arguments)
-        .stdin(Stdio::null())
-        .output()
-        .with_context(|| format!("run {program}"))?;
-    if !output.status.success() {
-        let error = String::from_utf8_lossy(&output.stderr);
-        anyhow::bail!("{program} {}: {}", arguments.join(" "), error.trim());
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+    Ok(hosts::programs::run(program, arguments, "")?)
 }

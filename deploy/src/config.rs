@@ -397,7 +397,7 @@ fn distance(a: &str, b: &str) -> usize {
 }
 
 /// The settings that differ from others.
-pub(crate) fn differing<T: serde::Serialize>(
+pub fn differing<T: serde::Serialize>(
     settings: &T,
     from: &T,
 ) -> Result<serde_yaml_ng::Mapping, serde_yaml_ng::Error> {

@@ -6,15 +6,15 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::Path;
 
 /// Mode of files that everyone may read.
-pub(crate) const PUBLIC: u32 = 0o644;
+pub const PUBLIC: u32 = 0o644;
 
 /// Mode of files that hold secrets.
-pub(crate) const SECRET: u32 = 0o600;
+pub const SECRET: u32 = 0o600;
 
 /// Writes a file by renaming a finished one into place, durably, replacing what was there.
 ///
 /// The mode holds from the first byte on: a secret is never readable by others for a moment.
-pub(crate) fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
+pub fn replace(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> {
     let temporary = sibling(path);
     let written = write_new(&temporary, contents, mode).and_then(|()| fs::rename(&temporary, path));
     if written.is_err() {

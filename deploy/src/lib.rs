@@ -1,4 +1,4 @@
-//! What it takes to run Trireme's processes: configuration, certificates and local clusters.
+//! What it takes to run Trireme's processes: configuration and certificates.
 //!
 //! In reading order:
 //!
@@ -10,8 +10,7 @@
 //! - [`keys`]: the rotation of encryption keys and authorities.
 //! - [`backup`]: a master's keys, sealed into backups; [`kubeadm`]: the same keys in kubeadm's layout.
 //! - [`preflight`]: whether a machine can run pods.
-//! - [`local`]: a cluster of processes on this machine, for `trireme dev`, tests and chaos.
-//! - `files`, `yaml`: how all of them write files and read YAML.
+//! - [`files`], [`yaml`]: how all of them write files and read YAML.
 //!
 //! It leaves what a process does with its settings to the components, and composing them to the
 //! binary. Beside the source lie what an operator copies (`systemd/`) and the set-up of a build
@@ -28,9 +27,8 @@ pub mod join;
 pub mod keys;
 pub mod kubeadm;
 pub mod kubeconfig;
-pub mod local;
 pub mod master;
 pub mod pki;
 pub mod preflight;
 pub mod systemd;
-mod yaml;
+pub mod yaml;

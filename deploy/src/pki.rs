@@ -32,7 +32,7 @@ use x509_parser::prelude::FromDer;
 use crate::files;
 
 /// The names of the API within the cluster.
-pub(crate) const API_NAMES: [&str; 6] = [
+pub const API_NAMES: [&str; 6] = [
     "kubernetes",
     "kubernetes.default",
     "kubernetes.default.svc",

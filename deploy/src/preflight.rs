@@ -3,7 +3,6 @@
 mod containerd;
 mod kernel;
 
-use std::ffi::OsString;
 use std::fmt;
 use std::io::ErrorKind;
 use std::net::{Ipv4Addr, TcpListener, UdpSocket};
@@ -11,6 +10,7 @@ use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hosts::programs::{cni_plugin_dir, find_program};
 use nix::unistd::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
 
@@ -21,12 +21,6 @@ const RUNTIME_SOCKETS: [&str; 2] = ["/run/containerd/containerd.sock", "/run/cri
 
 /// The programs of the Service proxy and the `portmap` plugin, with their Debian packages.
 const NETWORK_PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("iptables", "iptables")];
-
-/// Where distributions and the CNI project install the plugins.
-const CNI_DIRS: [&str; 3] = ["/usr/lib/cni", "/opt/cni/bin", "/usr/libexec/cni"];
-
-/// The plugins of the built-in pod network.
-const CNI_PLUGINS: [&str; 4] = ["ptp", "host-local", "portmap", "loopback"];
 
 const NO_CNI_PLUGINS: &str =
     "the CNI plugins are missing: apt-get install containernetworking-plugins";
@@ -60,7 +54,7 @@ impl Findings {
 }
 
 /// Checks the requirements of `trireme dev --nodes`.
-pub(crate) fn check_local_cluster() -> Result<(), Unmet> {
+pub fn check_local_cluster() -> Result<(), Unmet> {
     let mut findings = common("--nodes 0 --hollow N");
     findings.unmet.extend(missing_programs(&[
         ("containerd", "containerd"),
@@ -154,27 +148,4 @@ fn missing_programs(programs: &[(&str, &str)]) -> Vec<String> {
         .filter(|(name, _)| find_program(name).is_none());
     let line = |(name, package): &_| format!("{name} is missing: apt-get install {package}");
     missing.map(line).collect()
-}
-
-/// `PATH` with the system directories, which `su` and cron leave out.
-pub(crate) fn search_path() -> OsString {
-    let mut path = std::env::var_os("PATH").unwrap_or_else(|| "/usr/bin:/bin".into());
-    path.push(":/usr/local/sbin:/usr/sbin:/sbin");
-    path
-}
-
-pub(crate) fn find_program(name: &str) -> Option<PathBuf> {
-    let path = search_path();
-    let mut candidates = std::env::split_paths(&path).map(|dir| dir.join(name));
-    candidates.find(|file| file.is_file())
-}
-
-fn has_cni_plugins(dir: &Path) -> bool {
-    CNI_PLUGINS.iter().all(|plugin| dir.join(plugin).is_file())
-}
-
-/// The first of the usual directories that has the plugins of the built-in pod network.
-pub(crate) fn cni_plugin_dir() -> Option<PathBuf> {
-    let mut dirs = CNI_DIRS.into_iter().map(PathBuf::from);
-    dirs.find(|dir| has_cni_plugins(dir))
 }

@@ -13,7 +13,7 @@ pub(crate) fn value(bytes: &[u8], scalars: Scalars) -> Result<Value, String> {
 }
 
 /// Decodes a file.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, String> {
     let decode = |scalars| {
         serde_yaml_ng::from_value(value(bytes, scalars)?).map_err(|error| error.to_string())
     };

@@ -299,7 +299,7 @@ pub(crate) struct DevArguments {
     pub(crate) jitter: Option<deploy::config::values::Span>,
     /// Drop this share of the packets between regions, such as 1%; needs root
     #[arg(long, value_name = "PERCENT")]
-    pub(crate) loss: Option<deploy::local::network::Loss>,
+    pub(crate) loss: Option<local::network::Loss>,
     /// Master N takes the ports from P+10*N on [default: 2369, so that master-1 has etcd's ports]
     #[arg(long, value_name = "P")]
     pub(crate) port_base: Option<u16>,

@@ -7,9 +7,9 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use deploy::config::values::Span;
 use deploy::kubeconfig;
-use deploy::local::control::{self, Request};
-use deploy::local::network::Impairment;
-use deploy::local::{Event, Launch, Layout, Options, Supervisor, temporary};
+use local::control::{self, Request};
+use local::network::Impairment;
+use local::{Event, Launch, Layout, Options, Supervisor, temporary};
 use tokio_util::sync::CancellationToken;
 
 use crate::base::access;
@@ -25,7 +25,7 @@ const WAN_REGIONS: [&str; 3] = ["a", "b", "c"];
 pub(crate) fn run(arguments: DevArguments) -> Result<()> {
     let data = match &arguments.data {
         Some(data) => data.clone(),
-        None => access::default_dir()?,
+        None => local::default_dir()?,
     };
     let request = match arguments.request {
         None => return run::runtime()?.block_on(cluster(data, arguments)),

@@ -36,7 +36,7 @@ pub use embedded::Embedded;
 /// Runs the command line of this process.
 pub fn main(embedded: Embedded) -> ExitCode {
     embedded::set(embedded);
-    deploy::local::process::die_with_parent();
+    local::die_with_parent();
     let done = match Cli::parse().command {
         Command::Store(arguments) => store::run(arguments),
         Command::Server(arguments) => server::run(arguments),
@@ -47,7 +47,7 @@ pub fn main(embedded: Embedded) -> ExitCode {
         Command::Node(arguments) => node::run(arguments),
         Command::Dev(arguments) => dev::run(*arguments),
         Command::Region(arguments) => run::command(region::run(arguments)),
-        Command::Holder { config } => deploy::local::holder::run(&config).map_err(Into::into),
+        Command::Holder { config } => local::holder::run(&config).map_err(Into::into),
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),
         Command::Reset(arguments) => run::command(reset::run(arguments)),

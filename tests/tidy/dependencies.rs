@@ -19,6 +19,8 @@ const ALL: &[&str] = &[
     "controllers",
     "deploy",
     "expression",
+    "hosts",
+    "local",
     "node",
     "raft-store",
     "scheduler",
@@ -83,11 +85,21 @@ const TABLE: &[Row] = &[
     Row {
         name: "node",
         may: COMPONENT,
-        tests_may: SERVER,
+        tests_may: &["apiserver", "hosts"],
+    },
+    Row {
+        name: "hosts",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
+        name: "local",
+        may: &["api", "deploy", "hosts"],
+        tests_may: &[],
     },
     Row {
         name: "deploy",
-        may: &["api", "client", "raft-store"],
+        may: &["api", "client", "hosts", "raft-store"],
         tests_may: &[],
     },
     Row {

@@ -1,15 +1,14 @@
 //! Where members are: on loopback, or each on a host of its own made of a network namespace.
 //!
-//! A host is a sleeping process that holds the namespace; a bridge in the sandbox's network
-//! joins all hosts and our clients. Packets from a blocked host are dropped on input, so a cut
-//! can be one-way.
+//! A bridge in the sandbox's network joins all hosts and our clients. Packets from a blocked host
+//! are dropped on input, so a cut can be one-way.
 
 use std::net::{IpAddr, Ipv4Addr, TcpListener};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Result, bail};
+use hosts::{Bridge, Host};
 
 use crate::sandbox::{is_inside, system};
 
@@ -18,14 +17,17 @@ pub(crate) const BRIDGE: &str = "chaos0";
 pub(crate) const GATEWAY: &str = "10.77.0.254";
 const CLIENT_PORT: u16 = 2379;
 const PEER_PORT: u16 = 2380;
-/// A namespace must exist within this time.
-const MAKE_TIME: Duration = Duration::from_secs(10);
+/// The firewall of each host.
+const RULES: &str = "add table inet chaos
+    add set inet chaos blocked { type ipv4_addr; }
+    add chain inet chaos input { type filter hook input priority 0; }
+    add rule inet chaos input ip saddr @blocked drop";
 
 /// The members' places.
 pub struct Network {
     places: Vec<Place>,
-    /// Holders of the namespaces; empty on loopback.
-    hosts: Vec<Child>,
+    /// Empty on loopback.
+    hosts: Vec<Host>,
 }
 
 struct Place {
@@ -74,76 +76,28 @@ impl Network {
             bail!("network namespaces are made only inside a sandbox");
         }
         system("ip", &["link", "set", "lo", "up"])?;
-        system("ip", &["link", "add", BRIDGE, "type", "bridge"])?;
-        system(
-            "ip",
-            &["addr", "add", &format!("{GATEWAY}/24"), "dev", BRIDGE],
-        )?;
-        system("ip", &["link", "set", BRIDGE, "up"])?;
+        let bridge = Bridge::create(&Host::current()?, BRIDGE)?;
+        bridge.add_address(format!("{GATEWAY}/24").parse()?)?;
         let mut network = Network {
             places: Vec::new(),
             hosts: Vec::new(),
         };
         for member in 0..members {
             let ip = format!("10.77.0.{}", member + 1);
+            let (host, address) = (Host::new()?, format!("{ip}/24").parse()?);
+            bridge.connect(&format!("host{member}"), &host, address)?;
+            host.run("nft", &[RULES])?;
+            // Healed links are used again within a second; older kernels lack the setting.
+            let _ = host.run("sysctl", &["-qw", "net.ipv4.tcp_rto_max_ms=1000"]);
             let place = Place {
                 ip,
                 client_port: CLIENT_PORT,
                 peer_port: PEER_PORT,
             };
             network.places.push(place);
-            network.add_host(member)?;
+            network.hosts.push(host);
         }
         Ok(network)
-    }
-
-    fn add_host(&mut self, member: usize) -> Result<()> {
-        let host = Command::new("unshare")
-            .args(["--net", "--", "sleep", "infinity"])
-            .stdin(Stdio::null())
-            .spawn()
-            .context("start unshare")?;
-        let pid = host.id().to_string();
-        self.hosts.push(host);
-        let ours = std::fs::read_link("/proc/self/ns/net")?;
-        let end = Instant::now() + MAKE_TIME;
-        while std::fs::read_link(format!("/proc/{pid}/ns/net")).is_ok_and(|theirs| theirs == ours) {
-            if Instant::now() > end {
-                bail!("no network namespace within {MAKE_TIME:?}");
-            }
-            std::thread::sleep(Duration::from_millis(2));
-        }
-        let link = format!("host{member}");
-        let veth = [
-            "link", "add", &link, "type", "veth", "peer", "name", "eth0", "netns", &pid,
-        ];
-        system("ip", &veth)?;
-        system("ip", &["link", "set", &link, "master", BRIDGE, "up"])?;
-        let address = format!("{}/24", self.places[member].ip);
-        self.inside(member, &["ip", "link", "set", "lo", "up"])?;
-        self.inside(member, &["ip", "addr", "add", &address, "dev", "eth0"])?;
-        self.inside(member, &["ip", "link", "set", "eth0", "up"])?;
-        self.inside(member, &["nft", "add table inet chaos"])?;
-        self.inside(
-            member,
-            &["nft", "add set inet chaos blocked { type ipv4_addr; }"],
-        )?;
-        let chain = "add chain inet chaos input { type filter hook input priority 0; }";
-        self.inside(member, &["nft", chain])?;
-        self.inside(
-            member,
-            &["nft", "add rule inet chaos input ip saddr @blocked drop"],
-        )?;
-        // Healed links are used again within a second; older kernels lack the setting.
-        let _ = self.inside(member, &["sysctl", "-qw", "net.ipv4.tcp_rto_max_ms=1000"]);
-        Ok(())
-    }
-
-    fn inside(&self, member: usize, command: &[&str]) -> Result<String> {
-        let pid = self.hosts[member].id().to_string();
-        let mut arguments = vec!["-t", &pid, "-n", "--"];
-        arguments.extend(command);
-        system("nsenter", &arguments)
     }
 
     /// Whether members have networks that can be cut.
@@ -172,17 +126,10 @@ impl Network {
         format!("{}:{}", place.ip, place.peer_port)
     }
 
-    /// Program and first arguments that start `binary` at a member's place.
-    pub fn wrap<'a>(&self, member: usize, binary: &'a Path) -> (&'a Path, Vec<String>) {
-        match self.hosts.get(member) {
-            None => (binary, Vec::new()),
-            Some(host) => {
-                let binary = binary.to_string_lossy().into_owned();
-                let pid = host.id().to_string();
-                let arguments = ["-t", &pid, "-n", "--", &binary].map(str::to_owned);
-                (Path::new("nsenter"), arguments.to_vec())
-            }
-        }
+    /// A command that starts `binary` at a member's place.
+    pub fn command(&self, member: usize, binary: &Path) -> Command {
+        let host = self.hosts.get(member);
+        host.map_or_else(|| Command::new(binary), |host| host.command(binary))
     }
 
     /// The address of a host.
@@ -190,10 +137,8 @@ impl Network {
         &self.places[host].ip
     }
 
-    /// The command prefix that enters a host's namespace.
-    pub(crate) fn enter(&self, host: usize) -> Vec<String> {
-        let pid = self.hosts[host].id().to_string();
-        ["nsenter", "-t", &pid, "-n", "--"].map(String::from).into()
+    pub(crate) fn host(&self, host: usize) -> &Host {
+        &self.hosts[host]
     }
 
     /// An nft transaction that makes a host drop the packets of exactly these hosts.
@@ -215,7 +160,8 @@ impl Network {
             "add element inet chaos blocked {{ {} }}",
             self.places[from].ip
         );
-        self.inside(to, &["nft", &rule]).map(drop)
+        self.hosts[to].run("nft", &[&rule])?;
+        Ok(())
     }
 
     /// Cuts all links between two groups, both ways.
@@ -239,8 +185,8 @@ impl Network {
     ///
     /// When nft refuses.
     pub fn heal(&self) -> Result<()> {
-        for member in 0..self.hosts.len() {
-            self.inside(member, &["nft", "flush set inet chaos blocked"])?;
+        for host in &self.hosts {
+            host.run("nft", &["flush set inet chaos blocked"])?;
         }
         Ok(())
     }
@@ -248,11 +194,8 @@ impl Network {
 
 impl Drop for Network {
     fn drop(&mut self) {
-        for host in &mut self.hosts {
-            let _ = host.kill();
-            let _ = host.wait();
-        }
         if self.can_be_cut() {
+            self.hosts.clear();
             // The links went with their namespaces.
             let _ = system("ip", &["link", "del", BRIDGE]);
         }

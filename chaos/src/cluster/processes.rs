@@ -2,7 +2,7 @@
 
 use std::fs::File;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Stdio;
 
 use anyhow::{Context, Result};
 use nix::sys::signal::{Signal, kill};
@@ -35,13 +35,11 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(self.log(member))?;
-        let (program, before) = self.network.wrap(member, self.plan.system.binary());
-        let mut command = Command::new(program);
+        let mut command = self.network.command(member, self.plan.system.binary());
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);
         }
         let child = command
-            .args(before)
             .args(arguments)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

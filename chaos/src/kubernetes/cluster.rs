@@ -102,17 +102,21 @@ impl Cluster {
         // Concurrent runs get different loopback subnets, so all can use the same ports.
         let subnet = format!("127.{}.{}", 1 + RealRng.below(254), RealRng.below(256));
         for (index, (name, role)) in roles.into_iter().enumerate() {
-            let (address, mut enter) = match &self.network {
-                Some(network) => (network.ip(index).to_owned(), network.enter(index)),
-                None => (format!("{subnet}.{}", index + 1), Vec::new()),
+            let (address, mut namespaces) = match &self.network {
+                Some(network) => (
+                    network.ip(index).to_owned(),
+                    Some(network.host(index).clone()),
+                ),
+                None => (format!("{subnet}.{}", index + 1), None),
             };
             if role == Role::RealNode {
-                let runtime = Runtime::start(&name, &enter, &self.plan.dir).await;
+                let network = self.network()?.host(index);
+                let runtime = Runtime::start(&name, network, &self.plan.dir).await;
                 let runtime = runtime.with_context(|| format!("start the runtime of {name}"))?;
-                enter = runtime.node().enter;
+                namespaces = Some(runtime.node().host);
                 self.runtimes.push(runtime);
             }
-            let host = Host::new(&self.plan, index, name, role, address, enter)?;
+            let host = Host::new(&self.plan, index, name, role, address, namespaces)?;
             self.hosts.push(Arc::new(host));
         }
         // After the nodes' mount namespaces, whose copies of the mounts would keep the disks busy.

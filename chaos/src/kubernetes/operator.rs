@@ -1,7 +1,6 @@
 //! The user's own workload: [`manifests`], a controller that runs beside the cluster, and commands that check an
-//! invariant. `invariant` runs the checks and reports on them; `balancer` gives the controller one address.
+//! invariant. `invariant` runs the checks and reports on them.
 
-mod balancer;
 mod invariant;
 pub mod manifests;
 
@@ -11,7 +10,9 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
+use hosts::Balancer;
+use seams::{Tasks, Threads};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tokio::time::sleep;
@@ -20,11 +21,11 @@ use super::endpoints::Endpoints;
 use super::run::say;
 use super::shell::{self, Shell};
 use crate::history::Recorder;
-use balancer::Balancer;
 pub(super) use invariant::check;
 use manifests::Manifest;
 
 const RESTART_DELAY: Duration = Duration::from_secs(1);
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The user's part of a run. Everything is optional.
 #[derive(Debug)]
@@ -101,18 +102,31 @@ impl<'a> Session<'a> {
         if self.endpoints.is_foreign {
             return self.supervise(command, kubeconfig).await;
         }
-        let balancer = Balancer::bind().await?;
+        let tasks = Tasks::new(Threads::Real);
+        let _stop = tasks.token().drop_guard();
+        let url = self.balance(&tasks).await?;
         let balanced = || {
             let mut kubeconfig = kubeconfig()?;
             let cluster = &mut kubeconfig["clusters"][0]["cluster"];
-            cluster["server"] = balancer.url()?.into();
+            cluster["server"] = url.as_str().into();
             cluster["tls-server-name"] = "kubernetes".into();
             Ok(kubeconfig)
         };
-        tokio::select! {
-            result = balancer.serve(self.endpoints) => result,
-            result = self.supervise(command, balanced) => result,
-        }
+        self.supervise(command, balanced).await
+    }
+
+    /// Returns a URL on loopback that leads to an available server, in the place of the Service `kubernetes`.
+    async fn balance(&self, tasks: &Tasks) -> Result<String> {
+        let endpoints = self.endpoints.clone();
+        let urls = endpoints.urls.iter();
+        let balancer = Balancer::new(urls.map(|url| url.trim_start_matches("https://").into()));
+        let is_available = move |server| {
+            let endpoints = endpoints.clone();
+            async move { endpoints.is_available(server, PROBE_TIMEOUT).await }
+        };
+        let address = balancer.listen("127.0.0.1:0", is_available, tasks).await;
+        let address = address.context("cannot listen on loopback")?;
+        Ok(format!("https://{address}"))
     }
 
     async fn supervise(

@@ -10,11 +10,12 @@ use super::{Authority, LEAF_LIFE, PkiError, Request, Usage};
 use crate::config::ApiConfig;
 
 /// The name of the authority and of its files, as kubeadm has it.
-pub(crate) const AUTHORITY: &str = "front-proxy-ca";
+pub const AUTHORITY: &str = "front-proxy-ca";
 /// The same for the client certificate.
-pub(crate) const CLIENT: &str = "front-proxy-client";
+pub const CLIENT: &str = "front-proxy-client";
 
-pub(crate) fn request() -> Request {
+/// The request for the client certificate.
+pub fn request() -> Request {
     Request {
         common_name: CLIENT.into(),
         organizations: Vec::new(),
@@ -25,7 +26,7 @@ pub(crate) fn request() -> Request {
 }
 
 /// The settings with the front proxy whose files are in `pki`.
-pub(crate) fn settings(config: ApiConfig, pki: &Path) -> ApiConfig {
+pub fn settings(config: ApiConfig, pki: &Path) -> ApiConfig {
     ApiConfig {
         requestheader_client_ca_file: Some(pki.join(format!("{AUTHORITY}.crt"))),
         requestheader_allowed_names: vec![CLIENT.into()],

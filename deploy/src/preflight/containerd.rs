@@ -2,7 +2,9 @@
 
 use std::path::Path;
 
-use super::{CNI_PLUGINS, Findings, has_cni_plugins};
+use hosts::programs::{CNI_PLUGINS, has_cni_plugins};
+
+use super::Findings;
 
 const CONFIG: &str = "/etc/containerd/config.toml";
 

@@ -114,7 +114,7 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
         config.exists().then_some(config)
     };
     let dev = || {
-        let config = default_dir().ok()?.join("kubeconfig");
+        let config = local::default_dir().ok()?.join("kubeconfig");
         config.exists().then_some(config)
     };
     let master = || {
@@ -145,16 +145,4 @@ pub(crate) fn to_write(named: Option<PathBuf>) -> Result<PathBuf> {
     let own = || Some(PathBuf::from(std::env::var_os("HOME")?).join(".kube/config"));
     let found = named.or_else(listed).or_else(own);
     found.context("neither KUBECONFIG nor HOME is set: pass --write-kubeconfig=FILE")
-}
-
-/// The directory of a user's own cluster.
-pub(crate) fn default_dir() -> Result<PathBuf> {
-    let state = std::env::var_os("XDG_STATE_HOME").filter(|dir| !dir.is_empty());
-    let state = state.map(PathBuf::from).or_else(|| {
-        let home = std::env::var_os("HOME").filter(|dir| !dir.is_empty())?;
-        Some(PathBuf::from(home).join(".local/state"))
-    });
-    let state =
-        state.context("neither XDG_STATE_HOME nor HOME is set: give a directory with --data")?;
-    Ok(state.join("trireme/dev"))
 }

@@ -41,7 +41,7 @@ fn started(builder: &mut Builder) -> Result<Runtime> {
 
 /// The outside world of a role. Under `trireme dev`, its network has the cluster's partitions and delays.
 pub(crate) async fn seams() -> Result<seams::Seams> {
-    let seams = deploy::local::network::seams().await;
+    let seams = local::network::seams().await;
     seams.context("cannot join the network of the local cluster")
 }
 

@@ -123,7 +123,7 @@ fn whom(arguments: &StatusArguments) -> Result<(Option<Connection>, Vec<PathBuf>
             .map(|(store, _)| store);
         return Ok((store, config));
     }
-    let own = [access::default_dir().ok(), Some(MACHINE_DIR.into())];
+    let own = [local::default_dir().ok(), Some(MACHINE_DIR.into())];
     let found = own.iter().flatten().find_map(|dir| of_dir(dir));
     let (store, config) = found.context(
         "no cluster found: start one with `trireme dev`, or pass --data, --kubeconfig or --endpoints",

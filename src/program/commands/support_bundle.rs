@@ -53,7 +53,7 @@ pub(crate) async fn run(arguments: SupportBundleArguments) -> Result<()> {
     ensure!(!path.exists(), "{} exists already", path.display());
 
     let progress = Progress::start("reading this machine");
-    let own = [Some(MACHINE_DIR.into()), access::default_dir().ok()];
+    let own = [Some(MACHINE_DIR.into()), local::default_dir().ok()];
     let dir = arguments
         .dir
         .or_else(|| own.into_iter().flatten().find(|dir: &PathBuf| dir.is_dir()));

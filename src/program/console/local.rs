@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
-use crate::base::access::{self, Cluster};
+use crate::base::access::Cluster;
 use crate::base::client::Client;
 use crate::cli::MACHINE_DIR;
 use crate::commands::status;
@@ -32,7 +32,7 @@ impl Local {
             });
         }
         let beside = kubeconfigs.iter().filter_map(|path| path.parent());
-        let defaults = [access::default_dir().ok(), Some(MACHINE_DIR.into())];
+        let defaults = [local::default_dir().ok(), Some(MACHINE_DIR.into())];
         let defaults = defaults.iter().flatten().map(PathBuf::as_path);
         for dir in beside.chain(defaults).collect::<Vec<_>>() {
             if let Some(local) = Local::at(cluster, dir).await {

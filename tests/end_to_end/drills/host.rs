@@ -7,31 +7,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::Mutex;
 
+use hosts::{Bridge, Mounts};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
-use super::site::BRIDGE;
 use crate::support::sandbox::system;
 use crate::support::{Kubectl, Talk, eventually, signal, succeeded, text, until};
-
-/// Sets up the mounts of a host, whose directory is `$1` and whose name is `$2`, and then holds its namespaces.
-/// The upper layers are in memory, since the temporary directory may be an overlay itself.
-const HOLDER: &str = r#"
-cd "$1"
-hostname "$2"
-mount -t tmpfs tmpfs layers
-for dir in etc usr var; do
-    mkdir "layers/$dir" "layers/$dir.work"
-    mount -t overlay overlay -o "lowerdir=/$dir,upperdir=$1/layers/$dir,workdir=$1/layers/$dir.work" "/$dir"
-done
-mkdir -p /etc/trireme /var/lib/trireme
-mount --bind etc/trireme /etc/trireme
-mount --bind var/lib/trireme /var/lib/trireme
-mount -t tmpfs tmpfs /run
-ip link set lo up
-echo ready
-exec sleep infinity
-"#;
 
 /// The directories that a host keeps on disk.
 const STATE: [&str; 3] = ["etc/trireme", "var/lib/trireme", "home"];
@@ -41,49 +22,41 @@ pub(crate) struct Host {
     pub(crate) name: String,
     pub(crate) address: String,
     dir: PathBuf,
+    bridge: Bridge,
     /// The bridge's end of its cable.
     port: String,
     service: Mutex<Option<Child>>,
-    holder: Talk,
+    namespaces: hosts::Host,
 }
 
 impl Host {
-    pub(super) fn new(dir: &Path, name: &str, number: u8) -> Host {
-        for part in STATE.iter().chain(&["bin", "layers"]) {
+    pub(super) fn new(bridge: &Bridge, dir: &Path, name: &str, number: u8) -> Host {
+        for part in STATE.iter().chain(&["bin"]) {
             fs::create_dir_all(dir.join(part)).unwrap();
         }
-        let mut holder = Command::new("unshare");
-        holder.args(["--net", "--mount", "--uts", "--", "sh", "-ec", HOLDER, "sh"]);
-        holder.arg(dir).arg(name);
-        let holder = Talk::start(holder);
-        holder.read_to("ready");
-        let (port, pid) = (format!("host{number}"), holder.child.id().to_string());
-        system(
-            "ip",
-            &[
-                "link", "add", &port, "type", "veth", "peer", "name", "eth0", "netns", &pid,
-            ],
-        );
-        system("ip", &["link", "set", &port, "master", BRIDGE, "up"]);
-        let mut host = Host {
+        let mut mounts = Mounts::default();
+        mounts.overlay("/etc").overlay("/usr").overlay("/var");
+        mounts.bind(dir.join("etc/trireme"), "/etc/trireme");
+        mounts.bind(dir.join("var/lib/trireme"), "/var/lib/trireme");
+        let namespaces = hosts::Host::new().unwrap().boot(name, &mounts).unwrap();
+        let (port, address) = (format!("host{number}"), format!("10.0.0.{number}"));
+        let network = format!("{address}/24").parse().unwrap();
+        bridge.connect(&port, &namespaces, network).unwrap();
+        Host {
             name: name.into(),
-            address: String::new(),
+            address,
             dir: dir.to_path_buf(),
+            bridge: bridge.clone(),
             port,
             service: Mutex::new(None),
-            holder,
-        };
-        host.set_address(&format!("10.0.0.{number}"));
-        host
+            namespaces,
+        }
     }
 
     /// A shell command as root in the home directory, with `trireme` on the path and no variable that names a cluster.
     pub(crate) fn command(&self, line: &str) -> Command {
-        let mut command = Command::new("nsenter");
-        command.args(["--target", &self.holder.child.id().to_string()]);
-        command.args([
-            "--net", "--mount", "--uts", "--", "bash", "-euo", "pipefail", "-c",
-        ]);
+        let mut command = self.namespaces.command("bash");
+        command.args(["-euo", "pipefail", "-c"]);
         command.arg(format!("cd\n{line}")).stdin(Stdio::null());
         let (bin, path) = (self.dir.join("bin"), std::env::var("PATH").unwrap());
         command.env_clear().env("HOME", self.dir.join("home"));
@@ -123,7 +96,7 @@ impl Host {
     pub(crate) fn path(&self, path: &str) -> PathBuf {
         match path.strip_prefix('/') {
             Some(path) if STATE.iter().any(|dir| path.starts_with(dir)) => self.dir.join(path),
-            Some(path) => format!("/proc/{}/root/{path}", self.holder.child.id()).into(),
+            Some(_) => self.namespaces.path(path),
             None => self.dir.join("home").join(path),
         }
     }
@@ -270,19 +243,19 @@ impl Host {
 
     /// Drops all packets to and from the host. Its own link stays up.
     pub(crate) fn cut_off(&self) {
-        system("ip", &["link", "set", &self.port, "nomaster"]);
+        self.bridge.cut(&self.port).unwrap();
     }
 
     /// Undoes [`Host::cut_off`].
     pub(crate) fn reconnect(&self) {
-        system("ip", &["link", "set", &self.port, "master", BRIDGE]);
+        self.bridge.restore(&self.port).unwrap();
     }
 
     /// Replaces the host's address with another one in 10.0.0.0/24.
     pub(crate) fn set_address(&mut self, address: &str) {
-        self.sh(&format!(
-            "ip address flush dev eth0; ip address add {address}/24 dev eth0; ip link set eth0 up"
-        ));
+        let (host, network) = (&self.namespaces, format!("{address}/24"));
+        host.ip(&["address", "flush", "dev", "eth0"]).unwrap();
+        host.add_address("eth0", network.parse().unwrap()).unwrap();
         self.address = address.into();
     }
 }

@@ -5,15 +5,17 @@ use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::{Path, PathBuf};
 
-use super::Host;
-use crate::support::sandbox::{sandboxed, system};
+use hosts::Bridge;
 
-pub(super) const BRIDGE: &str = "site";
+use super::Host;
+use crate::support::sandbox::{bridge, sandboxed};
+
 /// How much of each host's log a failed drill prints.
 const LOG_LINES: usize = 40;
 
 /// Hosts on 10.0.0.0/24, where the test itself is 10.0.0.254. No route leads out of it.
 pub(crate) struct Site {
+    pub(super) bridge: Bridge,
     root: PathBuf,
     shared: PathBuf,
     hosts: Cell<u8>,
@@ -34,16 +36,11 @@ pub(crate) fn drill(run: impl FnOnce(&Site)) {
 
 impl Site {
     fn new(root: &Path) -> Site {
-        system("ip", &["link", "add", BRIDGE, "up", "type", "bridge"]);
-        // A bridge without an address of its own changes it whenever a host comes or goes.
-        system(
-            "ip",
-            &["link", "set", BRIDGE, "address", "02:00:00:00:00:fe"],
-        );
-        system("ip", &["address", "add", "10.0.0.254/24", "dev", BRIDGE]);
+        let bridge = bridge("site", &["10.0.0.254/24"]);
         let shared = root.join("shared");
         fs::create_dir(&shared).unwrap();
         Site {
+            bridge,
             root: root.to_path_buf(),
             shared,
             hosts: Cell::new(0),
@@ -63,7 +60,8 @@ impl Site {
     /// The same with another binary.
     pub(crate) fn host_with(&self, name: &str, binary: &Path) -> Host {
         self.hosts.set(self.hosts.get() + 1);
-        let host = Host::new(&self.root.join("hosts").join(name), name, self.hosts.get());
+        let dir = self.root.join("hosts").join(name);
+        let host = Host::new(&self.bridge, &dir, name, self.hosts.get());
         host.install(binary);
         host
     }

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 
 use super::{Host, Load, drill};
-use crate::support::sandbox::system;
 use crate::support::{BOUND, until};
 
 const VIP: &str = "10.0.0.100";
@@ -240,17 +239,8 @@ fn soak_no_request_fails_while_the_holders_restart() {
 fn soak_an_ipv6_address_moves_too() {
     const VIP: &str = "fd00::100";
     drill(|site| {
-        system(
-            "ip",
-            &[
-                "address",
-                "add",
-                "fd00::fe/64",
-                "dev",
-                super::site::BRIDGE,
-                "nodad",
-            ],
-        );
+        let own = "fd00::fe/64".parse().unwrap();
+        site.bridge.add_address(own).unwrap();
         let masters = ["m1", "m2", "m3"].map(|name| site.host(name));
         let listen = "--set 'listen-api-url=https://[::]:6443'";
         for (at, master) in masters.iter().enumerate() {

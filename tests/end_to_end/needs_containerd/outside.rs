@@ -15,7 +15,7 @@ use tokio_rustls::rustls::pki_types::PrivatePkcs8KeyDer;
 use tokio_rustls::rustls::{ServerConfig, ServerConnection, StreamOwned};
 
 use crate::support::machine::Machine;
-use crate::support::sandbox::system;
+use crate::support::sandbox::{bridge, system};
 
 /// The host of the registry, and the only name that the name server knows.
 pub(super) const REGISTRY: &str = "images.test";
@@ -27,9 +27,7 @@ pub(super) const REMOTE_MACHINE: &str = "192.0.2.2";
 
 /// Creates the outside network, makes its name server this host's, and returns the remote machine.
 pub(super) fn connect(dir: &Path) -> Machine {
-    system("ip", &["link", "add", "outside", "up", "type", "bridge"]);
-    let address = format!("{SERVERS}/24");
-    system("ip", &["address", "add", &address, "dev", "outside"]);
+    let bridge = bridge("outside", &[&format!("{SERVERS}/24")]);
     let socket = UdpSocket::bind((SERVERS, 53)).unwrap();
     thread::spawn(move || {
         let mut buffer = [0; 512];
@@ -41,7 +39,7 @@ pub(super) fn connect(dir: &Path) -> Machine {
     fs::write(&file, format!("nameserver {SERVERS}\n")).unwrap();
     let file = file.to_str().unwrap();
     system("mount", &["--bind", file, "/etc/resolv.conf"]);
-    Machine::apart(dir, "remote", REMOTE_MACHINE, "outside")
+    Machine::apart(dir, "remote", REMOTE_MACHINE, &bridge)
 }
 
 /// An A record for [`REGISTRY`]; NXDOMAIN for other names.

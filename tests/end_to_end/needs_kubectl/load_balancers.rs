@@ -1,16 +1,13 @@
 //! Load balancers on bare metal: machines that joined answer in their network for the addresses of Services,
 //! one machine for each.
 
-use std::fs::File;
 use std::io::{Read, Write};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr, TcpListener, TcpStream};
 use std::thread;
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, setns};
-
 use crate::support::machine::Machine;
-use crate::support::sandbox::{sandboxed, system};
+use crate::support::sandbox::{bridge, sandboxed, system};
 use crate::support::{Kubectl, LoadBalancers, until};
 
 const BRIDGE: &str = "lan";
@@ -25,11 +22,7 @@ fn needs_netns_nodes_answer_for_load_balancers() {
 
 fn nodes_answer_for_load_balancers() {
     let dir = tempfile::tempdir().unwrap();
-    system("ip", &["link", "add", BRIDGE, "type", "bridge"]);
-    system("ip", &["link", "set", BRIDGE, "up"]);
-    for address in ["192.0.2.254/24", "fd00:2::fe/64"] {
-        system("ip", &["address", "add", address, "dev", BRIDGE, "nodad"]);
-    }
+    let bridge = bridge(BRIDGE, &["192.0.2.254/24", "fd00:2::fe/64"]);
     let master = Machine::new(dir.path(), "a", "192.0.2.1");
     let told = master.must(&["init".to_string()]);
     master.set("service-cluster-ip-range: 10.96.0.0/16,fd00:96::/112");
@@ -37,7 +30,7 @@ fn nodes_answer_for_load_balancers() {
     let kubectl = master.is_served();
 
     let nodes = [("n1", "192.0.2.11"), ("n2", "192.0.2.12")];
-    let nodes = nodes.map(|(name, address)| Machine::apart(dir.path(), name, address, BRIDGE));
+    let nodes = nodes.map(|(name, address)| Machine::apart(dir.path(), name, address, &bridge));
     let invitation = master.invite(&[]);
     let _agents = nodes.each_ref().map(|node| {
         serve(node);
@@ -124,9 +117,9 @@ fn serve(node: &Machine) {
     for address in ADDRESSES {
         node.run(&["ip", "address", "add", address, "dev", "lo"]);
     }
-    let (namespace, name) = (File::open(node.namespace()).unwrap(), node.name);
+    let (host, name) = (node.host.clone().unwrap(), node.name);
     thread::spawn(move || {
-        setns(namespace, CloneFlags::CLONE_NEWNET).unwrap();
+        host.enter().unwrap();
         let listener = TcpListener::bind((Ipv6Addr::UNSPECIFIED, 80)).unwrap();
         for stream in listener.incoming() {
             stream.unwrap().write_all(name.as_bytes()).unwrap();

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use deploy::local::control;
+use local::control;
 
 use crate::support::{Dev, Kubectl, must, port_base, refused, until};
 

@@ -5,6 +5,8 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use hosts::{Bridge, Host};
+
 use super::sandbox::system;
 use super::{Kubectl, Talk, must, succeeded, trireme, until};
 
@@ -14,8 +16,8 @@ pub(crate) struct Machine {
     pub(crate) address: &'static str,
     pub(crate) dir: PathBuf,
     pub(crate) flags: Vec<String>,
-    /// What its network namespace lives as long as, if it has one of its own.
-    holder: Option<Talk>,
+    /// Its network, if it has one of its own.
+    pub(crate) host: Option<Host>,
 }
 
 impl Machine {
@@ -31,38 +33,15 @@ impl Machine {
         all: &Path,
         name: &'static str,
         address: &'static str,
-        bridge: &str,
+        bridge: &Bridge,
     ) -> Machine {
-        let mut holder = Command::new("unshare");
-        holder.args(["--net", "--", "sh", "-c", "echo made; exec sleep infinity"]);
-        let holder = Talk::start(holder);
-        holder.line();
-        let pid = holder.child.id().to_string();
-        let cable = [
-            "link", "add", name, "type", "veth", "peer", "name", "eth0", "netns", &pid,
-        ];
-        system("ip", &cable);
-        system("ip", &["link", "set", name, "master", bridge, "up"]);
-        let machine = Machine::with(all, name, address, Some(holder));
-        machine.run(&["ip", "link", "set", "lo", "up"]);
-        machine.run(&[
-            "ip",
-            "address",
-            "add",
-            &format!("{address}/24"),
-            "dev",
-            "eth0",
-        ]);
-        machine.run(&["ip", "link", "set", "eth0", "up"]);
-        machine
+        let host = Host::new().unwrap();
+        let network = format!("{address}/24").parse().unwrap();
+        bridge.connect(name, &host, network).unwrap();
+        Machine::with(all, name, address, Some(host))
     }
 
-    fn with(
-        all: &Path,
-        name: &'static str,
-        address: &'static str,
-        holder: Option<Talk>,
-    ) -> Machine {
+    fn with(all: &Path, name: &'static str, address: &'static str, host: Option<Host>) -> Machine {
         let dir = all.join(name);
         let data = dir.join("data");
         let flags = [
@@ -77,25 +56,17 @@ impl Machine {
             address,
             dir,
             flags,
-            holder,
+            host,
         }
-    }
-
-    /// The file that stands for its network.
-    pub(crate) fn namespace(&self) -> String {
-        let holder = self.holder.as_ref();
-        let holder = holder.map_or_else(std::process::id, |holder| holder.child.id());
-        format!("/proc/{holder}/ns/net")
     }
 
     /// Brings a command into its network.
     fn inside(&self, command: Command) -> Command {
-        if self.holder.is_none() {
+        let Some(host) = &self.host else {
             return command;
-        }
-        let mut inside = Command::new("nsenter");
-        inside.arg(format!("--net={}", self.namespace())).arg("--");
-        inside.arg(command.get_program()).args(command.get_args());
+        };
+        let mut inside = host.command(command.get_program());
+        inside.args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {
                 Some(value) => inside.env(name, value),

@@ -2,6 +2,8 @@
 
 use std::process::{Command, Stdio};
 
+use hosts::{Bridge, Host};
+
 use super::succeeded;
 
 /// Set where the network is the test's own.
@@ -30,6 +32,15 @@ pub(crate) fn sandboxed(test: &str, run: impl FnOnce()) {
         .status()
         .unwrap();
     assert!(status.success(), "{test} in a network of its own: {status}");
+}
+
+/// Creates a bridge on which the test has these addresses.
+pub(crate) fn bridge(name: &str, addresses: &[&str]) -> Bridge {
+    let bridge = Bridge::create(&Host::current().unwrap(), name).unwrap();
+    for address in addresses {
+        bridge.add_address(address.parse().unwrap()).unwrap();
+    }
+    bridge
 }
 
 /// Runs a program that must succeed; yields what it printed.

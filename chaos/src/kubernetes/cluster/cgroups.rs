@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result};
+use hosts::cgroups::{hierarchies, subdirectories};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{AccessFlags, Pid, access};
 use seams::{RealRng, Rng};
@@ -91,7 +92,8 @@ impl Limit {
         // v2 has no controllers below a cgroup that holds processes.
         let parent = if is_v2() { Path::new(MOUNT) } else { &origin };
         let dir = parent.join(random_name());
-        create(&dir)?;
+        remove_stale(parent);
+        fs::create_dir(&dir).with_context(|| format!("create the cgroup {}", dir.display()))?;
         let limit = Limit { dir, origin };
         let path = limit.dir.join(file);
         fs::write(&path, value).with_context(|| format!("write {}", path.display()))?;
@@ -126,16 +128,8 @@ impl NodeRoot {
         let root = NodeRoot {
             name: random_name(),
         };
-        for hierarchy in hierarchies() {
-            let dir = hierarchy.join(&root.name);
-            create(&dir)?;
-            // v1: a cpuset accepts no process until it has CPUs and memory nodes.
-            for file in ["cpuset.cpus", "cpuset.mems"] {
-                if !is_v2() && dir.join(file).exists() {
-                    fs::write(dir.join(file), fs::read(hierarchy.join(file))?)?;
-                }
-            }
-        }
+        hierarchies().iter().for_each(|dir| remove_stale(dir));
+        hosts::cgroups::create(&root.path())?;
         Ok(root)
     }
 
@@ -156,25 +150,9 @@ impl Drop for NodeRoot {
     }
 }
 
-fn hierarchies() -> Vec<PathBuf> {
-    match is_v2() {
-        true => vec![MOUNT.into()],
-        false => subdirectories(Path::new(MOUNT))
-            .filter(|dir| dir.join("cgroup.procs").exists())
-            .collect(),
-    }
-}
-
-/// Symbolic links, such as `cpu` to `cpu,cpuacct`, are left out.
-fn subdirectories(dir: &Path) -> impl Iterator<Item = PathBuf> + use<> {
-    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
-    let dirs = entries.filter(|entry| entry.file_type().is_ok_and(|kind| kind.is_dir()));
-    dirs.map(|entry| entry.path())
-}
-
-/// Creates a cgroup, and removes the empty ones that killed runs left beside it.
-fn create(dir: &Path) -> Result<()> {
-    for sibling in dir.parent().into_iter().flat_map(subdirectories) {
+/// Removes the empty cgroups that killed runs left below a directory.
+fn remove_stale(parent: &Path) {
+    for sibling in subdirectories(parent) {
         let name = sibling.file_name().unwrap_or_default().to_string_lossy();
         let created = sibling.metadata().and_then(|metadata| metadata.modified());
         let is_old = created.is_ok_and(|at| at.elapsed().is_ok_and(|age| age > STALE_AGE));
@@ -182,7 +160,6 @@ fn create(dir: &Path) -> Result<()> {
             remove_tree(&sibling, &|_| {});
         }
     }
-    fs::create_dir(dir).with_context(|| format!("create the cgroup {}", dir.display()))
 }
 
 /// Whether a tree has no processes. v1 hides those of other PID namespaces, so there it must have no children either.

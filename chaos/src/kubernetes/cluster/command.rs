@@ -1,6 +1,5 @@
 //! Commands in the namespaces of a host.
 
-use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -9,11 +8,10 @@ use anyhow::{Result, ensure};
 
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// A command behind a prefix that enters namespaces, with `PATH` as its only variable.
-pub(super) fn entered(enter: &[String], program: &Path) -> Command {
-    let mut words = enter.iter().map(OsStr::new).chain([program.as_os_str()]);
-    let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).stdin(Stdio::null()).env_clear();
+/// A command on a host, or else on this machine, with `PATH` as its only variable.
+pub(super) fn entered(host: Option<&hosts::Host>, program: &Path) -> Command {
+    let mut command = host.map_or_else(|| Command::new(program), |host| host.command(program));
+    command.stdin(Stdio::null()).env_clear();
     command.envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
     command
 }

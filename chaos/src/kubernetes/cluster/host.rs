@@ -59,8 +59,8 @@ pub(in crate::kubernetes) struct Host {
     pub(in crate::kubernetes) disk_lock: tokio::sync::Mutex<()>,
     dir: PathBuf,
     log: PathBuf,
-    /// The command prefix that enters its namespaces.
-    enter: Vec<String>,
+    /// `None` outside the sandbox.
+    namespaces: Option<hosts::Host>,
     /// The binary under test, and its planted bug.
     release: (PathBuf, Option<String>),
     clock: Option<WallClock>,
@@ -124,7 +124,7 @@ impl Host {
         name: String,
         role: Role,
         address: String,
-        enter: Vec<String>,
+        namespaces: Option<hosts::Host>,
     ) -> Result<Host> {
         let binary = plan.old_release().filter(|_| role.is_member());
         let dir = plan.dir.join("hosts").join(&name);
@@ -139,7 +139,7 @@ impl Host {
             role,
             address,
             disk_lock: tokio::sync::Mutex::default(),
-            enter,
+            namespaces,
             release: (plan.binary.clone(), plan.mutant.clone()),
             state: Mutex::new(State {
                 binary: binary.unwrap_or(&plan.binary).into(),
@@ -304,7 +304,7 @@ impl Host {
         let log = File::options().append(true).open(&self.log)?;
         let mut command = self.command(&state.binary);
         command.args(&state.arguments).process_group(0);
-        if self.enter.is_empty() {
+        if self.namespaces.is_none() {
             // Without a sandbox, nothing else ends the process if this one is killed.
             command.env("TRIREME_DIE_WITH_PARENT", std::process::id().to_string());
         }
@@ -316,7 +316,7 @@ impl Host {
 
     /// A command on this host, without the user's variables, which could name another cluster.
     fn command(&self, program: &Path) -> Command {
-        let mut command = entered(&self.enter, program);
+        let mut command = entered(self.namespaces.as_ref(), program);
         command.env("HOME", &self.dir).env("TMPDIR", &self.dir);
         if let (binary, Some(mutant)) = &self.release
             && binary == program
@@ -389,7 +389,7 @@ mod tests {
     fn shell(dir: &Path, script: &str) -> Host {
         fs::create_dir(dir.join("logs")).unwrap();
         let (plan, name) = (Plan::new("/bin/sh", dir), "master-1".into());
-        let host = Host::new(&plan, 0, name, Role::Master, String::new(), Vec::new()).unwrap();
+        let host = Host::new(&plan, 0, name, Role::Master, String::new(), None).unwrap();
         host.configure(vec!["-c".into(), script.into()]);
         host.supervise();
         host

@@ -1,7 +1,7 @@
 //! Prerequisites of faults and real nodes, and how to probe for them.
 
 use std::fs::File;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use super::Plan;
 use super::cgroups::{self, Controller};
@@ -74,7 +74,7 @@ impl Need {
             .or_else(|| {
                 let message =
                     "the CNI plugins are missing (apt-get install containernetworking-plugins)";
-                unless(cni_plugins().is_some(), message)
+                unless(hosts::programs::cni_plugin_dir().is_some(), message)
             }),
             Need::OldBinary => match &plan.old_binary {
                 Some(path) => unless(
@@ -93,13 +93,8 @@ fn programs(wanted: &[(&str, &str)]) -> Option<String> {
     Some(format!("{program} is missing (apt-get install {package})"))
 }
 
-pub(super) fn program(name: &str) -> Option<PathBuf> {
+fn program(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let dirs = std::env::split_paths(&path);
     dirs.map(|dir| dir.join(name)).find(|path| path.is_file())
-}
-
-pub(super) fn cni_plugins() -> Option<&'static str> {
-    let mut dirs = ["/opt/cni/bin", "/usr/lib/cni", "/usr/libexec/cni"].into_iter();
-    dirs.find(|dir| Path::new(dir).join("ptp").is_file())
 }

@@ -1,13 +1,13 @@
 //! Distance between regions. Hosts route to each other through a tun device of the sandbox, which delays, reorders
 //! and drops their packets. Clients keep their direct route.
 
-use std::collections::{BTreeMap, HashMap};
-use std::io::ErrorKind;
+use std::collections::HashMap;
 use std::net::Ipv4Addr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use futures::future::try_join_all;
+use hosts::Relay;
 use seams::Wan;
 use serde_json::{Value, json};
 use tokio_util::sync::CancellationToken;
@@ -22,11 +22,6 @@ const DEVICE: &str = "wan0";
 const TABLE: &str = "77";
 /// The addresses of all hosts, without the gateway's.
 const HOSTS: &str = "10.77.0.0/25";
-const MTU: u16 = 1500;
-/// Packets beyond this are dropped, as by a router.
-const PACKETS_MAX: usize = 16 << 10;
-/// The relay notices within this time that it is to stop.
-const IDLE: Duration = Duration::from_millis(100);
 
 /// The links between the regions.
 struct Distances {
@@ -66,7 +61,7 @@ pub(super) async fn delay(mut injection: Injection<'_>) -> Result<Value> {
     for host in &hosts {
         regions.insert(host.address.parse()?, host.region());
     }
-    let distances = Distances {
+    let mut distances = Distances {
         round_trips_millis: profile.round_trips_millis(),
         loss_percent,
         regions,
@@ -82,7 +77,11 @@ pub(super) async fn delay(mut injection: Injection<'_>) -> Result<Value> {
         drop(stopper);
         Ok(())
     };
-    tokio::try_join!(blocking(move || relay(&device, distances, &stop)), reroute)?;
+    let relay = blocking(move || {
+        let relayed = device.run(|packet| distances.delay(packet), &stop);
+        relayed.context("read the tun device")
+    });
+    tokio::try_join!(relay, reroute)?;
     blocking(|| system("ip", &["rule", "delete", "iif", BRIDGE, "table", TABLE])).await?;
     Ok(json!({"profile": profile.name(), "loss_percent": loss_percent}))
 }
@@ -95,10 +94,8 @@ async fn route(hosts: &[&Host], action: &str) -> Result<()> {
 }
 
 /// Creates the device, and routes all that the hosts send to the gateway for forwarding through it.
-fn create_device() -> Result<tun::Device> {
-    let mut config = tun::Configuration::default();
-    config.tun_name(DEVICE).mtu(MTU).up();
-    let device = tun::create(&config).context("create a tun device")?;
+fn create_device() -> Result<Relay> {
+    let device = Relay::create(DEVICE, None).context("create a tun device")?;
     let write = |name: &str, value| std::fs::write(format!("/proc/sys/net/ipv4/{name}"), value);
     write("ip_forward", "1")?;
     for interface in ["all", BRIDGE, DEVICE] {
@@ -110,35 +107,6 @@ fn create_device() -> Result<tun::Device> {
     )?;
     system("ip", &["rule", "add", "iif", BRIDGE, "table", TABLE])?;
     Ok(device)
-}
-
-/// Writes each packet back when it is due, until `stop` and the last packet.
-fn relay(device: &tun::Device, mut distances: Distances, stop: &CancellationToken) -> Result<()> {
-    let mut queue: BTreeMap<(Instant, u64), Vec<u8>> = BTreeMap::new();
-    let (mut buffer, mut sequence) = ([0; MTU as usize], 0);
-    while !stop.is_cancelled() || !queue.is_empty() {
-        let now = Instant::now();
-        while let Some(packet) = queue.first_entry().filter(|first| first.key().0 <= now) {
-            // TCP retransmits a packet that is dropped.
-            let _ = device.send(&packet.remove());
-        }
-        // The timeout is rounded down to milliseconds.
-        let next = queue.keys().next().map(|(due, _)| *due - now);
-        let wait = next.unwrap_or(IDLE).max(Duration::from_millis(1));
-        let packet = match device.recv_timeout(&mut buffer, wait) {
-            Ok(length) => &buffer[..length],
-            Err(error) if matches!(error.kind(), ErrorKind::TimedOut | ErrorKind::Interrupted) => {
-                continue;
-            }
-            Err(error) => return Err(error).context("read the tun device"),
-        };
-        let has_room = queue.len() < PACKETS_MAX && !stop.is_cancelled();
-        if let Some(delay) = distances.delay(packet).filter(|_| has_room) {
-            sequence += 1;
-            queue.insert((Instant::now() + delay, sequence), packet.to_vec());
-        }
-    }
-    Ok(())
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use apiserver::testing::{Server, eventually, until};
 use apiserver::user::{MASTERS, User};
 use client::transport::transport;
 use client::{Informers, Recorder};
+use hosts::Bridge;
 use seams::Seams;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -24,6 +25,7 @@ pub(crate) struct Cluster {
     pub(crate) server: Server,
     /// Has 192.168.7.100 and fd07::100.
     pub(crate) outside: Host,
+    bridge: Bridge,
 }
 
 /// Node N is `nN`, has 192.168.7.N and fd07::N, and the pod ranges 10.244.N.0/24 and fd44:N::/64.
@@ -50,10 +52,15 @@ impl Cluster {
         let server = server.await;
         first.tasks.cancel();
         let outside = Host::new().await;
-        let bridge = "ip link add br0 type bridge mcast_snooping 0; ip link set br0 up
-            ip addr add 192.168.7.100/24 dev br0; ip addr add fd07::100/64 dev br0";
-        outside.sh(bridge).await;
-        let cluster = Self { server, outside };
+        let bridge = Bridge::create(&outside.netns, "br0").unwrap();
+        for address in ["192.168.7.100/24", "fd07::100/64"] {
+            bridge.add_address(address.parse().unwrap()).unwrap();
+        }
+        let cluster = Self {
+            server,
+            outside,
+            bridge,
+        };
         let range = json!({ "metadata": { "name": "v6" }, "spec": { "cidrs": ["fd96::/112"] } });
         cluster.write("POST", SERVICE_CIDRS, &range).await;
         let probe = service_json("probe", json!({ "clusterIP": "fd96::2" })).to_string();
@@ -68,18 +75,18 @@ impl Cluster {
     /// A node whose agent runs.
     pub(crate) async fn node(&self, n: u8, configure: impl FnOnce(&mut Config)) -> Node {
         let host = Host::new().await;
-        let link = format!(
-            "ip link add eth0 type veth peer name n{n} netns {}; ip link set eth0 up
-            ip addr add 192.168.7.{n}/24 dev eth0; ip addr add fd07::{n}/64 dev eth0
-            ip route add default via 192.168.7.100; ip route add default via fd07::100",
-            self.outside.netns
+        let (name, netns) = (format!("n{n}"), &host.netns);
+        let (v4, v6) = (
+            format!("192.168.7.{n}/24").parse(),
+            format!("fd07::{n}/64").parse(),
         );
-        host.sh(&link).await;
-        let port = format!("ip link set n{n} master br0 up");
-        self.outside.sh(&port).await;
+        self.bridge.connect(&name, netns, v4.unwrap()).unwrap();
+        netns.add_address("eth0", v6.unwrap()).unwrap();
+        let routes = "ip route add default via 192.168.7.100; ip route add default via fd07::100";
+        host.sh(routes).await;
 
         let dir = tempfile::tempdir().unwrap();
-        let mut config = Config::new(&format!("n{n}"));
+        let mut config = Config::new(&name);
         let addresses = [format!("192.168.7.{n}"), format!("fd07::{n}")];
         config.node_ips = addresses.iter().map(|it| it.parse().unwrap()).collect();
         config.run_dir = dir.path().into();
@@ -205,7 +212,8 @@ impl Node {
             let add = format!(
                 "export CNI_PATH={CNI_PATH} PATH={CNI_PATH}:$PATH CNI_NETNS={}
                 echo '{plugin}' | CNI_COMMAND=ADD CNI_CONTAINERID={name} CNI_IFNAME=eth0 {}",
-                host.netns, plugin["type"]
+                host.netns.network_path(),
+                plugin["type"]
             );
             result = serde_json::from_str(&self.host.sh(&add).await).unwrap();
         }

@@ -5,7 +5,6 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use nix::sched::{CloneFlags, unshare};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::runtime::{Builder, Handle};
@@ -20,8 +19,7 @@ const ATTEMPT: Duration = Duration::from_secs(2);
 
 pub(crate) struct Host {
     runtime: Handle,
-    /// The path of the namespace.
-    pub(crate) netns: String,
+    pub(crate) netns: hosts::Host,
     _stop: oneshot::Sender<()>,
 }
 
@@ -29,13 +27,13 @@ impl Host {
     pub(crate) async fn new() -> Self {
         let (started, host) = oneshot::channel();
         std::thread::spawn(move || {
-            unshare(CloneFlags::CLONE_NEWNET).unwrap();
+            let netns = hosts::Host::new().unwrap();
+            netns.enter().unwrap();
             let runtime = Builder::new_current_thread().enable_all().build().unwrap();
             let (stop, stopped) = oneshot::channel();
-            let thread = nix::unistd::gettid();
             let _ = started.send(Self {
                 runtime: runtime.handle().clone(),
-                netns: format!("/proc/{}/task/{thread}/ns/net", std::process::id()),
+                netns,
                 _stop: stop,
             });
             let _ = runtime.block_on(stopped);

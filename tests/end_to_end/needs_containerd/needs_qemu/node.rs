@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use deploy::local::images::{PAUSE, write_demo, write_pause};
+use hosts::images::{PAUSE, write_demo, write_pause};
 
 use super::super::cluster::READY;
 use super::vm::{HOST, TIMEOUT, Vm};
