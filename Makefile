@@ -72,7 +72,11 @@ package: setup-package ## a .deb and a tarball with checksums, in DIST
 
 .PHONY: test
 test: setup-test ## everything that must hold before a change is merged
-	cargo fmt --all --check
+	tests/run.sh $(ARGS)
+
+# The checks that tests/run.sh runs beside the tests.
+.PHONY: test-lint
+test-lint: test-console-lint
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
 	shellcheck deploy/install.sh deploy/package.sh
@@ -80,8 +84,6 @@ test: setup-test ## everything that must hold before a change is merged
 	cargo check --locked $(SHIPPED)
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
 	! grep mutants <<<"$$tree"
-	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked -E "$$filter" $(ARGS)
-	$(if $(ARGS),,$(MAKE) --no-print-directory test-console)
 
 .PHONY: console
 console: setup-build ## the web console, which the binary embeds; needs Node.js
@@ -89,11 +91,14 @@ console: setup-build ## the web console, which the binary embeds; needs Node.js
 run chaos install package test: console
 
 .PHONY: test-console
-test-console: setup-test console ## the web console's linters, unit tests and browser tests
-	shellcheck console/build.sh console/e2e/run.sh
-	cd console && npm run lint && npm test
+test-console: setup-test console test-console-lint ## the web console's linters, unit tests and browser tests
 	cargo nextest run --workspace --locked --no-run
 	TRIREME="$$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh $(ARGS)
+
+.PHONY: test-console-lint
+test-console-lint: console
+	shellcheck console/build.sh console/e2e/run.sh
+	cd console && npm run lint && npm test
 
 .PHONY: bench
 bench: bench-store bench-api bench-control-plane bench-node bench-regions ## every measurement
