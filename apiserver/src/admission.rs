@@ -16,6 +16,7 @@ mod configuration;
 mod credentials;
 mod default_ingress_class;
 mod default_storage_class;
+mod dyn_plugin;
 mod escalation;
 mod evaluation;
 mod exemptions;
@@ -54,10 +55,10 @@ mod timing;
 mod tolerations;
 mod webhook;
 
+use std::future::ready;
 use std::sync::Arc;
 
 use api::doc::Doc;
-use async_trait::async_trait;
 use tracing::Instrument;
 
 use crate::authorization::rbac::Rbac;
@@ -67,6 +68,7 @@ use crate::{failure, trace};
 pub use attempt::{Attempt, Dependencies, Host, Operation, Options, Request, ServedKind};
 use configuration::{Configuration, Configurations};
 pub use credentials::WebhookCredentials;
+use dyn_plugin::DynPlugin;
 use escalation::Escalation;
 pub use memo::Memo;
 pub use selection::Selection;
@@ -74,7 +76,6 @@ use timing::{Step, Stopwatch, Times};
 
 /// One judge of writes. Documents are of the version that is stored; for a subresource with a kind of
 /// its own, of that kind.
-#[async_trait]
 pub trait Plugin: Send + Sync {
     /// Whether it runs for an attempt at one of its resources.
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
@@ -98,31 +99,37 @@ pub trait Plugin: Send + Sync {
     }
 
     /// Completes an object. Deletions have none.
-    async fn admit(
+    fn admit(
         &self,
         _attempt: &mut Attempt<'_>,
         _new: Option<&mut Doc>,
         _old: Option<&Doc>,
-    ) -> Outcome<()> {
-        Ok(())
+    ) -> impl Future<Output = Outcome<()>> + Send
+    where
+        Self: Sized,
+    {
+        ready(Ok(()))
     }
 
     /// Judges an object as it would be written; what has to be written with it goes along.
-    async fn validate(
+    fn validate(
         &self,
         _attempt: &mut Attempt<'_>,
         _new: Option<&Doc>,
         _old: Option<&Doc>,
         _along: &mut Along,
-    ) -> Outcome<()> {
-        Ok(())
+    ) -> impl Future<Output = Outcome<()>> + Send
+    where
+        Self: Sized,
+    {
+        ready(Ok(()))
     }
 }
 
 /// All plugins, in order.
 pub struct Admission {
     server: Dependencies,
-    plugins: Vec<(Box<dyn Plugin>, Times)>,
+    plugins: Vec<(Box<dyn DynPlugin>, Times)>,
     /// Runs when the object can change no more.
     escalation: Escalation,
     times: Times,
@@ -229,7 +236,7 @@ impl Admission {
             }
             let is_tracked = attempt.reinvocation.has_candidates() && !plugin.reports_changes();
             let before = new.as_deref().filter(|_| is_tracked).cloned();
-            done = plugin.admit(attempt, new.as_deref_mut(), old).await;
+            done = plugin.admit_boxed(attempt, new.as_deref_mut(), old).await;
             if is_tracked && before.as_ref() != new.as_deref() {
                 attempt.reinvocation.note_change();
             }
@@ -272,7 +279,7 @@ impl Admission {
             if !runs(plugin, attempt) {
                 continue;
             }
-            done = plugin.validate(attempt, new, old, along).await;
+            done = plugin.validate_boxed(attempt, new, old, along).await;
             watch.lap(attempt, plugin, times, done.is_err());
             if done.is_err() {
                 break;

@@ -20,7 +20,7 @@ use api::field::FieldError;
 use api::metadata;
 use api::status::{Qualified, Status};
 use api::values::ip::Cidr;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 use crate::error::Outcome;
 use crate::failure;
@@ -107,28 +107,29 @@ impl Allocator {
     }
 }
 
-#[async_trait]
 impl WriteHook for Allocator {
     /// Gives a new or changed service what it needs, and takes back what it needs no more.
-    async fn prepare(
-        &self,
-        call: &Call<'_>,
-        new: &mut Doc,
-        old: Option<&Doc>,
-        along: &mut Along,
-    ) -> Outcome<()> {
-        if !call.info.subresource.is_empty() {
-            return Ok(());
-        }
-        let (mut given, mut with) = (new.clone(), along.clone());
-        if self.give(call, &mut given, old, &mut with).is_ok() {
-            (*new, *along) = (given, with);
-            return Ok(());
-        }
-        // What seems to be taken may have been given back a moment ago.
-        let caught_up = call.context.storage.cache.catch_up(call.deadline).await;
-        caught_up.map_err(|error| failure::of_read(&error))?;
-        self.give(call, new, old, along)
+    fn prepare<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        new: &'a mut Doc,
+        old: Option<&'a Doc>,
+        along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move {
+            if !call.info.subresource.is_empty() {
+                return Ok(());
+            }
+            let (mut given, mut with) = (new.clone(), along.clone());
+            if self.give(call, &mut given, old, &mut with).is_ok() {
+                (*new, *along) = (given, with);
+                return Ok(());
+            }
+            // What seems to be taken may have been given back a moment ago.
+            let caught_up = call.context.storage.cache.catch_up(call.deadline).await;
+            caught_up.map_err(|error| failure::of_read(&error))?;
+            self.give(call, new, old, along)
+        })
     }
 
     /// Takes back what a deleted service has.

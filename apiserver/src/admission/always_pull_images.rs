@@ -4,7 +4,6 @@ use std::collections::HashSet;
 
 use api::doc::{Doc, Id};
 use api::field::aggregate;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -16,7 +15,6 @@ const ALWAYS: &str = "Always";
 
 pub(super) struct AlwaysPullImages;
 
-#[async_trait]
 impl Plugin for AlwaysPullImages {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -1,7 +1,6 @@
 //! LimitPodHardAntiAffinityTopology: required anti-affinity may keep other pods off a node, but not off a zone.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -12,7 +11,6 @@ const HOSTNAME: &str = "kubernetes.io/hostname";
 
 pub(super) struct LimitPodHardAntiAffinityTopology;
 
-#[async_trait]
 impl Plugin for LimitPodHardAntiAffinityTopology {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

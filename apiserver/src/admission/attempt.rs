@@ -9,7 +9,7 @@ use api::metadata;
 use api::schema::{Link, Type};
 use api::status::{Qualified, Status};
 use api::values::time::Moment;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use seams::{Seams, Tasks};
 use tokio::time::Instant;
 
@@ -90,7 +90,6 @@ pub trait Options: Send + Sync {
 }
 
 /// The registry's side of admission.
-#[async_trait]
 pub trait Host: Send + Sync {
     /// Adds a warning to the response.
     fn warn(&self, text: String);
@@ -102,16 +101,24 @@ pub trait Host: Send + Sync {
     fn equivalents(&self) -> Vec<(String, String)>;
 
     /// The type of the request's object in a version.
-    async fn schema(&self, api_version: &str, kind: &str) -> Outcome<Link<Type>>;
+    fn schema<'a>(
+        &'a self,
+        api_version: &'a str,
+        kind: &'a str,
+    ) -> BoxFuture<'a, Outcome<Link<Type>>>;
 
     /// Converts an object of the request's resource.
-    async fn convert(&self, doc: Doc, api_version: &str) -> Outcome<Doc>;
+    fn convert<'a>(&'a self, doc: Doc, api_version: &'a str) -> BoxFuture<'a, Outcome<Doc>>;
 
     /// Finds the resource that stores a kind.
     fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<ServedKind>;
 
     /// Cached objects as that resource serves them.
-    async fn serve(&self, of: &ServedKind, objects: Vec<Arc<Object>>) -> Outcome<Vec<Arc<Object>>>;
+    fn serve<'a>(
+        &'a self,
+        of: &'a ServedKind,
+        objects: Vec<Arc<Object>>,
+    ) -> BoxFuture<'a, Outcome<Vec<Arc<Object>>>>;
 }
 
 /// The attributes of a request.

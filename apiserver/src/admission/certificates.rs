@@ -2,7 +2,6 @@
 //! requests to a signer, and what nobody may ask for.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::FromDer;
 
@@ -23,7 +22,6 @@ pub(super) struct CertificateApproval;
 pub(super) struct CertificateSigning;
 pub(super) struct CertificateSubjectRestriction;
 
-#[async_trait]
 impl Plugin for CertificateApproval {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[REQUESTS]
@@ -44,7 +42,6 @@ impl Plugin for CertificateApproval {
     }
 }
 
-#[async_trait]
 impl Plugin for CertificateSigning {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[REQUESTS]
@@ -70,7 +67,6 @@ impl Plugin for CertificateSigning {
     }
 }
 
-#[async_trait]
 impl Plugin for CertificateSubjectRestriction {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[REQUESTS]

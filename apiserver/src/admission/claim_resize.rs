@@ -2,7 +2,6 @@
 
 use api::doc::Doc;
 use api::quota::usage::class_of;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -12,7 +11,6 @@ use crate::validation::pod::walk::quantity;
 
 pub(super) struct PersistentVolumeClaimResize;
 
-#[async_trait]
 impl Plugin for PersistentVolumeClaimResize {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "persistentvolumeclaims")]

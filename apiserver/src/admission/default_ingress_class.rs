@@ -1,7 +1,6 @@
 //! DefaultIngressClass: ingresses that do not say their class get the one for all.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::default_storage_class::newest_marked;
 use super::{Attempt, Operation, Plugin};
@@ -15,7 +14,6 @@ const OLD_CLASS: &str = "kubernetes.io/ingress.class";
 
 pub(super) struct DefaultIngressClass;
 
-#[async_trait]
 impl Plugin for DefaultIngressClass {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[(GROUP, "ingresses")]

@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use api::doc::Doc;
 use api::quota::usage::OLD_CLASS;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -20,7 +19,6 @@ const MARKS: [&str; 2] = [
 
 pub(super) struct DefaultStorageClass;
 
-#[async_trait]
 impl Plugin for DefaultStorageClass {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "persistentvolumeclaims")]

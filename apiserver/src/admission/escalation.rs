@@ -9,7 +9,6 @@ use std::sync::Arc;
 use api::doc::Doc;
 use api::field::aggregate;
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::rbac::{GROUP, Rbac};
@@ -167,7 +166,6 @@ impl Escalation {
 }
 
 /// The last to see an object that may still change.
-#[async_trait]
 impl Plugin for Escalation {
     async fn admit(
         &self,

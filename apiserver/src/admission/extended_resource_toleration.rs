@@ -3,7 +3,6 @@
 use std::collections::{BTreeSet, HashSet};
 
 use api::doc::{Doc, New};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -13,7 +12,6 @@ use crate::validation::pod::walk::all_containers;
 
 pub(super) struct ExtendedResourceToleration;
 
-#[async_trait]
 impl Plugin for ExtendedResourceToleration {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -3,7 +3,6 @@
 use std::collections::HashSet;
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Plugin};
 use crate::error::Outcome;
@@ -12,7 +11,6 @@ use crate::validation::At;
 
 pub(super) struct DenyServiceExternalIPs;
 
-#[async_trait]
 impl Plugin for DenyServiceExternalIPs {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "services")]

@@ -3,7 +3,6 @@
 use api::bounded::Bounded;
 use api::doc::{Doc, Id};
 use api::field::aggregate;
-use async_trait::async_trait;
 
 use super::lookups::Lookups;
 use super::{Attempt, Operation, Plugin};
@@ -26,7 +25,6 @@ pub(super) struct LimitRanger {
     lookups: Lookups,
 }
 
-#[async_trait]
 impl Plugin for LimitRanger {
     async fn admit(
         &self,

@@ -2,7 +2,6 @@
 
 use api::doc::Doc;
 use api::status::{Cause, Qualified, Status};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -17,7 +16,6 @@ const NAMESPACES: Qualified<'static> = Qualified {
 
 pub(super) struct NamespaceLifecycle;
 
-#[async_trait]
 impl Plugin for NamespaceLifecycle {
     async fn admit(
         &self,

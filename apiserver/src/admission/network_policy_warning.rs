@@ -1,7 +1,6 @@
 //! NetworkPolicyWarning: warns that the built-in pod network does not enforce a new NetworkPolicy.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -16,7 +15,6 @@ const WARNING: &str = "this NetworkPolicy is not enforced: Trireme's built-in po
 
 pub(super) struct NetworkPolicyWarning;
 
-#[async_trait]
 impl Plugin for NetworkPolicyWarning {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[(GROUP, "networkpolicies")]

@@ -2,7 +2,6 @@
 
 use api::doc::Doc;
 use api::quota::amounts::Amounts;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -14,7 +13,6 @@ const WHOLE_PODS: &str = "InPlacePodLevelResourcesVerticalScaling";
 
 pub(super) struct NodeDeclaredFeatureValidator;
 
-#[async_trait]
 impl Plugin for NodeDeclaredFeatureValidator {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -8,7 +8,6 @@ mod tokens;
 use api::doc::Doc;
 use api::metadata;
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 
 use super::certificates::Subject;
 use super::{Attempt, Operation, Plugin};
@@ -37,7 +36,6 @@ struct Write<'a, 'c> {
     old: Option<&'a Doc>,
 }
 
-#[async_trait]
 impl Plugin for NodeRestriction {
     async fn admit(
         &self,

@@ -4,7 +4,6 @@
 use std::collections::HashSet;
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::Attributes;
@@ -15,7 +14,6 @@ use crate::validation::{At, same};
 
 pub(super) struct OwnerReferencesPermissionEnforcement;
 
-#[async_trait]
 impl Plugin for OwnerReferencesPermissionEnforcement {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         // Kubelets send the whole pod with its status.

@@ -3,7 +3,6 @@
 use api::doc::Doc;
 use api::name;
 use api::status::Status;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -13,7 +12,6 @@ const ANNOTATION: &str = "scheduler.alpha.kubernetes.io/node-selector";
 
 pub(super) struct PodNodeSelector;
 
-#[async_trait]
 impl Plugin for PodNodeSelector {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -2,7 +2,6 @@
 
 use api::doc::Doc;
 use api::status::{Cause, Status};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -13,7 +12,6 @@ use api::quota::amounts::{self, Amounts};
 
 pub(super) struct PodResize;
 
-#[async_trait]
 impl Plugin for PodResize {
     fn name(&self) -> &'static str {
         "PodResizeValidator"

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, HashSet};
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 
 use self::checks::{Subject, Violations};
 use self::policy::{Policy, Rule};
@@ -53,7 +52,6 @@ const PODS_MAX: usize = 3000;
 
 pub(super) struct PodSecurity;
 
-#[async_trait]
 impl Plugin for PodSecurity {
     async fn validate(
         &self,

@@ -1,7 +1,6 @@
 //! PodTopologyLabels: pods carry the zone and the region of their node.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -14,7 +13,6 @@ const LABELS: [&str; 2] = [
 
 pub(super) struct PodTopologyLabels;
 
-#[async_trait]
 impl Plugin for PodTopologyLabels {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

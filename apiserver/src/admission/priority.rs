@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::doc::{Doc, New};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -16,7 +15,6 @@ const LOWER: &str = "PreemptLowerPriority";
 
 pub(super) struct Priority;
 
-#[async_trait]
 impl Plugin for Priority {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods"), CLASSES]

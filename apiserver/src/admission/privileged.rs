@@ -4,7 +4,6 @@
 
 use api::doc::Doc;
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 
 use super::pod_security::TEMPLATES;
 use super::{Attempt, Operation, Plugin};
@@ -17,7 +16,6 @@ const HOST_PROCESS: [&str; 3] = ["securityContext", "windowsOptions", "hostProce
 
 pub(super) struct RejectPrivileged;
 
-#[async_trait]
 impl Plugin for RejectPrivileged {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         matches!(attempt.operation, Operation::Create | Operation::Update)

@@ -15,7 +15,6 @@ use api::metadata;
 use api::quota::{Amounts, Kind};
 use api::schema::{self, Type};
 use api::status::Status;
-use async_trait::async_trait;
 use seams::lock;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
 use tokio::time::timeout_at;
@@ -48,7 +47,6 @@ struct Charge {
     value: Vec<u8>,
 }
 
-#[async_trait]
 impl Plugin for ResourceQuota {
     async fn validate(
         &self,

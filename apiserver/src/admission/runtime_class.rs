@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -13,7 +12,6 @@ use api::quota::Amounts;
 
 pub(super) struct RuntimeClass;
 
-#[async_trait]
 impl Plugin for RuntimeClass {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -1,7 +1,8 @@
 //! The plugins that run: the defaults, changed by `enable-admission-plugins` and `disable-admission-plugins`.
 
 use super::{
-    Plugin, always_pull_images, anti_affinity, extended_resource_toleration, external_ips,
+    DynPlugin, Plugin, always_pull_images, anti_affinity, extended_resource_toleration,
+    external_ips,
 };
 use super::{
     certificates, claim_resize, default_ingress_class, default_storage_class, limit_ranger,
@@ -34,12 +35,12 @@ impl Selection {
         self.plugins().iter().map(|plugin| plugin.name()).collect()
     }
 
-    pub(super) fn plugins(&self) -> Vec<Box<dyn Plugin>> {
+    pub(super) fn plugins(&self) -> Vec<Box<dyn DynPlugin>> {
         let lists =
             |names: &[String], plugin: &dyn Plugin| names.iter().any(|name| name == plugin.name());
-        let on = |plugin: Box<dyn Plugin>| (!lists(&self.disabled, &*plugin)).then_some(plugin);
-        let off = |plugin: Box<dyn Plugin>| lists(&self.enabled, &*plugin).then_some(plugin);
-        let privileged: Box<dyn Plugin> = Box::new(privileged::RejectPrivileged);
+        let on = |plugin: Box<dyn DynPlugin>| (!lists(&self.disabled, &*plugin)).then_some(plugin);
+        let off = |plugin: Box<dyn DynPlugin>| lists(&self.enabled, &*plugin).then_some(plugin);
+        let privileged: Box<dyn DynPlugin> = Box::new(privileged::RejectPrivileged);
         // Upstream's order.
         let plugins = [
             self.rejects_privileged.then_some(privileged),

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use api::doc::{Doc, Id};
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 use tokio::time::sleep;
 
 use super::{Attempt, Operation, Plugin};
@@ -29,7 +28,6 @@ const RETRY_MILLIS: u64 = 100;
 
 pub(super) struct ServiceAccount;
 
-#[async_trait]
 impl Plugin for ServiceAccount {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

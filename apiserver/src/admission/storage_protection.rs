@@ -1,7 +1,6 @@
 //! StorageObjectInUseProtection: what holds data does not go while it is used.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -20,7 +19,6 @@ const FINALIZERS: [(&str, &str, &str); 3] = [
 
 pub(super) struct StorageObjectInUseProtection;
 
-#[async_trait]
 impl Plugin for StorageObjectInUseProtection {
     async fn admit(
         &self,

@@ -1,7 +1,6 @@
 //! TaintNodesByCondition: a new node takes no pods until it was seen to be ready.
 
 use api::doc::{Doc, New};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -12,7 +11,6 @@ const NO_SCHEDULE: &str = "NoSchedule";
 
 pub(super) struct TaintNodesByCondition;
 
-#[async_trait]
 impl Plugin for TaintNodesByCondition {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "nodes")]

@@ -1,7 +1,6 @@
 //! DefaultTolerationSeconds: pods stay for five minutes on a node that nobody hears of.
 
 use api::doc::{Doc, New};
-use async_trait::async_trait;
 
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -15,7 +14,6 @@ const SECONDS: i64 = 300;
 
 pub(super) struct DefaultTolerationSeconds;
 
-#[async_trait]
 impl Plugin for DefaultTolerationSeconds {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[("", "pods")]

@@ -5,7 +5,7 @@
 
 use api::doc::Doc;
 use api::metadata;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 use crate::error::Outcome;
 use crate::failure;
@@ -22,41 +22,45 @@ const ANNOTATION: &str = "trireme.io/built-in-dns";
 /// The write hook of Services that runs before allocation.
 pub(crate) struct KubeDnsTakeover;
 
-#[async_trait]
 impl WriteHook for KubeDnsTakeover {
-    async fn prepare(
-        &self,
-        call: &Call<'_>,
-        new: &mut Doc,
-        old: Option<&Doc>,
-        _along: &mut Along,
-    ) -> Outcome<()> {
-        if old.is_some() || call.namespace() != NAMESPACE || call.dry_run || is_built_in(new) {
-            return Ok(());
-        }
-        let api = call.context;
-        let catch_up = async || {
-            let caught_up = api.storage.cache.catch_up(call.deadline).await;
-            caught_up.map_err(|error| failure::of_read(&error))
-        };
-        catch_up().await?;
-        let existing = api.objects().try_get("", "services", NAMESPACE, NAME)?;
-        let existing = existing.map(|service| service.doc());
-        let Some(existing) = existing.filter(|old| is_built_in(old) && collides(new, old)) else {
-            return Ok(());
-        };
-        let request = Own::new(api, "delete", ("", "v1", "services"), (NAMESPACE, NAME))?;
-        let unchanged = DeleteOptions {
-            resource_version: Some(metadata::text(&existing, "resourceVersion").to_string()),
-            ..DeleteOptions::default()
-        };
-        match request.call(api)?.delete(&unchanged).await {
-            Err(status) if !matches!(status.reason, "NotFound" | "Conflict") => return Err(status),
-            _ => {}
-        }
-        // The allocator finds free addresses in the cache.
-        catch_up().await?;
-        Ok(())
+    fn prepare<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        new: &'a mut Doc,
+        old: Option<&'a Doc>,
+        _along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move {
+            if old.is_some() || call.namespace() != NAMESPACE || call.dry_run || is_built_in(new) {
+                return Ok(());
+            }
+            let api = call.context;
+            let catch_up = async || {
+                let caught_up = api.storage.cache.catch_up(call.deadline).await;
+                caught_up.map_err(|error| failure::of_read(&error))
+            };
+            catch_up().await?;
+            let existing = api.objects().try_get("", "services", NAMESPACE, NAME)?;
+            let existing = existing.map(|service| service.doc());
+            let Some(existing) = existing.filter(|old| is_built_in(old) && collides(new, old))
+            else {
+                return Ok(());
+            };
+            let request = Own::new(api, "delete", ("", "v1", "services"), (NAMESPACE, NAME))?;
+            let unchanged = DeleteOptions {
+                resource_version: Some(metadata::text(&existing, "resourceVersion").to_string()),
+                ..DeleteOptions::default()
+            };
+            match request.call(api)?.delete(&unchanged).await {
+                Err(status) if !matches!(status.reason, "NotFound" | "Conflict") => {
+                    return Err(status);
+                }
+                _ => {}
+            }
+            // The allocator finds free addresses in the cache.
+            catch_up().await?;
+            Ok(())
+        })
     }
 }
 

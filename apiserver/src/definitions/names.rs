@@ -5,7 +5,7 @@
 
 use api::doc::Doc;
 use api::metadata;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use tokio::time::Instant;
 
 use crate::error::Outcome;
@@ -17,29 +17,30 @@ use crate::storage::{Along, keys};
 /// The write hook of CustomResourceDefinitions.
 pub(crate) struct AcceptNames;
 
-#[async_trait]
 impl WriteHook for AcceptNames {
     /// Validating a CRD compiles its patterns and rules.
     fn is_expensive(&self) -> bool {
         true
     }
 
-    async fn prepare(
-        &self,
-        call: &Call<'_>,
-        new: &mut Doc,
-        old: Option<&Doc>,
-        along: &mut Along,
-    ) -> Outcome<()> {
-        if call.info.subresource.is_empty() {
-            return accept(call.context, new, &call.now, along, call.deadline).await;
-        }
-        // The status is written as it was sent, and the loop corrects it afterwards.
-        let accepted = |crd: &Doc| Names::requested_and_accepted(crd).1;
-        if old.map(accepted) != Some(accepted(new)) {
-            along.puts(group_key(new), "");
-        }
-        Ok(())
+    fn prepare<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        new: &'a mut Doc,
+        old: Option<&'a Doc>,
+        along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move {
+            if call.info.subresource.is_empty() {
+                return accept(call.context, new, &call.now, along, call.deadline).await;
+            }
+            // The status is written as it was sent, and the loop corrects it afterwards.
+            let accepted = |crd: &Doc| Names::requested_and_accepted(crd).1;
+            if old.map(accepted) != Some(accepted(new)) {
+                along.puts(group_key(new), "");
+            }
+            Ok(())
+        })
     }
 }
 

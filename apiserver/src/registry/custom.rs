@@ -17,7 +17,7 @@ use api::doc::Doc;
 use api::metadata;
 use api::resources::Subresource;
 use api::status::Status;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 pub use self::definition::{Definition, ScalePaths, Version};
 pub use self::index::Definitions;
@@ -106,24 +106,25 @@ impl Custom {
     }
 }
 
-#[async_trait]
 impl WriteHook for Custom {
     fn depends_on(&self) -> Option<(&str, u64)> {
         Some((&self.definition.key, self.definition.object.revision))
     }
 
-    async fn prepare(
-        &self,
-        call: &Call<'_>,
-        new: &mut Doc,
-        old: Option<&Doc>,
-        _along: &mut Along,
-    ) -> Outcome<()> {
-        if old.is_none() && self.definition.is_terminating {
-            let why = "create not allowed while custom resource definition is terminating";
-            return Err(Status::forbidden(call.of(), metadata::text(new, "name"), why).into());
-        }
-        Ok(())
+    fn prepare<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        new: &'a mut Doc,
+        old: Option<&'a Doc>,
+        _along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move {
+            if old.is_none() && self.definition.is_terminating {
+                let why = "create not allowed while custom resource definition is terminating";
+                return Err(Status::forbidden(call.of(), metadata::text(new, "name"), why).into());
+            }
+            Ok(())
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 use super::{Call, WriteHook};
 use crate::admission::Operation;
@@ -12,18 +12,24 @@ use crate::storage::Along;
 /// The write hook of Events, with their time to live. Zero keeps them forever.
 pub(crate) struct EventTtl(pub(crate) Duration);
 
-#[async_trait]
 impl WriteHook for EventTtl {
-    async fn begin(&self, call: &Call<'_>, operation: Operation, along: &mut Along) -> Outcome<()> {
-        let seconds = i64::try_from(self.0.as_secs()).unwrap_or(i64::MAX);
-        if operation != Operation::Delete && !call.dry_run && seconds > 0 {
-            // As upstream: an Event outlives its TTL by 5% at most.
-            along.lease = call
-                .context
-                .leases
-                .lease_within(seconds, self.0 / 20)
-                .await?;
-        }
-        Ok(())
+    fn begin<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        operation: Operation,
+        along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move {
+            let seconds = i64::try_from(self.0.as_secs()).unwrap_or(i64::MAX);
+            if operation != Operation::Delete && !call.dry_run && seconds > 0 {
+                // As upstream: an Event outlives its TTL by 5% at most.
+                along.lease = call
+                    .context
+                    .leases
+                    .lease_within(seconds, self.0 / 20)
+                    .await?;
+            }
+            Ok(())
+        })
     }
 }

@@ -2,7 +2,7 @@
 //! server's state or the store's transaction.
 
 use api::doc::Doc;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 use super::Call;
 use crate::admission::Operation;
@@ -10,7 +10,6 @@ use crate::error::Outcome;
 use crate::storage::Along;
 
 /// Steps of a write. They run again on every attempt.
-#[async_trait]
 pub trait WriteHook: Send + Sync {
     /// The key and revision of the configuration that the row was built from. Once it has changed,
     /// writes end with the status that [`super::is_restart`] recognises.
@@ -24,24 +23,24 @@ pub trait WriteHook: Send + Sync {
     }
 
     /// Runs before admission.
-    async fn begin(
-        &self,
-        _call: &Call<'_>,
+    fn begin<'a>(
+        &'a self,
+        _call: &'a Call<'_>,
         _operation: Operation,
-        _along: &mut Along,
-    ) -> Outcome<()> {
-        Ok(())
+        _along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move { Ok(()) })
     }
 
     /// Runs after mutating admission and the strategy's preparation, before validation.
-    async fn prepare(
-        &self,
-        _call: &Call<'_>,
-        _new: &mut Doc,
-        _old: Option<&Doc>,
-        _along: &mut Along,
-    ) -> Outcome<()> {
-        Ok(())
+    fn prepare<'a>(
+        &'a self,
+        _call: &'a Call<'_>,
+        _new: &'a mut Doc,
+        _old: Option<&'a Doc>,
+        _along: &'a mut Along,
+    ) -> BoxFuture<'a, Outcome<()>> {
+        Box::pin(async move { Ok(()) })
     }
 
     /// Runs before the transaction is sent. `new` is `None` if the key is removed.
@@ -51,14 +50,18 @@ pub trait WriteHook: Send + Sync {
 
 /// Conversion that may wait or fail. A row that has it is admitted and validated in the request's
 /// version.
-#[async_trait]
 pub trait Converter: Send + Sync {
     /// A stored object as the row serves it, with its resourceVersion.
-    async fn read(&self, call: &Call<'_>, stored: Doc) -> Outcome<Doc>;
+    fn read<'a>(&'a self, call: &'a Call<'_>, stored: Doc) -> BoxFuture<'a, Outcome<Doc>>;
 
     /// An object of the row's version in the storage version.
-    async fn write(&self, call: &Call<'_>, doc: Doc) -> Outcome<Doc>;
+    fn write<'a>(&'a self, call: &'a Call<'_>, doc: Doc) -> BoxFuture<'a, Outcome<Doc>>;
 
     /// An object in another served version.
-    async fn convert(&self, call: &Call<'_>, doc: Doc, api_version: &str) -> Outcome<Doc>;
+    fn convert<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        doc: Doc,
+        api_version: &'a str,
+    ) -> BoxFuture<'a, Outcome<Doc>>;
 }

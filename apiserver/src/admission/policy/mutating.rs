@@ -9,7 +9,6 @@ use api::doc::Doc;
 use api::metadata::text;
 use api::patch;
 use api::status::{Cause, Status};
-use async_trait::async_trait;
 use expression::{Environment, OBJECT_BUDGET, Type};
 use tokio::time::Instant;
 
@@ -86,7 +85,6 @@ impl Mutation {
 
 pub(in crate::admission) struct MutatingAdmissionPolicy;
 
-#[async_trait]
 impl Plugin for MutatingAdmissionPolicy {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let policies = &attempt.configuration.mutating.policies;

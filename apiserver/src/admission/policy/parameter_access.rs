@@ -5,7 +5,6 @@ use api::at::{At, same};
 use api::doc::Doc;
 use api::field::FieldError;
 use api::status::{Qualified, Status};
-use async_trait::async_trait;
 
 use super::parameters::ParamKind;
 use crate::admission::configuration::{
@@ -20,7 +19,6 @@ use crate::user::{MASTERS, User};
 
 pub(in crate::admission) struct PolicyParameterAccess;
 
-#[async_trait]
 impl Plugin for PolicyParameterAccess {
     fn resources(&self) -> &'static [(&'static str, &'static str)] {
         &[

@@ -7,7 +7,6 @@ use std::time::Duration;
 use api::at::At;
 use api::doc::Doc;
 use api::status::{Cause, Status};
-use async_trait::async_trait;
 use expression::{Environment, OBJECT_BUDGET, Type};
 use serde_json::json;
 use tokio::time::Instant;
@@ -149,7 +148,6 @@ fn evaluate(programs: &Programs, run: &mut Run<'_>) -> Result<Findings, Interrup
 
 pub(in crate::admission) struct ValidatingAdmissionPolicy;
 
-#[async_trait]
 impl Plugin for ValidatingAdmissionPolicy {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let policies = &attempt.configuration.validating.policies;

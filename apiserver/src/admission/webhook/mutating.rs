@@ -3,7 +3,6 @@
 use api::doc::Doc;
 use api::patch;
 use api::status::Status;
-use async_trait::async_trait;
 use serde_json::Value;
 
 use super::Webhook;
@@ -18,7 +17,6 @@ const MUTATION_ANNOTATION_PREFIX: &str = "mutation.webhook.admission.k8s.io/";
 
 pub(in crate::admission) struct MutatingAdmissionWebhook;
 
-#[async_trait]
 impl Plugin for MutatingAdmissionWebhook {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let webhooks = &attempt.configuration.mutating.webhooks;

@@ -1,7 +1,6 @@
 //! ValidatingAdmissionWebhook: calls the matching webhooks concurrently.
 
 use api::doc::Doc;
-use async_trait::async_trait;
 use futures::future::join_all;
 
 use super::Webhook;
@@ -13,7 +12,6 @@ use crate::storage::Along;
 
 pub(in crate::admission) struct ValidatingAdmissionWebhook;
 
-#[async_trait]
 impl Plugin for ValidatingAdmissionWebhook {
     fn applies(&self, attempt: &Attempt<'_>) -> bool {
         let webhooks = &attempt.configuration.validating.webhooks;

@@ -6,7 +6,7 @@ use api::convert::convert;
 use api::doc::Doc;
 use api::schema::{self, Link, Type};
 use api::status::Status;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 
 use crate::admission::{Host, Operation, Options, ServedKind};
 use crate::catalog::split_group_version;
@@ -27,7 +27,6 @@ impl Call<'_> {
     }
 }
 
-#[async_trait]
 impl Host for Call<'_> {
     fn warn(&self, text: String) {
         Call::warn(self, text);
@@ -59,26 +58,34 @@ impl Host for Call<'_> {
         found
     }
 
-    async fn schema(&self, api_version: &str, kind: &str) -> Outcome<Link<Type>> {
-        if (api_version, kind) == (&self.row.api_version, self.row.resource().kind) {
-            return Ok(self.row.schema.clone());
-        }
-        let (group, version) = split_group_version(api_version);
-        if let Some(built_in) = schema::kind(group, version, kind) {
-            return Ok(Link::Static(built_in));
-        }
-        let row = self.served_row(group, version, &self.info.resource)?;
-        Ok(self.context.compiled(row).await?.schema.clone())
+    fn schema<'a>(
+        &'a self,
+        api_version: &'a str,
+        kind: &'a str,
+    ) -> BoxFuture<'a, Outcome<Link<Type>>> {
+        Box::pin(async move {
+            if (api_version, kind) == (&self.row.api_version, self.row.resource().kind) {
+                return Ok(self.row.schema.clone());
+            }
+            let (group, version) = split_group_version(api_version);
+            if let Some(built_in) = schema::kind(group, version, kind) {
+                return Ok(Link::Static(built_in));
+            }
+            let row = self.served_row(group, version, &self.info.resource)?;
+            Ok(self.context.compiled(row).await?.schema.clone())
+        })
     }
 
-    async fn convert(&self, mut doc: Doc, api_version: &str) -> Outcome<Doc> {
-        if let Some(converter) = &self.row.converter {
-            return converter.convert(self, doc, api_version).await;
-        }
-        let from = doc.root().text(&["apiVersion"]).to_string();
-        let converted = convert(&mut doc, self.row.resource().kind, &from, api_version);
-        converted.map_err(Status::internal)?;
-        Ok(doc)
+    fn convert<'a>(&'a self, mut doc: Doc, api_version: &'a str) -> BoxFuture<'a, Outcome<Doc>> {
+        Box::pin(async move {
+            if let Some(converter) = &self.row.converter {
+                return converter.convert(self, doc, api_version).await;
+            }
+            let from = doc.root().text(&["apiVersion"]).to_string();
+            let converted = convert(&mut doc, self.row.resource().kind, &from, api_version);
+            converted.map_err(Status::internal)?;
+            Ok(doc)
+        })
     }
 
     fn find_kind(&self, group: &str, version: &str, kind: &str) -> Option<ServedKind> {
@@ -93,18 +100,24 @@ impl Host for Call<'_> {
         })
     }
 
-    async fn serve(&self, of: &ServedKind, objects: Vec<Arc<Object>>) -> Outcome<Vec<Arc<Object>>> {
-        let row = self.served_row(&of.group, &of.version, &of.resource)?;
-        let Some(stored) = row.stored.as_ref().filter(|_| !row.is_stored_version()) else {
-            return self.views(&row, objects).await;
-        };
-        let converted = objects.iter().map(|object| {
-            let (mut doc, kind) = (object.doc(), row.resource().kind);
-            let converted = convert(&mut doc, kind, &stored.api_version, &row.api_version);
-            converted.map_err(Status::internal)?;
-            Ok(Arc::new(Object::new(object.revision, doc.to_string())))
-        });
-        converted.collect()
+    fn serve<'a>(
+        &'a self,
+        of: &'a ServedKind,
+        objects: Vec<Arc<Object>>,
+    ) -> BoxFuture<'a, Outcome<Vec<Arc<Object>>>> {
+        Box::pin(async move {
+            let row = self.served_row(&of.group, &of.version, &of.resource)?;
+            let Some(stored) = row.stored.as_ref().filter(|_| !row.is_stored_version()) else {
+                return self.views(&row, objects).await;
+            };
+            let converted = objects.iter().map(|object| {
+                let (mut doc, kind) = (object.doc(), row.resource().kind);
+                let converted = convert(&mut doc, kind, &stored.api_version, &row.api_version);
+                converted.map_err(Status::internal)?;
+                Ok(Arc::new(Object::new(object.revision, doc.to_string())))
+            });
+            converted.collect()
+        })
     }
 }
 

@@ -12,7 +12,7 @@ use api::conform::conform_stored;
 use api::defaults;
 use api::doc::Doc;
 use api::status::Status;
-use async_trait::async_trait;
+use futures::future::BoxFuture;
 use tokio::time::{Instant, timeout_at};
 
 use super::{Custom, Definition};
@@ -210,22 +210,32 @@ impl Definition {
     }
 }
 
-#[async_trait]
 impl Converter for Custom {
-    async fn read(&self, call: &Call<'_>, mut stored: Doc) -> Outcome<Doc> {
-        self.load(call.context, slice::from_mut(&mut stored), call.deadline)
-            .await?;
-        Ok(stored)
+    fn read<'a>(&'a self, call: &'a Call<'_>, mut stored: Doc) -> BoxFuture<'a, Outcome<Doc>> {
+        Box::pin(async move {
+            self.load(call.context, slice::from_mut(&mut stored), call.deadline)
+                .await?;
+            Ok(stored)
+        })
     }
 
-    async fn write(&self, call: &Call<'_>, doc: Doc) -> Outcome<Doc> {
-        self.definition
-            .converted(call, doc, self.definition.storage)
-            .await
+    fn write<'a>(&'a self, call: &'a Call<'_>, doc: Doc) -> BoxFuture<'a, Outcome<Doc>> {
+        Box::pin(async move {
+            self.definition
+                .converted(call, doc, self.definition.storage)
+                .await
+        })
     }
 
-    async fn convert(&self, call: &Call<'_>, doc: Doc, api_version: &str) -> Outcome<Doc> {
-        let to = self.definition.version_of(api_version, "to")?;
-        self.definition.converted(call, doc, to).await
+    fn convert<'a>(
+        &'a self,
+        call: &'a Call<'_>,
+        doc: Doc,
+        api_version: &'a str,
+    ) -> BoxFuture<'a, Outcome<Doc>> {
+        Box::pin(async move {
+            let to = self.definition.version_of(api_version, "to")?;
+            self.definition.converted(call, doc, to).await
+        })
     }
 }
