@@ -2,6 +2,7 @@
 // The one place that may spawn.
 #![allow(clippy::disallowed_methods, reason = "the one place that may spawn")]
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::future::{Future, poll_fn};
 use std::panic::{AssertUnwindSafe, resume_unwind};
@@ -12,6 +13,7 @@ use std::thread::{self, Thread};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::task::{AbortHandle, JoinHandle};
 use tokio_util::sync::{CancellationToken, WaitForCancellationFuture};
@@ -114,6 +116,15 @@ impl Tasks {
         F: Future + Send + 'static,
         F::Output: Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(future))
+    }
+
+    /// tokio's task code is large, and is compiled for each type of future. Boxed, it is compiled once per output.
+    fn spawn_boxed<T: Send + 'static>(
+        &self,
+        name: &'static str,
+        future: BoxFuture<'static, T>,
+    ) -> JoinHandle<T> {
         // The entry exists before the task, so that a task which ends at once still removes it.
         let running = self.register(name);
         let id = running.id;
@@ -178,12 +189,12 @@ impl Tasks {
                 return work();
             }
             let tokens = inner.tokens();
-            let handle = tokio::task::spawn_blocking(move || {
+            let handle = spawn_blocking_boxed(Box::new(move || {
                 let _tokens = tokens;
-                work()
-            });
+                Box::new(work())
+            }));
             match handle.await {
-                Ok(value) => value,
+                Ok(value) => *value.downcast().expect("the closure's own result"),
                 Err(error) => match error.try_into_panic() {
                     Ok(panic) => resume_unwind(panic),
                     // The runtime is going down: this future will not be polled again.
@@ -323,6 +334,13 @@ impl Tasks {
             _tokens: self.inner.tokens(),
         }
     }
+}
+
+type AnyValue = Box<dyn Any + Send>;
+
+/// Not generic, for the same reason as [`Tasks::spawn_boxed`].
+fn spawn_blocking_boxed(work: Box<dyn FnOnce() -> AnyValue + Send>) -> JoinHandle<AnyValue> {
+    tokio::task::spawn_blocking(work)
 }
 
 impl Inner {

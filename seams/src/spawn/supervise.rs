@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures::FutureExt;
+use futures::future::BoxFuture;
 use tokio::task::JoinHandle;
 
 use super::{Inner, Tasks};
@@ -36,13 +37,21 @@ impl Tasks {
     where
         F: Future + Send + 'static,
     {
+        self.supervise_boxed(name, Box::new(move |domain| run(domain).map(drop).boxed()))
+    }
+
+    fn supervise_boxed(
+        &self,
+        name: &'static str,
+        mut run: Box<dyn FnMut(Tasks) -> BoxFuture<'static, ()> + Send>,
+    ) -> JoinHandle<()> {
         let owner = self.clone();
         self.spawn(name, async move {
             loop {
                 let domain = owner.fault_domain(name);
-                match catch_unwind(AssertUnwindSafe(|| run(domain.clone()).map(drop))) {
+                match catch_unwind(AssertUnwindSafe(|| run(domain.clone()))) {
                     Ok(running) => {
-                        let running = domain.spawn(name, running);
+                        let running = domain.spawn_boxed(name, running);
                         domain.token().run_until_cancelled(running).await;
                     }
                     Err(payload) => domain.inner.record_panic(name, &Panic::of(&*payload)),
