@@ -22,6 +22,7 @@ use api::schema;
 use api::status::{Qualified, Status};
 use api::values::time::Precision;
 use futures::future::select_all;
+use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -39,7 +40,7 @@ use crate::storage::{Along, WriteError, object};
 /// The least time between two passes, each of which visits all CRDs.
 const DEBOUNCE: Duration = Duration::from_millis(100);
 /// Backoff after a failed pass, up to the resync interval.
-const RETRY_MIN: Duration = Duration::from_millis(200);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(400), RESYNC);
 const RESYNC: Duration = Duration::from_secs(60);
 /// The deadline of one read or write.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -48,17 +49,16 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn start(api: &Arc<Api>) {
     api.keep("definitions", |api| async move {
         let mut controller = Controller::default();
-        let mut backoff = RETRY_MIN;
+        let mut backoff = RETRY;
         loop {
             let pause = match controller.pass(&api).await {
                 Ok(()) => {
-                    backoff = RETRY_MIN;
+                    backoff.reset();
                     RESYNC
                 }
                 Err(status) => {
                     tracing::warn!(%status, "cannot reconcile CustomResourceDefinitions");
-                    backoff = (backoff * 2).min(RESYNC);
-                    api.seams.rng.jitter(backoff)
+                    backoff.next(&*api.seams.rng)
                 }
             };
             sleep(DEBOUNCE).await;

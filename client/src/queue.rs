@@ -14,7 +14,7 @@ use std::marker::PhantomData;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use seams::{Rng, lock};
+use seams::{Backoff, Rng, lock};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
@@ -26,8 +26,6 @@ mod any_key;
 /// The first wait after a failure, and the longest.
 pub const FAILURE_WAIT: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_secs(1000));
-/// How many failures in a row are told apart: more would be longer than the longest wait.
-const FAILURES_MAX: u32 = 20;
 /// Delays come from specs, and `Instant` overflows. No process runs for ten years.
 const DELAY_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// All retries together, as upstream's default controller rate limiter.
@@ -204,9 +202,9 @@ impl Inner {
             let (first, longest) = self.failure_wait;
             let mut state = self.state();
             let failures = state.failures.entry(key.clone()).or_default();
-            let wait = first * (1 << (*failures).min(FAILURES_MAX));
+            let wait = Backoff::new(first, longest).nth(*failures);
             *failures = failures.saturating_add(1);
-            let own = self.rng.jitter(wait.min(longest));
+            let own = self.rng.jitter(wait);
             own.max(state.take_token(Instant::now()))
         };
         self.series.retries.inc();

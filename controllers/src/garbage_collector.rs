@@ -20,7 +20,7 @@ use futures::StreamExt;
 use futures::stream;
 use k8s_openapi::api::core::v1::ObjectReference;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
-use seams::lock;
+use seams::{Backoff, lock};
 use tokio::sync::watch::Sender;
 use tokio::time::timeout;
 
@@ -76,8 +76,7 @@ pub(crate) struct GarbageCollector {
 
 /// How long to leave an object alone that was looked at so often.
 fn pause(looks: u8) -> Duration {
-    let wait = Duration::from_millis(5).saturating_mul(1 << looks.min(20));
-    wait.min(Duration::from_secs(1000))
+    Backoff::new(Duration::from_millis(5), Duration::from_secs(1000)).nth(looks.into())
 }
 
 #[async_trait]

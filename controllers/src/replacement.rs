@@ -17,7 +17,7 @@ use crate::pod::{ConditionStatus, ConditionType, Pod};
 /// The loss of an older pod is not counted: replacing those is slow enough.
 const YOUNG: SignedDuration = SignedDuration::from_secs(10);
 /// The first delay and the longest, which is how long an owner may lag once the cause is gone.
-const DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
+const DELAY: seams::Backoff = seams::Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 /// A backoff is forgotten this long after its delay has ended without another loss.
 const MEMORY: Duration = Duration::from_secs(30);
 
@@ -116,7 +116,7 @@ impl Replacements {
         let (delay, generation) = match slots.get(slot).filter(|last| !last.has_expired(now)) {
             None => (Duration::ZERO, None),
             Some(last) if last.replacements.contains(pod) => {
-                ((last.delay * 2).clamp(DELAY.0, DELAY.1), last.generation)
+                (DELAY.after(last.delay), last.generation)
             }
             // Lost together with the pod that began this delay.
             Some(_) => return,

@@ -189,10 +189,6 @@ impl EngineError {
 
 impl From<EngineError> for crate::error::Error {
     fn from(error: EngineError) -> Self {
-        let mut text = error.to_string();
-        if let Some(source) = std::error::Error::source(&error) {
-            text = format!("{text}: {source}");
-        }
-        crate::error::Error::Internal(text)
+        crate::error::Error::Internal(seams::error_chain(&error))
     }
 }

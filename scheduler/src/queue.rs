@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 
+use seams::Backoff;
 use tokio::time::Instant;
 
 use crate::filters;
@@ -351,11 +352,7 @@ impl Queue {
         if count == 0 || self.backoff_max.is_zero() {
             return None;
         }
-        let factor = 1_u32.checked_shl(count - 1).unwrap_or(u32::MAX);
-        let wait = self
-            .backoff_initial
-            .saturating_mul(factor)
-            .min(self.backoff_max);
+        let wait = Backoff::new(self.backoff_initial, self.backoff_max).nth(count - 1);
         let until = (queued.since + wait).duration_since(self.epoch);
         Some(self.epoch + Duration::from_secs(until.as_secs()) + WINDOW)
     }

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt};
+use seams::Backoff;
 use tokio::time::{Instant, sleep};
 
 use self::condition::Verdict;
@@ -95,7 +96,7 @@ impl Probed {
     fn finish(&mut self, has_passed: bool, now: Instant) {
         self.delay = match has_passed {
             true => Duration::ZERO,
-            false => (self.delay * 2).clamp(POLL_INTERVAL, PROBE_INTERVAL),
+            false => Backoff::new(POLL_INTERVAL, PROBE_INTERVAL).after(self.delay),
         };
         self.due = Some(
             now + if has_passed {

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use seams::Backoff;
 use tokio::time::sleep;
 
 use crate::encryption::Encrypted;
@@ -11,8 +12,7 @@ use crate::instance::Api;
 use crate::storage::Cache;
 
 /// The backoff between passes. The maximum is also the interval while all objects are readable.
-const RETRY_MIN: Duration = Duration::from_millis(100);
-const RETRY_MAX: Duration = Duration::from_secs(2);
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 
 /// Runs until the server stops.
 pub(super) fn keep(api: &Arc<Api>) {
@@ -23,11 +23,11 @@ pub(super) fn keep(api: &Arc<Api>) {
         let Some(encrypted) = &api.encrypted else {
             return;
         };
-        let mut pause = RETRY_MIN;
+        let mut pause = RETRY.nth(0);
         loop {
             pause = match retry(&api.storage.cache, encrypted).await {
-                0 => (pause * 2).min(RETRY_MAX),
-                _ => RETRY_MIN,
+                0 => RETRY.after(pause),
+                _ => RETRY.nth(0),
             };
             sleep(api.seams.rng.jitter(pause)).await;
         }

@@ -5,7 +5,7 @@ mod host;
 use api::doc::Doc;
 
 use super::Call;
-use super::retry::Backoff;
+use super::retry::BACKOFF;
 use crate::admission::{Attempt, Operation, Request};
 use crate::error::Outcome;
 use crate::storage::{Along, ReadSet};
@@ -51,7 +51,7 @@ impl Call<'_> {
     ///
     /// The first rejection.
     pub async fn admit_action(&self, operation: Operation, body: &mut Doc) -> Outcome<()> {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let (admitted, reads) = self.admit_unverified(operation, body).await?;
             if self.is_current(&reads).await? {
@@ -73,7 +73,7 @@ impl Call<'_> {
         operation: Operation,
         body: &Doc,
     ) -> Outcome<(Doc, ReadSet)> {
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let (mut doc, reads) = (body.clone(), ReadSet::default());
             match self.admit_once(operation, &mut doc, &reads).await {

@@ -8,7 +8,7 @@ use api::status::Status;
 use raft_store::pb::mvccpb::KeyValue;
 
 use super::Call;
-use super::retry::{Backoff, Refusal};
+use super::retry::{BACKOFF, Refusal};
 use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::storage::{Object, ReadSet};
@@ -43,7 +43,7 @@ impl Call<'_> {
             doc = self.tracked(&self.nothing(), doc)?;
         }
         let doc = self.to_stored(doc)?;
-        let (mut naming, mut backoff) = (Naming::default(), Backoff::default());
+        let (mut naming, mut backoff) = (Naming::default(), BACKOFF);
         loop {
             let reads = self.read_set();
             let created = {

@@ -10,7 +10,7 @@ use api::values::time::Precision;
 
 use super::call::{Call, dry_run, invalid_options};
 use super::object::Expected;
-use super::retry::{Backoff, Refusal};
+use super::retry::{BACKOFF, Refusal};
 use crate::admission::Operation;
 use crate::error::Outcome;
 use crate::failure;
@@ -198,7 +198,7 @@ impl Call<'_> {
         let key = format!("{}{local}", stored.prefix);
         let mut is_verified = false;
         let mut live = stored.collection.get(&local);
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             if live.is_none() && !is_verified {
                 live = self.read(&key).await?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use api::status::{Cause, Status};
 use raft_store::pb::mvccpb::KeyValue;
+use seams::Backoff;
 use tokio::time::{Instant, sleep_until};
 
 use super::Call;
@@ -15,8 +16,8 @@ use crate::failure;
 use crate::storage::{ReadSet, WriteError};
 
 /// The bounds of the pause between two attempts.
-const BACKOFF_MIN: Duration = Duration::from_millis(4);
-const BACKOFF_MAX: Duration = Duration::from_millis(250);
+pub(super) const BACKOFF: Backoff =
+    Backoff::new(Duration::from_millis(4), Duration::from_millis(250));
 /// The cause that marks a restart.
 const RESTART: &str = "ConfigurationChanged";
 
@@ -42,15 +43,6 @@ pub(super) enum Refusal {
 impl From<Box<Status>> for Refusal {
     fn from(status: Box<Status>) -> Self {
         Self::Final(status)
-    }
-}
-
-/// The longest pause before the next attempt.
-pub(super) struct Backoff(Duration);
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self(BACKOFF_MIN)
     }
 }
 
@@ -121,12 +113,11 @@ impl Call<'_> {
         self.check_row().await?;
         self.await_cache().await?;
         let jitter = u32::try_from(self.context.seams.rng.next_u64() % 1000).unwrap_or_default();
-        let next = Instant::now() + backoff.0 * jitter / 1000;
+        let next = Instant::now() + backoff.next_exact() * jitter / 1000;
         if next >= self.deadline {
             return Err(failure::of_deadline());
         }
         sleep_until(next).await;
-        backoff.0 = (backoff.0 * 2).min(BACKOFF_MAX);
         Ok(())
     }
 

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::call::Call;
 use super::live::Live;
 use super::long::is_long_write;
-use super::retry::{Backoff, Refusal};
+use super::retry::{BACKOFF, Refusal};
 use super::row::Stored;
 use crate::admission::Operation;
 use crate::error::Outcome;
@@ -105,7 +105,7 @@ impl Call<'_> {
         if live.is_none() && !self.is_apply(change) {
             live = self.verified().await?;
         }
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let Some(current) = &live else {
                 if !self.is_apply(change) {

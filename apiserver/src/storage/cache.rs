@@ -18,7 +18,7 @@ use raft_store::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use raft_store::pb::mvccpb::{Event, KeyValue, event::EventType};
 use raft_store::staleness::Staleness;
 use raft_store::{Error, Store, WatchItem};
-use seams::{Seams, Tasks, lock};
+use seams::{Backoff, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
@@ -233,7 +233,7 @@ impl Cache {
             } else {
                 RETRY_FIRST_MAX
             };
-            pause = (pause * 2).min(most);
+            pause = Backoff::new(RETRY_MIN, most).after(pause);
         }
     }
 

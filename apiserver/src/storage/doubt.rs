@@ -13,7 +13,7 @@ use raft_store::Error;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::transact::{RETRY_MAX, RETRY_MIN, Write, WriteError, Writer, retries};
+use super::transact::{RETRY, RETRY_MAX, Write, WriteError, Writer, retries};
 
 /// Where tickets stand in the store.
 const TICKETS: &str = "/trireme/void/";
@@ -30,15 +30,14 @@ impl Writer {
 
     /// Makes sure that the attempt with a ticket does not come through from now on.
     pub(super) async fn void(&self, ticket: &Bytes, deadline: Instant) -> Result<(), WriteError> {
-        let mut pause = RETRY_MIN;
+        let mut backoff = RETRY;
         loop {
             match timeout_at(deadline, self.try_void(ticket)).await {
                 Ok(Ok(())) => return Ok(()),
                 Ok(Err(error)) if retries(&error).is_some() => {}
                 _ => return Err(unknown()),
             }
-            sleep(self.seams.rng.jitter(pause)).await;
-            pause = (pause * 2).min(RETRY_MAX);
+            sleep(backoff.next(&*self.seams.rng)).await;
         }
     }
 

@@ -16,7 +16,7 @@ use raft_store::pb::etcdserverpb::{
 };
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Error, Store};
-use seams::Seams;
+use seams::{Backoff, Seams};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::Instrument;
 
@@ -24,7 +24,7 @@ use super::{Cache, keys};
 use crate::trace;
 
 /// Between two attempts.
-pub(super) const RETRY_MIN: Duration = Duration::from_millis(20);
+pub(super) const RETRY: Backoff = Backoff::new(Duration::from_millis(20), RETRY_MAX);
 pub(super) const RETRY_MAX: Duration = Duration::from_millis(500);
 /// A store that has no leader for so long is cut off, or all are: the client may know another server.
 pub(super) const LEADERLESS_MAX: Duration = Duration::from_secs(5);
@@ -202,7 +202,7 @@ impl Writer {
         let is_held = self.cache.holds(key);
         // It will come after both; what came before may be forgotten.
         let after = self.cache.applied().max(expected);
-        let mut pause = RETRY_MIN;
+        let mut backoff = RETRY;
         let mut is_doubtful = false;
         let compact = match write {
             Write::Put(value) if value.len() > JSON_BYTES_MAX => self.cache.to_protobuf(key, value),
@@ -232,7 +232,7 @@ impl Writer {
             let attempt = retries(&error);
             // A write that was surely refused leaves nothing to be recognized.
             is_doubtful |= attempt == Some(Attempt::Unknown);
-            let next = Instant::now() + self.seams.rng.jitter(pause);
+            let next = Instant::now() + backoff.next(&*self.seams.rng);
             let end = match is_doubtful {
                 true => deadline,
                 false => deadline.min(patience),
@@ -255,7 +255,6 @@ impl Writer {
                 }
             }
             sleep_until(next).await;
-            pause = (pause * 2).min(RETRY_MAX);
         }
     }
 }

@@ -67,27 +67,15 @@ pub(super) fn is_broken(status: &Status) -> bool {
 
 /// Whether the connection had broken before the call, so that nothing was sent.
 fn never_sent(status: &Status) -> bool {
-    let mut source = status.source();
-    while let Some(error) = source {
-        if error
-            .downcast_ref::<std::io::Error>()
-            .is_some_and(connect::is_spent)
-        {
-            return true;
-        }
-        source = error.source();
-    }
-    false
+    seams::causes(status).any(|error| error.downcast_ref().is_some_and(connect::is_spent))
 }
 
 fn describe(status: &Status) -> String {
-    let mut text = format!("{:?}: {}", status.code(), status.message());
-    let mut source = status.source();
-    while let Some(error) = source {
-        text.push_str(&format!(": {error}"));
-        source = error.source();
+    let text = format!("{:?}: {}", status.code(), status.message());
+    match status.source() {
+        Some(source) => format!("{text}: {}", seams::error_chain(source)),
+        None => text,
     }
-    text
 }
 
 #[cfg(test)]

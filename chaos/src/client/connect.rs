@@ -10,7 +10,7 @@ use std::time::Duration;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use seams::{BoxedStream, Net};
+use seams::{BoxedStream, Net, error_chain};
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
@@ -91,18 +91,8 @@ impl Target {
         endpoint
             .connect_with_connector(connector)
             .await
-            .map_err(|error| describe(&error))
+            .map_err(|error| error_chain(&error))
     }
-}
-
-fn describe(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(error) = source {
-        text.push_str(&format!(": {error}"));
-        source = error.source();
-    }
-    text
 }
 
 async fn dial(

@@ -20,7 +20,7 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 use super::log::{Change, ChangeKind};
 use super::request::Request;
 use super::resource::{self, Resource};
-use super::servers::{Backoff, Servers, Watch};
+use super::servers::{BACKOFF, Servers, Watch};
 use crate::history::Recorder;
 
 /// Servers send a bookmark before a watch times out. Short watches therefore keep the witnesses of quiet resources
@@ -355,17 +355,17 @@ struct Witness<'a> {
 
 impl Witness<'_> {
     async fn run(&self) {
-        let (mut cursor, mut backoff) = (None, Backoff::default());
+        let (mut cursor, mut backoff) = (None, BACKOFF);
         loop {
             let next = match cursor {
                 None => self.list().await,
                 Some(from) => self.watch(from).await,
             };
             if next > cursor {
-                backoff = Backoff::default();
+                backoff = BACKOFF;
             } else if self
                 .shared
-                .within(self.epoch, backoff.wait())
+                .within(self.epoch, sleep(backoff.next_exact()))
                 .await
                 .is_none()
             {

@@ -10,7 +10,7 @@ use client::Remote;
 use client::remote::link::{Failure, Streamed};
 use client::remote::{Config, Timings};
 use http_body_util::{BodyExt as _, Limited};
-use seams::{Seams, Tasks, lock};
+use seams::{Backoff, Seams, Tasks, lock};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -23,8 +23,8 @@ pub(super) const EPOCH: &str = "epoch";
 const BODY_MAX_BYTES: usize = 256 << 20;
 /// The deadline for the headers of a watch.
 const WATCH_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
-const BACKOFF_MIN: Duration = Duration::from_millis(50);
-const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Between the attempts of a request.
+pub const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(1));
 /// Lenient, so that a slow server keeps its connection and its answers are checked.
 const TIMINGS: Timings = Timings {
     ping_interval: Duration::from_secs(2),
@@ -183,7 +183,7 @@ impl Servers {
     /// Sends an idempotent request to each server in turn until one accepts or rejects it, or the time is up.
     pub async fn retry(&self, request: &Request, within: Duration) -> Reply {
         let deadline = Instant::now() + within;
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let server = self.inner.seams.rng.below(self.count() as u64) as usize;
             for server in (server..self.count()).chain(0..server) {
@@ -193,7 +193,7 @@ impl Servers {
                     return reply;
                 }
             }
-            backoff.wait().await;
+            sleep(backoff.next_exact()).await;
         }
     }
 
@@ -289,17 +289,5 @@ impl Watch {
                 self.buffer.extend_from_slice(data);
             }
         }
-    }
-}
-
-/// Exponential backoff of up to a second.
-#[derive(Debug, Default)]
-pub struct Backoff(Duration);
-
-impl Backoff {
-    /// Sleeps twice as long as the last time.
-    pub async fn wait(&mut self) {
-        self.0 = (self.0 * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
-        sleep(self.0).await;
     }
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
+use seams::Backoff;
 use tokio::time::Instant;
 
 use super::{holder, process_of};
@@ -57,7 +58,9 @@ impl Requests {
     pub(super) fn record(&mut self, now: Instant) {
         let (least, longest) = REQUEST_BACKOFF;
         let recent = self.latest.filter(|(at, _)| now - *at < longest * 2);
-        let pause = recent.map_or(least, |(_, pause)| (pause * 2).min(longest));
+        let pause = recent.map_or(least, |(_, pause)| {
+            Backoff::new(least, longest).after(pause)
+        });
         self.latest = Some((now, pause));
     }
 }

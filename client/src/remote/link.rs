@@ -1,6 +1,5 @@
 //! Connections to one server: HTTP/2 with pings, as many as its streams need.
 
-use std::error::Error as _;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -16,7 +15,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use kube::client::Body;
-use seams::{BoxedStream, Seams, Tasks, lock};
+use seams::{Backoff, BoxedStream, Seams, Tasks, lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
@@ -29,8 +28,7 @@ use super::proxy::Proxy;
 /// The server takes a thousand streams on a connection; beyond this another is opened.
 const STREAMS_MAX: usize = 900;
 /// A server that failed is asked again after this, doubled with every failure in a row.
-const PENALTY: Duration = Duration::from_millis(200);
-const PENALTY_DOUBLINGS_MAX: u32 = 5;
+const PENALTY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_millis(6400));
 /// Connections take longer to make when machines are busy: the time for it doubles with failures.
 const CONNECT_DOUBLINGS_MAX: u32 = 3;
 const STREAM_WINDOW_BYTES: u32 = 1 << 20;
@@ -152,8 +150,7 @@ impl Link {
                 Ok(found)
             }
             Err(error) => {
-                let penalty = PENALTY * (1 << failures.min(PENALTY_DOUBLINGS_MAX));
-                let until = Instant::now() + self.seams.rng.jitter(penalty);
+                let until = Instant::now() + self.seams.rng.jitter(PENALTY.nth(failures));
                 *lock(&self.shunned) = Some((until, error.to_string()));
                 self.failures
                     .store(failures.saturating_add(1), Ordering::Relaxed);
@@ -331,16 +328,12 @@ impl HttpBody for Streamed {
 
 /// Whether the server says itself that it did not process the request.
 fn is_refused(error: &hyper::Error) -> bool {
-    let mut source = error.source();
-    while let Some(cause) = source {
-        if let Some(error) = cause.downcast_ref::<h2::Error>() {
-            let reason = error.reason();
-            return error.is_remote() && reason == Some(h2::Reason::REFUSED_STREAM)
-                || error.is_go_away() && error.is_remote() && reason == Some(h2::Reason::NO_ERROR);
-        }
-        source = cause.source();
-    }
-    false
+    let cause = seams::causes(error).find_map(|cause| cause.downcast_ref::<h2::Error>());
+    cause.is_some_and(|error| {
+        let reason = error.reason();
+        error.is_remote() && reason == Some(h2::Reason::REFUSED_STREAM)
+            || error.is_go_away() && error.is_remote() && reason == Some(h2::Reason::NO_ERROR)
+    })
 }
 
 /// Runs what a connection needs besides.

@@ -12,7 +12,7 @@ use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
-use seams::lock;
+use seams::{Backoff, lock};
 use serde_json::json;
 
 use self::plan::{FINALIZER, Step};
@@ -25,7 +25,7 @@ use crate::note::{self, Note};
 use crate::service_endpoints::{service_of, spec_of};
 
 /// The first wait after a failure, and the longest: places are asked less often than API servers.
-const RETRY: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(300));
+const RETRY: Backoff = Backoff::new(Duration::from_secs(5), Duration::from_secs(300));
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -129,7 +129,7 @@ impl Controller for ServiceController {
             }
             Err(error) => {
                 let count = failures.entry(wake.clone()).or_default();
-                let wait = (RETRY.0 * (1 << (*count).min(10))).min(RETRY.1);
+                let wait = RETRY.nth(*count);
                 *count += 1;
                 tracing::warn!(?wake, %error, "cannot reconcile a load balancer");
                 Ok(Again::After(wait))

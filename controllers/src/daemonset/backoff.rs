@@ -4,11 +4,10 @@ use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard};
 use std::time::Duration;
 
-use seams::lock;
+use seams::{Backoff, lock};
 use tokio::time::Instant;
 
-const FIRST: Duration = Duration::from_secs(1);
-const MAX: Duration = Duration::from_secs(15 * 60);
+const DELAY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(15 * 60));
 /// A node without failures for so long starts anew.
 const MEMORY: Duration = Duration::from_secs(2 * 15 * 60);
 
@@ -43,7 +42,7 @@ impl FailedPods {
         let place = (set.into(), generation, node.into());
         let wait = places
             .get(&place)
-            .map_or(FIRST, |(wait, _)| (*wait * 2).min(MAX));
+            .map_or(DELAY.nth(0), |(wait, _)| DELAY.after(*wait));
         places.insert(place, (wait, now));
     }
 

@@ -54,7 +54,7 @@ fn rest(failures: u32, last: Option<Timestamp>, now: Timestamp) -> Duration {
     let (Some(last), Some(doublings)) = (last, failures.checked_sub(1)) else {
         return Duration::ZERO;
     };
-    let whole = FIRST.saturating_mul(1 << doublings.min(20)).min(MOST);
+    let whole = seams::Backoff::new(FIRST, MOST).nth(doublings);
     let since = now.duration_since(last);
     let whole = SignedDuration::try_from(whole).unwrap_or_default();
     Duration::try_from(whole.saturating_sub(since)).unwrap_or_default()

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use client::{Informer, Informers, Key, Queue, Selection, Subscription, clock};
 use jiff::Timestamp;
-use seams::{Seams, Tasks, lock};
+use seams::{Backoff, Seams, Tasks, lock};
 use tokio::time::timeout;
 
 use super::addresses::{Pool, nth, subnet};
@@ -26,7 +26,7 @@ use super::{Config, Failure, POD_BITS};
 const DEADLINE: Duration = Duration::from_secs(15);
 
 /// The first pause after a failed write, and the longest.
-const RETRY: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
+const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));
 
 /// Of all writers, one in so many is for nodes, but never fewer than two.
 const NODE_SHARE: usize = 4;
@@ -322,8 +322,7 @@ impl Shared {
 
     /// How long to wait after so many failures.
     fn pause(&self, failures: u32) -> Duration {
-        let pause = RETRY.0.saturating_mul(1 << failures.min(10)).min(RETRY.1);
-        self.seams.rng.jitter(pause)
+        self.seams.rng.jitter(RETRY.nth(failures))
     }
 
     /// The watches that a node is seen by.

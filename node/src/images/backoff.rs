@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use seams::Backoff;
 use tokio::time::Instant;
 
 const INITIAL_DELAY: Duration = Duration::from_secs(10);
-const MAX_DELAY: Duration = Duration::from_secs(300);
+const DELAY: Backoff = Backoff::new(INITIAL_DELAY, Duration::from_secs(300));
 
 struct Failure {
     at: Instant,
@@ -34,7 +35,7 @@ impl PullBackoff {
     pub(super) fn fail(&mut self, uid: &str, image: &str, cause: String, at: Instant) {
         let failures = self.0.entry(uid.into()).or_default();
         let last = failures.get(image);
-        let delay = last.map_or(INITIAL_DELAY, |last| MAX_DELAY.min(last.delay * 2));
+        let delay = last.map_or(INITIAL_DELAY, |last| DELAY.after(last.delay));
         failures.insert(image.into(), Failure { at, delay, cause });
     }
 

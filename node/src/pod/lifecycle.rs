@@ -6,6 +6,7 @@ use std::time::Duration;
 use client::{EventType, View};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Probe;
+use seams::Backoff;
 
 use super::observation::Observation;
 use super::record::{Exit, Failure, Record, Run, Termination, after, seconds, until};
@@ -171,7 +172,7 @@ impl<'r> Transition<'r> {
         if history.run.as_ref().is_none_or(|known| known.id != run.id) {
             history.backoff = match &history.run {
                 Some(last) if last.spec_image == run.spec_image => {
-                    (history.backoff * 2).max(INITIAL_BACKOFF).min(max_backoff)
+                    Backoff::new(INITIAL_BACKOFF, max_backoff).after(history.backoff)
                 }
                 _ => Duration::ZERO,
             };

@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerStateTerminated, ContainerStatus, ContainerUser, Pod, PodStatus,
 };
+use seams::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::resize::{Allocation, PendingResize};
@@ -18,8 +19,7 @@ use crate::conditions::is_terminal;
 use crate::pod_table::PodEntry;
 use crate::spec::{PodExt, runtime_id, statuses};
 
-const MIN_START_RETRY: Duration = Duration::from_millis(500);
-const MAX_START_RETRY: Duration = Duration::from_secs(10);
+const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
 /// The state of one pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -129,9 +129,7 @@ pub(super) struct PendingStart {
 
 impl PendingStart {
     pub(super) fn next_delay(earlier: Option<&Self>) -> Duration {
-        earlier.map_or(MIN_START_RETRY, |earlier| {
-            (earlier.delay * 2).min(MAX_START_RETRY)
-        })
+        START_RETRY.after(earlier.map_or(Duration::ZERO, |earlier| earlier.delay))
     }
 }
 

@@ -7,7 +7,7 @@ use api::values::go::quote;
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{GRPCAction, HTTPGetAction, Probe, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
-use seams::Net;
+use seams::{Net, error_chain};
 use tokio::time::timeout;
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
@@ -15,7 +15,7 @@ use tonic_health::pb::HealthCheckRequest;
 use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
-use super::http::{Get, describe, dial};
+use super::http::{Get, dial};
 use super::url::Address;
 use super::{Prober, Target, exec_output};
 use crate::environment::expand;
@@ -132,7 +132,7 @@ async fn grpc(
     let service = action.service.clone().unwrap_or_default();
     let check = async {
         let channel = connect(net, address.clone()).await.map_err(|error| {
-            let cause = describe(&error);
+            let cause = error_chain(&error);
             format!("error: failed to connect service at \"{address}\": {cause}")
         })?;
         let response = HealthClient::new(channel)

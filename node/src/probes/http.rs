@@ -1,7 +1,6 @@
 //! The HTTP client of probes and hooks: one connection per request, no proxy, no compression, and
 //! redirects on the same host only.
 
-use std::error::Error;
 use std::{future, io};
 
 use bytes::Bytes;
@@ -12,7 +11,7 @@ use hyper::body::Incoming;
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::HTTPGetAction;
-use seams::{BoxedStream, Net};
+use seams::{BoxedStream, Net, error_chain};
 
 use super::url::{Address, Url};
 use super::{MAX_OUTPUT_BYTES, Target, tls};
@@ -29,7 +28,7 @@ pub(super) enum HttpError {
     NotTls,
     #[error("tls: {0}")]
     Tls(io::Error),
-    #[error("{}", describe(.0))]
+    #[error("{}", error_chain(.0))]
     Protocol(#[from] hyper::Error),
     #[error(transparent)]
     Request(#[from] http::Error),
@@ -192,12 +191,4 @@ fn redirect_location<B>(response: &Response<B>) -> Option<String> {
     );
     let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
     Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
-}
-
-/// An error followed by its causes.
-pub(super) fn describe(error: &dyn Error) -> String {
-    match error.source() {
-        Some(cause) => format!("{error}: {}", describe(cause)),
-        None => error.to_string(),
-    }
 }

@@ -285,12 +285,7 @@ impl BackupError {
     /// For `map_err`: a failure of the engine, with its cause.
     fn engine(action: &'static str, path: &Path) -> impl FnOnce(EngineError) -> BackupError {
         let wrap = BackupError::store(action, path);
-        move |error| {
-            wrap(match std::error::Error::source(&error) {
-                Some(source) => format!("{error}: {source}"),
-                None => error.to_string(),
-            })
-        }
+        move |error| wrap(seams::error_chain(&error))
     }
 }
 

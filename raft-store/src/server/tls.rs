@@ -361,7 +361,7 @@ fn log_reload(side: &str, paths: &[PathBuf], result: Result<(), TlsError>) -> &'
             "loaded"
         }
         Err(error) => {
-            let reason = crate::server::chain(&error);
+            let reason = seams::error_chain(&error);
             tracing::error!(side, %reason, "new TLS files cannot be used; the old ones stay in use");
             "failed"
         }

@@ -9,6 +9,7 @@ use deploy::config::REGION_LABEL;
 use futures::{StreamExt, stream};
 use http::Request;
 use http::header::CONTENT_TYPE;
+use seams::Backoff;
 use serde_json::{Value, json};
 use tokio::time::{sleep, timeout};
 
@@ -25,7 +26,7 @@ const PAGE: u32 = 500;
 const CONCURRENT_PATCHES: usize = 16;
 /// The node controller changes the taints of unreachable nodes too.
 const CONFLICT_RETRIES: u32 = 6;
-const CONFLICT_PAUSE: Duration = Duration::from_millis(50);
+const CONFLICT_PAUSE: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
 
 /// Runs the command.
 pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
@@ -110,7 +111,7 @@ async fn update(client: &kube::Client, mut node: Value, is_fence: bool) -> Resul
             }
             Err(error) => return Err(error).context(failed),
         }
-        sleep(CONFLICT_PAUSE * (1 << conflicts)).await;
+        sleep(CONFLICT_PAUSE.nth(conflicts)).await;
         conflicts += 1;
         let read = send(client, Request::get(&path).body(Vec::new())?).await;
         node = read.with_context(|| failed.clone())?;

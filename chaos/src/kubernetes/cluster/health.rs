@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Context, Error, Result, ensure};
 use futures::future::{join_all, select_ok};
+use seams::Backoff;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -16,7 +17,7 @@ use crate::kubernetes::resource::{LEASES, NODES};
 
 /// Repairs run while other faults take the quorum away, possibly on an overloaded machine.
 const RETRY_DEADLINE: Duration = Duration::from_secs(180);
-const RETRY_BACKOFF: (Duration, Duration) = (Duration::from_millis(20), Duration::from_millis(500));
+const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 const LEADER_TIMEOUT: Duration = Duration::from_secs(1);
 const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,13 +37,12 @@ pub(in crate::kubernetes) async fn retry<T, F: Future<Output = Result<T>>>(
     goal: &str,
     attempt: impl Fn() -> F,
 ) -> Result<T> {
-    let (deadline, mut pause) = (Instant::now() + RETRY_DEADLINE, RETRY_BACKOFF.0);
+    let (deadline, mut backoff) = (Instant::now() + RETRY_DEADLINE, RETRY_BACKOFF);
     loop {
         match attempt().await {
-            Err(_) if Instant::now() < deadline => sleep(pause).await,
+            Err(_) if Instant::now() < deadline => sleep(backoff.next_exact()).await,
             result => return result.with_context(|| format!("timed out waiting for {goal}")),
         }
-        pause = (pause * 2).min(RETRY_BACKOFF.1);
     }
 }
 

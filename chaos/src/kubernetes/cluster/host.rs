@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use seams::{Mutant, lock};
+use seams::{Backoff, Mutant, lock};
 
 use super::clock::WallClock;
 use super::command::{entered, output};
@@ -27,8 +27,7 @@ pub(super) const PEER_PORT: u16 = 12380;
 
 /// Longer than a master's own bound on draining.
 const STOP_GRACE: Duration = Duration::from_secs(20);
-const RESTART_BACKOFF_MIN: Duration = Duration::from_millis(500);
-const RESTART_BACKOFF_MAX: Duration = Duration::from_secs(8);
+const RESTART_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
 /// A process may exit for a fault shortly after that was healed.
 const EXCUSE_GRACE: Duration = Duration::from_secs(5);
 /// A crash loop is reported by its first exits.
@@ -112,7 +111,7 @@ impl State {
     }
 
     fn back_off(&mut self) {
-        self.backoff = (self.backoff * 2).clamp(RESTART_BACKOFF_MIN, RESTART_BACKOFF_MAX);
+        self.backoff = RESTART_BACKOFF.after(self.backoff);
         self.restart_at = Some(Instant::now() + self.backoff);
     }
 }

@@ -14,7 +14,7 @@ use crate::kubernetes::discovery::{self, Served};
 use crate::kubernetes::endpoints::{Endpoints, to_value};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, Resource};
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 
 const EXTENSIONS: [&str; 3] = ["json", "yaml", "yml"];
 /// Ends a cycle of symbolic links.
@@ -230,7 +230,7 @@ async fn apply_one(
     let request = request
         .query("fieldValidation", "Strict")
         .timeout(DEADLINE / 2);
-    let (deadline, mut backoff) = (Instant::now() + DEADLINE, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + DEADLINE, BACKOFF);
     loop {
         // An apply reports a schema violation with 500, which is not worth the whole deadline.
         let reply = endpoints.servers.retry(&request, DEADLINE / 12).await;
@@ -242,7 +242,7 @@ async fn apply_one(
             ensure!(reply.is_ok() || message.is_empty(), "{message}");
             return reply.into_result().map(drop);
         }
-        backoff.wait().await;
+        sleep(backoff.next_exact()).await;
     }
 }
 

@@ -10,14 +10,14 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use futures::future::{join, join_all};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::config_maps::{LABEL, config_map};
 use crate::dice::Dice;
 use crate::kubernetes::checkers;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{CONFIG_MAPS, Resource};
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, Needs, RETRY_TIMEOUT, Workload};
 
 pub(in crate::kubernetes) const NAME: &str = "admission";
@@ -78,7 +78,7 @@ impl Workload for Admission {
         context
             .ensure(Request::create(BINDINGS, "", binding))
             .await?;
-        let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+        let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
         let probe = create(context, "admission-probe", 0).query("dryRun", "All");
         for server in 0..context.servers.count() {
             while !context.servers.send(server, &probe).await.is(422) {
@@ -86,7 +86,7 @@ impl Workload for Admission {
                     Instant::now() < deadline,
                     "server {server} does not enforce the policy"
                 );
-                backoff.wait().await;
+                sleep(backoff.next_exact()).await;
             }
         }
         Ok(())

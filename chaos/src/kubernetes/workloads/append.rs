@@ -7,7 +7,7 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use futures::future::join_all;
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::config_maps::{apply, config_map, contents, list, value};
 use crate::dice::Dice;
@@ -15,7 +15,7 @@ use crate::kubernetes::checkers;
 use crate::kubernetes::client::Client;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, CONFIG_MAPS, Resource};
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, RETRY_TIMEOUT, Workload};
 use crate::ops::{format_list, parse_list};
 
@@ -70,7 +70,7 @@ impl Workload for Append {
 
     async fn quiesce(&self, context: &Context) -> Result<()> {
         let (mut client, mut dice) = (context.client(), context.dice(CLIENTS as u64));
-        let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+        let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
         let request = list(context, NAME).timeout(RETRY_TIMEOUT);
         let lists = |body: &Value| json!(contents(resource::items(body)));
         while !client
@@ -82,7 +82,7 @@ impl Workload for Append {
                 Instant::now() < deadline,
                 "no server answered the final list"
             );
-            backoff.wait().await;
+            sleep(backoff.next_exact()).await;
         }
         Ok(())
     }

@@ -4,14 +4,14 @@ use anyhow::{Result, ensure};
 use async_trait::async_trait;
 use futures::future::{join_all, try_join_all};
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::config_maps::{apply, config_map, contents, list};
 use crate::dice::Dice;
 use crate::kubernetes::checkers;
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{self, CONFIG_MAPS, Resource};
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, RETRY_TIMEOUT, Workload};
 
 const NAME: &str = "durability";
@@ -82,7 +82,7 @@ async fn run_client(context: &Context, mut dice: Dice) {
 
 async fn final_list(context: &Context, server: usize) -> Result<()> {
     let (mut client, request) = (context.client(), list(context, NAME));
-    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
     let objects = |body: &Value| json!(contents(resource::items(body)));
     while !client
         .call_with(server, FINAL, &request, objects)
@@ -93,7 +93,7 @@ async fn final_list(context: &Context, server: usize) -> Result<()> {
             Instant::now() < deadline,
             "server {server} did not answer the final list"
         );
-        backoff.wait().await;
+        sleep(backoff.next_exact()).await;
     }
     Ok(())
 }

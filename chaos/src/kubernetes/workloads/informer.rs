@@ -7,13 +7,13 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use super::config_maps::{Contents, Selector, contents, value};
 use crate::dice::Dice;
 use crate::kubernetes::log::ChangeKind;
 use crate::kubernetes::resource;
-use crate::kubernetes::servers::{Backoff, Watch};
+use crate::kubernetes::servers::{BACKOFF, Watch};
 use crate::kubernetes::workload::Context;
 
 /// The `f` of the notes that hold a [`Connection`].
@@ -95,7 +95,7 @@ impl Informer {
     /// Watches until the cache equals a consistent list or the time is up, and records both.
     pub(super) async fn converge(&mut self, context: &Context) -> Result<()> {
         let deadline = Instant::now() + CONVERGENCE_TIMEOUT;
-        let mut backoff = Backoff::default();
+        let mut backoff = BACKOFF;
         loop {
             let list = context
                 .ensure(self.selector.list(context, self.workload))
@@ -112,7 +112,7 @@ impl Informer {
                 return Ok(());
             }
             self.connect(context).await;
-            backoff.wait().await;
+            sleep(backoff.next_exact()).await;
         }
     }
 

@@ -8,13 +8,13 @@ use futures::future::{join_all, join3, try_join_all};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use super::config_maps::{Selector, churn, list};
 use super::informer::Informer;
 use crate::kubernetes::checkers;
 use crate::kubernetes::resource::{self, CONFIG_MAPS, Resource};
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, RETRY_TIMEOUT, Workload};
 
 pub(in crate::kubernetes) const NAME: &str = "restore";
@@ -128,7 +128,7 @@ async fn watch_stale(context: &Context, server: usize, from: i64) {
         .query("resourceVersion", from)
         .query("timeoutSeconds", WATCH_SECONDS);
     let request = request.timeout(Duration::from_secs(WATCH_SECONDS * 3));
-    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
     while Instant::now() < deadline {
         let is_expired = match context.servers.watch(server, &request).await {
             Err(reply) => reply.is(410).then_some(true),
@@ -155,6 +155,6 @@ async fn watch_stale(context: &Context, server: usize, from: i64) {
                 }),
             );
         }
-        backoff.wait().await;
+        sleep(backoff.next_exact()).await;
     }
 }

@@ -20,7 +20,7 @@ use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::{
     CONFIG_MAPS, ROLE_BINDINGS, ROLES, Resource, SECRETS, SERVICE_ACCOUNTS,
 };
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, RETRY_TIMEOUT, Workload};
 
 /// The name of the workload, of its Role and of the ConfigMap that the Role covers.
@@ -251,7 +251,7 @@ async fn until(
     request: &Request,
     code: u16,
 ) -> Result<()> {
-    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
     loop {
         let reply = client.call(context.server(dice), f, request).await;
         if reply.is_ok() || reply.is(code) {
@@ -262,7 +262,7 @@ async fn until(
             "{f}: {}",
             reply.error.unwrap_or_default()
         );
-        backoff.wait().await;
+        sleep(backoff.next_exact()).await;
     }
 }
 

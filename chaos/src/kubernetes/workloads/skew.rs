@@ -5,7 +5,7 @@ use async_trait::async_trait;
 use futures::future::join_all;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
-use tokio::time::Instant;
+use tokio::time::{Instant, sleep};
 
 use crate::dice::Dice;
 use crate::kubernetes::checkers;
@@ -15,7 +15,7 @@ use crate::kubernetes::request::{Reply, Request};
 use crate::kubernetes::resource::{
     CONFIG_MAPS, CRDS, DEPLOYMENTS, JOBS, LEASES, ROLES, Resource, SECRETS, SERVICE_ACCOUNTS,
 };
-use crate::kubernetes::servers::Backoff;
+use crate::kubernetes::servers::BACKOFF;
 use crate::kubernetes::workload::{Checker, Context, RETRY_TIMEOUT, Workload};
 
 /// The name of the workload and of its objects, which are never deleted.
@@ -83,14 +83,14 @@ impl Workload for Skew {
         let resources = self.resources.lock().await;
         let read_all = async |server| {
             let mut client = context.client();
-            let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+            let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
             for resource in resources.iter() {
                 loop {
                     let reply = read(context, &mut client, server, FINAL, *resource).await;
                     if reply.is_ok() || reply.is(404) || Instant::now() >= deadline {
                         break;
                     }
-                    backoff.wait().await;
+                    sleep(backoff.next_exact()).await;
                 }
             }
         };
@@ -214,7 +214,7 @@ async fn define_widgets(context: &Context) -> Result<bool> {
     context
         .ensure(Request::create(CRDS, "", definition))
         .await?;
-    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, Backoff::default());
+    let (deadline, mut backoff) = (Instant::now() + RETRY_TIMEOUT, BACKOFF);
     for server in 0..context.servers.count() {
         for request in [
             discovery(WIDGETS),
@@ -225,7 +225,7 @@ async fn define_widgets(context: &Context) -> Result<bool> {
                     Instant::now() < deadline,
                     "server {server} does not serve the CRD"
                 );
-                backoff.wait().await;
+                sleep(backoff.next_exact()).await;
             }
         }
     }

@@ -10,11 +10,12 @@ use std::time::Duration;
 
 use raft_store::mvcc::Mvcc;
 use raft_store::watch::{History, Revision, RingRead};
+use seams::Backoff;
 use tokio::time::{sleep, sleep_until, timeout};
 
 use super::journal::Journal;
 use super::segment::{self, Body, Header};
-use super::service::{Backoff, Context};
+use super::service::Context;
 use super::space::Usage;
 use super::timeline::segment_name;
 use super::{ArchiveError, Result};
@@ -23,7 +24,7 @@ use super::{ArchiveError, Result};
 const WRITER_DELAY: Duration = Duration::from_secs(2);
 /// The age at which a standby does. That leaves two seconds for the upload, within the promised five.
 const STANDBY_DELAY: Duration = Duration::from_secs(3);
-const RETRY_DELAY: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(5));
+const RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(200), Duration::from_secs(5));
 /// The deadline of the last segment at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// The size of a segment in `Revision::weight`, which counts keys and values three times.
@@ -73,14 +74,14 @@ impl Archiver {
     }
 
     async fn archive(&mut self) {
-        let mut backoff = Backoff::new(RETRY_DELAY);
+        let mut backoff = RETRY_DELAY;
         loop {
             let result = self.append(self.delay()).await;
             let last = self.tail.and_then(|tail| tail.last);
             let status = &self.context.status;
             status.archived(last, self.is_writer, result.as_ref().err());
             if result.is_err() {
-                sleep(backoff.next()).await;
+                sleep(backoff.next_exact()).await;
                 continue;
             }
             backoff.reset();

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use seams::error_chain;
 use thiserror::Error;
 
 use super::Position;
@@ -94,7 +95,7 @@ impl ArchiveError {
         move |error| Self::Access {
             action,
             path: path.display().to_string(),
-            reason: chain(&error),
+            reason: error_chain(&error),
         }
     }
 
@@ -102,18 +103,7 @@ impl ArchiveError {
     pub(super) fn failed<E: Error>(action: &'static str) -> impl FnOnce(E) -> Self {
         move |error| Self::Failed {
             action,
-            reason: chain(&error),
+            reason: error_chain(&error),
         }
     }
-}
-
-/// An error with those of its causes that its message does not contain.
-pub(super) fn chain(error: &dyn Error) -> String {
-    let causes = std::iter::successors(error.source(), |&cause| cause.source());
-    causes.fold(error.to_string(), |text, cause| {
-        match text.contains(&cause.to_string()) {
-            true => text,
-            false => format!("{text}: {cause}"),
-        }
-    })
 }

@@ -6,10 +6,11 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::segment::KEYS_PERIOD;
-use super::service::{Backoff, Context};
+use super::service::Context;
 use super::timeline::segment_name;
 use super::{Result, snapshot};
 
@@ -25,7 +26,7 @@ pub(super) async fn run(context: &Context) {
     // The archive starts first, so that the first backup is its base. The sender is in `context`.
     let _ = role.wait_for(|role| role.is_known).await;
     let (min, max) = RETRY_DELAY;
-    let mut backoff = Backoff::new((min, max.min(context.policy.interval)));
+    let mut backoff = Backoff::new(min, max.min(context.policy.interval));
     let mut overdue_since = None;
     loop {
         role.mark_unchanged();
@@ -36,7 +37,7 @@ pub(super) async fn run(context: &Context) {
                 backoff.reset();
                 let _ = timeout(pause, role.changed()).await;
             }
-            Err(_) => sleep(backoff.next()).await,
+            Err(_) => sleep(backoff.next_exact()).await,
         }
     }
 }

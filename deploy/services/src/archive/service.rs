@@ -18,7 +18,7 @@ use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use raft_store::pb::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
-use seams::Tasks;
+use seams::{Backoff, Tasks};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
@@ -34,8 +34,7 @@ use super::{ArchiveError, Result, S3Options, Target, scheduler};
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
 const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
-const START_RETRY_DELAY: (Duration, Duration) =
-    (Duration::from_millis(100), Duration::from_secs(2));
+const START_RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The engine's memory during a test restore.
 const ENGINE_BYTES: usize = 32 << 20;
 const BLOCKING_THREADS: usize = 16;
@@ -170,7 +169,7 @@ fn master_dir(config_file: &Path) -> Option<&Path> {
 
 async fn run(setup: Arc<Setup>, tasks: Tasks) {
     let opening = async {
-        let mut backoff = Backoff::new(START_RETRY_DELAY);
+        let mut backoff = START_RETRY_DELAY;
         loop {
             match Context::open(&setup, &tasks).await {
                 Ok(context) => return Arc::new(context),
@@ -178,7 +177,7 @@ async fn run(setup: Arc<Setup>, tasks: Tasks) {
                 Err(_) if setup.member.leader().is_none() => {}
                 Err(error) => setup.status.scheduled(Some(&error)),
             }
-            sleep(backoff.next()).await;
+            sleep(backoff.next_exact()).await;
         }
     };
     let Some(context) = tasks.token().run_until_cancelled(opening).await else {
@@ -295,27 +294,5 @@ async fn archive_id(member: &Member, candidate: String) -> raft_store::Result<By
             failure: Vec::new(),
         };
         member.txn(create, Bytes::new()).await?;
-    }
-}
-
-/// Exponential backoff between a shortest and a longest delay.
-pub(super) struct Backoff {
-    limits: (Duration, Duration),
-    delay: Duration,
-}
-
-impl Backoff {
-    pub(super) fn new(limits: (Duration, Duration)) -> Self {
-        let delay = limits.0;
-        Self { limits, delay }
-    }
-
-    pub(super) fn next(&mut self) -> Duration {
-        let next = (self.delay * 2).min(self.limits.1);
-        std::mem::replace(&mut self.delay, next)
-    }
-
-    pub(super) fn reset(&mut self) {
-        self.delay = self.limits.0;
     }
 }

@@ -13,9 +13,8 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, S3Conditio
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, WriteMultipart};
-use seams::Tasks;
+use seams::{Tasks, error_chain};
 
-use super::error::chain;
 use super::http::Transport;
 use super::space::{self, Usage};
 use super::{ArchiveError, Result};
@@ -92,7 +91,7 @@ impl S3Options {
             .with_conditional_put(S3ConditionalPut::ETagMatch)
             .with_retry(retry)
             .with_http_connector(Transport::new(ca.as_deref())?);
-        builder.build().map_err(|error| chain(&error))
+        builder.build().map_err(|error| error_chain(&error))
     }
 }
 
@@ -288,7 +287,7 @@ impl Target {
             _ => ArchiveError::Access {
                 action,
                 path: self.path(name),
-                reason: chain(&error),
+                reason: error_chain(&error),
             },
         }
     }

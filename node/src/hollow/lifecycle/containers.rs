@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use seams::Backoff;
 
 use super::super::behaviour::Kind;
 use super::super::pod::{self, Container, ContainerStatus, Json, Pod};
@@ -446,7 +447,7 @@ impl<'a> Live<'a> {
 fn pause(restarts: i32) -> Duration {
     match u32::try_from(restarts).unwrap_or(0) {
         0 => Duration::ZERO,
-        n => BACKOFF.saturating_mul(1 << (n - 1).min(5)).min(BACKOFF_MAX),
+        n => Backoff::new(BACKOFF, BACKOFF_MAX).nth(n - 1),
     }
 }
 

@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use seams::Backoff;
 use tokio::time::{sleep, timeout};
 use zbus::wire::{OwnedObjectPath, Variant};
 use zbus::{Connection, Error, Result, fdo};
@@ -105,17 +106,16 @@ async fn with_deadline(operation: impl Future<Output = Result<()>>) -> Result<()
 async fn wait_for_job(bus: &Connection, job: OwnedObjectPath) -> Result<()> {
     let interface = Some("org.freedesktop.DBus.Properties");
     let body = ("org.freedesktop.systemd1.Job", "State");
-    let mut interval = Duration::from_millis(1);
+    let mut backoff = Backoff::new(Duration::from_millis(1), MAX_JOB_POLL_INTERVAL);
     loop {
         let state = bus.call_method(SERVICE, job.as_str(), interface, "Get", &body);
         match state.await {
-            Ok(_) => sleep(interval).await,
+            Ok(_) => sleep(backoff.next_exact()).await,
             Err(Error::FDO(error)) if matches!(*error, fdo::Error::UnknownObject(_)) => {
                 return Ok(());
             }
             Err(error) => return Err(error),
         }
-        interval = MAX_JOB_POLL_INTERVAL.min(interval * 2);
     }
 }
 
