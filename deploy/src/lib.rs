@@ -10,7 +10,7 @@
 //! - [`keys`]: the rotation of encryption keys and authorities.
 //! - [`backup`]: a master's keys, sealed into backups; [`kubeadm`]: the same keys in kubeadm's layout.
 //! - [`preflight`]: whether a machine can run pods.
-//! - [`files`], [`yaml`]: how all of them write files and read YAML.
+//! - `files`, `sealing`, `yaml`: how all of them write files, encrypt and read YAML.
 //!
 //! It leaves what a process does with its settings to the components, and composing them to the
 //! binary. Beside the source lie what an operator copies (`systemd/`) and the set-up of a build
@@ -30,5 +30,8 @@ pub mod kubeconfig;
 pub mod master;
 pub mod pki;
 pub mod preflight;
+mod sealing;
 pub mod systemd;
 pub mod yaml;
+
+pub use sealing::SealingKey;

@@ -8,10 +8,10 @@
 
 use std::path::Path;
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
-use ring::rand::{SecureRandom, SystemRandom};
+use ring::aead::NONCE_LEN;
 
 use super::{BackupError, Secret};
+use crate::SealingKey;
 use crate::master::Shared;
 
 /// The last byte is the format's version.
@@ -38,15 +38,11 @@ impl SealedKeys {
     /// If the system has no randomness.
     pub fn seal(shared: &Shared, secret: &Secret) -> Result<SealedKeys, BackupError> {
         let header = [*MAGIC, secret.id_bytes()].concat();
-        let mut nonce = [0; NONCE_LEN];
-        let filled = SystemRandom::new().fill(&mut nonce);
-        filled.map_err(|_| BackupError::Seal)?;
-        let mut body = serde_json::to_vec(shared).map_err(|_| BackupError::Seal)?;
-        let once = Nonce::assume_unique_for_key(nonce);
-        cipher(secret)?
-            .seal_in_place_append_tag(once, Aad::from(&header), &mut body)
-            .map_err(|_| BackupError::Seal)?;
-        Ok(SealedKeys([&header, &nonce[..], &body].concat()))
+        let plain = serde_json::to_vec(shared).map_err(|_| BackupError::Seal)?;
+        let mut bytes = header.clone();
+        let sealed = key(secret).seal(&header, &plain, &mut bytes);
+        sealed.map_err(|_| BackupError::Seal)?;
+        Ok(SealedKeys(bytes))
     }
 
     /// Takes the bytes of [`SealedKeys::as_bytes`].
@@ -82,21 +78,15 @@ impl SealedKeys {
         if needed != given {
             return Err(BackupError::WrongSecret { needed, given });
         }
-        let damaged = |_| BackupError::Damaged("its sealed keys do not decrypt");
-        let (header, rest) = self.0.split_at(HEADER_BYTES);
-        let (nonce, body) = rest.split_at(NONCE_LEN);
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(damaged)?;
-        let mut body = body.to_vec();
-        let plain = cipher(secret)?
-            .open_in_place(nonce, Aad::from(header), &mut body)
-            .map_err(damaged)?;
-        serde_json::from_slice(plain).map_err(|_| BackupError::NewerFormat)
+        let (header, message) = self.0.split_at(HEADER_BYTES);
+        let plain = key(secret).open(header, message);
+        let plain = plain.ok_or(BackupError::Damaged("its sealed keys do not decrypt"))?;
+        serde_json::from_slice(&plain).map_err(|_| BackupError::NewerFormat)
     }
 }
 
-fn cipher(secret: &Secret) -> Result<LessSafeKey, BackupError> {
-    let key = UnboundKey::new(&AES_256_GCM, &secret.derive("keys"));
-    Ok(LessSafeKey::new(key.map_err(|_| BackupError::Seal)?))
+fn key(secret: &Secret) -> SealingKey {
+    SealingKey::new(&secret.derive("keys"))
 }
 
 #[cfg(test)]

@@ -5,11 +5,11 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use seams::Rng;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
+use crate::SealingKey;
 use crate::master::{ENCRYPTION_FILE, Shared};
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
@@ -77,11 +77,6 @@ impl BundleKey {
         rng.fill(&mut key);
         BundleKey(key)
     }
-
-    fn cipher(&self) -> Result<LessSafeKey, BundleError> {
-        let key = UnboundKey::new(&AES_256_GCM, &self.0).map_err(|_| BundleError::Key)?;
-        Ok(LessSafeKey::new(key))
-    }
 }
 
 impl FromStr for BundleKey {
@@ -122,9 +117,7 @@ impl Bundle {
     ///
     /// # Errors
     /// If it cannot be written, which does not happen.
-    pub fn seal(&self, key: &BundleKey, rng: &dyn Rng) -> Result<Vec<u8>, BundleError> {
-        let mut nonce = [0; NONCE_LEN];
-        rng.fill(&mut nonce);
+    pub fn seal(&self, key: &BundleKey) -> Result<Vec<u8>, BundleError> {
         let encoded = Encoded {
             format: FORMAT,
             names: self.names.clone(),
@@ -133,15 +126,10 @@ impl Bundle {
             shared: self.shared.clone(),
             ..Encoded::default()
         };
-        let mut sealed = serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)?;
-        key.cipher()?
-            .seal_in_place_append_tag(
-                Nonce::assume_unique_for_key(nonce),
-                Aad::empty(),
-                &mut sealed,
-            )
-            .map_err(|_| BundleError::Sealed)?;
-        Ok([&nonce[..], &sealed].concat())
+        let plain = serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)?;
+        let mut bytes = Vec::new();
+        let sealed = SealingKey::new(&key.0).seal(&[], &plain, &mut bytes);
+        sealed.map(|()| bytes).map_err(|_| BundleError::Sealed)
     }
 
     /// Opens a sealed bundle.
@@ -149,16 +137,8 @@ impl Bundle {
     /// # Errors
     /// If the key is not its key, or its format is not known.
     pub fn open(sealed: &[u8], key: &BundleKey) -> Result<Bundle, BundleError> {
-        let (nonce, rest) = sealed
-            .split_at_checked(NONCE_LEN)
-            .ok_or(BundleError::Sealed)?;
-        let nonce = Nonce::try_assume_unique_for_key(nonce).map_err(|_| BundleError::Sealed)?;
-        let mut rest = rest.to_vec();
-        let plain = key
-            .cipher()?
-            .open_in_place(nonce, Aad::empty(), &mut rest)
-            .map_err(|_| BundleError::Sealed)?;
-        Bundle::decode(plain)
+        let plain = SealingKey::new(&key.0).open(&[], sealed);
+        Bundle::decode(&plain.ok_or(BundleError::Sealed)?)
     }
 
     fn decode(json: &[u8]) -> Result<Bundle, BundleError> {
@@ -214,6 +194,14 @@ mod tests {
     }
 
     #[test]
+    fn fixed_bytes_open() {
+        let sealed = "000102030405060708090a0bc084f3495293670ddc50d4e80207a9\
+                      cecbb54930aeb324222cb7e38ea45bcfd235209239ad1621f9c517";
+        let bundle = Bundle::open(&hex::decode(sealed).unwrap(), &BundleKey([1; 32]));
+        assert_eq!(bundle.unwrap().names, ["a"]);
+    }
+
+    #[test]
     fn only_its_key_opens_a_bundle() {
         let rng = SeededRng::new(1);
         let (key, other) = (BundleKey::generate(&rng), BundleKey::generate(&rng));
@@ -221,7 +209,7 @@ mod tests {
             names: vec!["secret".into()],
             ..Bundle::default()
         };
-        let mut sealed = bundle.seal(&key, &rng).unwrap();
+        let mut sealed = bundle.seal(&key).unwrap();
         assert!(!sealed.windows(6).any(|window| window == b"secret"));
         assert_eq!(key.to_string().parse(), Ok(key.clone()));
         assert_eq!(Bundle::open(&sealed, &key), Ok(bundle));

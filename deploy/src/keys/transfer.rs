@@ -6,7 +6,6 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce};
 use ring::agreement::{self, EphemeralPrivateKey, X25519};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
@@ -18,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::keyring::{Keys, Material};
+use crate::SealingKey;
 
 /// Separates these signatures and derived keys from all others.
 const CONTEXT: &str = "trireme key transfer 1";
@@ -101,12 +101,11 @@ impl Recipient {
     pub fn open(self, envelope: &Envelope, sender: &[u8]) -> Result<Keys, TransferError> {
         envelope.verify(sender)?;
         let ends = [&*self.request.public_key, &envelope.public_key];
-        let mut sealed = decode(&envelope.sealed)?;
+        let sealed = decode(&envelope.sealed)?;
         let cipher = cipher(self.private, &envelope.public_key, ends)?;
-        let plain = cipher.open_in_place(nonce(), Aad::empty(), &mut sealed);
-        let plain = plain.map_err(|_| TransferError::Sealed)?;
+        let plain = cipher.open_once(&sealed).ok_or(TransferError::Sealed)?;
         let keys: Vec<Material> =
-            serde_json::from_slice(plain).map_err(|_| TransferError::Sealed)?;
+            serde_json::from_slice(&plain).map_err(|_| TransferError::Sealed)?;
         Ok(keys.into_iter().map(|key| (key.id(), key)).collect())
     }
 }
@@ -125,11 +124,9 @@ impl Envelope {
         let recipient = request.public_key.clone();
         verify(requester, &["request", &recipient], &request.signature)?;
         let (private, public_key) = ephemeral()?;
-        let mut sealed = serde_json::to_vec(keys).map_err(|_| TransferError::Sealed)?;
-        cipher(private, &recipient, [&recipient, &public_key])?
-            .seal_in_place_append_tag(nonce(), Aad::empty(), &mut sealed)
-            .map_err(|_| TransferError::Sealed)?;
-        let sealed = STANDARD.encode(sealed);
+        let plain = serde_json::to_vec(keys).map_err(|_| TransferError::Sealed)?;
+        let sealed = cipher(private, &recipient, [&recipient, &public_key])?.seal_once(&plain);
+        let sealed = STANDARD.encode(sealed.map_err(|_| TransferError::Sealed)?);
         Ok(Envelope {
             signature: sign(peer_key, &["envelope", &recipient, &public_key, &sealed])?,
             recipient,
@@ -163,7 +160,7 @@ fn cipher(
     private: EphemeralPrivateKey,
     other: &str,
     ends: [&str; 2],
-) -> Result<LessSafeKey, TransferError> {
+) -> Result<SealingKey, TransferError> {
     let other = agreement::UnparsedPublicKey::new(&X25519, decode(other)?);
     let derive = |shared: &[u8]| Salt::new(HKDF_SHA256, CONTEXT.as_bytes()).extract(shared);
     let secret = agreement::agree_ephemeral(private, &other, derive);
@@ -171,15 +168,11 @@ fn cipher(
         secret.map_err(|_| TransferError::Sealed)?,
         ends.map(str::as_bytes),
     );
-    let key = secret.expand(&info, &AES_256_GCM);
-    Ok(LessSafeKey::new(
-        key.map_err(|_| TransferError::Sealed)?.into(),
-    ))
-}
-
-/// Each derived key seals one message.
-fn nonce() -> Nonce {
-    Nonce::assume_unique_for_key([0; NONCE_LEN])
+    let mut key = [0; 32];
+    let expanded = secret.expand(&info, HKDF_SHA256);
+    let filled = expanded.and_then(|bytes| bytes.fill(&mut key));
+    filled.map_err(|_| TransferError::Sealed)?;
+    Ok(SealingKey::new(&key))
 }
 
 fn decode(text: &str) -> Result<Vec<u8>, TransferError> {
@@ -226,6 +219,18 @@ mod tests {
             made.signing_key.serialize_pem().into(),
             made.cert.der().to_vec(),
         )
+    }
+
+    #[test]
+    #[allow(deprecated, reason = "ring has no other way to fix an ephemeral key")]
+    fn fixed_bytes_open() {
+        let fixed = ring::test::rand::FixedByteRandom { byte: 1 };
+        let private = EphemeralPrivateKey::generate(&X25519, &fixed).unwrap();
+        let recipient = "pOCSkrZRwni5dyxWn1+puxPZBrRqtoyd+dwrRAn4ogk=";
+        let sender = "zo060cy2M+x7cMF4FKXHbs0CloUFDTRHRboFhw5YfVk=";
+        let sealed = decode("SUXQc/y0VDKQQRVgaFqFIR9oZR7WvEHa2MZqVFI=").unwrap();
+        let key = cipher(private, sender, [recipient, sender]).unwrap();
+        assert_eq!(key.open_once(&sealed).unwrap(), br#"[{"key":"k"}]"#);
     }
 
     #[test]

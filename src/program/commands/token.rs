@@ -209,7 +209,7 @@ async fn upload(
 ) -> Result<BundleKey> {
     let rng = &*cluster.seams.rng;
     let key = BundleKey::generate(rng);
-    let sealed = bundle.seal(&key, rng)?;
+    let sealed = bundle.seal(&key)?;
     let uid = secret["metadata"]["uid"].as_str().unwrap_or_default();
     for object in objects::bundle(&sealed, token, uid) {
         if let Err(error) = apply(client, &object).await {

@@ -9,8 +9,8 @@
 //!
 //! Integers are little-endian. This is format 1.
 
+use deploy::SealingKey;
 use deploy::backup::Secret;
-use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 
 use super::{ArchiveError, Result};
@@ -20,22 +20,19 @@ const FORMAT: u32 = 1;
 const ID: std::ops::Range<usize> = 12..28;
 const HEAD_BYTES: usize = 44;
 const FRAME_BYTES: usize = 1 << 20;
-/// The nonce and the tag.
-const OVERHEAD_BYTES: usize = NONCE_LEN + 16;
 
 #[derive(Clone)]
 pub(super) struct Cipher {
-    key: LessSafeKey,
+    key: SealingKey,
     pub(super) secret_id: String,
 }
 
 impl Cipher {
-    pub(super) fn new(secret: &Secret) -> Result<Self> {
-        let key = UnboundKey::new(&AES_256_GCM, &secret.derive("archive")).map_err(unavailable)?;
-        Ok(Self {
-            key: LessSafeKey::new(key),
+    pub(super) fn new(secret: &Secret) -> Self {
+        Self {
+            key: SealingKey::new(&secret.derive("archive")),
             secret_id: secret.id(),
-        })
+        }
     }
 
     /// Fails unless this is the secret with the given ID.
@@ -51,25 +48,12 @@ impl Cipher {
 
     /// Appends an encrypted message to `out`. `context` is authenticated but not stored.
     pub(super) fn seal(&self, context: &[u8], plain: &[u8], out: &mut Vec<u8>) -> Result<()> {
-        let nonce = random()?;
-        out.extend(nonce);
-        let start = out.len();
-        out.extend(plain);
-        let (nonce, context) = (Nonce::assume_unique_for_key(nonce), Aad::from(context));
-        let text = &mut out[start..];
-        let tag = self.key.seal_in_place_separate_tag(nonce, context, text);
-        out.extend(tag.map_err(unavailable)?.as_ref());
-        Ok(())
+        self.key.seal(context, plain, out).map_err(unavailable)
     }
 
     pub(super) fn open(&self, context: &[u8], message: &[u8]) -> Result<Vec<u8>, &'static str> {
         const CHANGED: &str = "it is truncated or its contents were changed";
-        let (nonce, text) = message.split_first_chunk().ok_or(CHANGED)?;
-        let (nonce, mut text) = (Nonce::assume_unique_for_key(*nonce), text.to_vec());
-        let plain = self.key.open_in_place(nonce, Aad::from(context), &mut text);
-        let length = plain.map_err(|_| CHANGED)?.len();
-        text.truncate(length);
-        Ok(text)
+        self.key.open(context, message).ok_or(CHANGED)
     }
 }
 
@@ -128,7 +112,7 @@ impl Sealer {
         if self.frames == 0 {
             out.extend(&self.head);
         }
-        out.extend(((plain.len() + OVERHEAD_BYTES) as u32).to_le_bytes());
+        out.extend(((plain.len() + SealingKey::OVERHEAD_BYTES) as u32).to_le_bytes());
         let context = frame_context(&self.head, self.frames);
         self.frames += 1;
         self.cipher.seal(&context, plain, out)
@@ -175,7 +159,7 @@ impl<'a> Opener<'a> {
         let mut rest = &self.pending[..];
         while let Some((length, body)) = rest.split_first_chunk() {
             let length = u32::from_le_bytes(*length) as usize;
-            if self.has_ended || length > FRAME_BYTES + OVERHEAD_BYTES {
+            if self.has_ended || length > FRAME_BYTES + SealingKey::OVERHEAD_BYTES {
                 return Err(self.damaged("its contents were changed"));
             }
             let Some((message, after)) = body.split_at_checked(length) else {

@@ -91,7 +91,10 @@ pub enum ArchiveError {
 
 impl ArchiveError {
     /// For `map_err` on a local file.
-    pub(super) fn io<E: Error>(action: &'static str, path: &Path) -> impl FnOnce(E) -> Self {
+    pub(super) fn io<E: Error + 'static>(
+        action: &'static str,
+        path: &Path,
+    ) -> impl FnOnce(E) -> Self {
         move |error| Self::Access {
             action,
             path: path.display().to_string(),
@@ -100,7 +103,7 @@ impl ArchiveError {
     }
 
     /// For `map_err` on any other operation.
-    pub(super) fn failed<E: Error>(action: &'static str) -> impl FnOnce(E) -> Self {
+    pub(super) fn failed<E: Error + 'static>(action: &'static str) -> impl FnOnce(E) -> Self {
         move |error| Self::Failed {
             action,
             reason: error_chain(&error),

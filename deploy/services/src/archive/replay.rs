@@ -99,7 +99,7 @@ pub async fn replay(
 ) -> Result<Replayed> {
     let listing = select_timeline(target, list(target).await?, point)?;
     let record = select_backup(&listing, point)?;
-    let cipher = Cipher::new(secret)?;
+    let cipher = Cipher::new(secret);
     cipher.check_id(&record.secret_id)?;
     let opened = open_backup(&listing, record, &cipher, &scratch.join("backup")).await;
     let (base, hash, keys) = opened.map_err(|error| match error {

@@ -214,7 +214,7 @@ impl Context {
         .await;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
-        let cipher = Cipher::new(&setup.secret)?;
+        let cipher = Cipher::new(&setup.secret);
         let name = timeline_name(member.cluster_id(), &id, &cipher.secret_id);
         let rocks = RocksConfig {
             memory_bytes: ENGINE_BYTES,

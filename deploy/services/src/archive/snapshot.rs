@@ -272,7 +272,7 @@ pub fn is_sealed(path: &Path) -> bool {
 /// # Errors
 /// If the secret is wrong, the file is damaged, or the copy cannot be written.
 pub fn unseal(sealed: &Path, secret: &Secret, plain: &Path) -> Result<()> {
-    let cipher = Cipher::new(secret)?;
+    let cipher = Cipher::new(secret);
     let mut opener = Opener::new(&cipher, sealed.display().to_string());
     let mut input = File::open(sealed).map_err(ArchiveError::io("open", sealed))?;
     let mut output = File::create(plain).map_err(ArchiveError::io("create", plain))?;

@@ -26,7 +26,7 @@ fn open(cipher: &Cipher, bytes: &[u8], chunk_bytes: usize) -> Result<Vec<u8>> {
 
 #[test]
 fn format_1_is_read() {
-    let cipher = Cipher::new(&secret("1")).unwrap();
+    let cipher = Cipher::new(&secret("1"));
     let header = Header {
         number: 7,
         first: 43,
@@ -86,7 +86,7 @@ fn format_1_is_read() {
 
 #[test]
 fn a_sealed_file_opens_only_whole_and_with_its_secret() {
-    let cipher = Cipher::new(&secret("1")).unwrap();
+    let cipher = Cipher::new(&secret("1"));
     let mut sealer = Sealer::new(&cipher).unwrap();
     let parts = [b"one".as_slice(), b"", b"two"].map(|part| sealer.push(part).unwrap());
     let file = [parts.concat(), sealer.finish().unwrap()].concat();
@@ -98,6 +98,6 @@ fn a_sealed_file_opens_only_whole_and_with_its_secret() {
         assert!(open(&cipher, &file[..at], 50).is_err(), "cut at {at}");
     }
     assert!(open(&cipher, &[&file[..], b"x"].concat(), 50).is_err());
-    let wrong = open(&Cipher::new(&secret("2")).unwrap(), &file, 50);
+    let wrong = open(&Cipher::new(&secret("2")), &file, 50);
     assert!(matches!(wrong, Err(ArchiveError::WrongSecret { .. })));
 }
