@@ -3,6 +3,7 @@
 //! services for streaming requests; `node_identity` verifies the certificates of nodes.
 
 pub mod backend;
+mod connection;
 mod lenient_close;
 pub(crate) mod node_identity;
 mod redirect;
@@ -14,11 +15,8 @@ use std::time::Duration;
 
 use api::tls::{Authorities, Verifier};
 use bytes::Bytes;
-use futures::future::{Either, select};
 use http::{Method, Request, Uri, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
+use http_body_util::Full;
 use rustls_pki_types::ServerName;
 use seams::net::BoxedStream;
 use seams::{Disk, Net, Rng};
@@ -29,6 +27,7 @@ pub mod kubeconfig;
 pub mod service;
 pub mod webhook;
 
+use connection::Connection;
 use lenient_close::LenientClose;
 pub use review::ReviewVersion;
 
@@ -222,26 +221,17 @@ impl Client {
         }
         let request = request.body(Full::new(Bytes::from(body)));
         let request = request.map_err(|error| failed(&error))?;
-        let handshake = http1::handshake(TokioIo::new(stream)).await;
-        let (mut sender, connection) = handshake.map_err(|error| failed(&error))?;
-        let exchange = Box::pin(async move {
-            let response = sender.send_request(request).await;
-            let (head, body) = response.map_err(|error| error.to_string())?.into_parts();
-            let body = Limited::new(body, ANSWER_MAX).collect().await;
-            let body = body.map_err(|error| error.to_string())?.to_bytes();
-            let location = head.headers.get(header::LOCATION);
-            Ok(Answer {
-                location: location.and_then(|value| Some(value.to_str().ok()?.to_string())),
-                code: head.status.as_u16(),
-                body,
-            })
-        });
-        let answer: Result<Answer, String> = match select(exchange, Box::pin(connection)).await {
-            Either::Left((answer, _)) => answer,
-            // The server closed the connection; what it sent is still to be read.
-            Either::Right((_, exchange)) => exchange.await,
-        };
-        answer.map_err(|error| failed(&error))
+        let connection = Connection::open(stream).await;
+        let connection = connection.map_err(|error| failed(&error))?;
+        let sent = connection.send(request, ANSWER_MAX).await;
+        let (response, _) = sent.map_err(|error| failed(&error.message()))?;
+        let (head, body) = response.into_parts();
+        let location = head.headers.get(header::LOCATION);
+        Ok(Answer {
+            location: location.and_then(|value| Some(value.to_str().ok()?.to_string())),
+            code: head.status.as_u16(),
+            body,
+        })
     }
 
     fn token(&self) -> Option<String> {

@@ -20,10 +20,11 @@ use http_body_util::Full;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 
+use super::connection::{Connection, Failure};
 use super::service::{Dialer, HTTPS_PORT, ServicePort};
 use super::{Identity, Servers, connector};
 pub use credentials::{Credential, Credentials};
-use pool::{Connection, Failure, Pool};
+use pool::Pool;
 
 /// Calls to one webhook that are in flight at once; further calls wait within their timeout.
 const CALLS_MAX: usize = 256;
@@ -203,9 +204,9 @@ impl Webhook {
         }
         let host = &self.target.host;
         let (address, stream) = self.dialer.connect_any(addresses, host, &self.tls).await?;
-        let connection = Connection::open(address, stream).await?;
+        let connection = (address, Connection::open(stream).await?);
         let sent = self.pool.send(connection, request()?, limit).await;
-        sent.map_err(|(Failure::NotSent(error) | Failure::Broken(error))| error)
+        sent.map_err(Failure::message)
     }
 
     fn request(&self, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>, String> {
