@@ -260,9 +260,9 @@ impl Flow {
         };
         waited("true");
         metrics.flow_dispatched.of(&[level, schema]).inc();
-        metrics.flow_running.of(&[level, schema]).add(1);
+        metrics.flow_running.of(&[level, schema]).inc();
         let seats = i64::from(slot.seats());
-        metrics.flow_seats.of(&[level, schema]).add(seats);
+        metrics.flow_seats.of(&[level, schema]).inc_by(seats);
         Ok(Permit {
             flow: self.clone(),
             class: class.clone(),
@@ -421,8 +421,8 @@ impl Waiting<'_> {
     async fn end(mut self, deadline: Instant) -> Option<Slot> {
         let labels = [&*self.class.level, &*self.class.schema];
         let metrics = &self.flow.metrics;
-        metrics.flow_queued.of(&labels).add(1);
-        metrics.in_queue.of(&[self.kind]).add(1);
+        metrics.flow_queued.of(&labels).inc();
+        metrics.in_queue.of(&[self.kind]).inc();
         let turn = timeout_at(deadline, &mut self.turn).await;
         turn.ok()?.ok()
     }
@@ -432,8 +432,8 @@ impl Drop for Waiting<'_> {
     fn drop(&mut self) {
         let labels = [&*self.class.level, &*self.class.schema];
         let metrics = &self.flow.metrics;
-        metrics.flow_queued.of(&labels).add(-1);
-        metrics.in_queue.of(&[self.kind]).add(-1);
+        metrics.flow_queued.of(&labels).dec();
+        metrics.in_queue.of(&[self.kind]).dec();
         let flow = self.flow;
         let now = flow.seconds(self.flow.clock.now());
         let state = &mut *flow.state();
@@ -458,9 +458,9 @@ impl Drop for Permit {
         let now = self.flow.clock.now();
         let labels = [&*self.class.level, &*self.class.schema];
         let metrics = &self.flow.metrics;
-        metrics.flow_running.of(&labels).add(-1);
+        metrics.flow_running.of(&labels).dec();
         let seats = i64::from(self.slot.seats());
-        metrics.flow_seats.of(&labels).add(-seats);
+        metrics.flow_seats.of(&labels).dec_by(seats);
         let took = now.saturating_duration_since(self.began).as_secs_f64();
         let runs = &metrics.flow_runs;
         runs.of(&[labels[0], labels[1], self.kind]).observe(took);

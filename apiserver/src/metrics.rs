@@ -1,11 +1,8 @@
 //! What the server counts, under the names and with the labels of kube-apiserver.
-//!
-//! - [`family`]: counters, gauges and histograms by labels
 
-pub mod family;
+use seams::metrics::{Counter, Family, Gauge, Histogram};
 
 use crate::request::RequestInfo;
-use family::{Counter, Family, Gauge, Histogram};
 
 const REQUEST_AND_CODE: &[&str] = &[
     "verb",

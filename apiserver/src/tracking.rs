@@ -9,6 +9,7 @@ use bytes::Bytes;
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http_body::{Body as HttpBody, Frame, SizeHint};
+use seams::metrics::Gauge;
 use tokio::time::Instant;
 
 use crate::audit::event::{Event, RESPONSE_BYTES_MAX, media};
@@ -17,7 +18,6 @@ use crate::body::{Body, StreamError};
 use crate::endpoints::deprecated;
 use crate::flow::Permit;
 use crate::instance::Api;
-use crate::metrics::family::Gauge;
 use crate::metrics::scope;
 use crate::registry::Row;
 use crate::request::{Query, RequestInfo, is_mutating};
@@ -144,7 +144,7 @@ pub struct Running {
     labels: Labels,
     began: Instant,
     is_long_running: bool,
-    gauge: Arc<Gauge>,
+    gauge: Gauge,
     /// The status of the response; 0 until there is one.
     code: u16,
     bytes: u64,
@@ -166,7 +166,7 @@ impl Running {
             (false, true) => metrics.in_flight.of(&["mutating"]),
             (false, false) => metrics.in_flight.of(&["readOnly"]),
         };
-        gauge.add(1);
+        gauge.inc();
         Self {
             api: api.clone(),
             labels,
@@ -225,7 +225,7 @@ impl Running {
 impl Drop for Running {
     fn drop(&mut self) {
         self.end_audit();
-        self.gauge.add(-1);
+        self.gauge.dec();
         let metrics = &self.api.metrics;
         let took = self.began.elapsed().as_secs_f64();
         let mut digits = [0; 3];

@@ -2,88 +2,19 @@
 //! upstream's components have for them, for all queues of the process.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::Duration;
 
 use seams::lock;
+use seams::metrics::{Counter, Gauge, Histogram, labels, write_series, write_values};
 use tokio::time::Instant;
-
-/// Only goes up.
-#[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
-
-impl Counter {
-    /// One more.
-    pub fn inc(&self) {
-        self.0.fetch_add(1, Relaxed);
-    }
-
-    /// What was counted.
-    pub fn get(&self) -> u64 {
-        self.0.load(Relaxed)
-    }
-}
-
-/// Goes up and down.
-#[derive(Debug, Default)]
-pub struct Gauge(AtomicI64);
-
-impl Gauge {
-    /// Changes it.
-    pub fn add(&self, change: i64) {
-        self.0.fetch_add(change, Relaxed);
-    }
-
-    /// Sets it.
-    pub fn set(&self, value: i64) {
-        self.0.store(value, Relaxed);
-    }
-
-    /// What it is.
-    pub fn get(&self) -> i64 {
-        self.0.load(Relaxed)
-    }
-}
 
 /// The bounds of workqueue_* buckets, in seconds: ten, each ten times the one before.
 const BOUNDS: [f64; 10] = [1e-8, 1e-7, 1e-6, 1e-5, 1e-4, 1e-3, 1e-2, 1e-1, 1.0, 10.0];
 
-/// Counts times by length.
-#[derive(Debug, Default)]
-pub struct Times {
-    counts: [AtomicU64; BOUNDS.len() + 1],
-    nanos: AtomicU64,
-}
-
-impl Times {
-    /// Records a time.
-    pub fn observe(&self, time: Duration) {
-        let bucket = BOUNDS.partition_point(|bound| *bound < time.as_secs_f64());
-        self.counts[bucket].fetch_add(1, Relaxed);
-        let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
-        self.nanos.fetch_add(nanos, Relaxed);
-    }
-
-    fn write(&self, out: &mut String, name: &str, label: &str) {
-        let mut total = 0;
-        for (at, count) in self.counts.iter().enumerate() {
-            total += count.load(Relaxed);
-            let bound = BOUNDS.get(at).map_or("+Inf".to_string(), f64::to_string);
-            let _ = writeln!(
-                out,
-                "{name}_bucket{{name=\"{label}\",le=\"{bound}\"}} {total}"
-            );
-        }
-        let seconds = self.nanos.load(Relaxed) as f64 / 1e9;
-        let _ = writeln!(out, "{name}_sum{{name=\"{label}\"}} {seconds}");
-        let _ = writeln!(out, "{name}_count{{name=\"{label}\"}} {total}");
-    }
-}
-
 /// What is counted of the queues of one name.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub struct QueueCounts {
     /// Keys that wait.
     pub depth: Gauge,
@@ -92,9 +23,9 @@ pub struct QueueCounts {
     /// Keys that were added after a failure.
     pub retries: Counter,
     /// How long keys waited.
-    pub waits: Times,
+    pub waits: Histogram,
     /// How long workers had keys.
-    pub works: Times,
+    pub works: Histogram,
     /// Since when workers have the keys that they have; the number keeps equal times apart.
     working: Mutex<BTreeSet<Ticket>>,
     tickets: AtomicU64,
@@ -116,15 +47,27 @@ impl std::ops::Deref for QueueSeries {
 }
 
 impl QueueSeries {
+    fn new() -> Self {
+        Self(Arc::new(QueueCounts {
+            depth: Gauge::default(),
+            adds: Counter::default(),
+            retries: Counter::default(),
+            waits: Histogram::new(&BOUNDS),
+            works: Histogram::new(&BOUNDS),
+            working: Mutex::default(),
+            tickets: AtomicU64::new(0),
+        }))
+    }
+
     pub(crate) fn added(&self) {
         self.adds.inc();
-        self.depth.add(1);
+        self.depth.inc();
     }
 
     pub(crate) fn took(&self, waited: Option<Duration>, now: Instant) -> Ticket {
-        self.depth.add(-1);
+        self.depth.dec();
         if let Some(waited) = waited {
-            self.waits.observe(waited);
+            self.waits.observe(waited.as_secs_f64());
         }
         let ticket = (now, self.tickets.fetch_add(1, Relaxed));
         self.working().insert(ticket);
@@ -132,7 +75,7 @@ impl QueueSeries {
     }
 
     pub(crate) fn worked(&self, ticket: Ticket, now: Instant) {
-        self.works.observe(now - ticket.0);
+        self.works.observe((now - ticket.0).as_secs_f64());
         self.gave_up(ticket);
     }
 
@@ -178,7 +121,7 @@ impl Metrics {
     pub fn queue(&self, name: &str) -> QueueSeries {
         let mut queues = lock(&self.queues);
         let series = queues.entry(name.to_string());
-        let series = series.or_insert_with(|| QueueSeries(Arc::default()));
+        let series = series.or_insert_with(QueueSeries::new);
         series.clone()
     }
 
@@ -198,62 +141,49 @@ impl Metrics {
     pub fn write(&self, out: &mut String) {
         let queues = lock(&self.queues);
         let queues = queues.clone();
-        let head = |out: &mut String, name: &str, help: &str, kind: &str| {
-            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-        };
+        let named = |name: &str| labels(&["name"], &[name]);
+        let all = || queues.iter().map(|(name, queue)| (named(name), queue));
         type Value = fn(&QueueSeries, Instant) -> f64;
-        let gauges: [(&str, &str, &str, Value); 5] = [
-            ("workqueue_depth", "Keys that wait.", "gauge", |queue, _| {
+        let gauges: [(&str, &str, Value); 5] = [
+            ("workqueue_depth", "Keys that wait.", |queue, _| {
                 queue.depth.get() as f64
             }),
             (
                 "workqueue_adds_total",
                 "Keys that were added.",
-                "counter",
                 |queue, _| queue.adds.get() as f64,
             ),
             (
                 "workqueue_retries_total",
                 "Keys that were added after a failure.",
-                "counter",
                 |queue, _| queue.retries.get() as f64,
             ),
             (
                 "workqueue_unfinished_work_seconds",
                 "How long workers have had their keys, together.",
-                "gauge",
                 |queue, now| queue.unfinished(now).0.as_secs_f64(),
             ),
             (
                 "workqueue_longest_running_processor_seconds",
                 "How long the slowest worker has had its key.",
-                "gauge",
                 |queue, now| queue.unfinished(now).1.as_secs_f64(),
             ),
         ];
         let now = Instant::now();
-        for (metric, help, kind, value) in gauges {
-            head(out, metric, help, kind);
-            for (name, queue) in &queues {
-                let _ = writeln!(out, "{metric}{{name=\"{name}\"}} {}", value(queue, now));
-            }
+        for (metric, help, value) in gauges {
+            let values = all().map(|(labels, queue)| (labels, value(queue, now)));
+            write_values(out, metric, help, values);
         }
-        let waits = "workqueue_queue_duration_seconds";
-        head(out, waits, "How long keys waited.", "histogram");
-        for (name, queue) in &queues {
-            queue.waits.write(out, waits, name);
-        }
-        let works = "workqueue_work_duration_seconds";
-        head(out, works, "How long workers had keys.", "histogram");
-        for (name, queue) in &queues {
-            queue.works.write(out, works, name);
-        }
-        let status = "leader_election_master_status";
-        head(out, status, "Whether this process leads.", "gauge");
-        let leaders = lock(&self.leaders);
-        for (name, leads) in &*leaders {
-            let _ = writeln!(out, "{status}{{name=\"{name}\"}} {}", u8::from(*leads));
-        }
+        let metric = "workqueue_queue_duration_seconds";
+        let waits = all().map(|(labels, queue)| (labels, queue.waits.clone()));
+        write_series(out, metric, "How long keys waited.", waits);
+        let metric = "workqueue_work_duration_seconds";
+        let works = all().map(|(labels, queue)| (labels, queue.works.clone()));
+        write_series(out, metric, "How long workers had keys.", works);
+        let metric = "leader_election_master_status";
+        let leaders = lock(&self.leaders).clone().into_iter();
+        let leaders = leaders.map(|(name, leads)| (named(&name), leads.into()));
+        write_values(out, metric, "Whether this process leads.", leaders);
         let pages = lock(&self.pages);
         let pages: Vec<Page> = pages.values().cloned().collect();
         pages.iter().for_each(|page| page(out));
@@ -289,7 +219,7 @@ mod tests {
             "workqueue_longest_running_processor_seconds{name=\"q\"} 2",
             "workqueue_queue_duration_seconds_bucket{name=\"q\",le=\"0.1\"} 0",
             "workqueue_queue_duration_seconds_bucket{name=\"q\",le=\"1\"} 2",
-            "workqueue_work_duration_seconds_sum{name=\"q\"} 2",
+            "workqueue_work_duration_seconds_sum{name=\"q\"} 2.0",
             "workqueue_work_duration_seconds_count{name=\"q\"} 1",
             "leader_election_master_status{name=\"l\"} 1",
             "component_total 1",

@@ -261,7 +261,7 @@ impl Inner {
     fn close(&self) {
         let mut state = self.state();
         state.is_closed = true;
-        self.series.depth.add(-count(&state.dirty));
+        self.series.depth.dec_by(count(&state.dirty));
         state.ready.clear();
         state.dirty.clear();
         state.later.clear();
@@ -309,7 +309,7 @@ impl Drop for Inner {
     fn drop(&mut self) {
         let state = self.state.get_mut();
         let state = state.unwrap_or_else(PoisonError::into_inner);
-        self.series.depth.add(-count(&state.dirty));
+        self.series.depth.dec_by(count(&state.dirty));
         for ticket in state.processing.values() {
             self.series.gave_up(*ticket);
         }

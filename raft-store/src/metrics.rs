@@ -17,6 +17,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use seams::metrics::write_registry;
 
 pub use grpc::{CallKind, GrpcMetrics, MethodName};
 pub use histogram::Histogram;
@@ -358,6 +359,13 @@ impl Metrics {
         let _ = text::encode_registry(&mut page, &now);
         let _ = text::encode_eof(&mut page);
         page
+    }
+
+    pub(crate) fn write(&self, view: &View, out: &mut String) {
+        let mut now = Registry::default();
+        view.register(&mut now);
+        write_registry(out, &self.registry);
+        write_registry(out, &now);
     }
 }
 

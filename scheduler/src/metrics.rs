@@ -5,12 +5,13 @@ mod durations;
 use std::sync::atomic::{AtomicI64, AtomicU64};
 use std::time::Duration;
 
-use prometheus_client::encoding::{EncodeLabelSet, text};
+use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::{Histogram, exponential_buckets};
 use prometheus_client::registry::Registry;
+use seams::metrics::write_registry;
 
 pub(crate) use durations::{Durations, Laps};
 
@@ -168,7 +169,7 @@ impl Metrics {
     pub fn publish(&self) {
         let mut registry = Registry::default();
         self.register(&mut registry);
-        client::metrics::metrics().add("scheduler", move |out| write(&registry, out));
+        client::metrics::metrics().add("scheduler", move |out| write_registry(out, &registry));
     }
 
     /// What is published, for tests.
@@ -177,7 +178,7 @@ impl Metrics {
         let mut registry = Registry::default();
         self.register(&mut registry);
         let mut page = String::new();
-        write(&registry, &mut page);
+        write_registry(&mut page, &registry);
         page
     }
 
@@ -268,31 +269,6 @@ impl Metrics {
     pub(crate) fn retire(&self) {
         self.sizes(Sizes::default(), (0, 0, 0));
         self.unschedulable.clear();
-    }
-}
-
-/// Appends a registry. The page is in the text format, where a counter's name ends in `_total` also in
-/// its head; OpenMetrics leaves that out.
-fn write(registry: &Registry, out: &mut String) {
-    let mut page = String::new();
-    // Writing into a string cannot fail.
-    let _ = text::encode_registry(&mut page, registry);
-    let head = |line: &str| {
-        let mut words = line.split(' ').skip(2);
-        Some((words.next()?.to_string(), words.next()?.to_string()))
-    };
-    let kinds = page.lines().filter(|line| line.starts_with("# TYPE "));
-    let counters: Vec<String> = kinds
-        .filter_map(head)
-        .filter_map(|(name, kind)| (kind == "counter").then_some(name))
-        .collect();
-    for line in page.lines() {
-        let name = line.strip_prefix("# ").and_then(|_| head(line));
-        match name.filter(|(name, _)| counters.contains(name)) {
-            Some((name, _)) => out.push_str(&line.replacen(&name, &format!("{name}_total"), 1)),
-            None => out.push_str(line),
-        }
-        out.push('\n');
     }
 }
 

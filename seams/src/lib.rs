@@ -8,6 +8,7 @@
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
 //! - `backoff`: delays between retries; `errors`: an error with its causes.
+//! - [`metrics`]: the glue around `prometheus-client`.
 //! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
 //! - `mutants`: planted bugs, for tests of the checkers.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
@@ -21,6 +22,7 @@ mod errors;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
 pub mod lock;
+pub mod metrics;
 mod mutants;
 pub mod net;
 pub mod panics;

@@ -4,13 +4,14 @@
 
 use std::any::Any;
 use std::collections::BTreeMap;
-use std::fmt::{self, Write};
+use std::fmt;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use tokio::time::Instant;
 
 use crate::lock;
+use crate::metrics::{labels, write_values};
 
 /// Crashes this close together form one crash loop. Above the longest restart delay, and above the
 /// time that a Lease takes to pass through all masters.
@@ -118,18 +119,14 @@ impl Panics {
     /// Appends `trireme_task_panics_total` and `trireme_task_failing` in Prometheus' text format.
     pub fn write_metrics(&self, out: &mut String) {
         let report = self.report();
-        let mut family = |name: &str, kind: &str, help: &str, value: fn(&TaskPanics) -> u64| {
-            let _ = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-            for task in &report {
-                let _ = writeln!(out, "{name}{{task={:?}}} {}", task.task, value(task));
-            }
+        let mut family = |name: &str, help: &str, value: fn(&TaskPanics) -> u64| {
+            let sample = |task: &TaskPanics| (labels(&["task"], &[&task.task]), value(task) as f64);
+            write_values(out, name, help, report.iter().map(sample));
         };
         let help = "Panics, by task.";
-        family("trireme_task_panics_total", "counter", help, |t| t.count);
+        family("trireme_task_panics_total", help, |t| t.count);
         let help = "Whether a task is in a crash loop.";
-        family("trireme_task_failing", "gauge", help, |t| {
-            t.is_failing.into()
-        });
+        family("trireme_task_failing", help, |t| t.is_failing.into());
     }
 
     /// Counts a panic. It `is_crash` if it ended a fault domain.

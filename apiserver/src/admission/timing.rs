@@ -1,12 +1,12 @@
 //! The latency metrics of admission steps and plugins.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 use std::time::Duration;
 
+use seams::metrics::Histogram;
 use tokio::time::Instant;
 
 use super::{Attempt, Plugin};
-use crate::metrics::family::Histogram;
 
 /// The steps of admission.
 #[derive(Clone, Copy)]
@@ -18,7 +18,7 @@ pub(super) enum Step {
 /// How long a plugin took, or all of them: by step, operation and outcome. Every write asks for some
 /// forty of these, which is why they are not looked up by name.
 #[derive(Default)]
-pub(super) struct Times([[[OnceLock<Arc<Histogram>>; 2]; 4]; 2]);
+pub(super) struct Times([[[OnceLock<Histogram>; 2]; 4]; 2]);
 
 impl Times {
     /// Counts one time. All plugins together have no name.

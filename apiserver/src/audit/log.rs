@@ -50,7 +50,7 @@ pub(super) fn start(
         while let Some(batch) = next_batch(&mut events, BATCH, Duration::ZERO, &owner).await {
             if let Err(error) = writer.write(&batch, seams.clock.wall()) {
                 tracing::error!(%error, lost = batch.len(), "cannot write the audit log; events are dropped");
-                metrics.audit_errors.of(&["log"]).add(batch.len() as u64);
+                metrics.audit_errors.of(&["log"]).inc_by(batch.len() as u64);
             }
             let written: usize = batch.iter().map(|event| event.len()).sum();
             backlog.send_modify(|bytes| *bytes -= written);

@@ -48,7 +48,7 @@ pub(super) fn start(
                 metrics
                     .audit_errors
                     .of(&["webhook"])
-                    .add(batch.len() as u64);
+                    .inc_by(batch.len() as u64);
             }
         }
     });

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime};
 use api::tls::Authorities;
 use arc_swap::ArcSwap;
 use rustls_pki_types::{CertificateDer, UnixTime};
+use seams::metrics::{Family, Histogram};
 use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::time::sleep;
@@ -17,7 +18,6 @@ use x509_parser::prelude::X509Certificate;
 
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
-use crate::metrics::family::{Family, Histogram};
 use crate::user::{NODE_PREFIX, User, common_name};
 
 /// The attribute of a subject that is the user's UID.

@@ -104,9 +104,9 @@ pub async fn page(call: &Call<'_>, shape: Shape) -> Outcome<Page> {
     let metrics = &call.context.metrics;
     let by_index = [of[0], of[1], ""];
     metrics.lists.of(&by_index).inc();
-    metrics.listed.of(&by_index).add(looked_at);
+    metrics.listed.of(&by_index).inc_by(looked_at);
     let returned = u64::try_from(page.objects.len()).unwrap_or_default();
-    metrics.returned.of(&of).add(returned);
+    metrics.returned.of(&of).inc_by(returned);
     Ok(page)
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use api::status::Status;
 use http::request::Parts;
 use http::{HeaderValue, Method, Response};
+use seams::metrics::CONTENT_TYPE as PROMETHEUS;
 use tokio::time::Instant;
 
 use super::resource::{accept_of, is_pretty, refusal};
@@ -24,7 +25,6 @@ use crate::respond::{self, Reply, text_reply};
 use crate::service_account_tokens::{JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH};
 
 /// The media type of metrics.
-const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Answers a request to a path.
 pub async fn answer(

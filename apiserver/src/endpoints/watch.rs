@@ -13,6 +13,7 @@ use api::schema::Type;
 use api::status::Status;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream;
+use seams::metrics::{Counter, Histogram};
 use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -26,7 +27,6 @@ use crate::body::Body;
 use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
-use crate::metrics::family::{Counter, Histogram};
 use crate::metrics::scope;
 use crate::registry::{Call, Row};
 use crate::respond::{self, Form, Reply};
@@ -78,8 +78,8 @@ struct Watcher {
     /// The server ends, or is cut off from the store.
     stopped: Pin<Box<WaitForCancellationFutureOwned>>,
     is_over: bool,
-    sent: Arc<Counter>,
-    sizes: Arc<Histogram>,
+    sent: Counter,
+    sizes: Histogram,
     /// When it was asked for and how far it reaches, for metrics.
     asked: (Instant, &'static str),
 }

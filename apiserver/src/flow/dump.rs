@@ -55,13 +55,10 @@ impl Flow {
 }
 
 fn of_level(name: &str, level: &Running, metrics: &Metrics) -> Vec<String> {
-    let of = format!("priority_level={name:?}");
-    let ended = |reason: &str| {
-        let all = [of.clone(), format!("reason={reason:?}")];
-        metrics.flow_rejected.sum(&all)
-    };
-    let (late, waits) = (ended("time-out"), level.set.queues());
-    let refused = metrics.flow_rejected.sum(std::slice::from_ref(&of)) - late;
+    let of = ("priority_level", name);
+    let late = metrics.flow_rejected.sum(&[of, ("reason", "time-out")]);
+    let waits = level.set.queues();
+    let refused = metrics.flow_rejected.sum(&[of]) - late;
     let busy = waits.filter(|[waiting, ..]| *waiting > 0).count();
     let [waiting, executing] = level.set.requests();
     vec![

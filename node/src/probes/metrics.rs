@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use client::View;
+use seams::metrics::{Labels, labels, write_values};
 use tokio::time::Instant;
 
 use super::{Kind, Target};
@@ -26,7 +27,7 @@ struct Counters {
 
 /// Counters by their common labels.
 #[derive(Default)]
-pub(super) struct Metrics(BTreeMap<String, Counters>);
+pub(super) struct Metrics(BTreeMap<Labels, Counters>);
 
 impl Metrics {
     pub(super) fn count(
@@ -37,12 +38,10 @@ impl Metrics {
         next_run: Instant,
     ) {
         let pod = &target.pod;
-        let labels = format!(
-            "container={:?},namespace={:?},pod={:?},pod_uid={:?},probe_type=\"{kind:?}\"",
-            target.container.name,
-            pod.namespace(),
-            pod.name(),
-            pod.uid(),
+        let (container, kind) = (&target.container.name, format!("{kind:?}"));
+        let labels = labels(
+            &["container", "namespace", "pod", "pod_uid", "probe_type"],
+            &[container, pod.namespace(), pod.name(), pod.uid(), &kind],
         );
         let expires = next_run + RETENTION;
         let counts = BTreeMap::new();
@@ -57,16 +56,15 @@ impl Metrics {
 
     /// The Prometheus text format.
     pub(super) fn render(&self) -> String {
-        let mut page = String::from(
-            "# HELP prober_probe_total The number of probes of a container, by type and result.\n\
-             # TYPE prober_probe_total counter\n",
-        );
-        for (labels, counters) in &self.0 {
-            for (result, count) in &counters.counts {
-                let result = format!("{result:?}").to_lowercase();
-                page += &format!("prober_probe_total{{{labels},result=\"{result}\"}} {count}\n");
-            }
-        }
+        let series = self.0.iter().flat_map(|(labels, counters)| {
+            counters.counts.iter().map(move |(result, count)| {
+                let result = ("result", format!("{result:?}").to_lowercase());
+                ([&labels[..], &[result]].concat(), *count as f64)
+            })
+        });
+        let mut page = String::new();
+        let help = "The number of probes of a container, by type and result.";
+        write_values(&mut page, "prober_probe_total", help, series);
         page
     }
 }

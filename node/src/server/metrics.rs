@@ -1,12 +1,12 @@
 //! `/metrics`: the series of the process, and the kubelet's counts of pods and containers.
 
 use std::collections::BTreeMap;
-use std::fmt::Write;
 use std::sync::Mutex;
 use std::time::Duration;
 
 use k8s_openapi::api::core::v1::{ContainerStateTerminated, Pod};
 use seams::lock;
+use seams::metrics::{Labels, labels, write_value, write_values};
 use tokio::time::timeout;
 
 use super::Server;
@@ -16,24 +16,24 @@ use crate::spec::statuses;
 /// Below Prometheus's default scrape timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Counts by rendered labels. Like `client::metrics`, they belong to the process.
-static TERMINATIONS: Mutex<BTreeMap<String, u64>> = Mutex::new(BTreeMap::new());
+/// Counts by labels. Like `client::metrics`, they belong to the process.
+static TERMINATIONS: Mutex<BTreeMap<Labels, f64>> = Mutex::new(BTreeMap::new());
 
 /// Counts the containers that have terminated between two statuses of a pod.
 pub(crate) fn count_terminations(old: &Pod, new: &Pod) {
     for labels in new_terminations(old, new) {
-        *lock(&TERMINATIONS).entry(labels).or_default() += 1;
+        *lock(&TERMINATIONS).entry(labels).or_default() += 1.0;
     }
 }
 
-fn new_terminations(old: &Pod, new: &Pod) -> Vec<String> {
+fn new_terminations(old: &Pod, new: &Pod) -> Vec<Labels> {
     let known = terminations(old);
     let terminations = terminations(new).into_iter();
     let added = terminations.filter(|(id, _)| !known.contains_key(id));
     let labels = added.map(|(_, (kind, state))| {
-        let (code, reason) = (state.exit_code, state.reason.as_deref());
-        let reason = label_value(reason.unwrap_or_default());
-        format!("container_type=\"{kind}\",exit_code=\"{code}\",reason={reason}")
+        let (code, reason) = (state.exit_code.to_string(), state.reason.as_deref());
+        let names = ["container_type", "exit_code", "reason"];
+        labels(&names, &[kind, &code, reason.unwrap_or_default()])
     });
     labels.collect()
 }
@@ -52,29 +52,29 @@ pub(super) async fn render(server: &Server) -> String {
     let mut page = String::new();
     client::metrics::metrics().write(&mut page);
 
-    let node = format!("node={}", label_value(&server.ctx.config.name));
+    let node = labels(&["node"], &[&server.ctx.config.name]);
     let help = "The name of the node.";
-    write_family(&mut page, "kubelet_node_name", help, [(node, 1)]);
+    write_values(&mut page, "kubelet_node_name", help, [(node, 1.0)]);
 
     let pods = server.pods.list();
     let running = pods.iter().filter(|entry| entry.sandbox_id.is_some());
-    let series = [(String::new(), running.count() as u64)];
+    let count = running.count() as f64;
     let help = "Pods with a ready sandbox.";
-    write_family(&mut page, "kubelet_running_pods", help, series);
+    write_value(&mut page, "kubelet_running_pods", help, count);
 
     // Without the runtime the counts are unknown, not zero.
     if let Ok(Ok(containers)) = timeout(LIST_TIMEOUT, server.runtime.list_containers(None)).await {
         let (series, help) = (count_by_state(&containers), "Containers by state.");
-        write_family(&mut page, "kubelet_running_containers", help, series);
+        write_values(&mut page, "kubelet_running_containers", help, series);
     }
 
     let series = lock(&TERMINATIONS).clone();
     let name = "kubelet_terminated_containers_total";
-    write_family(&mut page, name, "Containers that terminated.", series);
+    write_values(&mut page, name, "Containers that terminated.", series);
     page
 }
 
-fn count_by_state(containers: &[cri::Container]) -> [(String, u64); 4] {
+fn count_by_state(containers: &[cri::Container]) -> [(Labels, f64); 4] {
     let states = [
         (ContainerState::ContainerCreated, "created"),
         (ContainerState::ContainerExited, "exited"),
@@ -83,32 +83,8 @@ fn count_by_state(containers: &[cri::Container]) -> [(String, u64); 4] {
     ];
     states.map(|(state, name)| {
         let count = containers.iter().filter(|one| one.state() == state).count();
-        (format!("container_state=\"{name}\""), count as u64)
+        (labels(&["container_state"], &[name]), count as f64)
     })
-}
-
-fn write_family(
-    page: &mut String,
-    name: &str,
-    help: &str,
-    series: impl IntoIterator<Item = (String, u64)>,
-) {
-    let kind = match name.ends_with("_total") {
-        true => "counter",
-        false => "gauge",
-    };
-    let _ = writeln!(page, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    for (labels, value) in series {
-        let _ = match labels.is_empty() {
-            true => writeln!(page, "{name} {value}"),
-            false => writeln!(page, "{name}{{{labels}}} {value}"),
-        };
-    }
-}
-
-fn label_value(text: &str) -> String {
-    let text = text.replace('\\', "\\\\").replace('"', "\\\"");
-    format!("\"{}\"", text.replace('\n', "\\n"))
 }
 
 #[cfg(test)]
@@ -128,7 +104,8 @@ mod tests {
         let (exited, running) = (json!({ "terminated": run }), json!({ "running": {} }));
         let (first, ended) = (pod(&running, &json!({})), pod(&exited, &json!({})));
         let restarted = pod(&running, &exited);
-        let labels = [r#"container_type="container",exit_code="139",reason="a\"b""#];
+        let names = ["container_type", "exit_code", "reason"];
+        let labels = [labels(&names, &["container", "139", "a\"b"])];
         assert_eq!(new_terminations(&first, &ended), labels);
         assert_eq!(new_terminations(&first, &restarted), labels);
         assert!(new_terminations(&ended, &restarted).is_empty());

@@ -15,7 +15,7 @@ use serde::Serialize;
 pub(super) const TEXT: &str = "text/plain; charset=utf-8";
 pub(super) const HTML: &str = "text/html; charset=utf-8";
 pub(super) const JSON: &str = "application/json";
-pub(super) const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(super) const PROMETHEUS: &str = seams::metrics::CONTENT_TYPE;
 
 pub(super) type Response = http::Response<UnsyncBoxBody<Bytes, io::Error>>;
 pub(super) type Result<T> = std::result::Result<T, HttpError>;

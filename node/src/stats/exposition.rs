@@ -5,25 +5,23 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use jiff::Timestamp;
+use seams::metrics;
 
-/// Rendered labels, `a="b",c="d"`.
+/// The labels of a sample.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Labels(String);
+pub(super) struct Labels(metrics::Labels);
 
 impl Labels {
     #[must_use]
-    pub(super) fn with(&self, name: &str, value: &str) -> Self {
-        let value = value.replace('\\', r"\\").replace('"', "\\\"");
-        let value = value.replace('\n', r"\n");
-        let comma = if self.0.is_empty() { "" } else { "," };
-        Self(format!("{}{comma}{name}=\"{value}\"", self.0))
+    pub(super) fn with(&self, name: &'static str, value: &str) -> Self {
+        Self([&self.0[..], &[(name, value.into())]].concat())
     }
 }
 
 /// Samples, grouped by metric.
 pub(super) struct Page {
     milliseconds: i64,
-    metrics: BTreeMap<String, String>,
+    metrics: BTreeMap<String, Vec<(metrics::Labels, f64)>>,
 }
 
 impl Page {
@@ -41,21 +39,23 @@ impl Page {
 
     /// Adds a sample. A metric whose name ends in `_total` is a counter, any other a gauge.
     pub(super) fn add(&mut self, name: &str, labels: &Labels, value: f64) {
-        let lines = self.metrics.entry(name.into()).or_insert_with(|| {
-            let is_counter = name.ends_with("_total");
-            let kind = if is_counter { "counter" } else { "gauge" };
-            format!("# TYPE {name} {kind}\n")
-        });
-        let (Labels(labels), time) = (labels, self.milliseconds);
-        // Writing to a string cannot fail.
-        let _ = match labels.is_empty() {
-            true => writeln!(lines, "{name} {value} {time}"),
-            false => writeln!(lines, "{name}{{{labels}}} {value} {time}"),
-        };
+        let samples = self.metrics.entry(name.into()).or_default();
+        samples.push((labels.0.clone(), value));
     }
 
     pub(super) fn finish(self) -> String {
-        self.metrics.into_values().collect()
+        let (mut untimed, mut page) = (String::new(), String::new());
+        for (name, samples) in self.metrics {
+            metrics::write_values(&mut untimed, &name, "", samples);
+        }
+        for line in untimed.lines().filter(|line| !line.starts_with("# HELP ")) {
+            // Writing to a string cannot fail.
+            let _ = match line.starts_with('#') {
+                true => writeln!(page, "{line}"),
+                false => writeln!(page, "{line} {}", self.milliseconds),
+            };
+        }
+        page
     }
 }
 

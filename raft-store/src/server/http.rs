@@ -224,6 +224,12 @@ impl Member {
         self.refresh_metrics();
         self.metrics().encode(&view(self), process)
     }
+
+    /// Appends the member's metrics, without those of the process, in Prometheus' text format.
+    pub fn write_metrics(&self, out: &mut String) {
+        self.refresh_metrics();
+        self.metrics().write(&view(self), out);
+    }
 }
 
 fn view(member: &Member) -> View {

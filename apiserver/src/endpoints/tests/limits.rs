@@ -87,7 +87,7 @@ async fn whoever_lists_while_memory_is_short_is_told_to_come_again() {
     let master = call(&server, myself(), Request::get(MAPS), "").await;
     assert_eq!(master.status(), 200);
     let ended = &server.api.metrics.terminations;
-    assert_eq!(ended.sum(&[r#"code="429""#.to_string()]), 1);
+    assert_eq!(ended.sum(&[("code", "429")]), 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use seams::lock;
+use seams::metrics::write_value;
 use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -230,17 +231,7 @@ impl Status {
         let report = self.report();
         let state = lock(&self.state);
         let mut write = |name: &str, help: &str, value: f64| {
-            let kind = if name.ends_with("_total") {
-                "counter"
-            } else {
-                "gauge"
-            };
-            let name = format!("trireme_{name}");
-            // Writing to a string cannot fail.
-            let _ = writeln!(
-                out,
-                "# HELP {name} {help}\n# TYPE {name} {kind}\n{name} {value}"
-            );
+            write_value(out, &format!("trireme_{name}"), help, value);
         };
         let taken = state.newest.as_ref().map(|record| record.time.as_second());
         let age = report
