@@ -95,7 +95,7 @@ impl Auditor {
                     self.backlog.send_modify(|bytes| *bytes += event.len());
                     place.send(event.clone());
                 }
-                Err(_) => metrics.audit_errors.of(&["log"]).inc(),
+                Err(_) => _ = metrics.audit_errors.of(&["log"]).inc(),
             }
         }
         if self

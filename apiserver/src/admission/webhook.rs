@@ -151,8 +151,8 @@ impl Webhook {
         let metrics = &attempt.server.metrics;
         match &met {
             Ok(true) => {}
-            Ok(false) => metrics.condition_exclusions.of(&labels).inc(),
-            Err(_) => metrics.condition_errors.of(&labels).inc(),
+            Ok(false) => _ = metrics.condition_exclusions.of(&labels).inc(),
+            Err(_) => _ = metrics.condition_errors.of(&labels).inc(),
         }
         match met {
             Ok(is_met) => Ok(is_met),

@@ -24,8 +24,6 @@ use crate::resource_metrics;
 use crate::respond::{self, Reply, text_reply};
 use crate::service_account_tokens::{JWKS_PATH, MAX_AGE_SECONDS, OPENID_CONFIGURATION_PATH};
 
-/// The media type of metrics.
-
 /// Answers a request to a path.
 pub async fn answer(
     api: &Arc<Api>,

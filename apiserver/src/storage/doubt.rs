@@ -13,7 +13,7 @@ use raft_store::Error;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::transact::{RETRY, RETRY_MAX, Write, WriteError, Writer, retries};
+use super::transact::{RETRY, Write, WriteError, Writer, retries};
 
 /// Where tickets stand in the store.
 const TICKETS: &str = "/trireme/void/";
@@ -90,6 +90,7 @@ fn unknown() -> WriteError {
 mod tests {
     use super::*;
     use crate::storage::transact::LEADERLESS_MAX;
+    use crate::storage::transact::RETRY_MAX;
     use crate::testing::Server;
 
     #[tokio::test]

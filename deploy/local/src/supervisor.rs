@@ -22,7 +22,7 @@ use hosts::process::Process;
 use hosts::{Balancer, log};
 use nix::fcntl::Flock;
 use nix::sys::signal::Signal;
-use seams::{Tasks, Threads, lock};
+use seams::{Tasks, Threads, error_chain, lock};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -384,9 +384,12 @@ impl Supervisor {
                 });
             }
             if let Some((nodes, number)) = self.nodes.as_mut().zip(self.layout.real_node(unit)) {
-                nodes.revive(number).await.map_err(|error| chain(&error))?;
+                nodes
+                    .revive(number)
+                    .await
+                    .map_err(|error| error_chain(&error))?;
             }
-            self.launch(unit).map_err(|error| chain(&error))?;
+            self.launch(unit).map_err(|error| error_chain(&error))?;
             let pid = self.members.get(&unit).map_or(0, Process::pid);
             lines.push(format!("{name} started (pid {pid})"));
         }
@@ -578,17 +581,6 @@ fn describe(status: ExitStatus) -> String {
         }
         (None, code) => format!("exit status {}", code.unwrap_or_default()),
     }
-}
-
-/// An error with its causes.
-fn chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut cause = error.source();
-    while let Some(inner) = cause {
-        text.push_str(&format!(": {inner}"));
-        cause = inner.source();
-    }
-    text
 }
 
 impl fmt::Debug for Supervisor {
