@@ -31,6 +31,10 @@ pub(super) fn expand(filter: &str) -> String {
     let mut expanded = String::new();
     for (target, level) in directives.iter().filter(|(target, _)| !target.is_empty()) {
         for (former, current) in MOVED {
+            // The directive applies as it is. An alias would override more specific ones.
+            if current.starts_with(target) {
+                continue;
+            }
             let child = target.strip_prefix(former);
             if let Some(child) = child.or(former.starts_with(target).then_some("")) {
                 expanded += &format!("{current}{child}={level},");
@@ -59,5 +63,12 @@ mod tests {
         ] {
             assert_eq!(expand(filter), format!("{added}{filter}"));
         }
+    }
+
+    #[test]
+    fn a_common_parent_does_not_override_a_current_path() {
+        let expanded = expand("trireme=warn,trireme::roles=debug");
+        assert!(expanded.contains("services::keys=warn,"), "{expanded}");
+        assert!(!expanded.contains("trireme::roles::"), "{expanded}");
     }
 }
