@@ -3,7 +3,7 @@
 //! - Go writes the zero value of a time or a list as null, also where the schema wants a value.
 //! - RFC 3339 has later times than `jiff::Timestamp`: they become the last one that it has.
 //! - Free-form fields may nest deeper, and hold larger numbers, than serde_json reads: those parts
-//!   are dropped.
+//!   are dropped. They may also have a key that serde_json reserves, which loses its `$`.
 
 use jiff::Timestamp;
 use kube::Api;
@@ -16,6 +16,8 @@ use serde_json::{Result, Value};
 const DEMANDED: (&str, &str) = ("lastTransitionTime", "0001-01-01T00:00:00Z");
 /// Below serde_json's limit of 128, and far above any built-in type.
 const DEPTH_MAX: usize = 100;
+/// serde_json reads no `Value` whose first key is this, unless the key's value is a string of JSON.
+const RESERVED_KEY: &[u8] = br#""$serde_json::private::RawValue""#;
 /// Maps whose keys and values are the user's text, whatever they look like.
 const FREE_TEXT: [&str; 5] = ["annotations", "labels", "data", "matchLabels", "parameters"];
 
@@ -89,7 +91,7 @@ fn nearest_time(text: &str) -> Option<String> {
     }
 }
 
-/// JSON with null in place of values that nest too deeply and of numbers beyond `f64`.
+/// JSON with null in place of values that nest too deeply and of numbers beyond `f64`, and without [`RESERVED_KEY`].
 fn pruned(bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(bytes.len());
     let (mut rest, mut depth) = (bytes, 0_usize);
@@ -101,6 +103,9 @@ fn pruned(bytes: &[u8]) -> Vec<u8> {
             b'[' | b'{' if depth == DEPTH_MAX + 1 => out.extend_from_slice(b"null"),
             _ if depth > DEPTH_MAX => {}
             b'-' | b'0'..=b'9' if is_infinite(token) => out.extend_from_slice(b"null"),
+            b'"' if token == RESERVED_KEY && rest.trim_ascii_start().starts_with(b":") => {
+                out.extend(token.iter().filter(|byte| **byte != b'$'));
+            }
             _ => out.extend_from_slice(token),
         }
         depth = depth.saturating_sub(usize::from(matches!(first, b']' | b'}')));
@@ -172,6 +177,14 @@ mod tests {
         assert_eq!(value["a"], "[\\\"1e999");
         assert_eq!(value["b"].to_string().matches('[').count(), DEPTH_MAX - 1);
         assert_eq!((value.get("c"), &value["d"]), (None, &json!([1.5, true])));
+    }
+
+    #[test]
+    fn the_reserved_key_is_renamed() {
+        let key = "$serde_json::private::RawValue";
+        let text = format!(r#"{{"{key}":1,"b":"{key}"}}"#);
+        let expected = json!({"serde_json::private::RawValue": 1, "b": key});
+        assert_eq!(repaired(text.as_bytes()).unwrap(), expected);
     }
 
     #[test]
