@@ -152,7 +152,7 @@ fn init_checks_the_address_and_everything_uses_it() {
         let master = site.host("m1");
         let init = |vip| format!("trireme init --address {} --vip {vip}", master.address);
         for (vip, reason) in [
-            ("10.0.0.254", "the host 02:00:00:00:00:fe has the address"),
+            ("10.0.0.254", "the host 02:01:00:00:00:00 has the address"),
             ("10.0.0.1", "this master's own address"),
             ("10.0.1.100", "has a subnet with 10.0.1.100"),
         ] {
