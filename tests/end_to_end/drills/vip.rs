@@ -176,6 +176,15 @@ fn init_checks_the_address_and_everything_uses_it() {
 }
 
 #[test]
+fn the_address_moves_when_its_holder_is_killed() {
+    drill(|site| {
+        let masters = site.cluster(3, &format!("--vip {VIP}"));
+        let vip = Vip::new(&masters, VIP);
+        vip.with_one_holder(|| vip.survives(&masters, "kill -9", Host::kill, Host::start));
+    });
+}
+
+#[test]
 #[ignore = "three masters through five faults"]
 fn soak_the_address_moves_and_never_has_two_holders() {
     drill(|site| {

@@ -130,6 +130,23 @@ fn wait_node_ready(master: &Host, node: &Host) {
 }
 
 #[test]
+fn a_certificate_is_accepted_until_its_authority_is_retired() {
+    drill(|site: &Site| {
+        let masters = site.cluster(2, "");
+        let (m1, m2) = (&masters[0], &masters[1]);
+        let taken = Taken::from(m1, m2, site.dir());
+        m1.sh("trireme certs rotate");
+        assert!(taken.has_certificate());
+        m1.sh("trireme certs retire --force");
+        assert!(!taken.has_certificate());
+        for master in &masters {
+            master.wait_ready();
+            assert_gone(master, site.dir());
+        }
+    });
+}
+
+#[test]
 #[ignore = "soak: takes minutes"]
 fn soak_a_removed_masters_credentials_are_taken_back_without_a_failed_request() {
     drill(|site: &Site| {
