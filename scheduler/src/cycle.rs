@@ -400,8 +400,6 @@ pub struct Placement {
     pub(crate) id: u32,
     /// The node.
     pub node: String,
-    /// How many nodes were looked at.
-    pub evaluated: usize,
     /// How many would have done.
     pub feasible: usize,
 }
@@ -532,7 +530,6 @@ pub(crate) fn schedule_telling(
     let placement = Placement {
         id,
         node: name(id),
-        evaluated: searched.feasible.len() + searched.diagnosis.rejections.len(),
         feasible: searched.feasible.len(),
     };
     attempt(Decision::Place(placement), next_start)

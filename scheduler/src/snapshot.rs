@@ -60,7 +60,6 @@ pub struct Snapshot {
     images: FxMap<Symbol, i64>,
     /// How many placed pods use a claim: (namespace, claim).
     claims: FxMap<(Symbol, Symbol), i64>,
-    pods: usize,
     pub(crate) workloads: Workloads,
     pub(crate) volumes: Volumes,
     pub(crate) devices: Devices,
@@ -78,11 +77,6 @@ impl Snapshot {
     /// How many nodes exist.
     pub fn node_count(&self) -> usize {
         self.order.len()
-    }
-
-    /// How many pods are placed.
-    pub fn pod_count(&self) -> usize {
-        self.pods
     }
 
     pub(crate) fn node(&self, id: u32) -> &NodeInfo {
@@ -245,7 +239,6 @@ impl Snapshot {
         self.count(id, placed, 1);
         self.count_claims(placed, 1);
         self.slots[id as usize].add(placed);
-        self.pods += 1;
     }
 
     /// Takes a placed pod away.
@@ -259,7 +252,6 @@ impl Snapshot {
         }
         self.count(id, placed, -1);
         self.count_claims(placed, -1);
-        self.pods -= 1;
         self.release(id);
     }
 

@@ -19,8 +19,6 @@ use super::exec::Plugin;
 
 /// How old what was read from a file may become.
 const REREAD: Duration = Duration::from_secs(5);
-/// What a pod finds of its service account.
-const IN_CLUSTER: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 
 /// What is wrong with a configuration.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -107,22 +105,6 @@ impl Config {
             self.exec = None;
         }
         Ok(self)
-    }
-
-    /// What a pod shows: the token of its service account. Where the server is, stands in the
-    /// environment.
-    pub fn in_cluster(host: &str, port: &str) -> Self {
-        let file = |name: &str| Source::File(Path::new(IN_CLUSTER).join(name));
-        let host = match host.contains(':') {
-            true => format!("[{host}]"),
-            false => host.to_string(),
-        };
-        Self {
-            servers: vec![format!("https://{host}:{port}")],
-            ca: Some(file("ca.crt")),
-            token: Some(file("token")),
-            ..Self::default()
-        }
     }
 
     /// The same servers, shown nothing.
