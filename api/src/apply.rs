@@ -150,7 +150,7 @@ impl FieldManager<'_> {
     pub fn update(&self, live: &Doc, new: &mut Doc, manager: &str) {
         let mut managed = self.managed_of(live, new);
         let is_new = live.root().text(&["metadata", "uid"]).is_empty();
-        drop_managed_fields(new);
+        crate::metadata::clear(new, "managedFields");
         if managed.is_empty() && !is_new {
             // Somebody switched tracking off for this object.
             return;
@@ -213,7 +213,7 @@ impl FieldManager<'_> {
         })?;
         self.reconcile(&mut managed);
         let mut old = live.clone();
-        drop_managed_fields(&mut old);
+        crate::metadata::clear(&mut old, "managedFields");
         if managed.is_empty() {
             // What was there before anybody applied belongs to its creation.
             let mut empty = Doc::new();
@@ -405,12 +405,6 @@ fn go_kind(api_version: &str, kind: &str) -> String {
 fn conform_or_keep(doc: &mut Doc, schema: &Type) {
     // An empty object has nothing that could be of the wrong type.
     let _ = conform(doc, schema, Unknown::Keep);
-}
-
-fn drop_managed_fields(doc: &mut Doc) {
-    if let Some(metadata) = doc.find_path(&["metadata"]) {
-        doc.remove(metadata, "managedFields");
-    }
 }
 
 /// Keeps the annotation of client-side apply true, where there is one.

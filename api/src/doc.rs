@@ -175,6 +175,14 @@ impl Doc {
         }
     }
 
+    /// An object that has only `kind` and `apiVersion`, in this order.
+    pub fn of_kind(api_version: &str, kind: &str) -> Self {
+        let mut doc = Self::new();
+        doc.set(doc.top(), "kind", kind);
+        doc.set(doc.top(), "apiVersion", api_version);
+        doc
+    }
+
     /// The value that everything else stands in.
     pub fn root(&self) -> Node<'_> {
         self.node(self.root)

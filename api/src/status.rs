@@ -332,10 +332,8 @@ impl Status {
 
     /// The object that clients get.
     pub fn to_doc(&self) -> Doc {
-        let mut doc = Doc::new();
+        let mut doc = Doc::of_kind("v1", "Status");
         let top = doc.top();
-        doc.set(top, "kind", "Status");
-        doc.set(top, "apiVersion", "v1");
         let metadata = doc.object(top, "metadata");
         if !self.continue_token.is_empty() {
             doc.set(metadata, "continue", &self.continue_token);

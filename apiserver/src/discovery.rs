@@ -158,12 +158,8 @@ fn failure(status: &Status, ask: &Ask<'_>) -> Document {
 
 /// A list of texts under a key; nothing where there are none.
 fn set_texts(doc: &mut Doc, object: Id, key: &str, texts: &[Text]) {
-    if texts.is_empty() {
-        return;
-    }
-    let list = doc.list(object, key);
-    for text in texts {
-        doc.push(list, &**text);
+    if !texts.is_empty() {
+        doc.set_list(object, key, texts);
     }
 }
 

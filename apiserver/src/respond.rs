@@ -161,10 +161,8 @@ pub fn status(status: &Status, form: Form) -> Reply {
 }
 
 fn success() -> Doc {
-    let mut doc = Doc::new();
+    let mut doc = Doc::of_kind("v1", "Status");
     let top = doc.top();
-    doc.set(top, "kind", "Status");
-    doc.set(top, "apiVersion", "v1");
     doc.object(top, "metadata");
     doc.set(top, "status", "Success");
     doc

@@ -25,33 +25,6 @@ fn new_status(review: &mut Doc) -> Id {
     status
 }
 
-/// Writes a list of texts.
-fn set_list(doc: &mut Doc, object: Id, key: &str, values: &[String]) {
-    let list = doc.set(object, key, New::List);
-    for value in values {
-        doc.push(list, value);
-    }
-}
-
-/// A user as answers show it: what is empty is left out.
-fn set_user(doc: &mut Doc, object: Id, key: &str, user: &User) {
-    let info = doc.set(object, key, New::Object);
-    for (key, value) in [("username", &user.name), ("uid", &user.uid)] {
-        if !value.is_empty() {
-            doc.set(info, key, value);
-        }
-    }
-    if !user.groups.is_empty() {
-        set_list(doc, info, "groups", &user.groups);
-    }
-    if !user.extra.is_empty() {
-        let extra = doc.object(info, "extra");
-        for (key, values) in &user.extra {
-            set_list(doc, extra, key, values);
-        }
-    }
-}
-
 /// Answers a TokenReview: whose token it is.
 ///
 /// # Errors
@@ -78,9 +51,9 @@ pub async fn token(authenticator: &Authenticator, mut review: Doc) -> Result<Doc
                 return Err(Status::internal("error validating audiences"));
             }
             review.set(status, "authenticated", true);
-            set_user(&mut review, status, "user", &identity.user);
+            identity.user.write(&mut review, status, "user");
             if !identity.audiences.is_empty() {
-                set_list(&mut review, status, "audiences", &identity.audiences);
+                review.set_list(status, "audiences", &identity.audiences);
             }
         }
         Ok(None) => {
@@ -101,7 +74,7 @@ pub fn self_subject(user: &User, now: &str) -> Doc {
     );
     review.set_path(&["metadata", "creationTimestamp"], now);
     let status = new_status(&mut review);
-    set_user(&mut review, status, "userInfo", user);
+    user.write(&mut review, status, "userInfo");
     review
 }
 
@@ -152,7 +125,7 @@ fn push_rule(doc: &mut Doc, list: Id, lists: &[(&str, &[String])]) {
     let rule = doc.push(list, New::Object);
     for (key, values) in lists {
         if !values.is_empty() || *key == "verbs" {
-            set_list(doc, rule, key, values);
+            doc.set_list(rule, key, values);
         }
     }
 }

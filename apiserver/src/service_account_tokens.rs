@@ -185,10 +185,7 @@ impl Issuer {
             ("subject_types_supported", vec!["public"]),
             ("id_token_signing_alg_values_supported", algorithms),
         ] {
-            let list = doc.list(top, key);
-            for value in values {
-                doc.push(list, value);
-            }
+            doc.set_list(top, key, &values);
         }
         Ok(doc.to_string())
     }

@@ -1,6 +1,8 @@
 //! Who sends a request.
 
 use std::collections::BTreeMap;
+
+use api::doc::{Doc, Id, New};
 use x509_parser::prelude::X509Certificate;
 
 /// Group of those who may do everything, whatever the policies say.
@@ -51,6 +53,25 @@ impl User {
             name: name.to_string(),
             groups: groups.iter().map(ToString::to_string).collect(),
             ..Self::default()
+        }
+    }
+
+    /// Sets a key of an object to this user as a `UserInfo`, without empty fields.
+    pub(crate) fn write(&self, doc: &mut Doc, object: Id, key: &str) {
+        let info = doc.set(object, key, New::Object);
+        for (key, value) in [("username", &self.name), ("uid", &self.uid)] {
+            if !value.is_empty() {
+                doc.set(info, key, value);
+            }
+        }
+        if !self.groups.is_empty() {
+            doc.set_list(info, "groups", &self.groups);
+        }
+        if !self.extra.is_empty() {
+            let extra = doc.object(info, "extra");
+            for (key, values) in &self.extra {
+                doc.set_list(extra, key, values);
+            }
         }
     }
 

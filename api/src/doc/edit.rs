@@ -62,6 +62,14 @@ impl Doc {
         id
     }
 
+    /// Sets a key of an object to a list of strings.
+    pub fn set_list(&mut self, object: Id, key: &str, values: &[impl AsRef<str>]) {
+        let list = self.set(object, key, New::List);
+        for value in values {
+            self.push(list, value.as_ref());
+        }
+    }
+
     /// Sets what a path of keys leads to, with objects on the way where there are none.
     pub fn set_path<'a>(&mut self, path: &[&str], value: impl Into<New<'a>>) -> Id {
         let (last, parents) = match path {

@@ -8,7 +8,6 @@ use super::Attempt;
 use super::matching::Matched;
 use crate::catalog::group_version;
 use crate::error::Outcome;
-use crate::user::User;
 
 /// A request in one version.
 pub(super) struct Subject<'d> {
@@ -113,7 +112,7 @@ fn request(attempt: &Attempt<'_>, matched: Matched<'_>) -> Doc {
     set_text(&mut doc, top, "name", &attempt.name);
     set_text(&mut doc, top, "namespace", attempt.request_namespace());
     doc.set(top, "operation", attempt.operation.name());
-    set_user(&mut doc, request.user);
+    request.user.write(&mut doc, top, "userInfo");
     doc.set(top, "dryRun", request.dry_run);
     let options = match request.options.document(attempt.operation) {
         Some(options) => doc.absorb(options),
@@ -121,23 +120,6 @@ fn request(attempt: &Attempt<'_>, matched: Matched<'_>) -> Doc {
     };
     doc.put(top, "options", options);
     doc
-}
-
-fn set_user(doc: &mut Doc, user: &User) {
-    let info = doc.object(doc.top(), "userInfo");
-    set_text(doc, info, "username", &user.name);
-    set_text(doc, info, "uid", &user.uid);
-    for group in &user.groups {
-        let groups = doc.list(info, "groups");
-        doc.push(groups, group);
-    }
-    for (key, values) in &user.extra {
-        let extra = doc.object(info, "extra");
-        let list = doc.list(extra, key);
-        for value in values {
-            doc.push(list, value);
-        }
-    }
 }
 
 /// Sets a field that is omitted when empty.

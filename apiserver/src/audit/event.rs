@@ -259,23 +259,18 @@ impl Event {
         set("stage", stage.name());
         set("requestURI", &self.uri);
         set("verb", &self.verb);
-        write_user(
-            &mut doc,
-            "user",
-            self.user.as_ref().unwrap_or(&User::default()),
-        );
+        let nobody = User::default();
+        let user = self.user.as_ref().unwrap_or(&nobody);
+        user.write(&mut doc, top, "user");
         if let Some((user, constraint)) = &self.acting {
-            write_user(&mut doc, "impersonatedUser", user);
+            user.write(&mut doc, top, "impersonatedUser");
             if !constraint.is_empty() {
                 let path = ["authenticationMetadata", "impersonationConstraint"];
                 doc.set_path(&path, constraint);
             }
         }
         if !self.addresses.is_empty() {
-            let list = doc.list(top, "sourceIPs");
-            for address in &self.addresses {
-                doc.push(list, address);
-            }
+            doc.set_list(top, "sourceIPs", &self.addresses);
         }
         if !self.agent.is_empty() {
             doc.set(top, "userAgent", &self.agent);
@@ -325,29 +320,6 @@ fn copy_status(to: &mut Doc, from: &Doc) {
     }
 }
 
-fn write_user(doc: &mut Doc, key: &str, user: &User) {
-    let top = doc.top();
-    let of = doc.object(top, key);
-    for (key, text) in [("username", &user.name), ("uid", &user.uid)] {
-        if !text.is_empty() {
-            doc.set(of, key, text);
-        }
-    }
-    if !user.groups.is_empty() {
-        let groups = doc.list(of, "groups");
-        for group in &user.groups {
-            doc.push(groups, group);
-        }
-    }
-    for (key, values) in &user.extra {
-        let extra = doc.object(of, "extra");
-        let list = doc.list(extra, key);
-        for value in values {
-            doc.push(list, value);
-        }
-    }
-}
-
 /// The encoding of a response.
 pub fn media(headers: &HeaderMap) -> Encoding {
     let value = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
@@ -371,10 +343,8 @@ fn decode(encoding: Encoding, bytes: &[u8]) -> Option<Doc> {
             let (group, version) = version.split_once('/').unwrap_or(("", version));
             let schema = schema::kind(group, version, envelope.kind)?;
             let inner = protobuf::decode(envelope.raw, schema).ok()?;
-            let mut doc = Doc::new();
+            let mut doc = Doc::of_kind(envelope.api_version, envelope.kind);
             let top = doc.top();
-            doc.set(top, "kind", envelope.kind);
-            doc.set(top, "apiVersion", envelope.api_version);
             for child in inner.root().children() {
                 let copy = doc.graft(child);
                 doc.put(top, child.key(), copy);

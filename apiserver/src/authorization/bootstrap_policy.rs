@@ -109,10 +109,8 @@ fn object(line: &str) -> Option<Wanted> {
 }
 
 fn new(kind: &str, namespace: &str, name: &str) -> Doc {
-    let mut doc = Doc::new();
+    let mut doc = Doc::of_kind(&format!("{GROUP}/v1"), kind);
     let top = doc.top();
-    doc.set(top, "kind", kind);
-    doc.set(top, "apiVersion", &format!("{GROUP}/v1"));
     let metadata = doc.object(top, "metadata");
     doc.set(metadata, "name", name);
     if !namespace.is_empty() {

@@ -97,10 +97,7 @@ impl Rule {
             ("nonResourceURLs", &self.paths),
         ] {
             if !values.is_empty() || key == "verbs" {
-                let list = doc.list(object, key);
-                for value in values {
-                    doc.push(list, value);
-                }
+                doc.set_list(object, key, values);
             }
         }
     }

@@ -172,12 +172,12 @@ fn question(attributes: &Attributes<'_>, version: ReviewVersion) -> Doc {
             ReviewVersion::V1 => "groups",
             ReviewVersion::V1Beta1 => "group",
         };
-        set_list(&mut doc, spec, key, &user.groups);
+        doc.set_list(spec, key, &user.groups);
     }
     if !user.extra.is_empty() {
         let extra = doc.object(spec, "extra");
         for (key, values) in &user.extra {
-            set_list(&mut doc, extra, key, values);
+            doc.set_list(extra, key, values);
         }
     }
     set_texts(&mut doc, spec, &[("uid", &user.uid)]);
@@ -187,13 +187,6 @@ fn question(attributes: &Attributes<'_>, version: ReviewVersion) -> Doc {
 fn set_texts(doc: &mut Doc, object: Id, texts: &[(&str, &str)]) {
     for (key, value) in texts.iter().filter(|(_, value)| !value.is_empty()) {
         doc.set(object, key, *value);
-    }
-}
-
-fn set_list(doc: &mut Doc, object: Id, key: &str, values: &[String]) {
-    let list = doc.set(object, key, New::List);
-    for value in values {
-        doc.push(list, value);
     }
 }
 
@@ -233,7 +226,7 @@ fn write_selectors(doc: &mut Doc, part: Id, attributes: &Attributes<'_>) {
         let term = doc.push(list, New::Object);
         set_texts(doc, term, &[("key", key), ("operator", operator)]);
         if !values.is_empty() {
-            set_list(doc, term, "values", &values);
+            doc.set_list(term, "values", &values);
         }
     }
 }

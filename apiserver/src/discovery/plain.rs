@@ -45,7 +45,7 @@ fn address(doc: &mut Doc, list: Id, network: &str, address: &str) {
 
 /// All groups but the core group.
 pub(super) fn groups<'a>(groups: impl Iterator<Item = &'a Group>) -> Doc {
-    let mut doc = object("APIGroupList");
+    let mut doc = Doc::of_kind("v1", "APIGroupList");
     let top = doc.top();
     let list = doc.list(top, "groups");
     for group in groups {
@@ -57,7 +57,7 @@ pub(super) fn groups<'a>(groups: impl Iterator<Item = &'a Group>) -> Doc {
 
 /// One group.
 pub(super) fn group(group: &Group) -> Doc {
-    let mut doc = object("APIGroup");
+    let mut doc = Doc::of_kind("v1", "APIGroup");
     let top = doc.top();
     fill_group(&mut doc, top, group);
     doc
@@ -84,7 +84,7 @@ fn fill_version(doc: &mut Doc, at: Id, group: &Group, version: &Version) {
 
 /// The resources of a version, each followed by its subresources.
 pub(super) fn resources(group: &str, version: &Version) -> Doc {
-    let mut doc = object("APIResourceList");
+    let mut doc = Doc::of_kind("v1", "APIResourceList");
     let top = doc.top();
     if group.is_empty() {
         doc.remove(top, "apiVersion");
@@ -137,12 +137,4 @@ fn storage_version_hash(storage_version: &str, kind: &str) -> String {
     let (group, version) = split_group_version(storage_version);
     let digest = Sha256::digest(format!("{group}/{version}/{kind}"));
     STANDARD.encode(&digest[..8])
-}
-
-fn object(kind: &str) -> Doc {
-    let mut doc = Doc::new();
-    let top = doc.top();
-    doc.set(top, "kind", kind);
-    doc.set(top, "apiVersion", "v1");
-    doc
 }

@@ -61,10 +61,8 @@ async fn look(call: &Call<'_>, (name, lease): (&str, &str)) -> Outcome<Object> {
         Ok(()) => ("True", "ok"),
         Err(why) => ("False", &**why),
     };
-    let mut doc = Doc::new();
+    let mut doc = Doc::of_kind(&call.row.api_version, call.row.resource().kind);
     let top = doc.top();
-    doc.set(top, "kind", call.row.resource().kind);
-    doc.set(top, "apiVersion", &call.row.api_version);
     doc.set_path(&["metadata", "name"], name);
     let conditions = doc.list(top, "conditions");
     let condition = doc.push(conditions, New::Object);

@@ -319,10 +319,8 @@ fn write(row: &Row, page: Page, shape: Shape, form: Form) -> Outcome<Reply> {
         _ => (&*row.api_version, row.list.as_deref()),
     };
     let schema = schema.ok_or_else(|| Status::internal("the list has no schema"))?;
-    let mut head = Doc::new();
+    let mut head = Doc::of_kind(api_version, &schema.name);
     let top = head.top();
-    head.set(top, "kind", &*schema.name);
-    head.set(top, "apiVersion", api_version);
     list_metadata(&mut head, &page);
     // Upstream's unstructured lists always have this key, and their items keep their type.
     let is_unstructured = shape == Shape::Whole && row.custom().is_some();

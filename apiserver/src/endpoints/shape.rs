@@ -51,10 +51,8 @@ pub fn versioned(row: &Row, object: &Object) -> Doc {
 
 /// Only the metadata of a document.
 pub fn partial(doc: &Doc) -> Doc {
-    let mut partial = Doc::new();
+    let mut partial = Doc::of_kind("meta.k8s.io/v1", "PartialObjectMetadata");
     let top = partial.top();
-    partial.set(top, "kind", "PartialObjectMetadata");
-    partial.set(top, "apiVersion", "meta.k8s.io/v1");
     match doc.root().get("metadata") {
         Some(metadata) => {
             let copy = partial.graft(metadata);

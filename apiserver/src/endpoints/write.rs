@@ -13,14 +13,13 @@ use http::header::CONTENT_TYPE;
 use super::shape::{self, Include, Shape};
 use super::table;
 use super::{get, list};
-use crate::catalog::returns_deleted;
+use crate::catalog::{group_version, returns_deleted};
 use crate::error::Outcome;
 use crate::negotiate::body_encoding;
 use crate::registry::Call;
 use crate::registry::change::{Apply, PATCH_TYPES, Patch, PatchKind, Replace, patch_kind};
 use crate::registry::delete::DeleteOptions;
 use crate::registry::object::Expected;
-use crate::registry::row::api_version;
 use crate::registry::write::{Change, Written};
 use crate::respond::{self, Form, Reply};
 use crate::storage::Object;
@@ -44,7 +43,7 @@ pub fn read_as(
     let schema = schema::kind(group, version, kind);
     let schema = schema.ok_or_else(|| Status::internal(format!("{kind} has no schema")))?;
     let expected = Expected {
-        api_version: &api_version(group, version),
+        api_version: &group_version(group, version),
         kind,
         schema,
     };

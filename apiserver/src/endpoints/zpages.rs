@@ -42,10 +42,8 @@ pub(super) fn answer(api: &Api, parts: &Parts, query: &Query, path: &str) -> Opt
     let Some((encoding, version)) = wanted else {
         return Some(text_reply(200, text(kind, &facts)));
     };
-    let mut doc = Doc::new();
+    let mut doc = Doc::of_kind(&format!("{GROUP}/{version}"), kind);
     let top = doc.top();
-    doc.set(top, "kind", kind);
-    doc.set(top, "apiVersion", &*format!("{GROUP}/{version}"));
     doc.set_path(&["metadata", "name"], "apiserver");
     for fact in facts.root().children() {
         let copy = doc.graft(fact);

@@ -246,10 +246,7 @@ impl Call<'_> {
 
     /// An object that does not exist, for those who compare.
     pub fn nothing(&self) -> Doc {
-        let mut doc = Doc::new();
-        let top = doc.top();
-        doc.set(top, "kind", self.row.resource().kind);
-        doc.set(top, "apiVersion", &self.row.api_version);
+        let mut doc = Doc::of_kind(&self.row.api_version, self.row.resource().kind);
         // An empty object has nothing of a wrong type.
         let _ = conform(&mut doc, &self.row.schema, Unknown::Keep);
         doc

@@ -9,6 +9,7 @@ use api::status::Qualified;
 
 use super::custom::Custom;
 use super::{Converter, WriteHook};
+use crate::catalog::group_version;
 use crate::kinds;
 use crate::request::RequestInfo;
 use crate::storage::{Collection, Source, keys};
@@ -107,7 +108,7 @@ impl Row {
                 let prefix = keys::prefix(group, resource.name, false);
                 let collection = collections.entry(prefix.clone()).or_default().clone();
                 Some(Stored {
-                    api_version: self::api_version(group, version),
+                    api_version: group_version(group, version),
                     schema: Link::Static(schema),
                     labels,
                     prefix,
@@ -120,7 +121,7 @@ impl Row {
             origin: Origin::BuiltIn(resource),
             schema: Link::Static(schema),
             list: schema::kind(resource.group, resource.version, &list).map(Link::Static),
-            api_version: api_version(resource.group, resource.version),
+            api_version: group_version(resource.group, resource.version),
             stored,
             strategy: Link::Static(kinds::strategy(resource.group, resource.name)),
             hooks,
@@ -238,13 +239,5 @@ impl Row {
             "update" | "patch" => !info.name.is_empty(),
             _ => true,
         }
-    }
-}
-
-/// `group/version`, or the version alone in the core group.
-pub fn api_version(group: &str, version: &str) -> String {
-    match group {
-        "" => version.to_string(),
-        group => format!("{group}/{version}"),
     }
 }

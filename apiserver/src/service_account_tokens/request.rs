@@ -289,10 +289,7 @@ impl Claims {
         let (namespace, name) = (metadata("namespace"), metadata("name"));
         let mut doc = Doc::new();
         let top = doc.top();
-        let list = doc.list(top, "aud");
-        for audience in audiences(request) {
-            doc.push(list, &audience);
-        }
+        doc.set_list(top, "aud", &audiences(request));
         doc.set(top, "exp", self.expires);
         doc.set(top, "iat", self.now);
         doc.set(top, "iss", issuer);

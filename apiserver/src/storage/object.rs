@@ -320,9 +320,7 @@ pub fn write(doc: &Doc) -> Vec<u8> {
 
 /// The bytes that are stored: without what only the store knows.
 pub fn to_stored(doc: &mut Doc) -> Vec<u8> {
-    if let Some(metadata) = doc.find_path(&["metadata"]) {
-        doc.remove(metadata, "resourceVersion");
-    }
+    api::metadata::clear(doc, "resourceVersion");
     write(doc)
 }
 

@@ -139,7 +139,7 @@ pub fn of_connection(subresource: &str, query: &Query) -> Outcome<Doc> {
         "attach" => "PodAttachOptions",
         _ => "PodPortForwardOptions",
     };
-    let mut doc = of_kind(kind);
+    let mut doc = Doc::of_kind("v1", kind);
     let top = doc.top();
     if subresource == "portforward" {
         let ports = query.all("ports").flat_map(|text| text.split(','));
@@ -178,15 +178,6 @@ fn bad_port(text: &str) -> Box<Status> {
         "cannot convert to []int32: strconv.ParseUint: parsing {text:?}: {why}"
     ))
     .into()
-}
-
-/// An options object of a kind.
-pub fn of_kind(kind: &str) -> Doc {
-    let mut doc = Doc::new();
-    let top = doc.top();
-    doc.set(top, "kind", kind);
-    doc.set(top, "apiVersion", "v1");
-    doc
 }
 
 /// Whether an options object has a flag.

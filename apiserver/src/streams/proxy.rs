@@ -5,6 +5,7 @@ mod links;
 
 use std::sync::Arc;
 
+use api::doc::Doc;
 use api::status::Status;
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
@@ -14,7 +15,7 @@ use http::header::{
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use self::links::{Coding, Links, rewritten};
-use super::{Inbound, admit, options, target, upgrade};
+use super::{Inbound, admit, target, upgrade};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -49,11 +50,12 @@ const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");
 ///
 /// Whatever stands against it.
 pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Outcome<Reply> {
-    let mut options = options::of_kind(match call.row.resource().name {
+    let kind = match call.row.resource().name {
         "nodes" => "NodeProxyOptions",
         "pods" => "PodProxyOptions",
         _ => "ServiceProxyOptions",
-    });
+    };
+    let mut options = Doc::of_kind("v1", kind);
     let top = options.top();
     let path = rest(&call.info.rest, inbound.parts.uri.path());
     if !path.is_empty() {

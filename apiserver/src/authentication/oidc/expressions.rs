@@ -247,15 +247,9 @@ fn document(user: &User) -> Doc {
     doc.set(top, "username", &user.name);
     doc.set(top, "uid", &user.uid);
     let extra = doc.set(top, "extra", New::Object);
-    let lists = user
-        .extra
-        .iter()
-        .map(|(key, values)| (extra, &**key, values));
-    for (object, key, values) in lists.chain([(top, "groups", &user.groups)]) {
-        let list = doc.set(object, key, New::List);
-        for value in values {
-            doc.push(list, value);
-        }
+    for (key, values) in &user.extra {
+        doc.set_list(extra, key, values);
     }
+    doc.set_list(top, "groups", &user.groups);
     doc
 }

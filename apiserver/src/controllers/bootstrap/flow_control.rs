@@ -249,27 +249,20 @@ fn resources(rule: &mut Doc, (verbs, group, names, of_cluster): (&[&str], &str, 
         ("apiGroups", &[group]),
         ("resources", names),
     ] {
-        texts(rule, one, key, values);
+        rule.set_list(one, key, values);
     }
     if of_cluster {
         rule.set(one, "clusterScope", true);
     }
-    texts(rule, one, "namespaces", ALL);
+    rule.set_list(one, "namespaces", ALL);
 }
 
 fn paths(rule: &mut Doc, verbs: &[&str], urls: &[&str]) {
     let top = rule.top();
     let list = rule.list(top, "nonResourceRules");
     let one = rule.push(list, New::Object);
-    texts(rule, one, "verbs", verbs);
-    texts(rule, one, "nonResourceURLs", urls);
-}
-
-fn texts(doc: &mut Doc, object: api::doc::Id, key: &str, values: &[&str]) {
-    let list = doc.list(object, key);
-    for value in values {
-        doc.push(list, *value);
-    }
+    rule.set_list(one, "verbs", verbs);
+    rule.set_list(one, "nonResourceURLs", urls);
 }
 
 fn object(kind: &str, name: &str, spec: Doc) -> Wanted {

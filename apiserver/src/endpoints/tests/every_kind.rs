@@ -7,8 +7,8 @@ use api::resources::Resource;
 use serde_json::Value;
 
 use super::maximal::{NAMESPACE, Object, PARTS, objects, remove, write_part};
+use crate::catalog::group_version;
 use crate::controllers::bootstrap::myself;
-use crate::registry::row::api_version;
 use crate::testing::{Server, eventually};
 
 /// All that was sent is in what was kept.
@@ -86,7 +86,7 @@ impl Life<'_> {
     async fn apply(&self) {
         let resource = self.resource;
         let mut config = self.object.to_create();
-        config["apiVersion"] = api_version(resource.group, resource.version).into();
+        config["apiVersion"] = group_version(resource.group, resource.version).into();
         config["kind"] = resource.kind.into();
         config["metadata"]["labels"]["applied"] = "yes".into();
         // Creation has added to these, which are replaced as a whole and may not change.

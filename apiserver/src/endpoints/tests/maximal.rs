@@ -7,8 +7,8 @@ use api::schema::{self, Shape, Type};
 use serde_json::{Value, json};
 
 use super::smallest::root;
+use crate::catalog::group_version;
 use crate::controllers::bootstrap::myself;
-use crate::registry::row::api_version;
 use crate::testing::Server;
 
 pub(super) const NAMESPACE: &str = "ns";
@@ -148,7 +148,7 @@ fn stored() -> impl Iterator<Item = &'static Resource> {
 }
 
 pub(super) fn kind_of(resource: &Resource) -> String {
-    let version = api_version(resource.group, resource.version);
+    let version = group_version(resource.group, resource.version);
     format!("{version} {}", resource.kind)
 }
 

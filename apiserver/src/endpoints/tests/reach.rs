@@ -8,7 +8,7 @@ use tokio::time::timeout;
 use tower::Service;
 
 use super::smallest::{body, name, root};
-use crate::registry::row::api_version;
+use crate::catalog::group_version;
 use crate::testing::{PATIENCE, Server, until};
 use crate::user::User;
 
@@ -56,7 +56,8 @@ fn of_others(resource: &Resource) -> String {
 }
 
 fn object(resource: &Resource, name: &str) -> String {
-    let (kind, version) = (resource.kind, api_version(resource.group, resource.version));
+    let kind = resource.kind;
+    let version = group_version(resource.group, resource.version);
     let body = body(resource);
     let comma = if body.is_empty() { "" } else { "," };
     format!(

@@ -122,10 +122,8 @@ impl Host for Call<'_> {
 }
 
 fn options(kind: &str, is_dry_run: bool) -> Doc {
-    let mut doc = Doc::new();
+    let mut doc = Doc::of_kind("meta.k8s.io/v1", kind);
     let top = doc.top();
-    doc.set(top, "kind", kind);
-    doc.set(top, "apiVersion", "meta.k8s.io/v1");
     if is_dry_run {
         let list = doc.list(top, "dryRun");
         doc.push(list, "All");
