@@ -41,7 +41,8 @@ impl Options {
 
 /// A PersistentVolumeClaimSpec.
 pub fn spec(errors: &mut Errors, at: At<'_>, options: Options) {
-    access_modes(errors, at.get("accessModes"));
+    let required = "at least 1 access mode is required";
+    access_modes(errors, at.get("accessModes"), required);
     if at.has("selector") {
         labels::selector(errors, at.get("selector"), options.any_selector_value);
     }
@@ -57,8 +58,9 @@ pub fn spec(errors: &mut Errors, at: At<'_>, options: Options) {
     data_sources(errors, at, options);
 }
 
-fn access_modes(errors: &mut Errors, list: At<'_>) {
-    errors.need(list, "at least 1 access mode is required");
+/// Validates the modes of a claim or volume; `required` is the error detail for an empty list.
+pub(crate) fn access_modes(errors: &mut Errors, list: At<'_>, required: &str) {
+    errors.need(list, required);
     for mode in list
         .items()
         .filter(|mode| !ACCESS_MODES.contains(&mode.str()))

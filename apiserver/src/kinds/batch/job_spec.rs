@@ -6,6 +6,7 @@ use api::field::FieldError;
 use api::name;
 
 use super::indexes;
+use crate::validation::names::domain_path;
 use crate::validation::pod::{PodOptions, validate_template, walk, warnings as pod_warnings};
 use crate::validation::{At, Errors};
 
@@ -65,26 +66,7 @@ pub(super) fn validate(errors: &mut Errors, spec: At<'_>, options: &PodOptions) 
 }
 
 fn manager(errors: &mut Errors, at: At<'_>) {
-    if !errors.need(at, "") {
-        return;
-    }
-    match at.str().split_once('/') {
-        Some((host, path)) if !host.is_empty() && !path.is_empty() => {
-            for complaint in name::dns_1123_subdomain(host) {
-                errors.invalid_value(at, host, complaint);
-            }
-            let is_letter =
-                |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
-            if !path.bytes().all(is_letter) {
-                let detail = r"Invalid path (regex used for validation is '[A-Za-z0-9/\-._~%!$&'()*+,;=:]+')";
-                errors.invalid_value(at, path, detail);
-            }
-        }
-        _ => errors.invalid(
-            at,
-            r#"must be a domain-prefixed path (such as "acme.io/foo")"#,
-        ),
-    }
+    domain_path(errors, at);
     if at.str().len() > MANAGER_BYTES_MAX {
         errors.too_long(at, MANAGER_BYTES_MAX);
     }

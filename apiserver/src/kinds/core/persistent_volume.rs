@@ -9,16 +9,10 @@ use crate::strategy::Cx;
 use crate::validation::errors::NOT_POSITIVE;
 use crate::validation::pod::walk::quantity;
 use crate::validation::pod::{scheduling, volumes, warnings::deprecated_label};
-use crate::validation::{At, Errors, diff, internal, labels, same};
+use crate::validation::{At, Errors, claim, diff, internal, labels, same};
 
 const MOUNT_OPTIONS: &str = "volume.beta.kubernetes.io/mount-options";
 const INLINE: &str = "may not be specified in the context of inline volumes";
-pub(super) const MODES: [&str; 4] = [
-    "ReadOnlyMany",
-    "ReadWriteMany",
-    "ReadWriteOnce",
-    "ReadWriteOncePod",
-];
 
 /// In the order in which upstream looks at them; whether mount options make sense there.
 const SOURCES: [(&str, bool); 20] = [
@@ -127,7 +121,7 @@ fn spec(errors: &mut Errors, spec: At<'_>, name: &str, is_inline: bool, any_valu
             errors.required(spec.get("csi"), detail);
         }
     }
-    access_modes(errors, spec.get("accessModes"));
+    claim::access_modes(errors, spec.get("accessModes"), "");
     if !is_inline {
         capacity(errors, spec.get("capacity"));
     }
@@ -159,18 +153,6 @@ fn spec(errors: &mut Errors, spec: At<'_>, name: &str, is_inline: bool, any_valu
             let detail = "has to be specified when using volumeAttributesClassName";
             errors.required(spec.get("csi"), detail);
         }
-    }
-}
-
-fn access_modes(errors: &mut Errors, list: At<'_>) {
-    errors.need(list, "");
-    for mode in list.items().filter(|mode| !MODES.contains(&mode.str())) {
-        let path = errors.path(list);
-        errors.push(FieldError::not_supported(path, mode.str(), &MODES));
-    }
-    let is_other = |mode: At<'_>| MODES[..3].contains(&mode.str());
-    if list.contains("ReadWriteOncePod") && list.items().any(is_other) {
-        errors.forbidden(list, "may not use ReadWriteOncePod with other access modes");
     }
 }
 

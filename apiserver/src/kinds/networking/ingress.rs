@@ -7,6 +7,7 @@ use api::values::ip;
 use crate::kinds::core::service::update::{balancer_address, balancer_host};
 use crate::kinds::core::service::warnings;
 use crate::kinds::facts::{Facts, Generation, Status, label, subdomain};
+use crate::validation::names::domain_path;
 use crate::validation::{At, Errors, Raw};
 
 const CLASS_ANNOTATION: &str = "kubernetes.io/ingress.class";
@@ -265,27 +266,6 @@ fn class(errors: &mut Errors, spec: At<'_>) {
             errors.forbidden(namespace, "`parameters.scope` is set to 'Cluster'");
         }
         _ => {}
-    }
-}
-
-/// `example.com/some/path`.
-fn domain_path(errors: &mut Errors, at: At<'_>) {
-    const PATH: &str = r"[A-Za-z0-9/\-._~%!$&'()*+,;=:]+";
-    if !errors.need(at, "") {
-        return;
-    }
-    let (host, path) = at.str().split_once('/').unwrap_or_default();
-    if host.is_empty() || path.is_empty() {
-        let detail = r#"must be a domain-prefixed path (such as "acme.io/foo")"#;
-        return errors.invalid(at, detail);
-    }
-    for complaint in name::dns_1123_subdomain(host) {
-        errors.invalid_value(at, host, complaint);
-    }
-    let is_good = |byte: u8| byte.is_ascii_alphanumeric() || b"/-._~%!$&'()*+,;=:".contains(&byte);
-    if !path.bytes().all(is_good) {
-        let detail = format!("Invalid path (regex used for validation is '{PATH}')");
-        errors.invalid_value(at, path, detail);
     }
 }
 
