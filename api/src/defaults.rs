@@ -2,7 +2,7 @@
 //! functions are rules in the schema table; this interprets them. What types contain no rule is never
 //! looked at, custom resources get the defaults of their schema.
 
-mod image;
+pub mod image;
 mod place;
 mod resources;
 #[cfg(test)]

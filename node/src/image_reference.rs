@@ -1,8 +1,6 @@
 //! Image references, `[REGISTRY/]PATH[:TAG][@DIGEST]`, in the grammar of the distribution project.
 
-use std::sync::LazyLock;
-
-use regex::Regex;
+use api::defaults::image::{is_component, is_digest, is_host_and_port, is_identifier, is_tag};
 
 pub(crate) const DEFAULT_REGISTRY: &str = "docker.io";
 /// The name of the default registry in docker configuration files.
@@ -10,21 +8,6 @@ pub(crate) const LEGACY_REGISTRY: &str = "index.docker.io";
 /// The registry of images that are imported into nodes and cannot be pulled.
 const LOCAL_REGISTRY: &str = "trireme.local";
 const MAX_PATH_BYTES: usize = 255;
-const MAX_TAG_BYTES: usize = 128;
-
-static REGISTRY: LazyLock<Regex> = LazyLock::new(|| {
-    let label = "[a-zA-Z0-9]([a-zA-Z0-9-]*[a-zA-Z0-9])?";
-    anchored(&format!(
-        r"({label}(\.{label})*|\[[a-fA-F0-9:]+\])(:[0-9]+)?"
-    ))
-});
-static PATH_COMPONENT: LazyLock<Regex> =
-    LazyLock::new(|| anchored(r"[a-z0-9]+((\.|__?|-+)[a-z0-9]+)*"));
-static TAG: LazyLock<Regex> = LazyLock::new(|| anchored("[a-zA-Z0-9_][a-zA-Z0-9_.-]*"));
-
-fn anchored(pattern: &str) -> Regex {
-    Regex::new(&format!("^(?:{pattern})$")).expect("the pattern is a valid constant")
-}
 
 /// A syntax error in a reference.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,7 +37,7 @@ pub(crate) struct Reference {
 
 impl Reference {
     pub(crate) fn parse(text: &str) -> Result<Self, ReferenceError> {
-        if is_hex(text, 64) {
+        if is_identifier(text) {
             return Err(ReferenceError::Identifier(text.into()));
         }
         let (registry, rest) = split_registry(text);
@@ -67,9 +50,9 @@ impl Reference {
         if path.chars().any(char::is_uppercase) {
             return Err(ReferenceError::Uppercase(path));
         }
-        let is_valid = REGISTRY.is_match(registry)
-            && path.split('/').all(|part| PATH_COMPONENT.is_match(part))
-            && tag.is_none_or(|tag| tag.len() <= MAX_TAG_BYTES && TAG.is_match(tag));
+        let is_valid = is_host_and_port(registry)
+            && path.split('/').all(is_component)
+            && tag.is_none_or(is_tag);
         if !is_valid {
             return Err(ReferenceError::Format);
         }
@@ -113,19 +96,6 @@ fn split_registry(text: &str) -> (&str, &str) {
 fn split_optional(text: &str, separator: char) -> (&str, Option<&str>) {
     let parts = text.split_once(separator);
     parts.map_or((text, None), |(head, tail)| (head, Some(tail)))
-}
-
-fn is_hex(text: &str, length: usize) -> bool {
-    text.len() == length && text.bytes().all(|c| matches!(c, b'0'..=b'9' | b'a'..=b'f'))
-}
-
-fn is_digest(text: &str) -> bool {
-    match text.split_once(':') {
-        Some(("sha256", hex)) => is_hex(hex, 64),
-        Some(("sha384", hex)) => is_hex(hex, 96),
-        Some(("sha512", hex)) => is_hex(hex, 128),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! The tag in the name of an image, which decides when the image is pulled.
+//! The grammar of image references, and their tag, which decides when the image is pulled.
 
 /// Names of 64 hexadecimal digits are identifiers of images, not names.
 const IDENTIFIER: usize = 64;
@@ -9,7 +9,7 @@ const OFFICIAL: &str = "library/";
 
 /// The tag of an image, `latest` if it has neither tag nor digest; none if that is no valid name.
 pub(super) fn tag(image: &str) -> Option<&str> {
-    if image.len() == IDENTIFIER && image.bytes().all(is_lower_hex) {
+    if is_identifier(image) {
         return None;
     }
     let (registry, rest) = split_registry(image);
@@ -48,11 +48,17 @@ fn split_registry(image: &str) -> (Option<&str>, &str) {
     }
 }
 
+/// Whether this is an image ID instead of a name.
+pub fn is_identifier(text: &str) -> bool {
+    text.len() == IDENTIFIER && text.bytes().all(is_lower_hex)
+}
+
 fn is_lower_hex(byte: u8) -> bool {
     byte.is_ascii_digit() || (b'a'..=b'f').contains(&byte)
 }
 
-fn is_host_and_port(text: &str) -> bool {
+/// Whether this is a valid registry, `HOST[:PORT]`.
+pub fn is_host_and_port(text: &str) -> bool {
     if let Some(rest) = text.strip_prefix('[') {
         let Some((address, port)) = rest.split_once(']') else {
             return false;
@@ -79,7 +85,7 @@ fn is_label(text: &str) -> bool {
 }
 
 /// Lower-case letters and digits, with single separators between: `.`, `_`, `__` or dashes.
-fn is_component(text: &str) -> bool {
+pub fn is_component(text: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit();
     let is_separator =
         |text: &str| matches!(text, "." | "_" | "__") || text.bytes().all(|byte| byte == b'-');
@@ -89,7 +95,8 @@ fn is_component(text: &str) -> bool {
     ends_in_words && separators.filter(|part| !part.is_empty()).all(is_separator)
 }
 
-fn is_tag(text: &str) -> bool {
+/// Whether this is a valid tag.
+pub fn is_tag(text: &str) -> bool {
     let is_word = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
     text.len() <= LONGEST_TAG
         && text.bytes().next().is_some_and(is_word)
@@ -99,7 +106,7 @@ fn is_tag(text: &str) -> bool {
 }
 
 /// Only digests of known algorithms count.
-fn is_digest(text: &str) -> bool {
+pub fn is_digest(text: &str) -> bool {
     let length = match text.split_once(':') {
         Some(("sha256", hex)) => (hex, 64),
         Some(("sha384", hex)) => (hex, 96),
