@@ -78,6 +78,12 @@ pub trait View: Clone + DeserializeOwned + Send + Sync + 'static {
         self.meta().uid.as_deref().unwrap_or_default()
     }
 
+    /// The value of an annotation.
+    fn annotation(&self, key: &str) -> Option<&str> {
+        let annotations = self.meta().annotations.as_ref()?;
+        annotations.get(key).map(String::as_str)
+    }
+
     /// Its resourceVersion, as [`version`] has it.
     fn version(&self) -> u64 {
         version(self.meta().resource_version.as_deref())

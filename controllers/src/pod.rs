@@ -318,12 +318,6 @@ impl Pod {
         labels.get(key).map(String::as_str)
     }
 
-    /// An annotation's value.
-    pub fn annotation(&self, key: &str) -> Option<&str> {
-        let annotations = self.metadata.annotations.as_ref()?;
-        annotations.get(key).map(String::as_str)
-    }
-
     /// A condition.
     pub fn condition(&self, type_: &ConditionType) -> Option<&PodCondition> {
         self.status

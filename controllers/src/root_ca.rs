@@ -95,9 +95,8 @@ impl Controller for RootCaPublisher {
                 result => result.map(|_| Again::Done).map_err(Into::into),
             };
         };
-        let annotations = known.metadata.annotations.as_ref();
-        let is_described = annotations
-            .is_some_and(|found| found.get(ANNOTATION).is_some_and(|text| !text.is_empty()));
+        let description = known.annotation(ANNOTATION);
+        let is_described = description.is_some_and(|text| !text.is_empty());
         if is_described && known.data.as_ref() == Some(&data) {
             return Ok(Again::Done);
         }

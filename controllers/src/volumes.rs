@@ -238,11 +238,6 @@ impl Claim {
         format!("{}/{}", self.namespace(), self.name())
     }
 
-    /// An annotation's value.
-    pub fn annotation(&self, key: &str) -> Option<&str> {
-        annotation(&self.metadata, key)
-    }
-
     /// Whether anybody chose a class, be it none.
     pub fn has_class(&self) -> bool {
         self.annotation(BETA_STORAGE_CLASS).is_some() || self.spec.storage_class_name.is_some()
@@ -275,11 +270,6 @@ impl Claim {
 }
 
 impl Volume {
-    /// An annotation's value.
-    pub fn annotation(&self, key: &str) -> Option<&str> {
-        annotation(&self.metadata, key)
-    }
-
     /// Its class; empty for none.
     pub fn class(&self) -> &str {
         self.annotation(BETA_STORAGE_CLASS)
@@ -332,7 +322,7 @@ impl Class {
             "storageclass.kubernetes.io/is-default-class",
             "storageclass.beta.kubernetes.io/is-default-class",
         ];
-        let is_set = |mark: &&str| annotation(&self.metadata, mark) == Some("true");
+        let is_set = |mark: &&str| self.annotation(mark) == Some("true");
         MARKS.iter().any(is_set)
     }
 }
@@ -364,12 +354,6 @@ pub fn is_pod_terminated(pod: &Pod) -> bool {
 /// Whether two volume modes differ; absent is `Filesystem`.
 pub fn are_modes_different(claim: Option<&str>, volume: Option<&str>) -> bool {
     claim.unwrap_or("Filesystem") != volume.unwrap_or("Filesystem")
-}
-
-/// An annotation's value.
-pub fn annotation<'a>(metadata: &'a ObjectMeta, key: &str) -> Option<&'a str> {
-    let annotations = metadata.annotations.as_ref()?;
-    annotations.get(key).map(String::as_str)
 }
 
 /// Whether the object with this id is its controller.

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use client::{Informer, Queue, errors};
+use client::{Informer, Queue, View, errors};
 use k8s_openapi::api::core::v1::Node;
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
@@ -119,24 +119,16 @@ fn start_in(context: &Context, node: &Informer<Node>, root: PathBuf) {
     });
 }
 
-fn annotation<'a>(node: &'a Node, key: &str) -> Option<&'a str> {
-    node.metadata
-        .annotations
-        .as_ref()?
-        .get(key)
-        .map(String::as_str)
-}
-
 /// The work that a change of the Node brings. A request that only gained an error is not new: it
 /// waits for its back-off.
 fn new_work(old: Option<&Node>, new: &Node) -> Vec<Work> {
     let annotations = new.metadata.annotations.iter().flatten();
     let volumes = annotations.filter_map(|(key, value)| {
         let (volume, request) = (key.strip_prefix(PREFIX)?, Request::parse(value)?);
-        let before = old.and_then(|old| Request::parse(annotation(old, key)?));
+        let before = old.and_then(|old| Request::parse(old.annotation(key)?));
         (before != Some(request)).then(|| Work::Volume(volume.into()))
     });
-    let announce = (annotation(new, SUPPORTED) != Some("true")).then_some(Work::Announce);
+    let announce = (new.annotation(SUPPORTED) != Some("true")).then_some(Work::Announce);
     volumes.chain(announce).collect()
 }
 
@@ -169,7 +161,7 @@ impl Worker {
         // Not from the cache: a deletion may have been withdrawn while the watch was broken.
         let node = call(self.nodes.get_opt(&self.context.config.name)).await?;
         let node = node.unwrap_or_default();
-        let Some(request) = annotation(&node, &key).and_then(Request::parse) else {
+        let Some(request) = node.annotation(&key).and_then(Request::parse) else {
             return Ok(());
         };
         let (root, name) = (self.root.clone(), volume.to_string());

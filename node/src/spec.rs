@@ -2,6 +2,7 @@
 
 use std::sync::LazyLock;
 
+use client::View;
 use k8s_openapi::api::core::v1::{Container, ContainerStatus, ObjectReference, Pod, PodSpec};
 
 /// Has the value `file` on static pods.
@@ -63,9 +64,7 @@ impl PodExt for Pod {
 
 /// Whether a pod comes from a manifest. The annotation alone does not tell, since users can set it.
 pub(crate) fn is_static(pod: &Pod) -> bool {
-    let annotations = pod.metadata.annotations.as_ref();
-    let source = annotations.and_then(|all| all.get(SOURCE_ANNOTATION));
-    source.is_some_and(|source| source == "file") && pod.metadata.resource_version.is_none()
+    pod.annotation(SOURCE_ANNOTATION) == Some("file") && pod.metadata.resource_version.is_none()
 }
 
 /// Whether an init container keeps running beside the regular ones.

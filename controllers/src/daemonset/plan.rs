@@ -236,11 +236,7 @@ fn bound_and_old_first(a: &Pod, b: &Pod) -> Ordering {
 
 /// The number of a set's template, in use before revisions.
 pub(super) fn template_generation(set: &DaemonSet) -> Option<i64> {
-    let annotations = set.metadata.annotations.as_ref()?;
-    annotations
-        .get(TEMPLATE_GENERATION_ANNOTATION)?
-        .parse()
-        .ok()
+    set.annotation(TEMPLATE_GENERATION_ANNOTATION)?.parse().ok()
 }
 
 /// Whether a pod was made from the set's template.

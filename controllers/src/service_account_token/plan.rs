@@ -18,12 +18,7 @@ const ROOT_CA: &str = "ca.crt";
 
 /// Name and uid of the account that a secret is for; the uid may be empty.
 pub(crate) fn account(secret: &Secret) -> (&str, &str) {
-    let annotation = |key| {
-        let annotations = secret.metadata.annotations.as_ref();
-        annotations
-            .and_then(|found| found.get(key))
-            .map_or("", String::as_str)
-    };
+    let annotation = |key| secret.annotation(key).unwrap_or_default();
     (annotation(ACCOUNT), annotation(ACCOUNT_UID))
 }
 

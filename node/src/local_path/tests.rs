@@ -54,7 +54,8 @@ async fn a_node_announces_itself_retries_failures_and_answers() {
     let wait_for = async |key: &str, prefix: &str| {
         until(prefix, || async {
             let node = nodes.get("node").await.unwrap();
-            annotation(&node, key).is_some_and(|value| value.starts_with(prefix))
+            node.annotation(key)
+                .is_some_and(|value| value.starts_with(prefix))
         })
         .await;
     };

@@ -52,21 +52,13 @@ pub(crate) fn start(
 }
 
 pub(crate) fn is_mirror(pod: &Pod) -> bool {
-    annotation(pod, MIRROR_ANNOTATION).is_some()
-}
-
-fn annotation<'a>(pod: &'a Pod, key: &str) -> Option<&'a str> {
-    pod.metadata
-        .annotations
-        .as_ref()?
-        .get(key)
-        .map(String::as_str)
+    pod.annotation(MIRROR_ANNOTATION).is_some()
 }
 
 /// Whether `mirror` shows this version of a static pod and is not being deleted.
 fn is_mirror_of(mirror: &Pod, pod: &Pod) -> bool {
     (mirror.namespace(), mirror.name()) == (pod.namespace(), pod.name())
-        && annotation(mirror, MIRROR_ANNOTATION) == Some(pod.uid())
+        && mirror.annotation(MIRROR_ANNOTATION) == Some(pod.uid())
         && !mirror.is_deleted()
 }
 

@@ -185,8 +185,7 @@ impl Planner<'_> {
 
     /// The revision that the Deployment is to go back to; 0 is the last one.
     pub(super) fn rollback_to(&self) -> Option<i64> {
-        let annotations = self.deployment.metadata.annotations.as_ref()?;
-        annotations.get(ROLLBACK_TO)?.parse().ok()
+        self.deployment.annotation(ROLLBACK_TO)?.parse().ok()
     }
 
     pub(super) fn rollback(&mut self, wanted: i64) {

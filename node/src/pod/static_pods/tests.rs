@@ -32,7 +32,7 @@ fn decode(text: &str) -> Result<Pod, String> {
 fn a_manifest_is_defaulted_and_bound_to_the_node() {
     let pod = decode(&manifest("web", "nginx")).unwrap();
     assert_eq!((pod.namespace(), pod.name()), ("default", "web-node"));
-    assert_eq!(annotation(&pod, HASH_ANNOTATION), Some(pod.uid()));
+    assert_eq!(pod.annotation(HASH_ANNOTATION), Some(pod.uid()));
     assert!(is_static(&pod) && !is_mirror(&pod));
     let spec = serde_json::to_value(pod.pod_spec()).unwrap();
     assert_eq!(spec["nodeName"], "node");
