@@ -24,10 +24,7 @@ pub(crate) struct Resource {
 impl Resource {
     /// `v1`, `apps/v1`.
     pub(crate) fn api_version(&self) -> String {
-        match &*self.group {
-            "" => self.version.clone(),
-            group => format!("{group}/{}", self.version),
-        }
+        group_version(&self.group, &self.version)
     }
 
     /// Whether clients may do all of this.
@@ -171,7 +168,7 @@ impl Catalog {
     }
 }
 
-fn group_version(group: &str, version: &str) -> String {
+pub(crate) fn group_version(group: &str, version: &str) -> String {
     match group {
         "" => version.to_string(),
         group => format!("{group}/{version}"),

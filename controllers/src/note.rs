@@ -41,14 +41,10 @@ impl Note {
     }
 }
 
-/// Tells users what happened to an object.
-pub fn tell<V: View + Resource>(
-    recorder: &Recorder,
-    object: &V,
-    notes: impl IntoIterator<Item: Borrow<Note>>,
-) {
+/// A reference to an object at its current resourceVersion.
+pub(crate) fn reference<V: View + Resource>(object: &V) -> ObjectReference {
     let meta = object.meta();
-    let reference = ObjectReference {
+    ObjectReference {
         api_version: Some(V::API_VERSION.to_owned()),
         kind: Some(V::KIND.to_owned()),
         namespace: meta.namespace.clone(),
@@ -56,7 +52,16 @@ pub fn tell<V: View + Resource>(
         uid: meta.uid.clone(),
         resource_version: meta.resource_version.clone(),
         ..ObjectReference::default()
-    };
+    }
+}
+
+/// Tells users what happened to an object.
+pub fn tell<V: View + Resource>(
+    recorder: &Recorder,
+    object: &V,
+    notes: impl IntoIterator<Item: Borrow<Note>>,
+) {
+    let reference = reference(object);
     for note in notes {
         let note = note.borrow();
         recorder.event(&reference, note.kind, &note.reason, &note.message);

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use api::values::ip;
 use client::View;
-use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
+use k8s_openapi::api::core::v1::{ObjectReference, Service, ServicePort, ServiceSpec};
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -48,6 +48,15 @@ pub fn name_of(metadata: &ObjectMeta) -> &str {
 /// The namespace of an object.
 pub fn namespace_of(metadata: &ObjectMeta) -> &str {
     metadata.namespace.as_deref().unwrap_or_default()
+}
+
+/// The `targetRef` of a pod's endpoint.
+pub(crate) fn target_ref(pod: &Pod) -> ObjectReference {
+    ObjectReference {
+        api_version: None,
+        resource_version: None,
+        ..crate::note::reference(pod)
+    }
 }
 
 /// The spec of a Service, which the API server always stores.

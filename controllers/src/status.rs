@@ -63,6 +63,11 @@ pub fn time(now: Timestamp) -> Time {
     Time(Timestamp::from_second(now.as_second()).unwrap_or(now))
 }
 
+/// A count as statuses have it: zero is not written.
+pub(crate) fn number(count: i32) -> Option<i32> {
+    Some(count).filter(|count| *count != 0)
+}
+
 #[cfg(test)]
 mod tests {
     use k8s_openapi::api::apps::v1::{self as apps, ReplicaSetStatus};

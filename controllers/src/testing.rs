@@ -10,6 +10,7 @@ use client::{Access, Identity, Informers};
 use futures::stream;
 use http::Request;
 use http_body_util::{BodyExt, StreamBody};
+use jiff::Timestamp;
 use kube::client::Body;
 use seams::{Seams, Tasks};
 use serde::de::DeserializeOwned;
@@ -113,6 +114,11 @@ impl Drop for Cluster {
     fn drop(&mut self) {
         self.tasks.cancel();
     }
+}
+
+/// A time in seconds since the Unix epoch.
+pub(crate) fn at(second: i64) -> Timestamp {
+    Timestamp::from_second(second).unwrap()
 }
 
 /// Decodes a fixture.

@@ -16,7 +16,7 @@ use super::timetable::{Timetable, rfc3339, zone};
 use super::view::CronJob;
 use crate::adoption::controller_ref;
 use crate::job::Job;
-use crate::note::Note;
+use crate::note::{Note, reference};
 
 /// When a job was due, on the job.
 const SCHEDULED: &str = "batch.kubernetes.io/cronjob-scheduled-timestamp";
@@ -321,16 +321,7 @@ pub(crate) fn job(cron: &CronJob, time: Timestamp) -> Value {
 
 /// A job was started for a time.
 pub(crate) fn note_started(status: &mut CronJobStatus, job: &Job, time: Timestamp) {
-    let meta = &job.metadata;
-    status.active.get_or_insert_default().push(ObjectReference {
-        api_version: Some("batch/v1".to_string()),
-        kind: Some("Job".to_string()),
-        name: meta.name.clone(),
-        namespace: meta.namespace.clone(),
-        resource_version: meta.resource_version.clone(),
-        uid: meta.uid.clone(),
-        field_path: None,
-    });
+    status.active.get_or_insert_default().push(reference(job));
     status.last_schedule_time = Some(Time(time));
 }
 

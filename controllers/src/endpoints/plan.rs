@@ -6,14 +6,14 @@ use std::sync::Arc;
 use api::values::ip;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
-    EndpointAddress, EndpointPort, EndpointSubset, Endpoints, ObjectReference, Service,
+    EndpointAddress, EndpointPort, EndpointSubset, Endpoints, Service,
 };
 
 use super::NAME;
 use crate::pod::Pod;
 use crate::service_endpoints::{
     HEADLESS_LABEL, IPV4, IPV6, Strings, TRIGGER_TIME_ANNOTATION, addresses, can_be_endpoint,
-    find_port, has_cluster_ip, hostname, spec_of, strings, trigger_time,
+    find_port, has_cluster_ip, hostname, spec_of, strings, target_ref, trigger_time,
 };
 
 /// The most addresses that one object may have.
@@ -154,13 +154,7 @@ fn address(service: &Service, pod: &Pod) -> Option<EndpointAddress> {
         ip: addresses(pod, family(service, pod)).into_iter().next()?,
         node_name: Some(pod.spec.node_name.clone()),
         hostname: hostname(pod, service),
-        target_ref: Some(ObjectReference {
-            kind: Some("Pod".to_owned()),
-            namespace: pod.metadata.namespace.clone(),
-            name: pod.metadata.name.clone(),
-            uid: pod.metadata.uid.clone(),
-            ..ObjectReference::default()
-        }),
+        target_ref: Some(target_ref(pod)),
     })
 }
 

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use api::values::ip;
 use client::View;
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{ObjectReference, Service};
+use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 
@@ -21,7 +21,8 @@ use crate::pod::Pod;
 use crate::service_endpoints::{
     EndpointSet, HEADLESS_LABEL, IPV4, IPV6, Identity, MANAGED_BY_LABEL, Ports, SERVICE_NAME_LABEL,
     Strings, TRIGGER_TIME_ANNOTATION, addresses, can_be_endpoint, find_port, has_cluster_ip,
-    hostname, name_of, name_prefix, namespace_of, says_the_same, spec_of, strings, trigger_time,
+    hostname, name_of, name_prefix, namespace_of, says_the_same, spec_of, strings, target_ref,
+    trigger_time,
 };
 
 /// What is seen of a Service.
@@ -229,13 +230,7 @@ fn endpoint(pod: &Pod, node: Option<&Node>, service: &Service, family: &str) -> 
             serving: Some(is_serving),
             terminating: Some(is_terminating),
         }),
-        target_ref: Some(ObjectReference {
-            kind: Some("Pod".to_owned()),
-            namespace: pod.metadata.namespace.clone(),
-            name: pod.metadata.name.clone(),
-            uid: pod.metadata.uid.clone(),
-            ..ObjectReference::default()
-        }),
+        target_ref: Some(target_ref(pod)),
         node_name: Some(pod.spec.node_name.clone()).filter(|name| !name.is_empty()),
         zone: node
             .and_then(|node| node.label(ZONE_LABEL))

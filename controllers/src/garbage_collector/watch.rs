@@ -14,7 +14,7 @@ use super::graph::{Graph, Seen, Wake};
 use super::identity::{Identity, Kind, Owner, Uid};
 use super::plan::{FOREGROUND, ORPHAN};
 use crate::apps::{DaemonSet, Deployment, ReplicaSet, StatefulSet};
-use crate::catalog::Resource;
+use crate::catalog::{Resource, group_version};
 use crate::history::Revision;
 use crate::job::Job;
 use crate::metadata::Meta;
@@ -157,7 +157,7 @@ impl Watches {
         let gone = self
             .by_resource
             .keys()
-            .filter(|key| !wanted.contains_key(key) && !is_stale(&group_version(key)));
+            .filter(|key| !wanted.contains_key(key) && !is_stale(&group_version(&key.0, &key.1)));
         for key in gone.cloned().collect::<Vec<_>>() {
             let is_moved = wanted
                 .keys()
@@ -257,11 +257,4 @@ fn key(resource: &Resource) -> (String, String, String) {
         ..
     } = resource;
     (group.clone(), version.clone(), name.clone())
-}
-
-fn group_version((group, version, _): &(String, String, String)) -> String {
-    match &**group {
-        "" => version.clone(),
-        group => format!("{group}/{version}"),
-    }
 }

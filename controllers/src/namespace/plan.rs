@@ -233,6 +233,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::testing::at;
 
     fn resource(group: &str, name: &str) -> Resource {
         Resource {
@@ -249,10 +250,6 @@ mod tests {
         let texts = |list: &&[&str]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
         let objects: Vec<Vec<String>> = finalizers.iter().map(texts).collect();
         Left::new(objects.iter().map(Vec::as_slice), grace)
-    }
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).unwrap()
     }
 
     /// The conditions that hold, as `type reason message`.

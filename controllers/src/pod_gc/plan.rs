@@ -145,10 +145,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).unwrap()
-    }
+    use crate::testing::at;
 
     /// `name node phase`, with `!` behind the name of one that is being deleted and `-` for no node.
     fn pods(texts: &[&str]) -> Vec<Arc<Pod>> {

@@ -59,10 +59,7 @@ pub fn leaves_at(
 mod tests {
     use super::*;
     use crate::taint::{NO_SCHEDULE, taint, taint_since};
-
-    fn at(second: i64) -> Timestamp {
-        Timestamp::from_second(second).unwrap()
-    }
+    use crate::testing::at;
 
     fn bears(key: &str, seconds: Option<i64>) -> Toleration {
         Toleration {

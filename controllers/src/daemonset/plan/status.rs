@@ -5,6 +5,7 @@ use k8s_openapi::api::apps::v1::DaemonSetStatus;
 
 use super::placement::Fit;
 use super::{Observed, bound_and_old_first, by_node, is_updated};
+use crate::status::number;
 
 /// What a DaemonSet says of itself. `observed_generation` is the generation that was acted upon.
 pub(crate) fn status(
@@ -39,9 +40,4 @@ pub(crate) fn status(
     status.collision_count = set.status.collision_count;
     status.conditions = set.status.conditions.clone();
     status
-}
-
-/// A count as statuses have it: zero is not written.
-fn number(count: i32) -> Option<i32> {
-    Some(count).filter(|count| *count != 0)
 }

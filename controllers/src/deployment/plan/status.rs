@@ -6,7 +6,7 @@ use k8s_openapi::api::apps::v1::{DeploymentCondition, DeploymentStatus, ReplicaS
 
 use super::{Planner, max_unavailable};
 use crate::apps::{Deployment, ReplicaSet, total};
-use crate::status::{later, time};
+use crate::status::{later, number, time};
 
 const AVAILABLE: &str = "Available";
 const PROGRESSING: &str = "Progressing";
@@ -309,9 +309,4 @@ fn is_complete(deployment: &Deployment, status: &DeploymentStatus) -> bool {
     ];
     counts.iter().all(|count| count.unwrap_or(0) == all)
         && status.observed_generation >= deployment.metadata.generation
-}
-
-/// A count as statuses have it: zero is not written.
-fn number(count: i32) -> Option<i32> {
-    Some(count).filter(|count| *count != 0)
 }

@@ -3,11 +3,7 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::testing::from;
-
-fn at(second: i64) -> Timestamp {
-    Timestamp::from_second(second).unwrap()
-}
+use crate::testing::{at, from};
 
 fn budget(spec: Value) -> PodDisruptionBudget {
     from(json!({"metadata": {"name": "b", "namespace": "ns", "generation": 1}, "spec": spec}))

@@ -11,7 +11,7 @@ use serde_json::Value;
 use super::matching;
 use super::plugins::{self, Deleter, Migration};
 use super::recycler::{self, Recycler};
-use crate::note::Note;
+use crate::note::{self, Note};
 use crate::volumes::{
     Amounts, BIND_COMPLETED, BOUND_BY_CONTROLLER, Claim, Class, PRE_RESIZE_CAPACITY,
     PROVISIONED_BY, SELECTED_NODE, STORAGE, STORAGE_PROVISIONER, Volume, are_modes_different,
@@ -320,7 +320,7 @@ fn bind(volume: &Volume, claim: &Claim) -> Vec<Step> {
         !volume.is_bound_to(claim) && volume.annotation(BOUND_BY_CONTROLLER).is_none();
     if !refers || by_controller {
         steps.push(Step::Volume(VolumeEdit::Bind {
-            reference: (!refers).then(|| Box::new(reference_to(claim))),
+            reference: (!refers).then(|| Box::new(note::reference(claim))),
             by_controller,
         }));
     }
@@ -334,18 +334,6 @@ fn bind(volume: &Volume, claim: &Claim) -> Vec<Step> {
     }
     steps.extend(claim_status(claim, "Bound", Some(volume)));
     steps
-}
-
-fn reference_to(claim: &Claim) -> ObjectReference {
-    ObjectReference {
-        api_version: Some("v1".into()),
-        kind: Some("PersistentVolumeClaim".into()),
-        namespace: claim.metadata.namespace.clone(),
-        name: claim.metadata.name.clone(),
-        uid: claim.metadata.uid.clone(),
-        resource_version: claim.metadata.resource_version.clone(),
-        field_path: None,
-    }
 }
 
 /// Brings a claim's status to a phase; what it says of its volume follows the volume.

@@ -12,7 +12,7 @@ use kube::api::ObjectMeta;
 use super::PROVISIONER;
 use super::request::{self, CANCEL, CREATE, CREATED, DELETE, DELETED};
 use crate::node::Node;
-use crate::note::Note;
+use crate::note::{Note, reference};
 use crate::volumes::{Claim, Class, PROVISIONED_BY, SELECTED_NODE, STORAGE_PROVISIONER, Volume};
 
 /// The parent of the directories on every node.
@@ -195,12 +195,8 @@ fn new_volume(
         access_modes: Some(claim.spec.access_modes.clone()),
         capacity: Some(claim.spec.resources.requests.clone()),
         claim_ref: Some(ObjectReference {
-            api_version: Some("v1".into()),
-            kind: Some("PersistentVolumeClaim".into()),
-            namespace: claim.metadata.namespace.clone(),
-            name: claim.metadata.name.clone(),
-            uid: claim.metadata.uid.clone(),
-            ..ObjectReference::default()
+            resource_version: None,
+            ..reference(claim)
         }),
         node_affinity: Some(VolumeNodeAffinity {
             required: Some(NodeSelector {

@@ -2,17 +2,11 @@
 
 use std::sync::Arc;
 
-use serde::de::DeserializeOwned;
-
 use super::*;
 use crate::manager::CONTROLLERS;
-use crate::testing::{Cluster, eventually, gone};
+use crate::testing::{Cluster, eventually, from, gone};
 
 const NAME: &str = "pvc-1";
-
-fn object<T: DeserializeOwned>(value: Value) -> T {
-    client::from_value(value).unwrap()
-}
 
 /// A node of our agent with this annotation for the volume.
 fn agent(state: Option<&str>) -> Node {
@@ -24,11 +18,11 @@ fn agent(state: Option<&str>) -> Node {
 }
 
 fn kubelet() -> Node {
-    object(json!({"metadata": {"name": "n", "labels": {"kubernetes.io/hostname": "host"}}}))
+    from(json!({"metadata": {"name": "n", "labels": {"kubernetes.io/hostname": "host"}}}))
 }
 
 fn claim() -> Claim {
-    object(json!({
+    from(json!({
         "metadata": {"name": "c", "uid": "1", "annotations": {SELECTED_NODE: "n"}},
         "spec": {"accessModes": ["ReadWriteOnce"]},
     }))
@@ -37,7 +31,7 @@ fn claim() -> Claim {
 fn volume(phase: &str, policy: &str) -> Volume {
     let annotations =
         json!({crate::volumes::PROVISIONED_BY: PROVISIONER, "trireme.io/local-path-node": "n"});
-    object(json!({
+    from(json!({
         "metadata": {"name": NAME, "annotations": annotations, "finalizers": [PROVISIONER]},
         "spec": {"persistentVolumeReclaimPolicy": policy, "local": {"path": "/var/lib/trireme-volumes/pvc-1"}},
         "status": {"phase": phase},
@@ -46,7 +40,7 @@ fn volume(phase: &str, policy: &str) -> Volume {
 
 /// The planned steps, a word each.
 fn steps(claim: Option<&Claim>, volume: Option<&Volume>, node: Option<Node>) -> String {
-    let class: Class = object(json!({"volumeBindingMode": "WaitForFirstConsumer"}));
+    let class: Class = from(json!({"volumeBindingMode": "WaitForFirstConsumer"}));
     let requested = node
         .iter()
         .filter(|node| request::all(node).next().is_some());
@@ -105,7 +99,7 @@ fn unsupported_claims_get_an_event() {
         json!({"dataSourceRef": {"kind": "PersistentVolumeClaim", "name": "a"}}),
     ] {
         let claim = Claim {
-            spec: object(spec),
+            spec: from(spec),
             ..claim()
         };
         assert_eq!(
@@ -130,7 +124,7 @@ fn a_released_volume_is_deleted_after_its_directory() {
     ] {
         assert_eq!(steps(None, Some(&released), node), expected);
     }
-    released.spec.local = Some(object(json!({"path": "/data"})));
+    released.spec.local = Some(from(json!({"path": "/data"})));
     let foreign = steps(None, Some(&released), Some(agent(None)));
     assert_eq!(foreign, "DirectoryNotRemoved finalize delete");
 }
@@ -144,7 +138,7 @@ fn data_is_never_deleted_without_a_released_volume_that_says_so() {
             steps(None, Some(&kept), Some(agent(Some("delete")))),
             "request="
         );
-        kept.metadata.deletion_timestamp = Some(object(json!("2026-01-01T00:00:00Z")));
+        kept.metadata.deletion_timestamp = Some(from(json!("2026-01-01T00:00:00Z")));
         let expected = if phase == "Bound" { "" } else { "finalize" };
         assert_eq!(steps(None, Some(&kept), Some(agent(None))), expected);
     }
@@ -158,7 +152,7 @@ fn data_is_never_deleted_without_a_released_volume_that_says_so() {
 #[test]
 fn the_class_does_not_become_the_default_where_that_changes_claims() {
     let mark = json!({"storageclass.kubernetes.io/is-default-class": "true"});
-    let default = Arc::new(object(json!({"metadata": {"annotations": mark}})));
+    let default = Arc::new(from(json!({"metadata": {"annotations": mark}})));
     assert!(class::becomes_default(&[Arc::default()], &[]));
     assert!(!class::becomes_default(&[default], &[]));
     assert!(!class::becomes_default(&[], &[Arc::default()]));
