@@ -67,6 +67,12 @@ pub(crate) fn allocation(claim: &ResourceClaim) -> Option<&AllocationResult> {
     claim.status.as_ref()?.allocation.as_ref()
 }
 
+pub(crate) fn is_reserved_for(claim: &ResourceClaim, pod: &Pod) -> bool {
+    let status = claim.status.iter();
+    let mut reserved = status.flat_map(|status| status.reserved_for.iter().flatten());
+    reserved.any(|one| one.uid == pod.uid())
+}
+
 /// Nobody else counts on a claim's devices.
 pub(crate) fn is_only_for(claim: &ResourceClaim, pod: &Pod) -> bool {
     let status = claim.status.as_ref();

@@ -14,7 +14,7 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 
 use super::{Binding, Progress, WRITE_TIMEOUT, Writer, explained};
-use crate::devices::{allocation, extended, is_only_for, is_ready};
+use crate::devices::{allocation, extended, is_only_for, is_ready, is_reserved_for};
 use crate::views::{Pod, name, namespace};
 
 /// Keeps a claim from vanishing while it has devices.
@@ -255,18 +255,12 @@ fn path(claim: &ResourceClaim) -> String {
     format!("/apis/resource.k8s.io/v1/namespaces/{namespace}/resourceclaims/{name}")
 }
 
-fn is_reserved(claim: &ResourceClaim, pod: &Pod) -> bool {
-    let status = claim.status.iter();
-    let mut reserved = status.flat_map(|status| status.reserved_for.iter().flatten());
-    reserved.any(|one| one.uid == pod.uid())
-}
-
 /// Whether a claim has what was to be written. Shares have names of their own, so that devices tell.
 fn is_written(claim: &ResourceClaim, pod: &Pod, allocated: Option<&AllocationResult>) -> bool {
     let devices = allocation(claim).map(|one| &one.devices);
     devices.is_some()
         && allocated.is_none_or(|allocated| devices == Some(&allocated.devices))
-        && is_reserved(claim, pod)
+        && is_reserved_for(claim, pod)
 }
 
 async fn write_claim(
@@ -297,7 +291,7 @@ async fn write_claim(
         let written = claims.replace(&name, &params, &claim).await;
         claim = written.map_err(|error| ClaimError::of(&error, "add finalizer to", &key))?;
     }
-    let is_reserved = is_reserved(&claim, pod);
+    let is_reserved = is_reserved_for(&claim, pod);
     let status = claim
         .status
         .get_or_insert_with(ResourceClaimStatus::default);

@@ -8,7 +8,7 @@ use k8s_openapi::api::resource::v1::{AllocationResult, DeviceRequest, ResourceCl
 use crate::cycle::{Diagnosis, State};
 use crate::devices::allocate::{Stuck, allocate};
 use crate::devices::stock::Stock;
-use crate::devices::{allocation, extended, is_only_for, is_ready, uid};
+use crate::devices::{allocation, extended, is_only_for, is_ready, is_reserved_for, uid};
 use crate::framework::{Action, Event, Failure, Object, Plugin, Rejection, Verdict};
 use crate::snapshot::{NodeInfo, PodInfo, Snapshot};
 use crate::views::{Pod, name, namespace};
@@ -51,14 +51,6 @@ impl DevicePlan {
 
 fn rejected(reason: impl Into<std::borrow::Cow<'static, str>>) -> Failure {
     Rejection::last(Plugin::DynamicResources, reason).into()
-}
-
-fn is_reserved_for(claim: &ResourceClaim, pod: &Pod) -> bool {
-    let status = claim.status.as_ref();
-    let reserved = status
-        .into_iter()
-        .flat_map(|one| one.reserved_for.iter().flatten());
-    reserved.into_iter().any(|one| one.uid == pod.uid())
 }
 
 /// Why a pod has to wait for its claims to exist.
