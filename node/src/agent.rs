@@ -11,7 +11,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Informers, Recorder};
 use seams::{Seams, Tasks};
 use tokio::sync::watch;
 
@@ -72,14 +71,7 @@ pub async fn start(
     }
     volumes::prepare_root(&config).map_err(StartError::Directories)?;
     let machine = Machine::detect(&config).map_err(StartError::Machine)?;
-    let ctx = Context {
-        informers: Informers::new(client.clone(), seams, tasks),
-        recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
-        config: Arc::new(config),
-        client,
-        seams: seams.clone(),
-        tasks: tasks.clone(),
-    };
+    let ctx = Context::new(config, client, seams, tasks);
     network::start(&ctx);
     proxy::start(&ctx);
     dns::start(&ctx);

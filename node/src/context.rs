@@ -27,6 +27,18 @@ pub(crate) struct Context {
 }
 
 impl Context {
+    /// Starts the event recorder on `tasks`.
+    pub(crate) fn new(config: Config, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Self {
+        Self {
+            informers: Informers::new(client.clone(), seams, tasks),
+            recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
+            config: Arc::new(config),
+            client,
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+        }
+    }
+
     pub(crate) fn now(&self) -> Timestamp {
         client::clock::now(&*self.seams.clock)
     }

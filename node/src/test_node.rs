@@ -1,11 +1,8 @@
 //! A [`Context`] for tests: a real API server in memory, and a temporary root directory.
 
-use std::sync::Arc;
-
 use apiserver::testing::{Server, eventually};
 use apiserver::user::{MASTERS, User};
 use client::transport::transport;
-use client::{Informers, Recorder};
 use k8s_openapi::api::core::v1::Event;
 use kube::Api;
 use seams::Seams;
@@ -35,15 +32,7 @@ impl TestNode {
         config.root_dir = root.path().into();
         config.static_pod_dir = Some(root.path().join("manifests"));
         let (client, seams) = (connect("system:node:node", "system:nodes"), Seams::real());
-        let tasks = server.tasks.child();
-        let ctx = Context {
-            config: Arc::new(config),
-            informers: Informers::new(client.clone(), &seams, &tasks),
-            recorder: Recorder::start(&client, "kubelet", "node", &seams, &tasks),
-            client,
-            seams,
-            tasks,
-        };
+        let ctx = Context::new(config, client, &seams, &server.tasks.child());
         Self {
             ctx,
             admin: connect("admin", MASTERS),

@@ -5,8 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use client::from_value;
-use client::{Informers, Recorder, View};
+use client::{View, from_value};
 use k8s_openapi::api::core::v1::Pod;
 use seams::Seams;
 use serde_json::{Value, json};
@@ -25,15 +24,7 @@ use crate::stats::Stats;
 /// The context of a node that has this client.
 pub(crate) fn context(config: Config, client: kube::Client) -> Context {
     let seams = Seams::real();
-    let tasks = seams.tasks();
-    Context {
-        informers: Informers::new(client.clone(), &seams, &tasks),
-        recorder: Recorder::start(&client, "kubelet", &config.name, &seams, &tasks),
-        config: Arc::new(config),
-        client,
-        seams,
-        tasks,
-    }
+    Context::new(config, client, &seams, &seams.tasks())
 }
 
 /// The context of a node whose masters are away.

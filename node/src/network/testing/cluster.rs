@@ -1,13 +1,10 @@
 //! An API server and dual-stack nodes, each in a network namespace on the bridge of another, which
 //! also plays the world outside. Pods are attached by the real CNI plugins.
 
-use std::sync::Arc;
-
 use apiserver::allocation::Settings;
 use apiserver::testing::{Server, eventually, until};
 use apiserver::user::{MASTERS, User};
 use client::transport::transport;
-use client::{Informers, Recorder};
 use hosts::Bridge;
 use seams::Seams;
 use serde_json::{Value, json};
@@ -160,18 +157,10 @@ impl Node {
                 Err::<http::Response<kube::client::Body>, _>(std::io::Error::other("no master"))
             })),
         };
-        let config = Arc::new(self.config.clone());
+        let config = self.config.clone();
         let start = async move {
             let (client, seams) = (kube::Client::new(user, "default"), Seams::real());
-            let tasks = seams.tasks();
-            let ctx = Context {
-                informers: Informers::new(client.clone(), &seams, &tasks),
-                recorder: Recorder::start(&client, "kubelet", &config.name, &seams, &tasks),
-                config,
-                client,
-                seams,
-                tasks,
-            };
+            let ctx = Context::new(config, client, &seams, &seams.tasks());
             crate::network::start(&ctx);
             crate::proxy::start(&ctx);
             crate::dns::start(&ctx);

@@ -8,7 +8,6 @@ use apiserver::testing::{Server, eventually};
 use apiserver::user::{MASTERS, User};
 use async_trait::async_trait;
 use client::transport::transport;
-use client::{Informers, Recorder};
 use k8s_openapi::api::core::v1::{Container, Event, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
@@ -179,20 +178,14 @@ impl World {
             };
             kube::Client::new(tower::service_fn(refuse), "web")
         };
-        let ctx = Context {
-            config: Arc::new(Config {
-                node_ips: vec!["198.51.100.1".parse().unwrap()],
-                root_dir: self.directory.path().into(),
-                log_dir: self.directory.path().join("log"),
-                max_restart_backoff: self.max_backoff,
-                ..Config::new("n")
-            }),
-            informers: Informers::new(client.clone(), &seams, &self.tasks),
-            recorder: Recorder::start(&client, "kubelet", "n", &seams, &self.tasks),
-            client,
-            seams,
-            tasks: self.tasks.clone(),
+        let config = Config {
+            node_ips: vec!["198.51.100.1".parse().unwrap()],
+            root_dir: self.directory.path().into(),
+            log_dir: self.directory.path().join("log"),
+            max_restart_backoff: self.max_backoff,
+            ..Config::new("n")
         };
+        let ctx = Context::new(config, client, &seams, &self.tasks);
         let allocatable = [("cpu", 2000), ("memory", 1 << 30), ("pods", 10)];
         let manager = Manager::new(
             Services {
