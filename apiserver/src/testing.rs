@@ -19,6 +19,7 @@ use std::time::Duration;
 use api::doc::Doc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method};
 use http_body_util::BodyExt;
 use raft_store::Store;
@@ -26,6 +27,7 @@ use raft_store::engine::Engine;
 use raft_store::engine::memory::MemoryEngine;
 use raft_store::member::Member;
 use raft_store::member::config::{Config, Start};
+use raft_store::pb::etcdserverpb::PutRequest;
 use seams::{RealDisk, Seams, Tasks};
 use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
@@ -200,6 +202,16 @@ impl Server {
     /// The store.
     pub fn store(&self) -> &Arc<dyn Store> {
         &self.shared.store
+    }
+
+    /// Writes a key directly to the store, bypassing validation and admission.
+    pub async fn put_raw(&self, key: &str, value: &str) {
+        let request = PutRequest {
+            key: key.to_string().into(),
+            value: value.to_string().into(),
+            ..PutRequest::default()
+        };
+        self.store().put(request, Bytes::new()).await.unwrap();
     }
 
     /// A request of an administrator.

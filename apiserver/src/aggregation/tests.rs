@@ -9,7 +9,6 @@ use http::Request;
 use http_body_util::{BodyExt, Empty, Full};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use raft_store::pb::etcdserverpb::PutRequest;
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 
@@ -310,11 +309,7 @@ async fn a_lagging_server_never_denies_an_acknowledged_api_service() {
 async fn the_objects_of_an_unreadable_api_service_are_not_reported_missing() {
     let server = Server::start().await;
     assert_eq!(get(&server, THINGS).await.0, 404);
-    let put = PutRequest {
-        key: "/registry/apiregistration.k8s.io/apiservices/v1.a.example".into(),
-        value: "garbage".into(),
-        ..PutRequest::default()
-    };
-    server.store().put(put, Bytes::new()).await.unwrap();
+    let key = "/registry/apiregistration.k8s.io/apiservices/v1.a.example";
+    server.put_raw(key, "garbage").await;
     assert_eq!(get(&server, THINGS).await.0, 500);
 }

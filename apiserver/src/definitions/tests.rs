@@ -8,7 +8,7 @@ mod webhooks;
 
 use api::doc::Doc;
 use http_body_util::BodyExt;
-use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
+use raft_store::pb::etcdserverpb::RangeRequest;
 use tokio::time::timeout;
 use tower::Service;
 
@@ -134,19 +134,6 @@ async fn stored(server: &Server, key: &str) -> String {
     };
     let found = server.store().range(request).await.unwrap().kvs.pop();
     String::from_utf8_lossy(&found.unwrap_or_default().value).into_owned()
-}
-
-async fn put(server: &Server, key: &str, value: &str) {
-    let request = PutRequest {
-        key: key.to_string().into(),
-        value: value.to_string().into(),
-        ..PutRequest::default()
-    };
-    server
-        .store()
-        .put(request, bytes::Bytes::new())
-        .await
-        .unwrap();
 }
 
 fn part(doc: &Doc, key: &str) -> String {

@@ -228,3 +228,10 @@ pub(crate) fn warnings(strategy: &dyn Strategy, new: &str, old: Option<&str>) ->
         strategy.warnings(cx, &Doc::literal(new), old.as_ref())
     })
 }
+
+/// The JSON at a path, `-` for none.
+pub(crate) fn shown(doc: &Doc, path: &[&str]) -> String {
+    doc.root()
+        .path(path)
+        .map_or("-".to_string(), |node| node.to_string())
+}

@@ -1,7 +1,6 @@
 //! How webhooks are reached, and what happens when they fail.
 
 use http_body_util::{BodyExt, Empty};
-use raft_store::pb::etcdserverpb::PutRequest;
 use seams::{Disk, RealDisk};
 use serde_json::json;
 
@@ -86,13 +85,8 @@ async fn endpoint(server: &Server, name: &str, backend: &Backend, is_ready: bool
         "endpoints": [{"addresses": ["127.0.0.1"], "conditions": {"ready": is_ready}}],
         "ports": [{"name": "https", "protocol": "TCP", "port": backend.address.port()}],
     });
-    let request = PutRequest {
-        key: format!("/registry/endpointslices/default/{name}").into(),
-        value: slice.to_string().into(),
-        ..PutRequest::default()
-    };
-    let put = server.store().put(request, bytes::Bytes::new());
-    put.await.unwrap();
+    let key = format!("/registry/endpointslices/default/{name}");
+    server.put_raw(&key, &slice.to_string()).await;
     server.ask("GET", MAPS, "").await.ok();
 }
 

@@ -3,7 +3,6 @@
 use std::pin::pin;
 use std::sync::Arc;
 
-use raft_store::pb::etcdserverpb::PutRequest;
 use serde_json::{Value, json};
 
 use crate::admission::testing::*;
@@ -231,13 +230,8 @@ async fn stored_policies_that_cannot_be_used_admit_nothing() {
         ),
         ("garbage".to_string(), 500, "validatingadmissionpolicies/p"),
     ] {
-        let request = PutRequest {
-            key: "/registry/validatingadmissionpolicies/p".into(),
-            value: value.into(),
-            ..PutRequest::default()
-        };
-        let put = server.store().put(request, bytes::Bytes::new());
-        put.await.unwrap();
+        let key = "/registry/validatingadmissionpolicies/p";
+        server.put_raw(key, &value).await;
         server.ask("GET", MAPS, "").await.ok();
         let answer = try_config_map(&server, &json!({})).await;
         let (found, message) = answer.refusal();

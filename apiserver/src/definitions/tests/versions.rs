@@ -140,14 +140,11 @@ async fn what_is_in_the_store_already_is_served() {
     let status = crd.absorb(Doc::literal(status));
     crd.put(crd.top(), "status", status);
     let object = r#"{"apiVersion":"example.com/v1","kind":"Widget","metadata":{"creationTimestamp":"2025-01-01T00:00:00Z","generation":1,"name":"a","namespace":"default","uid":"u"},"spec":{"size":1}}"#;
-    put(
-        &first,
-        &format!("{PREFIX}default/a"),
-        &format!("{object}\n"),
-    )
-    .await;
+    first
+        .put_raw(&format!("{PREFIX}default/a"), &format!("{object}\n"))
+        .await;
     let key = "/registry/apiextensions.k8s.io/customresourcedefinitions/widgets.example.com";
-    put(&first, key, &crd.to_string()).await;
+    first.put_raw(key, &crd.to_string()).await;
 
     let server = first.another("two").await;
     until("it is served", || async {
@@ -160,9 +157,11 @@ async fn what_is_in_the_store_already_is_served() {
     let unchanged = server.ask("PUT", &a, &read.to_string()).await.ok();
     assert_eq!(revision(&unchanged), revision(&read));
 
-    put(&first, &format!("{PREFIX}default/b"), "garbage").await;
+    first
+        .put_raw(&format!("{PREFIX}default/b"), "garbage")
+        .await;
     assert_eq!(server.ask("GET", V1, "").await.code, 500);
-    put(&first, key, "garbage").await;
+    first.put_raw(key, "garbage").await;
     assert_eq!(server.ask("GET", &a, "").await.code, 500);
     assert_eq!(server.ask("GET", &format!("{V1}/c"), "").await.code, 500);
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::Request;
-use raft_store::pb::etcdserverpb::{DeleteRangeRequest, PutRequest};
+use raft_store::pb::etcdserverpb::DeleteRangeRequest;
 use tokio::time::Instant;
 
 use super::{call, whole};
@@ -26,12 +26,7 @@ async fn damage(server: &Server, key: &str) {
 }
 
 async fn put(server: &Server, key: &str, value: &'static str) {
-    let put = PutRequest {
-        key: key.to_string().into(),
-        value: value.into(),
-        ..PutRequest::default()
-    };
-    server.store().put(put, Bytes::new()).await.unwrap();
+    server.put_raw(key, value).await;
     catch_up(server).await;
 }
 

@@ -1,7 +1,7 @@
 //! A good object of each kind, and one wrong field at a time.
 
 use super::*;
-use crate::kinds::testing::{Case, cases, prepared_create, prepared_update, warnings};
+use crate::kinds::testing::{Case, cases, prepared_create, prepared_update, shown, warnings};
 
 const POD: &str = r#"{"restartPolicy":"Always","terminationGracePeriodSeconds":30,"dnsPolicy":"ClusterFirst","securityContext":{},"schedulerName":"default-scheduler",
     "containers":[{"name":"c","image":"nginx","terminationMessagePolicy":"File","imagePullPolicy":"Always","resources":{}}]}"#;
@@ -17,12 +17,6 @@ fn good(kind: &str, rest: &str) -> String {
         r#"{{"apiVersion":"{api_version}","kind":"{kind}","metadata":{{"name":"a","namespace":"n","generation":1}},
         "spec":{{{spec},"template":{{"metadata":{{"labels":{{"a":"b"}}}},"spec":{POD}}}{rest}}},"status":{{}}}}"#
     )
-}
-
-fn shown(doc: &api::doc::Doc, path: &[&str]) -> String {
-    doc.root()
-        .path(path)
-        .map_or("-".to_string(), |node| node.to_string())
 }
 
 /// What holds for every template that is kept running.

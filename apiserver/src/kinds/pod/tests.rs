@@ -1,13 +1,7 @@
 //! How pods are prepared.
 
 use super::*;
-use crate::kinds::testing::{prepared_create, prepared_update, with_cx};
-
-fn shown(doc: &Doc, path: &[&str]) -> String {
-    doc.root()
-        .path(path)
-        .map_or("-".to_string(), |node| node.to_string())
-}
+use crate::kinds::testing::{prepared_create, prepared_update, shown, with_cx};
 
 #[test]
 fn new_pods_wait() {
