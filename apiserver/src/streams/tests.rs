@@ -19,14 +19,13 @@ use seams::{Seams, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Duration, timeout};
 
-use crate::aggregation::ProxyCertificate;
 use crate::authentication;
-use crate::discovery::{Addresses, Build};
 use crate::handler;
 use crate::instance::Api;
 use crate::outbound::backend::{Backends, KubeletFiles};
 use crate::request::Peer;
 use crate::start::Parts;
+use crate::testing;
 use node::{NodeNet, Pki};
 use store::Still;
 
@@ -111,28 +110,11 @@ impl World {
         };
         let types = vec!["Hostname".to_string(), "InternalIP".to_string()];
         let parts = Parts {
-            name: "test".into(),
             authentication: authentication::Config::default(),
             authorization: vec![crate::authorization::Wanted::AlwaysAllow],
             issuer: None,
-            addresses: Addresses {
-                default: "127.0.0.1:1".into(),
-                rules: Vec::new(),
-            },
             backends: Backends::load(files, types, &seams).unwrap(),
-            proxy_certificate: ProxyCertificate::default(),
-            webhook_credentials: crate::admission::WebhookCredentials::default(),
-            services: crate::allocation::Settings::default(),
-            build: Build::default(),
-            settings: Vec::new(),
-            goaway_chance: 0.0,
-            compaction_interval: crate::storage::compaction::INTERVAL,
-            encryption: None,
-            seats: 600,
-            memory_limit: 0,
-            audit: None,
-            more_metrics: |_| (),
-            options: crate::start::Options::default(),
+            ..testing::parts("test", "127.0.0.1:1", &testing::key())
         };
         let api = Api::start(Arc::new(store), parts, &seams, &tasks);
         Self {
