@@ -1,7 +1,7 @@
 //! The parts that roles and commands share.
 //!
 //! - [`run`]: runtimes and signals; [`telemetry`]: logs and traces; [`notify`], [`exit`]: reports to the service manager.
-//! - [`output`], [`progress`]: a command's results and its status line.
+//! - [`output`], [`progress`], [`units`]: a command's results, its status line, and sizes.
 //! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
 
 pub(crate) mod access;
@@ -13,3 +13,4 @@ pub(crate) mod progress;
 pub(crate) mod run;
 pub(crate) mod telemetry;
 pub(crate) mod this_master;
+pub(crate) mod units;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use crate::base::output::size;
+use crate::base::units::size;
 
 /// The time between redraws, and before the first: a command that is faster shows nothing.
 const INTERVAL: Duration = Duration::from_millis(200);

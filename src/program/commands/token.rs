@@ -24,8 +24,9 @@ use kube::{Api, Client};
 use serde_json::{Value, json};
 
 use crate::base::access::Cluster;
-use crate::base::output::{say, size, table};
+use crate::base::output::{say, table};
 use crate::base::this_master::ThisMaster;
+use crate::base::units::size;
 use crate::cli::{Format, TokenArguments, TokenCommand};
 
 /// Nobody joins faster: whoever asks for less forgot the unit.

@@ -13,10 +13,11 @@ use services::archive::{self, Listing, Point, Position, S3Options, Target};
 use tempfile::TempDir;
 
 use super::restore;
-use crate::base::output::{complain, say, size, table};
+use crate::base::output::{complain, say, table};
 use crate::base::progress::Progress;
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
+use crate::base::units::size;
 use crate::cli::{Format, ListArguments, RestoreArguments, S3Arguments};
 
 /// A running cluster writes at least every few seconds, so a longer pause means that no timestamps were recorded.

@@ -10,7 +10,7 @@ use tokio::time::timeout;
 
 use super::PATIENCE;
 use crate::base::access::Cluster;
-use crate::base::output::size;
+use crate::base::units::size;
 
 #[derive(Serialize)]
 pub(super) struct Report {

@@ -8,7 +8,7 @@ use raft_store::{Error, Store};
 use serde_json::{Value, json};
 
 use crate::base::client::Client;
-use crate::base::output::size;
+use crate::base::units::size;
 use crate::commands::upgrade::survey::release_text;
 
 /// What one member says of itself.
