@@ -6,7 +6,9 @@ use client::{Informers, Recorder, clock};
 use jiff::Timestamp;
 use seams::{Seams, Tasks};
 
+use crate::retained::Retained;
 use crate::settings::Settings;
+use crate::steady_clock::SteadyClock;
 
 /// What a controller has for one term.
 #[derive(Clone)]
@@ -21,6 +23,10 @@ pub struct Context {
     /// Informers, shared with all other controllers. Those that are asked for here have their objects
     /// before the first sync.
     pub informers: Informers,
+    /// The informers' client, for a consistent read of something that they cache. It is not fenced: never write with it.
+    pub(crate) reader: kube::Client,
+    /// State that is kept across terms.
+    pub(crate) retained: Retained,
     /// Records events; see [`Self::recorder`].
     pub events: Recorder,
     /// Clock, randomness and the rest of the world.
@@ -37,7 +43,12 @@ impl Context {
         self.events.named(component)
     }
 
-    /// Now.
+    /// Starts a clock for durations that are measured in this process.
+    pub(crate) fn steady_clock(&self) -> SteadyClock {
+        SteadyClock::start(&self.seams.clock)
+    }
+
+    /// The wall clock, for times that are stored in objects or compared with those. It can step.
     pub fn now(&self) -> Timestamp {
         clock::now(&*self.seams.clock)
     }

@@ -23,6 +23,7 @@ use crate::controller::{Again, Controller, Error};
 use crate::note::{self, Note};
 use crate::pod::Pod;
 use crate::scale::{Scales, Target};
+use crate::steady_clock::SteadyClock;
 
 /// Attempts at a scale that others change too.
 const ATTEMPTS: usize = 5;
@@ -43,6 +44,7 @@ pub struct Autoscaling {
     pods: Informer<Pod>,
     scales: Scales,
     metrics: Metrics,
+    clock: SteadyClock,
     memory: Mutex<HashMap<Key, Memory>>,
     _subscription: Subscription,
 }
@@ -66,6 +68,7 @@ impl Controller for Autoscaling {
             metrics: Metrics::new(context.client.clone()),
             context: context.clone(),
             autoscalers,
+            clock: context.steady_clock(),
             memory: Mutex::default(),
             _subscription: subscription,
         }
@@ -138,7 +141,15 @@ impl Autoscaling {
             let mut memory = self.memory();
             let history = &mut memory.entry(key.clone()).or_default().history;
             let (settings, now) = (&self.context.settings.autoscaling, self.context.now());
-            plan::conclude(autoscaler, &mut decision, outcome, history, settings, now);
+            plan::conclude(
+                autoscaler,
+                &mut decision,
+                outcome,
+                history,
+                settings,
+                now,
+                self.clock.now(),
+            );
         }
         self.tell(autoscaler, &decision.notes);
         self.write_status(key, autoscaler, decision.status).await?;
@@ -203,6 +214,7 @@ impl Autoscaling {
             measured,
             settings: &self.context.settings.autoscaling,
             now: self.context.now(),
+            steady_now: self.clock.now(),
         };
         let history = &mut memory.entry(key.clone()).or_default().history;
         plan::decide(&seen, history)

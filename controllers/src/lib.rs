@@ -7,6 +7,7 @@
 //! - [`manager`]: the table of controllers, and what runs them; [`settings`]
 //! - [`controller`]: what a controller is; [`context`]: what it gets; [`note`]: what it tells users;
 //!   [`fresh`] and [`merge`]: how it changes objects; `testing`: a server for its tests
+//! - `retained`: state that outlasts a term; `steady_clock`: durations that ignore steps of the wall clock
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
 //!   and [`raw`]; [`go`]: how messages show them
 //! - Owners and what they own: [`adoption`], [`expectations`], [`pod_control`], [`replacement`], [`ranking`],
@@ -74,6 +75,7 @@ mod raw;
 mod replacement;
 pub mod replicaset;
 mod resource_quota;
+mod retained;
 mod root_ca;
 pub mod scale;
 pub mod selector;
@@ -84,6 +86,7 @@ pub mod service_endpoints;
 pub mod settings;
 pub mod statefulset;
 pub mod status;
+mod steady_clock;
 pub mod taint;
 pub mod taint_eviction;
 pub mod template;

@@ -29,6 +29,7 @@ use crate::node_lifecycle::NodeLifecycle;
 use crate::pod_gc::PodGc;
 use crate::replicaset::Replication;
 use crate::resource_quota::ResourceQuotas;
+use crate::retained::Retained;
 use crate::root_ca::RootCaPublisher;
 use crate::service_account::ServiceAccounts;
 use crate::service_account_token::ServiceAccountTokens;
@@ -184,6 +185,8 @@ pub struct Manager {
     rows: Vec<Row>,
     access: Access,
     informers: Informers,
+    reader: kube::Client,
+    retained: Retained,
     settings: Arc<Settings>,
     seams: Seams,
     tasks: Tasks,
@@ -204,7 +207,9 @@ impl Manager {
             .filter(|row| is_wanted(row, &settings.controllers));
         Self {
             rows: rows.copied().collect(),
-            informers: Informers::new(own, seams, tasks),
+            informers: Informers::new(own.clone(), seams, tasks),
+            reader: own,
+            retained: Retained::default(),
             access,
             settings: Arc::new(settings),
             seams: seams.clone(),
@@ -267,6 +272,8 @@ impl Manager {
             since: fence.map_or(0, |fence| fence.revision),
             client,
             informers: self.informers.handle(),
+            reader: self.reader.clone(),
+            retained: self.retained.clone(),
             events,
             seams: self.seams.clone(),
             tasks: tasks.clone(),

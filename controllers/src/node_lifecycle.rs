@@ -1,9 +1,10 @@
-//! Watches over nodes: says when nothing is heard of one, taints nodes by their conditions, and gives
-//! nodes that are not ready up, zone by zone and not too fast.
+//! The node lifecycle controller: marks silent nodes as Unknown, taints nodes by their conditions, and adds the
+//! `NoExecute` taints at a limited rate per zone.
 
+mod observer;
 pub mod plan;
 
-use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
@@ -13,7 +14,6 @@ use client::{
 };
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
-use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod as WholePod};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -22,13 +22,15 @@ use serde_json::json;
 use tokio::sync::Notify;
 use tokio::time::{MissedTickBehavior, interval};
 
-use self::plan::health::{self, Grace, Health, Look, Ready};
+use self::observer::Observer;
+use self::plan::health::{self, Health, Ready};
 use self::plan::zones::{Count, Rates, Verdict, Zones};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, names_of};
 use crate::node::Node;
 use crate::note::{self, Note};
 use crate::pod::{ConditionStatus, ConditionType, Pod};
+use crate::steady_clock::SteadyClock;
 use crate::taint::{self, NO_EXECUTE, NOT_READY, UNREACHABLE, taint as bare, taint_since};
 use crate::taint_eviction::pods_on_nodes;
 
@@ -38,8 +40,6 @@ const MONITOR_PERIOD: Duration = Duration::from_secs(5);
 const TAINT_PERIOD: Duration = Duration::from_millis(100);
 /// Nodes that are looked at, and pods that are written, at a time.
 const PARALLEL: usize = 8;
-/// The namespace of the nodes' leases.
-const LEASES: &str = "kube-node-lease";
 /// The label of nodes whose trouble does not count for their zone.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-disruption";
 
@@ -54,8 +54,6 @@ pub enum Wake {
 
 #[derive(Default)]
 struct State {
-    /// What was last heard of each node.
-    health: HashMap<String, Health>,
     /// The nodes that were told as registered, by name, with their uid.
     known: BTreeMap<String, String>,
     /// Nodes whose pods still have to be marked as not ready.
@@ -69,7 +67,9 @@ pub struct NodeLifecycle {
     recorder: Recorder,
     nodes: Informer<Node>,
     pods: Informer<Pod>,
-    leases: Informer<Lease>,
+    observer: Arc<Observer>,
+    /// For the zones' rate limits.
+    clock: SteadyClock,
     on_node: Index<Pod>,
     state: Mutex<State>,
     /// There are nodes in the queues of zones.
@@ -109,7 +109,8 @@ impl Controller for NodeLifecycle {
         };
         Self {
             recorder: context.recorder("node-controller"),
-            leases: context.informers.of::<Lease>(),
+            observer: Observer::shared(context),
+            clock: context.steady_clock(),
             context: context.clone(),
             on_node: pods_on_nodes(&pods),
             nodes,
@@ -207,26 +208,22 @@ impl NodeLifecycle {
         Ok(())
     }
 
-    /// Looks at all nodes.
+    /// Checks all nodes.
     async fn monitor(&self) {
         let nodes = self.nodes.list();
-        let now = self.context.now();
+        let now = self.clock.now();
         self.register(&nodes, now);
-        let leases = self.leases.in_namespace(LEASES);
-        let renewals = leases
-            .iter()
-            .filter_map(|lease| Some(lease.spec.as_ref()?.renew_time.as_ref()?.0));
-        let usual = health::usual_renewal(renewals.collect(), now);
-        let looks = stream::iter(nodes.clone())
+        self.observer.refresh(&nodes).await;
+        let checks = stream::iter(nodes.clone())
             .map(|node| {
                 self.context
                     .tasks
-                    .isolate(self.context.name, self.look(node, usual))
+                    .isolate(self.context.name, self.check(node))
             })
             .buffer_unordered(PARALLEL);
         let mut counts = BTreeMap::<String, Count>::new();
-        let looked: Vec<_> = looks.collect().await;
-        for (node, ready) in looked.into_iter().flatten().flatten() {
+        let checked: Vec<_> = checks.collect().await;
+        for (node, ready) in checked.into_iter().flatten().flatten() {
             if !node.has_label(EXCLUDED) {
                 let count = counts.entry(plan::zone_of(&node)).or_default();
                 match ready {
@@ -235,7 +232,7 @@ impl NodeLifecycle {
                 }
             }
         }
-        let verdict = self.state().zones.update(&counts, now);
+        let verdict = self.state().zones.update(&counts, self.clock.now());
         match verdict {
             Verdict::Nothing => {}
             Verdict::EveryoneIsLost => {
@@ -246,10 +243,7 @@ impl NodeLifecycle {
             }
             Verdict::SomeoneIsBack => {
                 tracing::info!("some nodes are ready again; resuming pod eviction");
-                self.state()
-                    .health
-                    .values_mut()
-                    .for_each(|health| health.forgive(now));
+                self.observer.reset();
             }
         }
     }
@@ -279,7 +273,6 @@ impl NodeLifecycle {
             .collect();
         for name in gone {
             let uid = state.known.remove(&name).unwrap_or_default();
-            state.health.remove(&name);
             state.unmarked.remove(&name);
             state.zones.unqueue(&name);
             self.tell(
@@ -304,32 +297,14 @@ impl NodeLifecycle {
             .event(&reference, EventType::Normal, reason, message);
     }
 
-    /// Looks at a node; none if its health could not be written, so that it does not count.
-    async fn look(
-        &self,
-        node: Arc<Node>,
-        usual_renewal: Timestamp,
-    ) -> Option<(Arc<Node>, Option<Ready>)> {
+    /// Checks a node; none if its conditions could not be written, so that it does not count.
+    async fn check(&self, node: Arc<Node>) -> Option<(Arc<Node>, Option<Ready>)> {
         let name = node.name();
-        let lease = self.leases.get(LEASES, name);
-        let renewed = lease
-            .as_ref()
-            .and_then(|lease| lease.spec.as_ref()?.renew_time.as_ref());
+        let is_silent =
+            Ready::of(&node) == Some(Ready::Unknown) || self.observer.is_silent(&node).await;
         let now = self.context.now();
-        let grace = Grace {
-            running: self.context.settings.node_monitor_grace_period,
-            ..Grace::default()
-        };
-        let look = {
-            let mut state = self.state();
-            let mut look = health::look(&node, renewed, state.health.get(name), grace, now);
-            if !state.health.contains_key(name) {
-                look.health.inherit_silence(usual_renewal, grace);
-            }
-            state.health.insert(name.to_owned(), look.health.clone());
-            look
-        };
-        if let Some(conditions) = &look.write {
+        let health = health::check(&node, is_silent, now);
+        if let Some(conditions) = &health.write {
             let conditions = conditions.iter().map(|one| json!(one)).collect();
             let patch = Patch::Strategic(json!({
                 "metadata": {"resourceVersion": node.metadata.resource_version},
@@ -345,13 +320,15 @@ impl NodeLifecycle {
                 return None;
             }
         }
-        self.follow(&node, &look, now).await;
-        Some((node, look.current))
+        self.follow(&node, &health, now).await;
+        Some((node, health.current))
     }
 
     /// Does what a node's health means for its taints and pods.
-    async fn follow(&self, node: &Arc<Node>, look: &Look, now: Timestamp) {
-        let Some(current) = look.current else { return };
+    async fn follow(&self, node: &Arc<Node>, health: &Health, now: Timestamp) {
+        let Some(current) = health.current else {
+            return;
+        };
         let name = node.name();
         let Some((wanted, other)) = taints(current) else {
             return self.recovered(node).await;
@@ -366,10 +343,12 @@ impl NodeLifecycle {
             let add = [taint_since(wanted, NO_EXECUTE, since)];
             self.swap(node, &add, &[bare(other, NO_EXECUTE)]).await;
         } else if !node.has_taint(wanted, NO_EXECUTE) {
-            self.state().zones.queue(&plan::zone_of(node), name, now);
+            self.state()
+                .zones
+                .queue(&plan::zone_of(node), name, self.clock.now());
             self.queued.notify_one();
         }
-        let is_new = look.observed == Ready::True;
+        let is_new = health.observed == Ready::True;
         if is_new {
             let message = format!("Node {name} status is now: NodeNotReady");
             let note = Note::normal("NodeNotReady", message);
@@ -416,7 +395,7 @@ impl NodeLifecycle {
         let now = self.context.now();
         // A node that seems ready stays in its queue: the informer may not have seen yet what was just
         // written. One that is ready again, or gone, is taken out where all are looked at.
-        let due = self.state().zones.due(now, |name| {
+        let due = self.state().zones.due(self.clock.now(), |name| {
             let node = self.nodes.get("", name)?;
             let taints = taints(Ready::of(&node)?)?;
             Some((node, taints))
@@ -457,5 +436,7 @@ impl NodeLifecycle {
     }
 }
 
+#[cfg(test)]
+mod clock_tests;
 #[cfg(test)]
 mod tests;

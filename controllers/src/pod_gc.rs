@@ -21,6 +21,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::pod::{ConditionStatus, ConditionType, Pod};
+use crate::steady_clock::SteadyClock;
 
 /// How often pods are looked at.
 const PERIOD: Duration = Duration::from_secs(20);
@@ -32,6 +33,7 @@ pub(crate) struct PodGc {
     context: Context,
     pods: Informer<Pod>,
     nodes: Informer<Node>,
+    clock: SteadyClock,
     quarantine: Mutex<Quarantine>,
 }
 
@@ -45,6 +47,7 @@ impl Controller for PodGc {
             context: context.clone(),
             pods: context.informers.of::<Pod>(),
             nodes: context.informers.of::<Node>(),
+            clock: context.steady_clock(),
             quarantine: Mutex::default(),
         }
     }
@@ -62,7 +65,7 @@ impl Controller for PodGc {
 
     async fn sync(&self, (): &()) -> Result<Again, Error> {
         let (pods, nodes) = (self.pods.list(), self.nodes.list());
-        let now = self.context.now();
+        let now = self.clock.now();
         let ripe = {
             let mut quarantine = lock(&self.quarantine);
             quarantine.look(&pods, &nodes, now)

@@ -20,6 +20,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::pod::{ConditionType, Pod};
+use crate::steady_clock::SteadyClock;
 
 const NAME: &str = "taint-eviction-controller";
 /// The delay before a taint's time is written again.
@@ -34,12 +35,11 @@ pub enum Wake {
     Pod(Key),
 }
 
-/// When a pod was first seen to have to leave, and when it has to.
-#[derive(Debug, Clone)]
+/// A pending eviction.
 struct Scheduled {
     uid: String,
-    seen: Timestamp,
-    at: Option<Timestamp>,
+    /// Started when the pod was first seen on the tainted node.
+    clock: SteadyClock,
 }
 
 /// The controller.
@@ -139,7 +139,6 @@ impl TaintEviction {
     }
 
     async fn sync_pod(&self, key: &Key) -> Result<Again, Error> {
-        let now = self.context.now();
         let pod = self.pods.get(&key.namespace, &key.name);
         let node = pod
             .as_ref()
@@ -152,11 +151,15 @@ impl TaintEviction {
             self.cancel(key);
             return Ok(Again::Done);
         }
-        let seen = self
+        let clock = self
             .scheduled()
             .get(key)
             .filter(|scheduled| scheduled.uid == pod.uid())
-            .map_or(now, |scheduled| scheduled.seen);
+            .map_or_else(
+                || self.context.steady_clock(),
+                |scheduled| scheduled.clock.clone(),
+            );
+        let (seen, now) = (clock.started(), clock.now());
         let bound = pod.condition(&ConditionType::PodScheduled);
         let bound = bound.and_then(|bound| bound.last_transition_time.as_ref());
         let arrived = pod
@@ -175,15 +178,14 @@ impl TaintEviction {
             key.clone(),
             Scheduled {
                 uid: pod.uid().into(),
-                seen,
-                at: Some(at),
+                clock,
             },
         );
         let wait = at.duration_since(now);
         if let Ok(wait) = std::time::Duration::try_from(wait)
             && !wait.is_zero()
         {
-            self.date_taints(&node, now).await;
+            self.date_taints(&node, self.context.now()).await;
             return Ok(Again::After(wait));
         }
         if !pod.is_deleted() {
@@ -220,11 +222,7 @@ impl TaintEviction {
 
     /// A pod need not leave after all.
     fn cancel(&self, key: &Key) {
-        if self
-            .scheduled()
-            .remove(key)
-            .is_some_and(|scheduled| scheduled.at.is_some())
-        {
+        if self.scheduled().remove(key).is_some() {
             self.tell(key, format!("Cancelling deletion of Pod {key}"));
         }
     }

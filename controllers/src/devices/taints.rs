@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Index, Informer, Key, Queue, Recorder, Subscription, View};
-use jiff::Timestamp;
 use k8s_openapi::api::resource::v1::DeviceTaint;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::api::Api;
@@ -20,6 +19,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::note::{self, Note};
 use crate::pod::Pod;
+use crate::steady_clock::SteadyClock;
 use crate::taint_eviction::evict;
 
 /// The controller.
@@ -29,8 +29,8 @@ pub struct Taints {
     pods: Informer<Pod>,
     claims: Informer<Claim>,
     slices: Informer<Slice>,
-    /// When pods will have to go, by their unique id.
-    planned: Mutex<BTreeMap<String, Timestamp>>,
+    /// The clocks of pending evictions, by the pod's UID.
+    planned: Mutex<BTreeMap<String, SteadyClock>>,
     _subscriptions: [Subscription; 3],
 }
 
@@ -74,9 +74,11 @@ impl Controller for Taints {
             }
             return Ok(Again::Done);
         };
-        let wait = when.duration_since(self.context.now());
+        let clock = lock(&self.planned).get(pod.uid()).cloned();
+        let clock = clock.unwrap_or_else(|| self.context.steady_clock());
+        let wait = when.duration_since(clock.now());
         if let Some(wait) = Duration::try_from(wait).ok().filter(|wait| !wait.is_zero()) {
-            lock(&self.planned).insert(pod.uid().into(), when);
+            lock(&self.planned).insert(pod.uid().into(), clock);
             return Ok(Again::After(wait));
         }
         self.evict(&pod).await?;

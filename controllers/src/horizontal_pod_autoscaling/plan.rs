@@ -86,8 +86,10 @@ pub struct Observed<'a> {
     pub measured: &'a [Measured],
     /// Times and tolerance.
     pub settings: &'a Settings,
-    /// Now.
+    /// The wall clock.
     pub now: Timestamp,
+    /// The time for the [`History`], from a clock that does not step.
+    pub steady_now: Timestamp,
 }
 
 /// What to do about an autoscaler.
@@ -204,7 +206,7 @@ pub fn decide(seen: &Observed<'_>, history: &mut History) -> Decision {
     let mut notes = Vec::new();
     let got_scale = "the HPA controller was able to get the target's current scale";
     status.set("AbleToScale", true, "SucceededGetScale", got_scale);
-    history.begin(current, now);
+    history.begin(current, seen.steady_now);
 
     let mut statuses = Vec::new();
     let mut failure = None;
@@ -273,15 +275,15 @@ fn normalize(
     let window = seen.settings.downscale_stabilization;
     let (stable, limited) = match &seen.autoscaler.spec.behavior {
         None => {
-            let stable = history.stabilize(wanted, window, seen.now);
+            let stable = history.stabilize(wanted, window, seen.steady_now);
             (stable, limits::limit(stable.replicas, bounds))
         }
         Some(behavior) => {
             let behavior = Behavior::of(behavior, window);
-            let stable = history.stabilize_with(&behavior, wanted, bounds.current, seen.now);
+            let stable = history.stabilize_with(&behavior, wanted, bounds.current, seen.steady_now);
             (
                 stable,
-                history.limit_with(&behavior, stable.replicas, bounds, seen.now),
+                history.limit_with(&behavior, stable.replicas, bounds, seen.steady_now),
             )
         }
     };
@@ -302,6 +304,7 @@ pub fn conclude(
     history: &mut History,
     settings: &Settings,
     now: Timestamp,
+    steady_now: Timestamp,
 ) {
     let Some((desired, reason)) = decision.rescale.clone() else {
         return;
@@ -323,7 +326,7 @@ pub fn conclude(
             if let Some(behavior) = &autoscaler.spec.behavior {
                 let behavior = Behavior::of(behavior, settings.downscale_stabilization);
                 let current = decision.status.current_replicas.unwrap_or_default();
-                history.changed(&behavior, current, desired, now);
+                history.changed(&behavior, current, desired, steady_now);
             }
         }
         Err(error) => {

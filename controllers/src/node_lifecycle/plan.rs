@@ -2,6 +2,7 @@
 //! nodes may be given up.
 
 pub mod health;
+pub(super) mod heartbeats;
 pub mod zones;
 
 use std::collections::BTreeMap;

@@ -27,6 +27,7 @@ use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::note;
 use crate::pod::Pod;
+use crate::steady_clock::SteadyClock;
 
 /// What is to be looked at.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,7 +63,8 @@ pub struct AttachDetach {
     context: Context,
     recorder: Recorder,
     informed: Informed,
-    memories: Mutex<BTreeMap<Arc<str>, Memory>>,
+    /// Each with the clock that its times are from.
+    memories: Mutex<BTreeMap<Arc<str>, (Memory, SteadyClock)>>,
     /// Volumes that a node's status leaves out since they are about to be detached.
     leaving: Mutex<BTreeMap<Arc<str>, Vec<String>>>,
     _subscriptions: Vec<Subscription>,
@@ -102,9 +104,11 @@ impl AttachDetach {
             return Ok(Again::Done);
         };
         let world = self.informed.world(driver, handle);
-        let memory = lock(&self.memories).get(name).cloned().unwrap_or_default();
-        let plan = plan::plan(&world, &memory, self.context.now());
-        self.remember(name, plan.memory);
+        let known = lock(&self.memories).get(name).cloned();
+        let (memory, clock) =
+            known.unwrap_or_else(|| (Memory::default(), self.context.steady_clock()));
+        let plan = plan::plan(&world, &memory, clock.now());
+        self.remember(name, plan.memory, clock);
         // One node that does not let go must not keep the volume from others.
         let mut done = Ok(());
         for step in plan.steps {
@@ -118,11 +122,11 @@ impl AttachDetach {
     }
 
     /// Before anything is tried: since when nobody wants a volume counts, however often that fails.
-    fn remember(&self, volume: &Arc<str>, memory: Memory) {
+    fn remember(&self, volume: &Arc<str>, memory: Memory, clock: SteadyClock) {
         let mut memories = lock(&self.memories);
         match memory == Memory::default() {
             true => memories.remove(volume),
-            false => memories.insert(volume.clone(), memory),
+            false => memories.insert(volume.clone(), (memory, clock)),
         };
     }
 

@@ -6,6 +6,9 @@ use super::replicas::PodMetric;
 use super::*;
 use crate::testing::from;
 
+/// The seconds by which the wall clock is ahead of the history's, so that mixing them up fails.
+const CLOCK_STEP: i64 = 7200;
+
 fn at(second: i64) -> Timestamp {
     Timestamp::from_second(second).unwrap()
 }
@@ -63,6 +66,7 @@ impl World {
             measured,
             settings: &self.settings,
             now: at(self.now),
+            steady_now: at(self.now - CLOCK_STEP),
         };
         decide(&seen, &mut self.history)
     }
@@ -142,6 +146,7 @@ fn usage_above_the_target_scales_up() {
         &mut world.history,
         &settings,
         at(world.now),
+        at(world.now - CLOCK_STEP),
     );
     assert_eq!(
         condition(&decision, "AbleToScale"),
@@ -174,6 +179,7 @@ fn a_failed_change_is_told() {
         &mut world.history,
         &settings,
         at(world.now),
+        at(world.now - CLOCK_STEP),
     );
     assert_eq!(
         condition(&decision, "AbleToScale"),
@@ -461,6 +467,7 @@ fn behaviors_limit_speed_and_smooth() {
         &mut world.history,
         &settings,
         at(world.now),
+        at(world.now - CLOCK_STEP),
     );
     world.scale.spec_replicas = 5;
     world.now += 10;

@@ -4,10 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::NodeCondition;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, Time};
+use tokio::time::Instant;
 
-use super::health::{Grace, Health, Look, Ready, look};
+use super::health::{Health, Ready, check};
+use super::heartbeats::Heartbeats;
 use super::zones::{Count, Rates, Verdict, Zones};
 use super::*;
 
@@ -32,9 +35,58 @@ fn node(conditions: Vec<NodeCondition>) -> Node {
     node
 }
 
-fn look_at(node: &Node, lease: Option<i64>, known: Option<&Health>, now: i64) -> Look {
-    let lease = lease.map(|second| MicroTime(at(second)));
-    look(node, lease.as_ref(), known, Grace::default(), at(now))
+/// A process that observes heartbeats, with the default grace period.
+struct Process {
+    heartbeats: Heartbeats,
+    now: Instant,
+    second: i64,
+    can_write_leases: bool,
+}
+
+impl Process {
+    fn start(second: i64) -> Self {
+        let (now, settings) = (Instant::now(), crate::Settings::default());
+        Self {
+            heartbeats: Heartbeats::new(settings.node_monitor_grace_period, now),
+            now,
+            second,
+            can_write_leases: true,
+        }
+    }
+
+    fn at(&mut self, second: i64) -> &mut Self {
+        while self.second < second {
+            self.second += 1;
+            self.now += Duration::from_secs(1);
+            if self.can_write_leases {
+                self.heartbeats.record_progress(self.now);
+            }
+        }
+        self
+    }
+
+    fn lease(&mut self, name: &str, renewed: i64) -> &mut Self {
+        let mut lease = Lease::default();
+        lease.metadata.name = Some(name.to_owned());
+        lease.spec.get_or_insert_default().renew_time = Some(MicroTime(at(renewed)));
+        if let Some(delay) = self.heartbeats.record_lease(&lease, self.now) {
+            self.heartbeats.record_delay(delay);
+        }
+        self
+    }
+
+    fn check(&mut self, node: &Node) -> Health {
+        let (heartbeats, wall) = (&mut self.heartbeats, at(self.second));
+        heartbeats.record_node(node, self.now);
+        heartbeats.inherit_silence([node].into_iter(), wall, self.now);
+        check(node, heartbeats.is_overdue(node, self.now), wall)
+    }
+
+    /// The second at which a node is marked as Unknown, unless more heartbeats arrive.
+    fn expiry(&mut self, node: &Node) -> Option<i64> {
+        (self.second..self.second + 1000)
+            .find(|second| self.at(*second).check(node).write.is_some())
+    }
 }
 
 #[test]
@@ -114,31 +166,21 @@ fn renamed_labels_follow() {
 #[test]
 fn a_node_that_posts_or_renews_stays_alive() {
     let mut one = node(vec![condition("Ready", "True", 10)]);
-    let first = look_at(&one, None, None, 100);
-    assert_eq!(
-        first.health.heard,
-        at(100),
-        "what is new here counts from now"
-    );
+    let mut process = Process::start(100);
+    let first = process.check(&one);
     assert_eq!(
         (first.observed, first.current, &first.write),
         (Ready::True, Some(Ready::True), &None)
     );
-
-    let quiet = look_at(&one, None, Some(&first.health), 150);
-    assert_eq!(quiet.write, None, "50 s are not over");
-    let renewed = look_at(&one, Some(20), Some(&quiet.health), 150);
-    assert_eq!(renewed.health.heard, at(150));
-    let same_lease = look_at(&one, Some(20), Some(&renewed.health), 160);
+    assert_eq!(process.expiry(&one), Some(151), "counted from the start");
+    process.lease("n", 20).at(160).lease("n", 20);
     assert_eq!(
-        same_lease.health.heard,
-        at(150),
-        "the same renewal is no news"
+        process.expiry(&one),
+        Some(202),
+        "the same renewal counts once"
     );
     one.status.conditions = vec![condition("Ready", "True", 30)];
-    let posted = look_at(&one, Some(20), Some(&same_lease.health), 170);
-    assert_eq!(posted.health.heard, at(170));
-    assert_eq!(posted.write, None);
+    assert_eq!(process.expiry(&one), Some(253));
 }
 
 #[test]
@@ -147,8 +189,9 @@ fn a_silent_node_is_unknown() {
         condition("Ready", "True", 10),
         condition("DiskPressure", "False", 10),
     ]);
-    let first = look_at(&one, None, None, 100);
-    let silent = look_at(&one, None, Some(&first.health), 151);
+    let mut process = Process::start(100);
+    process.check(&one);
+    let silent = process.at(151).check(&one);
     assert_eq!(
         (silent.observed, silent.current),
         (Ready::True, Some(Ready::Unknown))
@@ -188,7 +231,7 @@ fn a_silent_node_is_unknown() {
     assert_eq!(written[0].last_transition_time, Some(Time(at(151))));
 
     let known = node(vec![condition("Ready", "Unknown", 10)]);
-    let again = look_at(&known, None, Some(&silent.health), 200);
+    let again = process.at(200).check(&known);
     assert_eq!(
         (again.write, again.current),
         (None, Some(Ready::Unknown)),
@@ -199,18 +242,24 @@ fn a_silent_node_is_unknown() {
 #[test]
 fn a_node_that_never_posted_has_its_startup_time() {
     let one = node(Vec::new());
-    let first = look_at(&one, None, None, 30);
+    let mut process = Process::start(30);
+    let first = process.check(&one);
     assert_eq!(
         (first.observed, first.current, first.write),
         (Ready::Unknown, None, None)
     );
-    let late = look_at(&one, None, Some(&first.health), 61);
+    assert_eq!(process.expiry(&one), Some(61));
+    let late = process.check(&one);
     assert_eq!(late.write.map(|c| c.len()), Some(4));
-    let renewing = look_at(&one, Some(55), Some(&first.health), 61);
+    let renewing = process.lease("n", 55).check(&one);
     assert_eq!(renewing.write, None, "its lease is a sign of life");
     let posted = node(vec![condition("Ready", "True", 62)]);
-    let alive = look_at(&posted, None, Some(&late.health), 200);
-    assert_eq!((alive.health.heard, alive.write), (at(200), None));
+    assert_eq!(process.at(200).expiry(&posted), Some(251));
+    assert_eq!(
+        Process::start(7200).expiry(&one),
+        Some(7221),
+        "the wall clock may be ahead"
+    );
 }
 
 fn counts(zones: &[(&str, usize, usize)]) -> BTreeMap<String, Count> {
@@ -304,11 +353,6 @@ fn a_node_waits_once_and_moves_with_its_zone() {
     zones.unqueue("n");
     assert_eq!(all_due(&mut zones, at(60)), Vec::<String>::new());
     assert_eq!(zone_of(&node(Vec::new())), "");
-    let grace = Grace::default();
-    assert_eq!(
-        (grace.running, grace.starting),
-        (Duration::from_secs(50), Duration::from_secs(60))
-    );
 }
 
 #[test]
@@ -323,21 +367,13 @@ fn a_node_that_is_not_yet_seen_silent_costs_its_zone_no_time() {
 }
 
 #[test]
-fn a_new_leader_takes_over_a_silence_but_not_an_outage() {
+fn a_new_process_takes_over_a_silence_but_not_an_outage() {
     let node = node(vec![condition("Ready", "True", 0)]);
     // The second at which a leader that began at 1000 gives the node up.
     let given_up = |own: i64, others: [i64; 2]| {
-        let renewals = [own, others[0], others[1]].map(at).to_vec();
-        let mut health = look_at(&node, Some(own), None, 1000).health;
-        health.inherit_silence(
-            super::health::usual_renewal(renewals, at(1000)),
-            Grace::default(),
-        );
-        (1000..1100).find(|now| {
-            look_at(&node, Some(own), Some(&health), *now)
-                .write
-                .is_some()
-        })
+        let mut process = Process::start(1000);
+        process.lease("a", others[0]).lease("b", others[1]);
+        process.lease("n", own).expiry(&node)
     };
     assert_eq!(given_up(992, [995, 999]), Some(1051));
     assert_eq!(given_up(965, [995, 999]), Some(1031));
@@ -349,9 +385,38 @@ fn a_new_leader_takes_over_a_silence_but_not_an_outage() {
 #[test]
 fn a_renewal_after_one_from_the_future_is_heard() {
     let node = node(vec![condition("Ready", "True", 0)]);
-    let health = look_at(&node, Some(9_000_000), None, 0).health;
-    assert_eq!(
-        look_at(&node, Some(60), Some(&health), 60).current,
-        Some(Ready::True)
-    );
+    let mut process = Process::start(0);
+    process.lease("n", 9_000_000).check(&node);
+    assert_eq!(process.at(10).lease("n", 10).expiry(&node), Some(61));
+}
+
+#[test]
+fn time_stops_while_no_lease_can_be_written() {
+    let node = node(vec![condition("Ready", "True", 0)]);
+    let mut process = Process::start(0);
+    process.lease("n", 0).check(&node);
+    process.at(10).can_write_leases = false;
+    assert_eq!(process.at(600).check(&node).write, None);
+    process.can_write_leases = true;
+    assert_eq!(process.expiry(&node), Some(637));
+}
+
+#[test]
+fn late_renewals_of_most_nodes_extend_the_grace_period() {
+    let node = node(vec![condition("Ready", "True", 0)]);
+    let expiry = |intervals: [i64; 3]| {
+        let mut process = Process::start(0);
+        for second in 0..=900 {
+            for (name, interval) in ["a", "b", "c"].into_iter().zip(intervals) {
+                if second % interval == 0 {
+                    process.at(second).lease(name, second);
+                }
+            }
+        }
+        process.lease("n", 900).expiry(&node)
+    };
+    assert_eq!(expiry([10, 10, 10]), Some(951));
+    assert_eq!(expiry([10, 10, 300]), Some(951));
+    assert_eq!(expiry([60, 60, 60]), Some(1031));
+    assert_eq!(expiry([900, 900, 900]), Some(1251));
 }
