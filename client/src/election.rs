@@ -6,41 +6,43 @@
 //! - Every term has a [`Fence`]: a write of a former leader is refused, however late it notices that it
 //!   is one. Safety rests on this alone; durations only say how long nobody leads.
 //! - Candidates watch the Lease: one that is given up is taken over at once. A hint on which processes
-//!   are dead lets it be taken over before it expires.
+//!   are dead lets it be taken over before it expires, with a delay if its holder tends to stall (`damping`).
+//! - The timeout of a write follows the store's latency (`attempts`).
 //! - The holder's identity is new with every term, so that every term begins with a change of holder,
 //!   which is what moves the fence, even if the answer to the write that began a term was lost.
 //! - Losing the Lease cancels the term's tasks, never the process. So does a panic in any of them: the
 //!   Lease is released, and this candidate backs off.
 //! - A candidate in a better place can ask the holder to hand the Lease over (`succession`).
 
+mod attempts;
+mod damping;
 mod succession;
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use k8s_openapi::api::coordination::v1::{Lease, LeaseSpec};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{MicroTime, ObjectMeta};
 use kube::Api;
 use kube::api::PostParams;
-use seams::{Backoff, Rng, Seams, Tasks};
+use seams::{Backoff, Rng, Seams, Tasks, lock};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use crate::informer::{Informer, Informers, Selection, Subscription};
+use crate::key::View as _;
 use crate::metrics::metrics;
 use crate::{clock, errors};
 use api::fence::Fence;
+use attempts::AttemptTimeout;
+use damping::Stalls;
 use succession::{HEAD_START, Requests, successor};
 
 /// Between attempts to take a Lease that can be taken, after errors.
 const TAKE_BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// For giving up a Lease at shutdown.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Attempts that a leader has before its time to renew is over, each perhaps at another server.
-const ATTEMPTS: u32 = 4;
-/// A busy server may take so long.
-const ATTEMPT_MIN: Duration = Duration::from_secs(1);
 
 /// What is elected, and how fast.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -71,11 +73,6 @@ impl Config {
             retry_period: Duration::from_secs(2),
         }
     }
-
-    /// For one attempt to take or renew the Lease.
-    fn attempt(&self) -> Duration {
-        (self.renew_deadline / ATTEMPTS).max(ATTEMPT_MIN)
-    }
 }
 
 /// A term of leadership.
@@ -102,6 +99,8 @@ pub struct Elector {
     changed: Arc<Notify>,
     dead: Option<Dead>,
     replaceable: Option<Replaceable>,
+    attempt_timeout: Mutex<AttemptTimeout>,
+    stalls: Mutex<Stalls>,
     seams: Seams,
     _subscription: Subscription,
 }
@@ -112,12 +111,44 @@ struct Held {
     identity: String,
     /// Before the request that renewed it.
     renewed: Instant,
+    /// The `renewTime` and start of each later renewal whose outcome is unknown.
+    unconfirmed: Vec<(Option<i64>, Instant)>,
+}
+
+impl Held {
+    fn confirm(&mut self, lease: Lease, started: Instant) {
+        (self.lease, self.renewed) = (lease, started);
+        self.unconfirmed.clear();
+    }
+
+    /// The start of the unconfirmed renewal that wrote a Lease, if one did.
+    fn renewal_of(&self, lease: &Lease) -> Option<Instant> {
+        let found = self
+            .unconfirmed
+            .iter()
+            .find(|(time, _)| *time == renew_micros(lease));
+        found
+            .filter(|_| holder(lease) == self.identity)
+            .map(|(_, started)| *started)
+    }
+}
+
+/// The result of one attempt to renew the Lease.
+enum Renewal {
+    /// The next attempt is due after the retry period.
+    Finished,
+    /// The Lease had changed but is still held; the next attempt is due at once.
+    Outdated,
+    Deposed,
+    Deleted,
 }
 
 /// The Lease of others, and since when it is as it is.
 struct Observed {
     version: Option<String>,
     since: Instant,
+    /// Since when its holder has seemed dead, without interruption.
+    dead_since: Option<Instant>,
 }
 
 /// What a candidate may do now.
@@ -149,6 +180,8 @@ impl Elector {
         let subscription = seen.on_change(move |_, _| wake.notify_one());
         Self {
             leases: Api::namespaced(client.clone(), &config.namespace),
+            attempt_timeout: Mutex::new(AttemptTimeout::new(config.renew_deadline)),
+            stalls: Mutex::default(),
             config,
             seen,
             changed,
@@ -246,16 +279,21 @@ impl Elector {
         let mut observed = Observed {
             version: None,
             since: Instant::now(),
+            dead_since: None,
         };
         loop {
             let lease = self.lease();
-            observed.update(lease.as_deref(), Instant::now());
             let known_dead = dead.as_ref().map(|dead| dead.borrow().clone());
+            let (known_dead, now) = (known_dead.unwrap_or_default(), Instant::now());
+            observed.update(lease.as_deref(), &known_dead, now);
             let mut wait = match verdict(
                 lease.as_deref(),
-                observed.since.elapsed(),
+                now - observed.since,
+                observed
+                    .dead_since
+                    .map_or(Duration::ZERO, |since| now - since),
                 &self.config,
-                &known_dead.unwrap_or_default(),
+                &known_dead,
             ) {
                 Verdict::Wait(wait) => {
                     let retry = self.request_hand_over(lease.as_deref(), requests).await;
@@ -266,7 +304,7 @@ impl Elector {
                     Err(error) => {
                         tracing::debug!(
                             lease = self.config.name,
-                            error,
+                            %error,
                             "cannot acquire the leader lease"
                         );
                         backoff.next(&*self.seams.rng)
@@ -302,18 +340,17 @@ impl Elector {
         let mut wanted = lease.clone();
         succession::set_successor(&mut wanted, &self.config.process);
         let written = self.leases.replace(name, &options, &wanted);
-        match timeout(self.config.attempt(), written).await {
-            Ok(Ok(_)) => tracing::info!(lease = name, "requested the leader lease from its holder"),
+        match self.attempt(written).await {
+            Ok(_) => tracing::info!(lease = name, "requested the leader lease from its holder"),
             // A renewal came first, and the watch will show it.
-            Ok(Err(error)) if errors::is_conflict(&error) => return None,
-            Ok(Err(error)) => tracing::debug!(%error, "cannot request the leader lease"),
-            Err(_) => tracing::debug!("timed out requesting the leader lease"),
+            Err(error) if errors::is_conflict(&error) => return None,
+            Err(error) => tracing::debug!(%error, "cannot request the leader lease"),
         }
         requests.record(Instant::now());
         Some(requests.delay(Instant::now()))
     }
 
-    async fn take(&self, old: Option<&Lease>) -> Result<Held, String> {
+    async fn take(&self, old: Option<&Lease>) -> Result<Held, kube::Error> {
         let renewed = Instant::now();
         let identity = format!("{}_{}", self.config.process, uuid(&*self.seams.rng));
         let mut lease = old.cloned().unwrap_or_else(|| Lease {
@@ -332,7 +369,7 @@ impl Elector {
             None => Some(0),
         };
         spec.acquire_time = Some(now.clone());
-        self.hold(spec, &identity, now);
+        self.hold(&mut lease, &identity, now);
         let options = PostParams::default();
         let written = async {
             match old {
@@ -344,87 +381,77 @@ impl Elector {
                 None => self.leases.create(&options, &lease).await,
             }
         };
-        let written = timeout(self.config.attempt(), written).await;
-        let written = written.map_err(|_| "no answer in time".to_string())?;
         Ok(Held {
-            lease: written.map_err(|error| error.to_string())?,
+            lease: self.attempt(written).await?,
             identity,
             renewed,
+            unconfirmed: Vec::new(),
         })
     }
 
-    fn hold(&self, spec: &mut LeaseSpec, identity: &str, now: MicroTime) {
+    /// Awaits one request, within the current timeout.
+    async fn attempt(
+        &self,
+        request: impl Future<Output = Result<Lease, kube::Error>>,
+    ) -> Result<Lease, kube::Error> {
+        let (started, limit) = (Instant::now(), lock(&self.attempt_timeout).get());
+        let response = timeout(limit, request).await;
+        lock(&self.attempt_timeout).record(started.elapsed());
+        response.unwrap_or_else(|late| Err(kube::Error::Service(late.into())))
+    }
+
+    fn hold(&self, lease: &mut Lease, identity: &str, now: MicroTime) {
         let seconds = self.config.lease_duration.as_secs().max(1);
+        let spec = lease.spec.get_or_insert_default();
         spec.holder_identity = Some(identity.to_string());
         spec.lease_duration_seconds = Some(i32::try_from(seconds).unwrap_or(i32::MAX));
         spec.renew_time = Some(now);
+        damping::set_takeover_delay(lease, lock(&self.stalls).takeover_delay(Instant::now()));
     }
 
-    /// Renews the Lease until it is lost, which yields nothing, or the term is to end. There is an attempt in each
-    /// retry period; one without an answer is given up in time for others.
+    /// Renews the Lease once per retry period until it is lost, which yields nothing, or the term is to end.
     async fn renew(&self, mut held: Held, scope: &Tasks) -> Option<Held> {
         // All Leases of a cluster are renewed at the same moments: the store writes them at once.
         let next_tick = || Instant::now() + self.seams.clock.until_tick(self.config.retry_period);
-        let mut next = next_tick();
-        loop {
+        let mut next = next_tick().min(held.renewed + self.config.retry_period);
+        while !self.is_deposed(&held) {
+            if let Some(successor) = self.requested_by(&held) {
+                tracing::info!(
+                    lease = self.config.name,
+                    successor,
+                    "handing over the leader lease"
+                );
+                return Some(held);
+            }
             let end = held.renewed + self.config.renew_deadline;
             tokio::select! {
                 () = scope.cancelled() => return Some(held),
-                () = self.changed.notified() => {
-                    if self.is_deposed(&held) {
-                        return None;
-                    }
-                    if let Some(successor) = self.requested_by(&held) {
-                        tracing::info!(lease = self.config.name, successor, "handing over the leader lease");
-                        return Some(held);
-                    }
-                    continue;
-                }
+                () = self.changed.notified() => continue,
                 () = sleep_until(next.min(end)) => {}
             }
-            let started = Instant::now();
-            if started >= end {
+            if Instant::now() >= end {
                 return None;
             }
-            let until = end.min(started + self.config.attempt());
             next = next_tick();
-            let renewed = tokio::select! {
-                renewed = timeout_at(until, self.renew_once(&held)) => renewed,
+            let renewal = tokio::select! {
+                renewal = timeout_at(end, self.renew_once(&mut held)) => renewal.ok()?,
                 () = scope.cancelled() => return Some(held),
             };
-            match renewed {
-                Ok(Ok(lease)) => {
-                    held.lease = lease;
-                    held.renewed = started;
-                }
-                Ok(Err(error)) if errors::is_conflict(&error) => {
-                    // Somebody wrote the Lease: perhaps only its labels, or an attempt that was given up.
-                    match timeout_at(until, self.leases.get(&self.config.name)).await {
-                        Ok(Ok(lease)) if holder(&lease) == held.identity => {
-                            held.lease = lease;
-                            next = started;
-                        }
-                        Ok(Ok(_)) => return None,
-                        Ok(Err(error)) => tracing::debug!(%error, "cannot read the leader lease"),
-                        Err(_) => tracing::debug!("timed out reading the leader lease"),
-                    }
-                }
-                Ok(Err(error)) if errors::is_not_found(&error) => return None,
-                Ok(Err(error)) => tracing::debug!(%error, "cannot renew the leader lease"),
-                Err(_) => tracing::debug!("timed out renewing the leader lease"),
+            match renewal {
+                Renewal::Finished => {}
+                Renewal::Outdated => next = Instant::now(),
+                Renewal::Deposed => break,
+                Renewal::Deleted => return None,
             }
         }
+        lock(&self.stalls).record(held.renewed, Instant::now());
+        None
     }
 
     /// Whether the watch shows that somebody else took the Lease.
     fn is_deposed(&self, held: &Held) -> bool {
-        let transitions = |lease: &Lease| {
-            let spec = lease.spec.as_ref();
-            spec.and_then(|spec| spec.lease_transitions)
-                .unwrap_or_default()
-        };
         self.lease().is_some_and(|seen| {
-            holder(&seen) != held.identity && transitions(&seen) > transitions(&held.lease)
+            holder(&seen) != held.identity && seen.version() > held.lease.version()
         })
     }
 
@@ -435,14 +462,52 @@ impl Elector {
         other.map(str::to_string)
     }
 
-    async fn renew_once(&self, held: &Held) -> Result<Lease, kube::Error> {
-        let mut lease = held.lease.clone();
-        let spec = lease.spec.get_or_insert_default();
-        self.hold(spec, &held.identity, self.now());
-        let options = PostParams::default();
-        self.leases
-            .replace(&self.config.name, &options, &lease)
-            .await
+    async fn renew_once(&self, held: &mut Held) -> Renewal {
+        let (started, mut wanted) = (Instant::now(), held.lease.clone());
+        self.hold(&mut wanted, &held.identity, self.now());
+        let (name, options) = (&self.config.name, PostParams::default());
+        let written = tokio::select! {
+            biased;
+            // This write could then only conflict, and a slow store would take long to say so.
+            (lease, started) = self.late_renewal(held) => {
+                held.confirm(lease, started);
+                return Renewal::Outdated;
+            }
+            written = self.attempt(self.leases.replace(name, &options, &wanted)) => written,
+        };
+        match written {
+            Ok(lease) => held.confirm(lease, started),
+            // Perhaps only its labels have changed.
+            Err(error) if errors::is_conflict(&error) => {
+                match self.attempt(self.leases.get(name)).await {
+                    Ok(lease) if holder(&lease) == held.identity => {
+                        let renewed = held.renewal_of(&lease).unwrap_or(held.renewed);
+                        held.confirm(lease, renewed);
+                        return Renewal::Outdated;
+                    }
+                    Ok(_) => return Renewal::Deposed,
+                    Err(error) => tracing::debug!(%error, "cannot read the leader lease"),
+                }
+            }
+            Err(error) if errors::is_not_found(&error) => return Renewal::Deleted,
+            Err(error) => {
+                tracing::debug!(%error, "cannot renew the leader lease");
+                held.unconfirmed.push((renew_micros(&wanted), started));
+            }
+        }
+        Renewal::Finished
+    }
+
+    /// Waits until the watch shows that an unconfirmed renewal was written. Returns the Lease and the renewal's start.
+    async fn late_renewal(&self, held: &Held) -> (Lease, Instant) {
+        loop {
+            if let Some(lease) = self.lease()
+                && let Some(started) = held.renewal_of(&lease)
+            {
+                return (Lease::clone(&lease), started);
+            }
+            self.changed.notified().await;
+        }
     }
 
     /// Gives the Lease up, so that others need not wait.
@@ -495,12 +560,15 @@ pub fn uuid(rng: &dyn Rng) -> String {
 }
 
 impl Observed {
-    fn update(&mut self, lease: Option<&Lease>, now: Instant) {
+    fn update(&mut self, lease: Option<&Lease>, dead: &BTreeSet<String>, now: Instant) {
         let version = lease.and_then(|lease| lease.metadata.resource_version.clone());
         if version != self.version {
             self.version = version;
             self.since = now;
+            self.dead_since = None;
         }
+        let is_dead = lease.is_some_and(|lease| dead.contains(process_of(holder(lease))));
+        self.dead_since = is_dead.then(|| self.dead_since.unwrap_or(now));
     }
 }
 
@@ -510,6 +578,11 @@ fn holder(lease: &Lease) -> &str {
     holder.unwrap_or_default()
 }
 
+/// The `renewTime`, with the precision that is stored.
+fn renew_micros(lease: &Lease) -> Option<i64> {
+    Some(lease.spec.as_ref()?.renew_time.as_ref()?.0.as_microsecond())
+}
+
 /// The process that an identity is of.
 fn process_of(identity: &str) -> &str {
     identity
@@ -517,10 +590,12 @@ fn process_of(identity: &str) -> &str {
         .map_or(identity, |(process, _)| process)
 }
 
-/// What a candidate may do about a Lease that is as it is for some time.
+/// What a candidate may do about a Lease that has been `unchanged` for some time. If its holder is among the `dead`,
+/// it has been so for `dead_for`.
 fn verdict(
     lease: Option<&Lease>,
     unchanged: Duration,
+    dead_for: Duration,
     config: &Config,
     dead: &BTreeSet<String>,
 ) -> Verdict {
@@ -533,15 +608,19 @@ fn verdict(
         return Verdict::Wait(HEAD_START - unchanged);
     }
     // A term of this process's own is over, or it would not be a candidate.
-    if process.is_empty() || process == config.process || dead.contains(process) {
+    if process.is_empty() || process == config.process {
         return Verdict::Take;
     }
     let spec = lease.spec.as_ref();
     let seconds = spec.and_then(|spec| spec.lease_duration_seconds);
     let duration = Duration::from_secs(seconds.unwrap_or_default().max(0).unsigned_abs().into());
-    match duration.checked_sub(unchanged) {
-        Some(left) if !left.is_zero() => Verdict::Wait(left),
-        _ => Verdict::Take,
+    let mut left = duration.saturating_sub(unchanged);
+    if dead.contains(process) {
+        left = left.min(damping::takeover_delay(lease).saturating_sub(dead_for));
+    }
+    match left.is_zero() {
+        true => Verdict::Take,
+        false => Verdict::Wait(left),
     }
 }
 
@@ -556,3 +635,5 @@ async fn next(dead: &mut Option<Dead>) {
 
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod timing_tests;

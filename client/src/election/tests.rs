@@ -3,6 +3,7 @@
 use std::sync::Mutex;
 
 use apiserver::testing::{Server, until};
+use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use seams::Seams;
 use tokio::sync::watch;
@@ -37,7 +38,13 @@ fn a_lease_is_taken_only_from_those_who_do_not_need_it() {
         (Some(lease("other_1")), 15, Verdict::Take),
         (Some(lease("stock-hostname")), 14, Verdict::Wait(seconds(1))),
     ] {
-        let found = verdict(lease.as_ref(), seconds(unchanged), &config, &dead);
+        let found = verdict(
+            lease.as_ref(),
+            seconds(unchanged),
+            Duration::ZERO,
+            &config,
+            &dead,
+        );
         assert_eq!(found, wanted, "{lease:?}");
     }
 }
@@ -56,9 +63,24 @@ fn a_released_lease_is_left_to_a_living_successor_for_a_second() {
     ] {
         let mut lease = lease(holder);
         succession::set_successor(&mut lease, successor);
-        let found = verdict(Some(&lease), millis(unchanged), &config, &dead);
+        let found = verdict(
+            Some(&lease),
+            millis(unchanged),
+            Duration::ZERO,
+            &config,
+            &dead,
+        );
         assert_eq!(found, wanted, "{lease:?}");
     }
+}
+
+#[test]
+fn a_takeover_delay_ends_with_the_term_that_requested_it() {
+    let (mut own, delay) = (lease("one_1"), Duration::from_secs(4));
+    damping::set_takeover_delay(&mut own, delay);
+    assert_eq!(damping::takeover_delay(&own), delay);
+    own.spec = lease("older-release_1").spec;
+    assert_eq!(damping::takeover_delay(&own), Duration::ZERO);
 }
 
 /// A process that runs for leader, by a way of its own.
