@@ -63,7 +63,7 @@ pub struct Config {
     pub report_interval: Duration,
     /// For so long a renewal of a node's Lease holds; it is renewed four times as often.
     pub lease_duration: Duration,
-    /// How many writes are under way at a time.
+    /// Concurrent writes of pods. Nodes get a quarter as many; Leases do not count.
     pub writers: usize,
 }
 

@@ -1,7 +1,7 @@
 //! What drives hollow nodes: shared watches wake keys, workers observe, plan and write.
 //!
-//! Two queues, so that many pods cannot keep a node from renewing its Lease. Nodes begin at moments drawn
-//! over one interval each, and stay spread by jitter.
+//! Pods, Nodes and Leases each have a queue and writers of their own, so a renewal waits for no other work. Nodes start
+//! at random times within one interval, and stay spread by jitter.
 
 mod nodes;
 mod pods;
@@ -12,9 +12,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use client::{Informer, Informers, Key, Queue, Selection, Subscription, clock};
+use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use seams::{Backoff, Seams, Tasks, lock};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use super::addresses::{Pool, nth, subnet};
 use super::node::{Identity, Node, architecture};
@@ -31,6 +32,9 @@ const RETRY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_s
 /// Of all writers, one in so many is for nodes, but never fewer than two.
 const NODE_SHARE: usize = 4;
 
+/// Renewals in flight. Real nodes do not wait for each other; this lets 20 000 renew on time at a latency of 500 ms.
+const RENEWALS_MAX: usize = 1024;
+
 /// The hollow nodes of a process.
 pub struct Agent {
     shared: Arc<Shared>,
@@ -45,7 +49,8 @@ struct Shared {
     /// One watch for all, or one for each node.
     watches: Vec<Watches>,
     pods: Queue<Key>,
-    work: Queue<Work>,
+    reports: Queue<usize>,
+    leases: Queue<usize>,
     known: Mutex<HashMap<Key, Known>>,
 }
 
@@ -54,15 +59,6 @@ struct Watches {
     nodes: Informer<Node>,
     pods: Informer<Pod>,
     informers: Informers,
-}
-
-/// What is due for a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Work {
-    /// Its object.
-    Report(usize),
-    /// Its Lease.
-    Lease(usize),
 }
 
 /// One hollow node.
@@ -77,11 +73,12 @@ struct State {
     /// It has a Node object, or had one: one that is deleted is not made again, as with kubelets.
     is_registered: bool,
     /// When it last gave a sign of life by its object.
-    reported: Option<Timestamp>,
+    reported: Option<Instant>,
     /// The version of its Lease; `None` if that is not known.
     lease: Option<String>,
-    /// Failed writes in a row.
-    failures: u32,
+    /// Consecutive failed writes of the Node, and of the Lease.
+    report_failures: u32,
+    lease_failures: u32,
     pool: Pool,
     /// Images that containers were started from, the last ones.
     images: VecDeque<String>,
@@ -140,7 +137,8 @@ impl Agent {
         let shared = Shared {
             by_name: names.zip(0..).collect(),
             pods: Queue::new("pods", seams.rng.clone()),
-            work: Queue::new("nodes", seams.rng.clone()),
+            reports: Queue::new("nodes", seams.rng.clone()),
+            leases: Queue::new("leases", seams.rng.clone()),
             known: Mutex::default(),
             seams: seams.clone(),
             config,
@@ -173,22 +171,22 @@ impl Agent {
             };
             // All register within a second or so, the first of them at once.
             shared
-                .work
-                .add_after(Work::Report(node), spread(registration(shared.nodes.len())));
+                .reports
+                .add_after(node, spread(registration(shared.nodes.len())));
             shared
-                .work
-                .add_after(Work::Lease(node), spread(shared.lease_interval()));
+                .leases
+                .add_after(node, spread(shared.lease_interval()));
         }
         let of_nodes = (shared.config.writers / NODE_SHARE).max(2);
         for _ in 0..of_nodes {
             let shared = shared.clone();
             tasks.spawn("hollow nodes", async move {
-                while let Some(work) = shared.work.next().await {
-                    shared.tend(work).await;
-                    shared.work.done(&work);
+                while let Some(node) = shared.reports.next().await {
+                    shared.sync_node(node).await;
                 }
             });
         }
+        tasks.spawn("hollow leases", renew_leases(shared.clone()));
         for _ in 0..shared.config.writers.max(1) {
             let shared = shared.clone();
             tasks.spawn("hollow pods", async move {
@@ -200,8 +198,16 @@ impl Agent {
         }
         tasks.cancelled().await;
         shared.pods.close();
-        shared.work.close();
+        shared.reports.close();
+        shared.leases.close();
     }
+}
+
+/// Runs until the queue is closed.
+async fn renew_leases(shared: Arc<Shared>) {
+    let due = stream::unfold((), |()| async { Some((shared.leases.next().await?, ())) });
+    due.for_each_concurrent(RENEWALS_MAX, |node| shared.sync_lease(node))
+        .await;
 }
 
 /// Over how long nodes register: 1000 in a second.
@@ -295,7 +301,8 @@ impl Hollow {
                 is_registered: false,
                 reported: None,
                 lease: None,
-                failures: 0,
+                report_failures: 0,
+                lease_failures: 0,
                 pool: Pool::new(block),
                 images: VecDeque::new(),
             }),

@@ -4,8 +4,8 @@
 //! Everything but the moment since which the node knows the pod is in the pod's own status, so that a
 //! node that restarts goes on where it was. Times of containers have whole seconds there.
 //!
-//! A report is made when something happens to a container, and at no other time: what others write
-//! into a pod's status stays.
+//! A report is made when something happens to a container, or the condition Ready is wrong. Anything else that others
+//! write into a pod's status stays.
 
 mod containers;
 mod report;

@@ -304,3 +304,35 @@ async fn resources_that_others_add_to_a_node_stay() {
         "3"
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lease_renewals_do_not_wait_for_each_other_or_for_writers() {
+    const NODES: u32 = 8;
+    let world = World::start().await;
+    let admin = transport(world.server.service(User::new("admin", &[MASTERS])));
+    // Each Lease request hangs, and holds a clone while it does.
+    let in_flight = std::sync::Arc::new(());
+    let counter = std::sync::Arc::downgrade(&in_flight);
+    let service = tower::service_fn(move |request: http::Request<kube::client::Body>| {
+        let (mut admin, counter) = (admin.clone(), counter.clone());
+        async move {
+            if request.uri().path().contains("/leases") {
+                let _counted = counter.upgrade();
+                std::future::pending::<()>().await;
+            }
+            tower::Service::call(&mut admin, request).await
+        }
+    });
+    let client = kube::Client::new(transport(service), "default");
+    world.run(
+        Config {
+            writers: 1,
+            ..config(NODES)
+        },
+        Voices::Impersonating(client),
+    );
+    eventually("all nodes renew at once", || async {
+        (std::sync::Arc::strong_count(&in_flight) > NODES as usize).then_some(())
+    })
+    .await;
+}

@@ -1,16 +1,17 @@
 //! The objects of hollow nodes themselves: Nodes and Leases.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Partial, errors};
 use http::Method;
-use jiff::{SignedDuration, Timestamp};
 use serde_json::json;
+use tokio::time::Instant;
 
 use super::super::behaviour::Failure;
 use super::super::node::{self, Node};
 use super::super::voice::{JSON, MERGE, STRATEGIC, Write};
-use super::{Shared, Work};
+use super::{Shared, State};
 use crate::node_objects::lease;
 use api::values::ip::Cidr;
 
@@ -39,36 +40,46 @@ impl Shared {
         if has_changed {
             tracing::info!(node = name, ?failure, "the simulated failure changed");
             self.wake_pods(node);
-            self.work.add(Work::Lease(node));
+            self.leases.add(node);
         }
-        self.work.add(Work::Report(node));
+        self.reports.add(node);
     }
 
-    /// Does what is due for a node.
-    pub(super) async fn tend(&self, work: Work) {
-        let (node, done) = match work {
-            Work::Report(node) => (node, self.report(node).await),
-            Work::Lease(node) => (node, self.renew(node).await),
+    pub(super) async fn sync_node(&self, node: usize) {
+        let outcome = self.report(node).await;
+        let interval = self.config.report_interval;
+        let delay = self.delay(node, outcome, interval, |state| &mut state.report_failures);
+        self.reports.add_after(node, delay);
+        self.reports.done(&node);
+    }
+
+    pub(super) async fn sync_lease(&self, node: usize) {
+        let outcome = self.renew(node).await;
+        let interval = self.lease_interval();
+        let delay = self.delay(node, outcome, interval, |state| &mut state.lease_failures);
+        self.leases.add_after(node, delay);
+        self.leases.done(&node);
+    }
+
+    /// The time until the next write. The queue's own retries would not do: all nodes share their rate limit.
+    fn delay(
+        &self,
+        node: usize,
+        outcome: Result<(), kube::Error>,
+        interval: Duration,
+        counter: fn(&mut State) -> &mut u32,
+    ) -> Duration {
+        let mut state = self.nodes[node].state();
+        let failures = counter(&mut state);
+        let Err(error) = outcome else {
+            *failures = 0;
+            // Jitter adds up to a half: the interval is the middle of what is drawn.
+            return self.seams.rng.jitter(interval * 4 / 5);
         };
-        let again = match done {
-            Ok(()) => {
-                self.nodes[node].state().failures = 0;
-                match work {
-                    Work::Report(_) => self.config.report_interval,
-                    Work::Lease(_) => self.lease_interval(),
-                }
-            }
-            Err(error) => {
-                let mut state = self.nodes[node].state();
-                state.failures = state.failures.saturating_add(1);
-                let (name, failures) = (&self.nodes[node].identity.name, state.failures);
-                tracing::debug!(node = name, %error, failures, ?work, "cannot update the Node or its Lease");
-                self.pause(failures)
-            }
-        };
-        // Jitter adds up to a half: the interval is the middle of what is drawn.
-        self.work
-            .add_after(work, self.seams.rng.jitter(again * 4 / 5));
+        *failures = failures.saturating_add(1);
+        let name = &self.nodes[node].identity.name;
+        tracing::debug!(node = name, %error, "cannot update the Node or its Lease");
+        self.pause(*failures)
     }
 
     async fn report(&self, node: usize) -> Result<(), kube::Error> {
@@ -83,7 +94,7 @@ impl Shared {
             if state.failure == Failure::Crash || (seen.is_none() && state.is_registered) {
                 return Ok(());
             }
-            let is_due = self.is_due(state.reported, now);
+            let is_due = self.is_due(state.reported);
             let images = state.images.iter().filter(|_| is_due).cloned();
             (state.failure, is_due, images.collect::<Vec<_>>())
         };
@@ -109,17 +120,15 @@ impl Shared {
         if plan.create.is_some() || plan.report.is_some() {
             let mut state = self.nodes[node].state();
             state.is_registered = true;
-            state.reported = Some(now);
+            state.reported = Some(self.seams.clock.now());
         }
         Ok(())
     }
 
     /// Whether a sign of life is due; a node that was there before the process gives one at once.
-    fn is_due(&self, reported: Option<Timestamp>, now: Timestamp) -> bool {
-        let interval = SignedDuration::try_from(self.config.report_interval * 4 / 5);
-        reported.is_none_or(|reported| {
-            now.duration_since(reported) >= interval.unwrap_or(SignedDuration::MAX)
-        })
+    fn is_due(&self, reported: Option<Instant>) -> bool {
+        let interval = self.config.report_interval * 4 / 5;
+        reported.is_none_or(|reported| self.seams.clock.now() - reported >= interval)
     }
 
     /// Renews a node's Lease, which exists as long as the Node does.

@@ -37,7 +37,7 @@ pub(super) fn of(at: &Situation<'_>, containers: &Containers<'_>, ending: Ending
         || is_behind
         || ending != Ending::No
         || containers.all().any(|one| one.changed)
-        || gate_moved(pod, containers)
+        || is_readiness_stale(pod, containers)
         || pending(at).is_some();
     if !is_news {
         return None;
@@ -256,9 +256,10 @@ fn ready(pod: &Pod, containers: &Containers<'_>, phase: &str) -> Verdict {
     conditions::ready(containers_ready(containers, phase), gates)
 }
 
-/// Whether a readiness gate makes the pod ready, or unready.
-fn gate_moved(pod: &Pod, containers: &Containers<'_>) -> bool {
-    if pod.spec.readiness_gates.is_empty() || containers.main.iter().any(|one| !one.ready) {
+/// Whether the condition Ready of a pod with ready containers is wrong: a readiness gate has changed, or the node
+/// controller reset it while the node was silent.
+fn is_readiness_stale(pod: &Pod, containers: &Containers<'_>) -> bool {
+    if containers.main.iter().any(|one| !one.ready) {
         return false;
     }
     let says = ready(pod, containers, "Running");

@@ -436,7 +436,7 @@ fn readiness_gates_are_waited_for() {
 }
 
 #[test]
-fn what_others_write_stays() {
+fn what_others_write_stays_except_for_readiness() {
     let mut story = Story::plain("Always");
     story.settle();
     let foreign = json!({
@@ -448,8 +448,12 @@ fn what_others_write_stays() {
     story.at(100);
     assert_eq!(story.pod, before);
     story.pod["status"]["phase"] = "Running".into();
+    story.pod["status"]["message"] = "Test".into();
+    let writes = story.writes;
     story.at(200);
-    assert_eq!(story.condition("Ready")["reason"], "Test");
+    assert_eq!(story.condition("Ready")["status"], "True");
+    assert_eq!(story.pod["status"]["message"], "Test");
+    assert_eq!(story.writes, writes + 1);
 
     // A status without any container is somebody else's.
     let mut story = Story::plain("Always");
