@@ -1,12 +1,15 @@
-//! `/healthz`, `/livez` and `/readyz`: their responses. `checks` has the checks.
+//! `/healthz`, `/livez` and `/readyz`: their responses. `checks` has the checks, and `shared_faults` decides which
+//! failures leave the server in service.
 
 mod checks;
+mod shared_faults;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeSet;
 
 use self::checks::{Probe, State};
+pub(crate) use self::shared_faults::reported_faults;
 use crate::instance::Api;
 use crate::request::Query;
 use crate::respond::{Reply, text_reply};
@@ -46,6 +49,13 @@ pub async fn answer(api: &Api, path: &str, query: &Query) -> Option<Reply> {
             Err(why) if state.has_public_reason() => format!("[-]{name} failed: {why}\n"),
             Err(_) => format!("[-]{name} failed: reason withheld\n"),
         });
+    }
+    if !is_well && probe != Probe::Liveness && shared_faults::are_tolerated(api, observer.failing())
+    {
+        is_well = true;
+        lines.push_str(
+            "warn: staying in service, since no other API server is known to be healthier\n",
+        );
     }
     if is_well && query.get("verbose").is_none() {
         return Some(text_reply(200, "ok".to_string()));
@@ -88,6 +98,11 @@ struct Observer<'a> {
 }
 
 impl Observer<'_> {
+    fn failing(&self) -> impl Iterator<Item = State> {
+        let failed = self.seen.iter().filter(|(_, outcome)| outcome.is_err());
+        failed.map(|(state, _)| *state)
+    }
+
     async fn observe(&mut self, check: &str, state: State) -> Result<(), String> {
         let known = self.seen.iter().find(|(seen, _)| *seen == state);
         let outcome = match known {

@@ -1,8 +1,11 @@
 //! One API server: everything that requests share.
 
+pub(crate) mod peers;
+
+use std::net::IpAddr;
 use std::ops::Deref;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
@@ -36,8 +39,10 @@ pub struct Api {
     pub(crate) usage: UsageCache,
     /// Where clients reach the server.
     pub addresses: Addresses,
-    /// The server's zone, for the hints of the Service `kubernetes`; set after the start.
-    pub zone: std::sync::OnceLock<String>,
+    /// A master sets it after the start.
+    pub placement: OnceLock<Placement>,
+    /// The cluster's API servers.
+    pub(crate) peers: Mutex<peers::Peers>,
     /// What was built.
     pub build: Build,
     /// How the server was set up, by the names of its settings, for people.
@@ -56,6 +61,17 @@ pub struct Api {
     pub(crate) started: tokio::time::Instant,
     /// Clients are to go elsewhere.
     pub(crate) leaving: AtomicBool,
+}
+
+/// A server's place in its cluster.
+#[derive(Debug, Clone, Default)]
+pub struct Placement {
+    /// Its zone, for the hints of the Service `kubernetes`; empty for none.
+    pub zone: String,
+    /// The virtual IP that the masters share.
+    pub virtual_ip: Option<IpAddr>,
+    /// A read replica may be behind no load balancer, so other servers never leave service in its favour.
+    pub is_read_replica: bool,
 }
 
 impl Deref for Api {

@@ -25,6 +25,7 @@ use api::status::Status;
 use api::values::time::Precision;
 use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
+use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 
 use crate::authorization::bootstrap_policy;
@@ -85,25 +86,28 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str) -> Doc {
 
 /// Makes what is missing and keeps it, until the tasks end.
 pub fn keep(api: &Arc<Api>) {
-    endpoints::keep(api);
-    api.keep("bootstrap", |api| async move {
-        let mut pause = FIRST_RETRY;
-        loop {
-            match ensure(&api).await {
-                Ok(()) => {
-                    api.is_bootstrapped.store(true, Ordering::Release);
-                    pause = INTERVAL;
-                }
-                Err(status) => {
-                    tracing::warn!(%status, "cannot create the bootstrap objects")
-                }
-            }
-            sleep(pause).await;
-        }
-    });
+    let namespaces_exist = Arc::new(Notify::new());
+    endpoints::keep(api, namespaces_exist.clone());
+    api.keep("bootstrap", move |api| run(api, namespaces_exist.clone()));
 }
 
-async fn ensure(api: &Arc<Api>) -> Outcome<()> {
+async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
+    let mut pause = FIRST_RETRY;
+    loop {
+        match ensure(&api, &namespaces_exist).await {
+            Ok(()) => {
+                api.is_bootstrapped.store(true, Ordering::Release);
+                pause = INTERVAL;
+            }
+            Err(status) => {
+                tracing::warn!(%status, "cannot create the bootstrap objects")
+            }
+        }
+        sleep(pause).await;
+    }
+}
+
+async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {
     let deadline = Instant::now() + PATIENCE;
     let caught_up = api.storage.cache.catch_up(deadline).await;
     caught_up.map_err(|error| crate::failure::of_read(&error))?;
@@ -115,6 +119,7 @@ async fn ensure(api: &Arc<Api>) -> Outcome<()> {
     concurrently(writes).await?;
     let is_first = !api.is_bootstrapped.load(Ordering::Acquire);
     if is_first {
+        namespaces_exist.notify_one();
         // What an administrator takes out of the policy stays out until a server starts, as upstream has it.
         policy(api).await?;
     }

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout};
 use crate::instance::Api;
 
 /// How long the store may take to answer.
-const STORE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(super) const STORE_TIMEOUT: Duration = Duration::from_secs(2);
 /// Start-up checks do not fail liveness before this, as with upstream's `--livez-grace-period`.
 const LIVEZ_GRACE_PERIOD: Duration = Duration::from_secs(300);
 /// Missing keys and resources that one line names.
@@ -219,17 +219,22 @@ fn unless_waiting(api: &Api, step: Result<(), String>) -> Result<(), String> {
     if is_waiting { Ok(()) } else { step }
 }
 
-fn tasks(api: &Api, name: Option<&str>) -> Result<(), String> {
+pub(super) fn crashing_tasks(api: &Api) -> impl Iterator<Item = String> {
     let report = api.tasks.panics().report().into_iter();
-    let failing = report.filter(|one| one.is_failing && name.is_none_or(|name| one.task == name));
-    let failing: Vec<String> = failing.map(|one| one.task).collect();
+    report.filter(|one| one.is_failing).map(|one| one.task)
+}
+
+fn tasks(api: &Api, name: Option<&str>) -> Result<(), String> {
+    let failing = crashing_tasks(api).filter(|task| name.is_none_or(|name| task == name));
+    let failing: Vec<String> = failing.collect();
     match failing.is_empty() {
         true => Ok(()),
         false => Err(format!("tasks in a crash loop: {}", failing.join(", "))),
     }
 }
 
-fn keys(api: &Api) -> Result<(), String> {
+/// The number of objects that cannot be decrypted, by key name and resource prefix.
+pub(super) fn undecryptable(api: &Api) -> BTreeMap<(String, String), usize> {
     let mut counts: BTreeMap<(String, String), usize> = BTreeMap::new();
     for resource in api.storage.cache.unreadable() {
         let placeholders = resource
@@ -243,6 +248,11 @@ fn keys(api: &Api) -> Result<(), String> {
                 .or_default() += 1;
         }
     }
+    counts
+}
+
+fn keys(api: &Api) -> Result<(), String> {
+    let counts = undecryptable(api);
     if counts.is_empty() {
         return Ok(());
     }

@@ -9,7 +9,7 @@ use raft_store::pb::etcdserverpb::PutRequest;
 use tower::Service;
 
 use crate::controllers::bootstrap::myself;
-use crate::testing::{Server, eventually};
+use crate::testing::{Server, eventually, until};
 
 async fn get(server: &Server, path: &str) -> (u16, String) {
     let request = Request::get(path).body(String::new()).unwrap();
@@ -25,6 +25,13 @@ async fn readiness_with(server: &Server, text: &str) -> (u16, String) {
         Some(get(server, "/readyz?verbose").await).filter(|(_, page)| page.contains(text))
     })
     .await
+}
+
+/// Waits until a server sees a text in the identity Lease of `name`.
+async fn published(server: &Server, name: &str, text: &str) {
+    let path =
+        format!("/apis/coordination.k8s.io/v1/namespaces/kube-system/leases/apiserver-{name}");
+    until(text, || async { get(server, &path).await.1.contains(text) }).await;
 }
 
 async fn put(server: &Server, key: &'static str, value: &'static str) {
@@ -70,7 +77,7 @@ async fn upstreams_checks_report_states_and_liveness_needs_no_quorum() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_missing_key_fails_readiness_and_a_damaged_object_only_warns() {
+async fn a_key_that_all_servers_lack_is_reported_and_a_damaged_object_only_warns() {
     let server = Server::start().await;
     put(&server, "/registry/configmaps/default/bad", "garbage").await;
     let warning = "warn: objects below /registry/configmaps/ that cannot be decoded: 1;";
@@ -82,20 +89,30 @@ async fn a_missing_key_fails_readiness_and_a_damaged_object_only_warns() {
     )
     .await;
     let failure = r#"[-]encryption-keys failed: aesgcm key "old" is missing"#;
-    let (code, page) = readiness_with(&server, failure).await;
-    assert!(code == 500 && !page.contains("hidden"), "{page}");
+    let other = server.another("two").await;
+    for one in [&server, &other] {
+        published(one, "one", "cannot decrypt").await;
+        published(one, "two", "cannot decrypt").await;
+        let (code, page) = readiness_with(one, failure).await;
+        assert!(code == 200 && !page.contains("hidden"), "{page}");
+        assert_eq!(get(one, "/readyz/encryption-keys").await.0, 500);
+    }
     assert_eq!(get(&server, "/livez").await.0, 200);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_task_that_panics_is_restarted_counted_and_fails_readiness() {
     let server = Server::start().await;
+    let healthy = server.another("two").await;
     server.api.keep("faulty", |_| async { panic!("planted") });
     let failure = "[-]tasks failed: tasks in a crash loop: faulty\n";
-    let (code, page) = readiness_with(&server, failure).await;
-    assert_eq!(code, 500);
+    let (code, page) = readiness_with(&server, "readyz check failed").await;
+    assert!(code == 500 && page.contains(failure), "{page}");
     assert!(page.contains("warn: panics in the task faulty: "), "{page}");
     let (_, metrics) = get(&server, "/metrics").await;
     assert!(metrics.contains("trireme_task_failing{task=\"faulty\"} 1"));
     assert_eq!(get(&server, "/livez").await.0, 200);
+    healthy.api.leave();
+    let (code, page) = readiness_with(&server, "warn: staying in service").await;
+    assert!(code == 200 && page.contains(failure), "{page}");
 }

@@ -1,6 +1,7 @@
 //! Which masters there are. What runs for long learns of those that come and go, so that it depends on none
 //! that were there when it started: the Endpoints of the service `kubernetes` name every API server that lives.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,6 +16,9 @@ use crate::errors;
 
 /// Who answers for the service `kubernetes`. Nodes may read it too, unlike its EndpointSlices.
 pub const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
+
+/// The annotation of the Endpoints that holds the masters' virtual IP.
+const VIRTUAL_IP: &str = "trireme.io/virtual-ip";
 
 /// Between two looks: masters seldom come, and 5000 nodes ask 80 times a second.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -51,12 +55,22 @@ pub async fn look(client: &Client, known: &[String]) -> Result<Vec<String>, kube
     match answer.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
         // No master has an address that can be advertised.
         Err(error) if errors::is_not_found(&error) => Ok(known.to_vec()),
-        answer => Ok(turn(known, urls(&answer?))),
+        answer => answer.map(|found| next_servers(known, urls(&found), virtual_url(&found))),
     }
 }
 
-/// A server that is none of the masters is a balancer or the like, which knows them better.
-fn turn(known: &[String], live: Vec<String>) -> Vec<String> {
+fn virtual_url(endpoints: &Value) -> Option<String> {
+    let ip = endpoints["metadata"]["annotations"][VIRTUAL_IP].as_str()?;
+    let port = endpoints["subsets"][0]["ports"][0]["port"].as_u64()?;
+    let address = SocketAddr::new(ip.parse().ok()?, port.try_into().ok()?);
+    Some(format!("https://{address}"))
+}
+
+/// A client that knows only a load balancer stays with it, since it may have no route to the masters. One that knows
+/// the virtual IP reaches their subnet; it keeps that address too, which outlasts every master.
+fn next_servers(known: &[String], live: Vec<String>, virtual_url: Option<String>) -> Vec<String> {
+    let kept = virtual_url.filter(|url| known.contains(url) && !live.contains(url));
+    let live: Vec<String> = kept.into_iter().chain(live).collect();
     match known.iter().any(|url| live.contains(url)) {
         true => live,
         false => known.to_vec(),
@@ -106,6 +120,8 @@ async fn poll(
 
 #[cfg(test)]
 mod tests {
+    use apiserver::instance::Placement;
+    use apiserver::testing::{Server, until};
     use bytes::Bytes;
     use http::{Request, Response};
     use http_body_util::Full;
@@ -130,11 +146,30 @@ mod tests {
     #[test]
     fn masters_come_and_go_and_balancers_stay() {
         let list = |names: &[&str]| names.iter().map(ToString::to_string).collect::<Vec<_>>();
-        let turned = |known: &[&str], live: &[&str]| turn(&list(known), list(live));
+        let turned = |known: &[&str], live: &[&str]| next_servers(&list(known), list(live), None);
         assert_eq!(turned(&["a"], &["a", "b"]), ["a", "b"]);
         assert_eq!(turned(&["a", "b"], &["b", "c"]), ["b", "c"]);
         assert_eq!(turned(&["balancer"], &["a", "b"]), ["balancer"]);
         assert_eq!(turned(&["a"], &[]), ["a"]);
+    }
+
+    #[tokio::test]
+    async fn a_client_of_the_virtual_ip_learns_the_masters() {
+        let server = Server::start().await;
+        let placement = Placement {
+            virtual_ip: "192.0.2.100".parse().ok(),
+            ..Placement::default()
+        };
+        server.api.placement.set(placement).unwrap();
+        let client = crate::testing::client(&server);
+        let all = ["https://192.0.2.100:6443", "https://192.0.2.1:6443"].map(String::from);
+        until("it knows both", || async {
+            look(&client, &all[..1]).await.unwrap() == all
+        })
+        .await;
+        for known in [&all[..], &all[1..], &["https://balancer:6443".to_string()]] {
+            assert_eq!(look(&client, known).await.unwrap(), known);
+        }
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use ::apiserver::instance::Placement;
 use anyhow::Result;
 use deploy::backup::{Secret, secret_notice};
 use deploy::config::{self, ServerConfig, Sources};
@@ -135,9 +136,11 @@ async fn serve(
             return Err(error);
         }
     };
-    if !config.store.zone.is_empty() {
-        serving.api().zone.get_or_init(|| config.store.zone.clone());
-    }
+    serving.api().placement.get_or_init(|| Placement {
+        zone: config.store.zone.clone(),
+        virtual_ip: config.vip.vip,
+        is_read_replica: config.store.learner,
+    });
     let control_plane = ControlPlane::start(config, serving.api(), &member, &seams, &tasks);
     let control_plane = match control_plane {
         Ok(control_plane) => control_plane,

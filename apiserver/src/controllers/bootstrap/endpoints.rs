@@ -1,9 +1,9 @@
-//! Who answers for the service `kubernetes`: every API server that lives.
+//! The endpoints of the Service `kubernetes`: all live API servers.
 //!
-//! Each keeps a Lease that says where it is. Whoever sees one that nobody renews takes it away, and
-//! with it the address. Lives are measured by when changes are seen, not by the clocks of others.
+//! Each renews an identity Lease with its address and its faults. Any server deletes an expired Lease, and with it the
+//! address.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,38 +11,37 @@ use std::time::Duration;
 use api::doc::{Doc, New};
 use api::metadata;
 use api::values::time::Precision;
-use tokio::time::{Instant, sleep, timeout};
+use seams::lock;
+use tokio::sync::Notify;
+use tokio::time::{Instant, sleep_until, timeout};
 
 use crate::controllers::bootstrap::{object, remove, write};
 use crate::error::Outcome;
+use crate::health::reported_faults;
 use crate::instance::Api;
+use crate::instance::peers::{FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, PREFIX, leases};
 use crate::storage::keys;
 use crate::validation::At;
 
-const GROUP: &str = "coordination.k8s.io";
-const NAMESPACE: &str = "kube-system";
-/// What names of these leases start with; the name of the server follows.
-const PREFIX: &str = "apiserver-";
 /// Where upstream says that a lease is one of an API server.
 const IDENTITY: (&str, &str) = ("apiserver.kubernetes.io/identity", "kube-apiserver");
 /// Where a lease says where its server is.
 const ADDRESS: &str = "trireme.io/address";
 /// The annotation of a lease that holds the zone of its server.
 const ZONE: &str = "trireme.io/zone";
-/// Between two renewals, and how long a server lives without one.
+/// The annotation of a lease, and of the Endpoints, that holds the virtual IP.
+const VIRTUAL_IP: &str = "trireme.io/virtual-ip";
+/// Between two renewals.
 const INTERVAL: Duration = Duration::from_secs(4);
-const LIFETIME: Duration = Duration::from_secs(10);
 /// How long a server that stops may take to say so.
 const FAREWELL: Duration = Duration::from_secs(1);
-
-/// When which revision of a lease was seen first.
-type Seen = HashMap<String, (u64, Instant)>;
 
 /// The addresses of the servers, each with the zones of the servers behind it; the empty zone is none.
 type Servers = BTreeMap<SocketAddr, BTreeSet<String>>;
 
-/// Keeps the lease of this server and the addresses of all, until the tasks end.
-pub(super) fn keep(api: &Arc<Api>) {
+/// Keeps the lease of this server and the addresses of all, until the tasks end. The first renewal that can succeed
+/// follows `namespaces_exist`, so that a node which joins a new cluster finds the addresses.
+pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
     let Ok(address) = api.addresses.default.parse::<SocketAddr>() else {
         let address = &api.addresses.default;
@@ -54,18 +53,33 @@ pub(super) fn keep(api: &Arc<Api>) {
         return;
     };
     owner.supervise("apiserver-lease", move |domain| {
-        run(api.clone(), address, domain)
+        run(api.clone(), address, namespaces_exist.clone(), domain)
     });
 }
 
-async fn run(api: Arc<Api>, address: SocketAddr, tasks: seams::Tasks) {
+async fn run(
+    api: Arc<Api>,
+    address: SocketAddr,
+    namespaces_exist: Arc<Notify>,
+    tasks: seams::Tasks,
+) {
     let kept = async {
-        let mut seen = Seen::new();
+        let (mut latency, mut is_woken) = (Duration::ZERO, false);
         loop {
-            if let Err(status) = turn(&api, address, &mut seen).await {
+            let started = Instant::now();
+            let next = started + api.seams.clock.until_tick(INTERVAL);
+            let mut outcome = renew(&api, address, &reported_faults(&api, latency)).await;
+            latency = started.elapsed();
+            if outcome.is_ok() {
+                outcome = reconcile(&api, address).await;
+            }
+            if let Err(status) = outcome {
                 tracing::debug!(%status, "cannot reconcile the API server endpoints");
             }
-            sleep(api.seams.clock.until_tick(INTERVAL)).await;
+            tokio::select! {
+                () = sleep_until(next) => {}
+                () = namespaces_exist.notified(), if !is_woken => is_woken = true,
+            }
         }
     };
     tasks.token().run_until_cancelled(kept).await;
@@ -73,8 +87,7 @@ async fn run(api: Arc<Api>, address: SocketAddr, tasks: seams::Tasks) {
     let _ = timeout(FAREWELL, leave(&api)).await;
 }
 
-async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
-    renew(api, own).await?;
+async fn reconcile(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
     // A server whose lease is unreadable here has not left.
     for resource in api.storage.cache.unreadable() {
         let prefix = format!("{NAMESPACE}/{PREFIX}");
@@ -87,22 +100,14 @@ async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
             lease.readable()?;
         }
     }
-    let own_zone = api.zone.get().cloned().unwrap_or_default();
+    let own_zone = api.placement.get().cloned().unwrap_or_default().zone;
     let mut addresses = Servers::from([(own, [own_zone].into())]);
     let now = Instant::now();
-    let leases = leases(api);
-    seen.retain(|name, _| {
-        leases
-            .iter()
-            .any(|lease| metadata::text(&lease.1, "name") == name)
-    });
-    for (revision, lease) in leases {
+    let leases = leases(api.objects());
+    lock(&api.peers).observe(&leases, now);
+    for (_, lease) in leases {
         let name = metadata::text(&lease, "name").to_string();
-        let entry = seen.entry(name.clone()).or_insert((revision, now));
-        if entry.0 != revision {
-            *entry = (revision, now);
-        }
-        if now - entry.1 >= LIFETIME {
+        if lock(&api.peers).has_expired(&name, now) {
             remove(api, GROUP, "v1", "leases", NAMESPACE, &name).await?;
         } else {
             add_server(&mut addresses, &lease);
@@ -114,7 +119,7 @@ async fn turn(api: &Arc<Api>, own: SocketAddr, seen: &mut Seen) -> Outcome<()> {
 async fn leave(api: &Arc<Api>) -> Outcome<()> {
     let name = format!("{PREFIX}{}", api.name);
     remove(api, GROUP, "v1", "leases", NAMESPACE, &name).await?;
-    let others = leases(api)
+    let others = leases(api.objects())
         .into_iter()
         .filter(|(_, lease)| metadata::text(lease, "name") != name);
     // Servers behind one balancer share an address: it stays for the others.
@@ -127,12 +132,29 @@ async fn leave(api: &Arc<Api>) -> Outcome<()> {
     publish(api, &addresses).await
 }
 
-/// The leases of all API servers, with their revisions.
-fn leases(api: &Api) -> Vec<(u64, Doc)> {
-    let all = api.objects().list(GROUP, "leases", NAMESPACE);
-    let docs = all.iter().map(|object| (object.revision, object.doc()));
-    docs.filter(|(_, doc)| metadata::text(doc, "name").starts_with(PREFIX))
-        .collect()
+/// The virtual IP. Servers agree on that of the first lease, even while their settings differ.
+fn virtual_ip(api: &Api) -> Option<IpAddr> {
+    let of = |(_, lease): &(u64, Doc)| annotation(lease, VIRTUAL_IP).parse().ok();
+    leases(api.objects())
+        .iter()
+        .find_map(of)
+        .or_else(|| api.placement.get()?.virtual_ip)
+}
+
+fn annotation<'d>(doc: &'d Doc, key: &'static str) -> &'d str {
+    doc.root().text(&["metadata", "annotations", key])
+}
+
+/// Sets an annotation, or removes it if the value is empty.
+fn annotate(doc: &mut Doc, key: &'static str, value: &str) {
+    if !value.is_empty() {
+        doc.set_path(&["metadata", "annotations", key], value);
+    } else if !annotation(doc, key).is_empty() {
+        let top = doc.top();
+        let metadata = doc.object(top, "metadata");
+        let annotations = doc.object(metadata, "annotations");
+        doc.remove(annotations, key);
+    }
 }
 
 fn add_server(servers: &mut Servers, lease: &Doc) {
@@ -152,7 +174,7 @@ fn zone_of(servers: &Servers, ip: IpAddr) -> Option<&str> {
     zones.all(|zone| zone == first).then_some(first.as_str())
 }
 
-async fn renew(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
+async fn renew(api: &Arc<Api>, own: SocketAddr, faults: &Faults) -> Outcome<()> {
     let name = format!("{PREFIX}{}", api.name);
     let live = api
         .objects()
@@ -164,15 +186,13 @@ async fn renew(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
         doc.set_path(&["metadata", "labels", IDENTITY.0], IDENTITY.1);
         doc
     });
-    doc.set_path(&["metadata", "annotations", ADDRESS], &own.to_string());
-    let top = doc.top();
-    let metadata = doc.object(top, "metadata");
-    let annotations = doc.object(metadata, "annotations");
-    if let Some(zone) = api.zone.get() {
-        doc.set(annotations, ZONE, zone);
-    } else {
-        doc.remove(annotations, ZONE);
-    }
+    let placement = api.placement.get().cloned().unwrap_or_default();
+    let virtual_ip = placement.virtual_ip.map(|ip| ip.to_string());
+    let faults = (!placement.is_read_replica).then(|| serde_json::json!(faults).to_string());
+    annotate(&mut doc, ADDRESS, &own.to_string());
+    annotate(&mut doc, ZONE, &placement.zone);
+    annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
+    annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
     doc.set_path(&["spec", "holderIdentity"], &api.name);
     let lifetime = i64::try_from(LIFETIME.as_secs()).unwrap_or_default();
     doc.set_path(&["spec", "leaseDurationSeconds"], lifetime);
@@ -193,7 +213,10 @@ async fn publish(api: &Arc<Api>, addresses: &Servers) -> Outcome<()> {
         .keys()
         .next()
         .map_or(0, |address| i64::from(address.port()));
-    let endpoints = endpoints(ips, port);
+    let mut endpoints = endpoints(ips, port);
+    if let Some(ip) = virtual_ip(api) {
+        annotate(&mut endpoints, VIRTUAL_IP, &ip.to_string());
+    }
     replace(api, "", "endpoints", "subsets", endpoints).await?;
     replace(
         api,
@@ -218,9 +241,11 @@ async fn replace(
     };
     let mut doc = live.doc();
     let shown = |doc: &Doc| essence(At::root(doc).get(key));
-    if shown(&doc) == shown(&wanted) {
+    let virtual_ip = annotation(&wanted, VIRTUAL_IP);
+    if shown(&doc) == shown(&wanted) && annotation(&doc, VIRTUAL_IP) == virtual_ip {
         return Ok(());
     }
+    annotate(&mut doc, VIRTUAL_IP, virtual_ip);
     if let Some(value) = wanted.root().get(key) {
         let copy = doc.graft(value);
         let top = doc.top();

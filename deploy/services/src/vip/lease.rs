@@ -15,7 +15,7 @@ pub(super) const RENEW_INTERVAL: Duration = Duration::from_millis(300);
 const EXPIRY_LAG: Duration = Duration::from_millis(350);
 /// The slack doubles while the store is too slow for it: the address then moves later, but stays available.
 const SLACK_MIN: Duration = Duration::from_millis(200);
-pub(super) const SLACK_MAX: Duration = Duration::from_millis(3200);
+pub(super) const SLACK_MAX: Duration = Duration::from_secs(5);
 /// The slack is halved again after this many fast renewals in a row.
 const FAST_RENEWALS: u32 = 16;
 /// Above any duration that a holder announces; assumed for a record that cannot be decoded.
@@ -102,8 +102,9 @@ impl Lease {
         if seen.is_some_and(|seen| !seen.is_own && now < seen.expires) {
             return None;
         }
-        // The address outlives one late renewal.
-        let lifetime_seconds = (RENEW_INTERVAL + 2 * self.slack).as_secs() + 1;
+        // The address outlives one late renewal, as far as other masters honour the duration.
+        let longest = (DURATION_MAX - self.slack - EXPIRY_LAG).as_secs();
+        let lifetime_seconds = ((RENEW_INTERVAL + 2 * self.slack).as_secs() + 1).min(longest);
         let duration = self.slack + Duration::from_secs(lifetime_seconds) + EXPIRY_LAG;
         // If the response is lost, the previous lifetime stays in force, and it may be the longer one.
         let remaining = self.address_gone.map(|gone| gone - now);
@@ -191,6 +192,16 @@ mod tests {
             .collect();
         assert_eq!(timely, [false, false, true, true, true]);
         assert_eq!(lease.renewal(now).unwrap().lifetime_seconds, 2);
+    }
+
+    #[test]
+    fn writes_of_four_seconds_keep_the_address() {
+        let (now, mut lease) = (Instant::now(), Lease::new("a", 1));
+        (0..10).for_each(|_| lease.missed_deadline());
+        let (renewal, latency) = (lease.renewal(now).unwrap(), Duration::from_secs(4));
+        assert!(lease.renewed(&renewal, 1, now + latency));
+        assert!(Duration::from_secs(renewal.lifetime_seconds.into()) > RENEW_INTERVAL + latency);
+        assert!(lease.address_gone.unwrap() < now + DURATION_MAX);
     }
 
     /// Three masters with random delays, lost responses and pauses; each address lives as long as it possibly can.

@@ -41,11 +41,16 @@ struct Checks {
     reasons: Vec<String>,
     /// Faults that fail no check, such as a task that panicked.
     warnings: Vec<String>,
+    /// The probe succeeds. It may despite failing checks, if no other server is healthier.
+    has_passed: bool,
 }
 
 impl Checks {
     fn parse(page: &str) -> Self {
-        let mut checks = Self::default();
+        let mut checks = Self {
+            has_passed: page.ends_with(" check passed\n"),
+            ..Self::default()
+        };
         for line in page.lines() {
             if let Some(failure) = line.strip_prefix("[-]") {
                 let (name, reason) = failure.split_once(" failed: ").unwrap_or((failure, ""));
@@ -155,6 +160,7 @@ pub(super) const HEAD: [&str; 4] = ["API SERVER", "URL", "LIVE", "READY"];
 pub(super) fn row(report: &Report) -> Vec<String> {
     let verdict = |checks: &Result<Checks, String>| match checks {
         Ok(checks) if checks.failing.is_empty() => "yes".to_string(),
+        Ok(checks) if checks.has_passed => format!("degraded: {}", checks.summary()),
         Ok(checks) => format!("no: {}", checks.summary()),
         Err(_) => "unreachable".to_string(),
     };
@@ -169,7 +175,7 @@ pub(super) fn row(report: &Report) -> Vec<String> {
 pub(super) fn document(report: &Report) -> Value {
     let checks = |checks: &Result<Checks, String>| match checks {
         Ok(checks) => json!({
-            "ok": checks.failing.is_empty(),
+            "ok": checks.has_passed || checks.failing.is_empty(),
             "failing": checks.failing,
             "reasons": checks.reasons,
             "warnings": checks.warnings,
@@ -189,7 +195,12 @@ pub(super) fn troubles(report: &Report) -> Vec<String> {
     let of = |(path, checks): (&str, &Result<Checks, String>)| match checks {
         Ok(checks) if checks.failing.is_empty() => None,
         Ok(checks) => {
-            let mut trouble = format!("{url}: /{path} fails: {}", checks.summary());
+            let verdict = if checks.has_passed {
+                "is degraded"
+            } else {
+                "fails"
+            };
+            let mut trouble = format!("{url}: /{path} {verdict}: {}", checks.summary());
             trouble.extend(checks.reasons.iter().flat_map(|reason| ["; ", reason]));
             Some(trouble)
         }
@@ -238,6 +249,14 @@ mod tests {
         assert!(warnings(&report).eq(["warning: https://a:1: y"]));
         assert_eq!(troubles(&report), said);
         assert_eq!(document(&report)["readyz"]["failing"][0], "etcd");
+        let ready = Ok(Checks::parse("[-]tasks failed: x\nreadyz check passed\n"));
+        let report = Report { ready, ..report };
+        assert_eq!(row(&report)[3], "degraded: tasks");
+        assert_eq!(
+            troubles(&report),
+            ["https://a:1: /readyz is degraded: tasks; x"]
+        );
+        assert_eq!(document(&report)["readyz"]["ok"], true);
         assert_eq!(certificates(&[report]).count(), 0);
     }
 }

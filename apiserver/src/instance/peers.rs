@@ -1,0 +1,149 @@
+//! The API servers of the cluster, as their identity Leases show them: which are alive, and which faults they report.
+//!
+//! A Lease is dated when a new revision of it is first seen, not by its holder's clock.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use api::doc::Doc;
+use api::metadata;
+use tokio::time::Instant;
+
+use crate::storage::Objects;
+
+pub(crate) const GROUP: &str = "coordination.k8s.io";
+pub(crate) const NAMESPACE: &str = "kube-system";
+/// The prefix of the Leases' names; the server's name follows.
+pub(crate) const PREFIX: &str = "apiserver-";
+/// The annotation with a server's faults, as a JSON list. Read replicas and older releases do not set it.
+pub(crate) const FAULTS: &str = "trireme.io/faults";
+/// The fault of a server whose last renewal was slow.
+pub(crate) const SLOW_STORE: &str = "slow store";
+/// How long a server counts as alive without a renewal.
+pub(crate) const LIFETIME: Duration = Duration::from_secs(10);
+
+/// Names of faults. The same cause has the same name on every server.
+pub(crate) type Faults = BTreeSet<String>;
+
+/// The identity Leases, with their revisions.
+pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
+    let all = objects.list(GROUP, "leases", NAMESPACE);
+    let docs = all.iter().map(|object| (object.revision, object.doc()));
+    docs.filter(|(_, doc)| metadata::text(doc, "name").starts_with(PREFIX))
+        .collect()
+}
+
+/// All servers, this one included, by the names of their Leases.
+#[derive(Default)]
+pub(crate) struct Peers(BTreeMap<String, Peer>);
+
+struct Peer {
+    revision: u64,
+    since: Instant,
+    faults: Option<Faults>,
+}
+
+impl Peers {
+    pub(crate) fn observe(&mut self, leases: &[(u64, Doc)], now: Instant) {
+        let mut before = std::mem::take(&mut self.0);
+        for (revision, lease) in leases {
+            let name = metadata::text(lease, "name");
+            let known = before
+                .remove(name)
+                .filter(|peer| peer.revision >= *revision);
+            let peer = known.unwrap_or_else(|| Peer {
+                revision: *revision,
+                since: now,
+                faults: serde_json::from_str(lease.root().text(&[
+                    "metadata",
+                    "annotations",
+                    FAULTS,
+                ]))
+                .ok(),
+            });
+            self.0.insert(name.to_string(), peer);
+        }
+    }
+
+    pub(crate) fn has_expired(&self, lease: &str, now: Instant) -> bool {
+        self.0
+            .get(lease)
+            .is_some_and(|peer| now - peer.since >= LIFETIME)
+    }
+
+    /// Whether a server should stay in service with the faults that it has now. It leaves only for a live server that
+    /// lacks one of them and has no others.
+    ///
+    /// Its own faults count once they are published, too. All servers thus compare the same sets, of which one is
+    /// always minimal, even while a new fault reaches all of them.
+    pub(crate) fn should_serve(&self, server: &str, current: &Faults, now: Instant) -> bool {
+        let published = self.faults(&format!("{PREFIX}{server}"), now);
+        // Only a recent write tells a slow store from an unreachable one.
+        if current.contains(SLOW_STORE) && !published.is_some_and(|own| own.contains(SLOW_STORE)) {
+            return false;
+        }
+        let own = published.unwrap_or(current);
+        let mut live = self.0.keys().filter_map(|lease| self.faults(lease, now));
+        !live.any(|other| {
+            other.is_subset(own) && own.difference(other).any(|fault| current.contains(fault))
+        })
+    }
+
+    fn faults(&self, lease: &str, now: Instant) -> Option<&Faults> {
+        let faults = self.0.get(lease)?.faults.as_ref();
+        faults.filter(|_| !self.has_expired(lease, now))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Whether the first server stays in service. Faults are separated by commas; `?` is a Lease that reports none.
+    fn serves(current: &str, published: [&str; 2], age: Duration) -> bool {
+        let faults =
+            |text: &str| -> Faults { text.split_terminator(',').map(String::from).collect() };
+        let leases = [0, 1].map(|at| {
+            let mut lease = Doc::new();
+            lease.set_path(&["metadata", "name"], &format!("{PREFIX}{at}"));
+            if published[at] != "?" {
+                let list = serde_json::to_string(&faults(published[at])).unwrap();
+                lease.set_path(&["metadata", "annotations", FAULTS], &list);
+            }
+            (1, lease)
+        });
+        let (mut peers, now) = (Peers::default(), Instant::now());
+        peers.observe(&leases, now);
+        peers.observe(&leases, now + age);
+        peers.should_serve("0", &faults(current), now + age)
+    }
+
+    #[test]
+    fn a_server_leaves_service_only_for_a_healthier_one() {
+        for (current, published, want) in [
+            ("a", ["a", ""], false),
+            ("a", ["?", ""], false),
+            ("a,b", ["a,b", "a"], false),
+            ("a", ["a", "a"], true),
+            ("a", ["a", "b"], true),
+            ("a", ["a", "?"], true),
+            ("a", ["", ""], true),
+            ("a", ["a,b", "a"], true),
+        ] {
+            assert_eq!(
+                serves(current, published, Duration::ZERO),
+                want,
+                "{current} {published:?}"
+            );
+        }
+        assert!(serves("a", ["a", ""], LIFETIME), "the other server is dead");
+    }
+
+    #[test]
+    fn a_slow_store_is_tolerated_only_while_it_commits_and_is_slow_for_all() {
+        assert!(serves(SLOW_STORE, [SLOW_STORE; 2], Duration::ZERO));
+        assert!(!serves(SLOW_STORE, [SLOW_STORE; 2], LIFETIME));
+        assert!(!serves(SLOW_STORE, [SLOW_STORE, ""], Duration::ZERO));
+        assert!(!serves(SLOW_STORE, ["", SLOW_STORE], Duration::ZERO));
+    }
+}
