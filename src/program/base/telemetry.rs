@@ -1,6 +1,7 @@
 //! Logs to stderr, traces by OTLP where an endpoint is set, panics into the log.
 
 mod aliases;
+mod rate_limit;
 
 use std::backtrace::Backtrace;
 use std::panic;
@@ -12,10 +13,13 @@ use opentelemetry::trace::TracerProvider;
 use opentelemetry_otlp::{SpanExporter, WithExportConfig};
 use opentelemetry_sdk::Resource;
 use opentelemetry_sdk::trace::SdkTracerProvider;
+use seams::{Tasks, Threads};
 use tracing_subscriber::filter::filter_fn;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Layer, fmt};
+
+use self::rate_limit::RateLimit;
 
 /// Libraries that tell more at `info` than an operator wants to read. openraft warns of every
 /// heartbeat and vote that a dead peer does not answer: the store says so once.
@@ -87,6 +91,8 @@ impl Settings {
 /// What must be ended for nothing to be lost.
 pub(crate) struct Telemetry {
     traces: Option<SdkTracerProvider>,
+    rate_limit: RateLimit,
+    tasks: Tasks,
 }
 
 impl Telemetry {
@@ -98,6 +104,7 @@ impl Telemetry {
             LogFormat::Text => base.with_ansi(is_terminal()).boxed(),
             LogFormat::Json => base.json().flatten_event(true).boxed(),
         };
+        let rate_limit = RateLimit::default();
         let logs = logs.with_filter(filter_fn(|of| !SPANS.contains(&of.target())));
         let traces = settings
             .otlp_endpoint
@@ -111,15 +118,28 @@ impl Telemetry {
         tracing_subscriber::registry()
             .with(logs)
             .with(export)
+            .with(rate_limit.clone())
             .with(filter)
             .try_init()
             .context("logging is set up already")?;
         log_panics();
-        Ok(Telemetry { traces })
+        let tasks = Tasks::new(Threads::Real);
+        let windows = rate_limit.clone().run();
+        tasks.spawn(
+            "log rate limit",
+            tasks.token().run_until_cancelled_owned(windows),
+        );
+        Ok(Telemetry {
+            traces,
+            rate_limit,
+            tasks,
+        })
     }
 
     /// Sends what is left.
     pub(crate) fn shutdown(self) {
+        self.tasks.cancel();
+        self.rate_limit.end_window();
         if let Some(traces) = self.traces
             && let Err(error) = traces.shutdown()
         {
