@@ -9,7 +9,7 @@
 //! - [`synthetic`] and [`mutations`]: valid histories without a store, and ways to break them;
 //!   [`plants`]: faults for runs that must be found.
 //! - [`client`] and [`workloads`]: who asks; [`cluster`] and [`sandbox`]: who is asked, and where;
-//!   [`pki`] for their certificates; [`faults`]: what happens to them.
+//!   [`pki`] for their certificates; `worker_threads`: their concurrency; [`faults`]: what happens to them.
 //! - [`scenarios`]: the table of all that; [`run`]: one row of it; [`dice`]: its randomness.
 //! - [`kubernetes`]: the same for a whole control plane.
 //! - [`report`]: a run as an HTML page.
@@ -38,4 +38,5 @@ pub mod run;
 pub mod sandbox;
 pub mod scenarios;
 pub mod synthetic;
+mod worker_threads;
 pub mod workloads;

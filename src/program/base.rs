@@ -1,6 +1,7 @@
 //! The parts that roles and commands share.
 //!
-//! - [`run`]: runtimes and signals; [`telemetry`]: logs and traces; [`notify`], [`exit`]: reports to the service manager.
+//! - [`run`]: the start and end of a process; [`runtimes`]: its threads.
+//! - [`telemetry`]: logs and traces; [`notify`], [`exit`]: reports to the service manager.
 //! - [`output`], [`progress`], [`units`]: a command's results, its status line, and sizes.
 //! - [`access`], [`client`]: connections to the API and to the store; [`this_master`]: the master on this machine.
 
@@ -11,6 +12,7 @@ pub(crate) mod notify;
 pub(crate) mod output;
 pub(crate) mod progress;
 pub(crate) mod run;
+pub(crate) mod runtimes;
 pub(crate) mod telemetry;
 pub(crate) mod this_master;
 pub(crate) mod units;

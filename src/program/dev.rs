@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 use crate::base::access;
 use crate::base::output::{chain, complain, say};
 use crate::base::run::{self, Signals};
+use crate::base::runtimes;
 use crate::cli::{DevArguments, DevRequest};
 use crate::console;
 
@@ -28,7 +29,7 @@ pub(crate) fn run(arguments: DevArguments) -> Result<()> {
         None => local::default_dir()?,
     };
     let request = match arguments.request {
-        None => return run::runtime()?.block_on(cluster(data, arguments)),
+        None => return runtimes::for_command()?.block_on(cluster(data, arguments)),
         Some(DevRequest::Start { names }) => Request::Start(names),
         Some(DevRequest::Stop { names }) => Request::Stop(names),
         Some(DevRequest::Kill { names }) => Request::Kill(names),
@@ -36,7 +37,7 @@ pub(crate) fn run(arguments: DevArguments) -> Result<()> {
         Some(DevRequest::Heal { names }) => Request::Heal(names),
         Some(DevRequest::Status) => Request::Status,
     };
-    for line in run::runtime()?.block_on(control::ask(&data, &request))? {
+    for line in runtimes::for_command()?.block_on(control::ask(&data, &request))? {
         say(&line);
     }
     Ok(())

@@ -28,6 +28,8 @@ pub(crate) fn trireme<S: AsRef<str>>(arguments: &[S]) -> Command {
             command.env_remove(name);
         }
     }
+    // The default on a small machine, a single worker for the store, would hide races and blocking calls.
+    command.env("TOKIO_WORKER_THREADS", "8");
     command.args(arguments.iter().map(AsRef::as_ref));
     command
 }

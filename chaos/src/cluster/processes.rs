@@ -36,6 +36,7 @@ impl Cluster {
             .append(true)
             .open(self.log(member))?;
         let mut command = self.network.command(member, self.plan.system.binary());
+        crate::worker_threads::vary(&mut command, member);
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);
         }

@@ -429,6 +429,9 @@ pub struct ApiServerConfig {
     pub log_format: LogFormat,
     /// Where traces are sent by OTLP over gRPC. Default: nowhere.
     pub otlp_endpoint: Option<String>,
+    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
+    #[serde(with = "text")]
+    pub worker_threads: u8,
     /// The API server.
     #[serde(flatten)]
     pub api: ApiConfig,
@@ -446,6 +449,7 @@ impl Default for ApiServerConfig {
             log_level: store.log_level,
             log_format: store.log_format,
             otlp_endpoint: None,
+            worker_threads: 0,
             api: ApiConfig::default(),
         }
     }

@@ -223,6 +223,9 @@ pub struct ProcessConfig {
     pub log_format: LogFormat,
     /// Where traces are sent by OTLP over gRPC. Default: nowhere.
     pub otlp_endpoint: Option<String>,
+    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
+    #[serde(with = "text")]
+    pub worker_threads: u8,
 }
 
 impl Default for ProcessConfig {
@@ -236,6 +239,7 @@ impl Default for ProcessConfig {
             log_level: store.log_level,
             log_format: store.log_format,
             otlp_endpoint: None,
+            worker_threads: 0,
         }
     }
 }

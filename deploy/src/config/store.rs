@@ -138,6 +138,9 @@ pub struct StoreConfig {
     pub log_format: LogFormat,
     /// Where traces are sent by OTLP over gRPC, such as `http://127.0.0.1:4317`. Default: nowhere.
     pub otlp_endpoint: Option<String>,
+    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
+    #[serde(with = "text")]
+    pub worker_threads: u8,
 }
 
 impl Default for StoreConfig {
@@ -182,6 +185,7 @@ impl Default for StoreConfig {
             log_level: "info".into(),
             log_format: LogFormat::Text,
             otlp_endpoint: None,
+            worker_threads: 0,
         }
     }
 }

@@ -69,6 +69,7 @@ pub const LOCAL_SETTINGS: &[&str] = &[
     "reserve-bytes",
     "memory-budget",
     "memory-limit",
+    "worker-threads",
     "enable-controllers",
     "enable-scheduler",
     "log-level",

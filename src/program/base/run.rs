@@ -6,38 +6,14 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::Runtime;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 use tokio::time::{Instant, timeout};
 
 use crate::base::exit::Said;
 use crate::base::output::chain;
+use crate::base::runtimes;
 use crate::base::telemetry::{self, Telemetry};
-
-/// A runtime for a role that serves. A core is left to the thread of the log and to the engine:
-/// measured on two cores, a second worker costs half again as much per write, in wake-ups alone.
-pub(crate) fn runtime() -> Result<Runtime> {
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    started(Builder::new_multi_thread().worker_threads(cores.saturating_sub(1).max(1)))
-}
-
-/// A runtime for a role that serves the API: encryption and encoding take more than the log.
-pub(crate) fn serving_runtime() -> Result<Runtime> {
-    started(&mut Builder::new_multi_thread())
-}
-
-#[allow(
-    unexpected_cfgs,
-    reason = "`.cargo/config.toml` sets it, except under `cargo install --git`"
-)]
-fn started(builder: &mut Builder) -> Result<Runtime> {
-    // A task that is woken waits its turn, instead of running next: Raft and connections then find many
-    // requests and answers at once, and not one.
-    #[cfg(tokio_unstable)]
-    builder.disable_lifo_slot();
-    let runtime = builder.enable_all().build();
-    runtime.context("cannot start the runtime")
-}
 
 /// The outside world of a role. Under `trireme dev`, its network has the cluster's partitions and delays.
 pub(crate) async fn seams() -> Result<seams::Seams> {
@@ -78,7 +54,7 @@ fn called(own: &Path, path: &OsStr) -> String {
 
 /// Runs a command that asks and ends. It logs warnings only: its output is its answer.
 pub(crate) fn command(work: impl Future<Output = Result<()>>) -> Result<()> {
-    runtime()?.block_on(async {
+    runtimes::for_command()?.block_on(async {
         let logs = Telemetry::init(&telemetry::Settings::for_commands())?;
         let done = work.await;
         logs.shutdown();
@@ -87,7 +63,7 @@ pub(crate) fn command(work: impl Future<Output = Result<()>>) -> Result<()> {
 }
 
 /// What may still run when the process ends is given this long.
-const LAST_TASKS: Duration = Duration::from_secs(1);
+pub(crate) const LAST_TASKS: Duration = Duration::from_secs(1);
 
 /// Runs a role until it ends. Why it failed is logged, unless that was [`Said`] already.
 pub(crate) fn serving(

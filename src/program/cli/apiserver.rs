@@ -122,6 +122,9 @@ struct ApiServerFlags {
     /// OTLP/gRPC endpoint for traces [default: none]
     #[arg(long, value_name = "URL", help_heading = "Observation")]
     otlp_endpoint: Option<String>,
+    /// Worker threads of each async runtime; 0 follows the number of cores [default: 0]
+    #[arg(long, value_name = "COUNT", help_heading = "Tuning")]
+    worker_threads: Option<String>,
 }
 
 /// All values are texts here: the configuration reads and checks them, whatever their source.

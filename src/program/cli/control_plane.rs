@@ -124,6 +124,9 @@ pub(super) struct ProcessFlags {
     /// OTLP/gRPC endpoint for traces [default: none]
     #[arg(long, value_name = "URL", help_heading = "Observation")]
     otlp_endpoint: Option<String>,
+    /// Worker threads of each async runtime; 0 follows the number of cores [default: 0]
+    #[arg(long, value_name = "COUNT", help_heading = "Tuning")]
+    worker_threads: Option<String>,
 }
 
 /// Of the controllers.

@@ -184,6 +184,9 @@ pub(super) struct StoreFlags {
     /// OTLP/gRPC endpoint for traces, such as http://127.0.0.1:4317 [default: none]
     #[arg(long, value_name = "URL", help_heading = "Telemetry")]
     otlp_endpoint: Option<String>,
+    /// Worker threads of each async runtime; 0 follows the number of cores [default: 0]
+    #[arg(long, value_name = "COUNT", help_heading = "Tuning")]
+    worker_threads: Option<String>,
 }
 
 #[cfg(test)]

@@ -11,6 +11,7 @@ use node::announcer::Segment;
 
 use crate::base::output::say;
 use crate::base::run;
+use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
 
 /// Settings that certificates and checks depend on, and the flags that set them.
@@ -155,7 +156,7 @@ fn check_vip(settings: &[(String, String)]) -> Result<()> {
         "cannot use the virtual IP: choose one in this machine's subnet, or pass --set vip-interface=NAME",
     )?;
     // Without the capability to probe, the master reports a conflict when it runs.
-    if let Ok(Some(mac)) = run::runtime()?.block_on(segment.conflict()) {
+    if let Ok(Some(mac)) = runtimes::for_command()?.block_on(segment.conflict()) {
         bail!("the host {mac} has the address {address}: choose an unused one for the virtual IP");
     }
     Ok(())

@@ -33,6 +33,7 @@ use tokio::time::sleep;
 
 use crate::base::notify;
 use crate::base::run::{self, Signals};
+use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::ApiServerArguments;
 pub(crate) use options::tls_policy;
@@ -48,7 +49,11 @@ pub(crate) fn run(arguments: Box<ApiServerArguments>) -> Result<()> {
         flags: arguments.flags(),
     })?;
     let settings = telemetry::Settings::for_api_server(&config);
-    run::serving(run::serving_runtime()?, &settings, alone(&config))
+    run::serving(
+        runtimes::for_component("api", config.worker_threads)?,
+        &settings,
+        alone(&config),
+    )
 }
 
 async fn alone(config: &ApiServerConfig) -> Result<()> {

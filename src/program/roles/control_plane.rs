@@ -7,6 +7,7 @@
 mod extenders;
 mod locality;
 pub(crate) mod settings;
+mod term;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -33,6 +34,7 @@ use raft_store::member::Member;
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
 use seams::{Seams, Tasks};
+use tokio::runtime::Handle;
 use tokio::time::sleep;
 
 use crate::base::run;
@@ -122,11 +124,13 @@ pub(crate) struct ControlPlane {
 }
 
 impl ControlPlane {
-    /// Runs what the settings want, over the API server of the same process.
+    /// Runs what the settings want, over the API server of the same process. Only the electors run on the caller's
+    /// runtime; informers and leaders run on `runtime`.
     pub(crate) fn start(
         config: &ServerConfig,
         api: &Arc<Api>,
         member: &Member,
+        runtime: &Handle,
         seams: &Seams,
         tasks: &Tasks,
     ) -> Result<ControlPlane> {
@@ -150,6 +154,7 @@ impl ControlPlane {
             // Each master has its own directory of manifests, so that Lease moves only when it must.
             replaceable: (component != MANIFESTS).then(|| replaceable.clone()),
             api: Some(api.clone()),
+            runtime: runtime.clone(),
             seams: seams.clone(),
             tasks: tasks.clone(),
         };
@@ -183,6 +188,8 @@ struct Candidate {
     replaceable: Option<Replaceable>,
     /// The API server of the same process.
     api: Option<Arc<Api>>,
+    /// Where informers and the leader's work run.
+    runtime: Handle,
     seams: Seams,
     tasks: Tasks,
 }
@@ -197,6 +204,7 @@ impl Candidate {
             dead: None,
             replaceable: None,
             api: None,
+            runtime: Handle::current(),
             seams: process.seams.clone(),
             tasks: process.tasks.clone(),
         }
@@ -217,8 +225,10 @@ impl Candidate {
     /// Runs controllers whenever this candidate leads. Their informers are warm before.
     fn control(&self, rows: &[Row], lease: &str, settings: Settings) {
         let (access, seams) = (self.access.clone(), &self.seams);
+        let entered = self.runtime.enter();
         let manager = Arc::new(Manager::new(rows, access, settings, seams, &self.tasks));
         manager.warm();
+        drop(entered);
         if !self.election.leader_elect {
             self.tasks.supervise("controllers", move |tasks| {
                 let manager = manager.clone();
@@ -239,10 +249,13 @@ impl Candidate {
         &self,
         name: &'static str,
         elector: Elector,
-        lead: impl FnMut(Leadership) -> F + Clone + Send + 'static,
+        mut lead: impl FnMut(Leadership) -> F + Clone + Send + 'static,
     ) where
         F: Future<Output = ()> + Send + 'static,
     {
+        let runtime = self.runtime.clone();
+        let lead =
+            move |term: Leadership| term::run_on(runtime.clone(), term.tasks.clone(), lead(term));
         let (elector, api) = (Arc::new(elector), self.api.clone());
         self.tasks.supervise(name, move |tasks| {
             let (elector, api, lead) = (elector.clone(), api.clone(), lead.clone());
@@ -289,8 +302,10 @@ impl Candidate {
         let (access, seams) = (self.access.clone(), &self.seams);
         let metrics = Metrics::default();
         metrics.publish();
+        let entered = self.runtime.enter();
         let scheduler = Scheduler::new(access, config, &self.process, metrics, seams, &self.tasks);
         let scheduler = Arc::new(scheduler.extended(extenders));
+        drop(entered);
         if is_alone {
             self.tasks.supervise("scheduler", move |tasks| {
                 let scheduler = scheduler.clone();

@@ -22,6 +22,7 @@ use tokio::sync::watch;
 use crate::base::exit::Said;
 use crate::base::notify;
 use crate::base::run::{self, Signals};
+use crate::base::runtimes;
 use crate::base::telemetry;
 
 /// A process that reaches the API from outside.
@@ -53,7 +54,7 @@ pub(crate) fn run_async(
 ) -> Result<()> {
     let settings = telemetry::Settings::for_process(config, agent);
     run::serving(
-        run::serving_runtime()?,
+        runtimes::for_component("worker", config.worker_threads)?,
         &settings,
         alone(config, agent, start),
     )

@@ -16,8 +16,10 @@ use services::archive;
 use services::certificates;
 use services::keys::Master;
 use services::vip::Vip;
+use tokio::runtime::Handle;
 
 use crate::base::run::{self, Signals};
+use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::ServerArguments;
 use crate::roles::apiserver;
@@ -34,7 +36,9 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
     })?;
     let settings = telemetry::Settings::for_store(&config.store);
     let record = store::record(&config.store, arguments.config.as_deref());
-    run::serving(run::serving_runtime()?, &settings, async {
+    let workers = config.store.worker_threads;
+    let store = runtimes::for_store(workers)?;
+    let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
         // A master serves everything else without it.
         if let Err(error) = front_proxy::complete(&mut config.api) {
             let error = format!("{:#}", anyhow::Error::from(error));
@@ -46,8 +50,22 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
         certificates::follow_settings(&config);
         ensure_secret(&config);
         let keys = Local::of(&config, arguments.config.as_deref());
-        serve(&config, arguments.config.as_deref(), record, keys).await
-    })
+        let controllers = runtimes::for_component("controllers", workers)?;
+        let file = arguments.config.as_deref();
+        let done = serve(
+            &config,
+            file,
+            record,
+            keys,
+            store.handle(),
+            controllers.handle(),
+        )
+        .await;
+        controllers.shutdown_background();
+        done
+    });
+    store.shutdown_timeout(run::LAST_TASKS);
+    done
 }
 
 /// Creates the secret of a starting master that an earlier release set up.
@@ -86,17 +104,18 @@ async fn serve(
     file: Option<&Path>,
     record: member::RecordConfig,
     keys: Option<Local>,
+    store_runtime: &Handle,
+    controllers_runtime: &Handle,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
     let seams = run::seams().await?;
-    let Some(member) = store::start(
+    let starting = store::start(
         member(config),
         store::options(&config.store, record),
         seams.clone(),
         &mut signals,
-    )
-    .await?
-    else {
+    );
+    let Some(member) = runtimes::within(store_runtime, starting).await? else {
         return Ok(());
     };
     let _metrics = StoreMetrics::publish(&member);
@@ -141,7 +160,14 @@ async fn serve(
         virtual_ip: config.vip.vip,
         is_read_replica: config.store.learner,
     });
-    let control_plane = ControlPlane::start(config, serving.api(), &member, &seams, &tasks);
+    let control_plane = ControlPlane::start(
+        config,
+        serving.api(),
+        &member,
+        controllers_runtime,
+        &seams,
+        &tasks,
+    );
     let control_plane = match control_plane {
         Ok(control_plane) => control_plane,
         Err(error) => {

@@ -15,6 +15,7 @@ use seams::Seams;
 use crate::base::exit::{Said, Stopped};
 use crate::base::notify;
 use crate::base::run::{self, Signals};
+use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::StoreArguments;
 
@@ -27,18 +28,22 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
     })?;
     let (notices, config) = (config.notices(), config.store);
     let settings = telemetry::Settings::for_store(&config);
-    run::serving(run::runtime()?, &settings, async {
-        telemetry::notices(notices);
-        serve(&config, arguments.config.as_deref())
-            .await
-            .map_err(|error| {
-                // Why a member stopped by itself was logged when it did.
-                match error.is::<Stopped>() {
-                    true => anyhow::Error::new(Said::new(&error)),
-                    false => error,
-                }
-            })
-    })
+    run::serving(
+        runtimes::for_store(config.worker_threads)?,
+        &settings,
+        async {
+            telemetry::notices(notices);
+            serve(&config, arguments.config.as_deref())
+                .await
+                .map_err(|error| {
+                    // Why a member stopped by itself was logged when it did.
+                    match error.is::<Stopped>() {
+                        true => anyhow::Error::new(Said::new(&error)),
+                        false => error,
+                    }
+                })
+        },
+    )
 }
 
 async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {

@@ -303,6 +303,7 @@ impl Host {
         let log = File::options().append(true).open(&self.log)?;
         let mut command = self.command(&state.binary);
         command.args(&state.arguments).process_group(0);
+        crate::worker_threads::vary(&mut command, self.index);
         if self.namespaces.is_none() {
             // Without a sandbox, nothing else ends the process if this one is killed.
             command.env("TRIREME_DIE_WITH_PARENT", std::process::id().to_string());
