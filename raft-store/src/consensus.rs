@@ -18,9 +18,12 @@
 //!   `pace`: when it is woken though nobody calls it; `heartbeats`: how a leader is heard;
 //!   `contact`: since when it was not;
 //!   `followers`: how it knows that it still is one.
+//! - `resignation`: a forced leadership transfer; `arrival`: progress on a slow link; `rollback`: disks that were
+//!   rolled back.
 
 mod acknowledged;
 pub(crate) mod appends;
+mod arrival;
 mod compression;
 mod connections;
 mod contact;
@@ -44,6 +47,8 @@ pub mod raft;
 mod reach;
 mod read_index;
 pub(crate) mod recovery;
+mod resignation;
+mod rollback;
 mod round_trips;
 pub mod runtime;
 pub mod snapshot;

@@ -15,8 +15,10 @@
 //! - [`backup`]: backup, restore, import from etcd, recovery from quorum loss; `lineage`: which cluster
 //!   replaced which.
 //! - [`release`]: the cluster's format level and the members' versions.
+//! - `blocking`: disk calls in code that cannot await.
 
 pub mod backup;
+mod blocking;
 pub mod consensus;
 pub mod engine;
 pub mod error;

@@ -9,6 +9,7 @@
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
 //!   [`silence`]: the hint about dead members.
+//! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
@@ -17,12 +18,14 @@
 //!   [`measured`]: what it takes and counts.
 
 mod belonging;
+mod clocks;
 pub mod config;
 mod fatal;
 mod first_revision;
 pub mod format;
 mod founding;
 pub mod identity;
+mod impairment;
 mod joining;
 mod leader_placement;
 mod leader_preference;
@@ -38,11 +41,13 @@ mod probe;
 mod record;
 mod release;
 mod replacement;
+mod self_test;
 mod silence;
 pub mod space;
 pub mod start;
 mod store;
 mod upkeep;
+mod watchdog;
 mod witness;
 
 #[cfg(test)]
@@ -91,6 +96,7 @@ struct Inner {
     record: config::RecordConfig,
     placements: placement::Placements,
     leader_placement: leader_placement::LeaderPlacement,
+    impairments: impairment::Impairments,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.
@@ -454,7 +460,7 @@ impl Member {
 
     /// The hash of the state at a revision, 0 for the current one.
     pub fn hash_kv(&self, revision: i64) -> Result<HashKvResponse> {
-        let at = self.0.mvcc.hash(revision)?;
+        let at = crate::blocking::in_place(|| self.0.mvcc.hash(revision))?;
         Ok(HashKvResponse {
             header: Some(self.header()),
             // The low half: the message has 32 bits.
@@ -508,7 +514,7 @@ impl Member {
         self.0.log_tasks.shutdown().await;
         let mvcc = self.0.mvcc.clone();
         // What is flushed need not be replayed at the next start.
-        if let Err(error) = mvcc.flush() {
+        if let Err(error) = self.0.tasks.blocking(move || mvcc.flush()).await {
             tracing::warn!(%error, "could not flush the database");
         }
         tracing::info!(name = self.name(), "member stopped");

@@ -111,6 +111,8 @@ pub struct Metrics {
     pub snapshot_send_failures: Family<To, Gauge>,
     /// TLS files that were read anew (`result` is `loaded` or `failed`).
     pub tls_reloads: Family<TlsReload, Counter>,
+    /// 1 while this member is impaired, by `reason`.
+    pub(crate) impaired: Family<[(&'static str, &'static str); 1], Gauge>,
 }
 
 /// The label of what goes to a peer: its member ID in hexadecimal.
@@ -344,6 +346,11 @@ impl Metrics {
                 "Snapshots that could not be sent to peers",
             ),
             tls_reloads: family(&mut r, "trireme_tls_reloads", "Certificate files read anew"),
+            impaired: family(
+                &mut r,
+                "trireme_store_impaired",
+                "Whether this member avoids leading, by reason",
+            ),
             registry: r,
         })
     }

@@ -28,4 +28,10 @@ pub struct Mutants {
     pub dial_per_vote: bool,
     /// A witness never campaigns.
     pub witness_refuses_to_lead: bool,
+    /// A leader keeps its leadership although it is impaired.
+    pub impaired_leader_stays: bool,
+    /// An append has a fixed deadline, whatever its progress.
+    pub fixed_append_deadline: bool,
+    /// Votes and campaigns allow no time for syncs.
+    pub elections_ignore_syncs: bool,
 }

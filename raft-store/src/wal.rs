@@ -22,6 +22,7 @@
 //! - [`record`]: what is in a segment; [`segment`]: the files.
 //! - [`memory`]: positions and recent entries in memory; [`reading`]: the rest from disk.
 //! - [`writer`]: the queue, group commit, rotation, recycling; [`recovery`]: opening, through a [`window`].
+//! - [`timing`]: how long commits take.
 
 mod memory;
 mod reading;
@@ -30,11 +31,13 @@ mod recovery;
 mod segment;
 #[cfg(test)]
 mod tests;
+mod timing;
 mod window;
 mod writer;
 
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -370,6 +373,28 @@ impl Wal {
     /// Bytes of payload that wait to be written.
     pub fn queued_bytes(&self) -> usize {
         self.shared.queue().bytes
+    }
+
+    /// How long commits take.
+    pub(crate) fn timing(&self) -> &timing::Timing {
+        &self.shared.timing
+    }
+
+    /// The index of the newest commit mark that was synced since the log was opened; 0 if there is none.
+    pub(crate) fn durable_index(&self) -> u64 {
+        self.shared.durable_index.load(Ordering::Acquire)
+    }
+
+    /// Waits for the end of the next sync. An idle log writes its vote again to cause one.
+    pub(crate) async fn next_sync(&self) {
+        let finished = self.timing().finished.notified();
+        if self.timing().busy_for().is_none() {
+            self.submit(Box::new(|_| {}), |memory, done| match memory.marks.vote {
+                Some(vote) => Ok(Request::Vote { vote, done }),
+                None => Err((done, io::ErrorKind::NotFound.into())),
+            });
+        }
+        finished.await;
     }
 
     /// Changes memory and queues the request in one step, so that both have the same order.

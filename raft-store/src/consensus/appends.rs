@@ -18,20 +18,21 @@ use http_body_util::Empty;
 use hyper::client::conn::http1;
 use hyper::upgrade::{self, Upgraded};
 use hyper_util::rt::TokioIo;
-use seams::BoxedStream;
+use seams::{Backoff, BoxedStream};
 use tokio::time::{Instant, Sleep, sleep};
 use tokio_util::codec::Framed;
 use tonic::Status;
 
-use super::compression;
 use super::frames::{FollowerCodec, LeaderCodec};
+use super::{arrival, compression};
 use crate::pb::peer::{AppendReply, AppendRequest};
 
 /// What the upgrade is called.
 const PROTOCOL: HeaderValue = HeaderValue::from_static("trireme-append");
-/// A connection with requests under way and no answer for this long is given up. Longer than a slow fsync, so that
-/// a slow disk is not mistaken for a dead link.
+/// A connection with requests under way is closed after this long without a reply or a progress frame.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
+/// The limit after consecutive timeouts: a slow disk reports no progress, nor does an earlier release.
+const SILENCE_BACKOFF: Backoff = Backoff::new(SILENCE_MAX, Duration::from_secs(48));
 
 /// The leader's side of a connection.
 pub(super) type Leading = Framed<TokioIo<Upgraded>, LeaderCodec>;
@@ -51,6 +52,7 @@ pub(super) async fn ask(stream: BoxedStream, address: HeaderMap) -> Result<Leadi
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.headers_mut() = address;
     name_protocol(request.headers_mut());
+    arrival::request_reports(request.headers_mut());
     // A connection that is not upgraded ends with its sender.
     let asking = async move { sender.send_request(request).await };
     // Boxed, or else rustc does not see that it may change threads.
@@ -96,7 +98,7 @@ pub(super) async fn take_over<B>(
 }
 
 /// Appends under way to one peer: sends what the input brings, and yields each answer with the time at which its
-/// request was sent. All of it happens in the task that polls.
+/// request was sent. It yields progress frames too. All of it happens in the task that polls.
 pub(super) struct Session<C, S> {
     connection: C,
     input: Option<S>,
@@ -104,6 +106,10 @@ pub(super) struct Session<C, S> {
     unanswered: VecDeque<Instant>,
     heard: Instant,
     silence: Pin<Box<Sleep>>,
+    silence_max: Duration,
+    /// The bug: progress frames do not renew the deadline.
+    #[cfg(feature = "mutants")]
+    ignores_progress: bool,
     /// Whether the peer has closed the connection.
     is_closed: bool,
 }
@@ -121,8 +127,21 @@ where
             unanswered: VecDeque::new(),
             heard: Instant::now(),
             silence: Box::pin(sleep(SILENCE_MAX)),
+            silence_max: SILENCE_MAX,
+            #[cfg(feature = "mutants")]
+            ignores_progress: false,
             is_closed: false,
         }
+    }
+
+    /// Sets the deadline for a peer whose last so many sessions timed out.
+    pub(super) fn back_off(&mut self, timeouts: u32) {
+        self.silence_max = SILENCE_BACKOFF.nth(timeouts);
+    }
+
+    #[cfg(feature = "mutants")]
+    pub(super) fn plant_fixed_deadline(&mut self) {
+        (self.silence_max, self.ignores_progress) = (SILENCE_MAX, true);
     }
 
     /// The connection, for another session. One that is closed, or on which an answer is to come, is of no more use.
@@ -154,10 +173,10 @@ where
             let now = Instant::now();
             let oldest = self.unanswered.front();
             let since = oldest.map_or(now, |sent| self.heard.max(*sent));
-            if since + SILENCE_MAX <= now {
+            if since + self.silence_max <= now {
                 return Poll::Ready(());
             }
-            self.silence.as_mut().reset(since + SILENCE_MAX);
+            self.silence.as_mut().reset(since + self.silence_max);
         }
     }
 }
@@ -174,6 +193,16 @@ where
             return Poll::Ready(Some(Err(error)));
         }
         if let Poll::Ready(reply) = self.connection.poll_next_unpin(context) {
+            if let Some(Ok(progress)) = reply
+                && progress.receiving
+            {
+                #[cfg(feature = "mutants")]
+                if self.ignores_progress {
+                    return self.poll_next(context);
+                }
+                self.heard = Instant::now();
+                return Poll::Ready(Some(Ok((progress, self.heard))));
+            }
             self.heard = Instant::now();
             self.is_closed = reply.is_none();
             let sent = self.unanswered.pop_front().unwrap_or(self.heard);
@@ -183,7 +212,7 @@ where
             return Poll::Ready(None);
         }
         ready!(self.poll_silence(context));
-        let text = format!("no answer to an append for {SILENCE_MAX:?}");
+        let text = format!("no answer to an append for {:?}", self.silence_max);
         let error = io::Error::new(io::ErrorKind::TimedOut, text);
         Poll::Ready(Some(Err(error)))
     }

@@ -8,6 +8,9 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+/// A stalled call counts for this long: enough for the next heartbeat and the next poll of the watchdog.
+const STALL_MEMORY: Duration = Duration::from_millis(500);
+
 /// What a member knows about its leader, which may be itself.
 #[derive(Debug, Clone)]
 pub(crate) struct Contact(Arc<Mutex<State>>);
@@ -17,6 +20,12 @@ struct State {
     heard: Instant,
     alone: bool,
     muted: bool,
+    /// Until when a congested link explains the leader's silence.
+    congested_until: Instant,
+    /// When a follower's call to the leader last stalled or failed.
+    call_stalled: Option<Instant>,
+    /// The highest commit index in a heartbeat.
+    leader_commit: u64,
     silent: watch::Sender<BTreeSet<String>>,
 }
 
@@ -27,6 +36,9 @@ impl Contact {
             heard: Instant::now(),
             alone: false,
             muted: false,
+            congested_until: Instant::now(),
+            call_stalled: None,
+            leader_commit: 0,
             silent: watch::Sender::default(),
         })))
     }
@@ -81,6 +93,42 @@ impl Contact {
     /// For how long no leader with a majority was heard; counted from the start at first.
     pub(crate) fn silence(&self) -> Duration {
         self.with(|state| state.heard.elapsed())
+    }
+
+    /// Notes that heartbeats may be queued behind appends for so long.
+    pub(super) fn note_congestion(&self, span: Duration) {
+        self.with(|state| state.congested_until = state.congested_until.max(Instant::now() + span));
+    }
+
+    /// What remains of that time.
+    pub(super) fn congested_for(&self) -> Duration {
+        self.with(|state| {
+            state
+                .congested_until
+                .saturating_duration_since(Instant::now())
+        })
+    }
+
+    /// Notes that a follower hears the leader, but gets no response to a call. Both of them note it.
+    pub(super) fn note_stalled_call(&self) {
+        self.with(|state| state.call_stalled = Some(Instant::now()));
+    }
+
+    pub(crate) fn has_stalled_calls(&self) -> bool {
+        self.with(|state| {
+            state
+                .call_stalled
+                .is_some_and(|at| at.elapsed() < STALL_MEMORY)
+        })
+    }
+
+    pub(super) fn note_leader_commit(&self, index: u64) {
+        self.with(|state| state.leader_commit = state.leader_commit.max(index));
+    }
+
+    /// The highest commit index in a heartbeat, which this member's log may not have reached.
+    pub(crate) fn leader_commit(&self) -> u64 {
+        self.with(|state| state.leader_commit)
     }
 
     fn with<T>(&self, act: impl FnOnce(&mut State) -> T) -> T {

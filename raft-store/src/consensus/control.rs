@@ -75,7 +75,6 @@ impl Consensus {
     /// campaign, so its peers treat it as down.
     pub(crate) fn set_paused(&self, paused: bool) {
         self.paused.store(paused, Ordering::Release);
-        self.raft.runtime_config().elect(!paused);
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -84,6 +83,10 @@ impl Consensus {
 
     pub(crate) fn set_witness(&self, witness: bool) {
         self.witness.store(witness, Ordering::Release);
+    }
+
+    pub(crate) fn set_impaired(&self, impaired: bool) {
+        self.impaired.store(impaired, Ordering::Release);
     }
 
     /// Begins a checkpoint.

@@ -1,7 +1,7 @@
 //! The election timeout in effect: the configured one, or an adaptive one that follows the round-trip time.
 //!
 //! openraft's configuration is fixed once it runs, so it keeps the configured timings. A longer timeout takes effect
-//! in `pace`, which starts the campaigns, and in the deadline of votes. Each member uses its own measurements: no
+//! in `pace`, which starts the campaigns. Each member uses its own measurements: no
 //! safety property depends on equal values.
 
 use std::collections::BTreeSet;
@@ -17,6 +17,9 @@ use super::round_trips::RoundTrips;
 const ROUND_TRIPS: u32 = 5;
 /// The limit of the adaptation, so that a failover can still end within a request's deadline.
 const ADAPTIVE_MAX: Duration = Duration::from_secs(5);
+
+/// The deadline of a vote. The voter may have to sync first, and the reply is valid for the whole term.
+pub(super) const VOTE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// One member's election timeout. Clones share it.
 #[derive(Debug, Clone)]
@@ -61,12 +64,15 @@ impl ElectionTimeout {
         needed.min(ADAPTIVE_MAX).max(self.0.configured.election_max)
     }
 
-    /// Whether the timeout is longer than openraft's.
-    pub(super) fn is_extended(&self) -> bool {
-        self.get() > self.0.configured.election_max
+    /// The limit for one of openraft's timers. Votes and transfers get their own deadlines from the transport.
+    pub(super) fn outer_deadline(&self, limit: Duration) -> Duration {
+        match limit.as_millis() == self.0.configured.election_min.as_millis() {
+            true => limit.max(VOTE_TIMEOUT),
+            false => limit,
+        }
     }
 
-    /// The deadline in effect for one of openraft's. Only that of votes and leadership transfers, `election_min`,
+    /// The deadline in effect for one of openraft's. Only that of election rounds and leadership transfers, `election_min`,
     /// grows with the timeout; openraft requires the heartbeat's to be shorter, so the two cannot be confused.
     pub(super) fn deadline(&self, limit: Duration) -> Duration {
         let configured = &self.0.configured;

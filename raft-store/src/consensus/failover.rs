@@ -1,12 +1,12 @@
 //! Calls to a leader that has gone silent.
 //!
-//! A leader that loses power resets no connection, and pings take two seconds to notice. The others have elected
+//! A leader that loses power resets no connection, and pings take seconds to notice. The others have elected
 //! a successor long before, so calls follow the election instead.
 
 use std::time::Duration;
 
 use openraft::async_runtime::WatchReceiver;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::raft::Consensus;
 
@@ -28,17 +28,27 @@ impl Consensus {
         limit.saturating_sub(self.contact.silence())
     }
 
-    /// Runs a call to `leader`; `None` if that member went silent and was replaced first. A leader that transfers
-    /// its leadership still answers its calls.
+    /// Runs a call to `leader`; `None` if that member went silent or abandoned its calls, and was replaced first.
+    /// A leader that transfers its leadership still answers its calls.
     pub(crate) async fn unless_failed<T>(
         &self,
         leader: u64,
         call: impl Future<Output = T>,
     ) -> Option<T> {
+        let (started, term) = (Instant::now(), self.term());
+        let abandoned = async {
+            let mut latest = self.abandoned_term.subscribe();
+            // The sender lives as long as `self`.
+            let _ = latest.wait_for(|latest| *latest >= term).await;
+            self.replaced(leader).await;
+        };
         let failed = async {
             loop {
                 sleep(self.until_failure()).await;
                 if !self.until_failure().is_zero() {
+                    if started.elapsed() >= self.election_timeout() / 2 {
+                        self.note_stalled_call();
+                    }
                     continue;
                 }
                 let replaced = self.replaced(leader);
@@ -51,11 +61,25 @@ impl Consensus {
             biased;
             done = call => Some(done),
             () = failed => None,
+            () = abandoned => None,
         }
     }
 
+    /// Notes a call that stalled or failed, unless the leader's silence explains it.
+    pub(super) fn note_stalled_call(&self) {
+        if !self.suspects_leader() {
+            self.contact.note_stalled_call();
+        }
+    }
+
+    /// Ends the calls to the leader of `term` as soon as it has a successor.
+    pub(super) fn abandon_calls(&self, term: u64) {
+        self.abandoned_term
+            .send_modify(|latest| *latest = term.max(*latest));
+    }
+
     /// Waits until another member than `leader` leads.
-    async fn replaced(&self, leader: u64) {
+    pub(super) async fn replaced(&self, leader: u64) {
         let mut news = self.raft.server_metrics();
         loop {
             let current = news.borrow_and_update().current_leader;

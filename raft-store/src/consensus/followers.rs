@@ -3,14 +3,12 @@
 //! openraft takes the answer to an append for that to a later request without entries. One that was on its way
 //! for a second would prove a leadership that is over, and a read would miss what the next leader has
 //! acknowledged. Here an answer counts for the request that it answers.
-//!
-//! Heartbeats alone would not do: they are answered once everything before them is on the follower's disk, and
-//! are given up after a moment. Reads would wait for as long as writes keep slow disks busy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use seams::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -35,15 +33,42 @@ pub(crate) struct Followers {
     answered: Arc<watch::Sender<Answered>>,
     /// The arrival of the latest read that needs replies.
     requested: Arc<watch::Sender<Option<Instant>>>,
+    /// When each peer last accepted a request or reported progress. It never confirms a read.
+    heard: Arc<Mutex<BTreeMap<u64, Instant>>>,
 }
 
 impl Followers {
     /// A peer has accepted a request of `term` that was sent then.
     pub(super) fn note(&self, peer: u64, term: u64, sent: Instant) {
+        self.hear(peer);
         self.answered.send_modify(|answered| {
             let latest = answered.entry(peer).or_insert((term, sent));
             *latest = (*latest).max((term, sent));
         });
+    }
+
+    /// A peer receives this member's requests, however late.
+    pub(super) fn hear(&self, peer: u64) {
+        lock(&self.heard).insert(peer, Instant::now());
+    }
+
+    /// For how long the member `own` has not heard a majority of each set of `voters`.
+    pub(super) fn silence(&self, own: u64, voters: &[BTreeSet<u64>]) -> Duration {
+        let heard = lock(&self.heard);
+        let of_voter = |id: &u64| match *id == own {
+            true => Duration::ZERO,
+            false => heard.get(id).map_or(Duration::MAX, Instant::elapsed),
+        };
+        let of_set = |set: &BTreeSet<u64>| {
+            let mut times: Vec<Duration> = set.iter().map(of_voter).collect();
+            times.sort_unstable();
+            times.get(set.len() / 2).copied()
+        };
+        voters
+            .iter()
+            .filter_map(of_set)
+            .max()
+            .unwrap_or(Duration::MAX)
     }
 
     /// Whether a majority of each set of `voters` has accepted requests of `term` that were sent at `since` or

@@ -99,6 +99,7 @@ async fn send(consensus: &Consensus, (leader, mut client): (u64, Client), batch:
         Ok(None) => return fail(batch, || Attempt::Final(Error::TimeoutLeaderFail)),
         Ok(Some(Err(status))) => {
             tracing::debug!(code = ?status.code(), reason = status.message(), "forwarding failed");
+            consensus.note_stalled_call();
             // Only while there is no connection is it certain that nothing was sent.
             return if never_sent(&status) {
                 fail(batch, || Attempt::Retry(Error::LeaderChanged))

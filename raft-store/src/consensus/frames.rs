@@ -6,6 +6,7 @@ use bytes::{Buf, BufMut, BytesMut};
 use prost::Message;
 use tokio_util::codec::{Decoder, Encoder};
 
+use super::arrival::Arrival;
 use super::compression::{Deflater, Inflater};
 use crate::pb::peer::{AppendReply, AppendRequest};
 
@@ -47,12 +48,17 @@ pub(super) struct FollowerCodec {
     /// The largest request, before and after decompression.
     most: usize,
     inflater: Option<Inflater>,
+    pub(super) arrival: Arrival,
 }
 
 impl FollowerCodec {
     pub(super) fn new(most: usize, is_compressed: bool) -> Self {
         let inflater = is_compressed.then(Inflater::new);
-        Self { most, inflater }
+        Self {
+            most,
+            inflater,
+            arrival: Arrival::default(),
+        }
     }
 }
 
@@ -69,12 +75,14 @@ impl Decoder for FollowerCodec {
     type Error = io::Error;
 
     fn decode(&mut self, input: &mut BytesMut) -> io::Result<Option<AppendRequest>> {
-        let Some(inflater) = &mut self.inflater else {
-            return decode(input, self.most);
+        let request = match &mut self.inflater {
+            None => decode(input, self.most)?,
+            Some(inflater) => decode(input, self.most)?
+                .map(|append| inflater.decompress(append, self.most))
+                .transpose()?,
         };
-        let append = decode(input, self.most)?;
-        let request = append.map(|append| inflater.decompress(append, self.most));
-        request.transpose()
+        self.arrival.record(request.is_none() && !input.is_empty());
+        Ok(request)
     }
 }
 

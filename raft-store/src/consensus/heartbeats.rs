@@ -25,8 +25,8 @@ use crate::pb::peer::{AppendReply, AppendRequest, append_reply};
 
 /// Heartbeats that may wait for the connection.
 pub(super) const IN_FLIGHT_MAX: usize = 32;
-/// Assumed until the round-trip time is measured.
-const UNMEASURED: Duration = Duration::from_millis(500);
+/// A stream is replaced when a reply is this late. A shorter limit would discard all replies on a congested link.
+const REPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The peer, and where its replies are recorded.
 #[derive(Clone)]
@@ -71,8 +71,11 @@ impl Heartbeats {
         interval: Duration,
     ) -> Result<AppendReply, Status> {
         let round_trip = self.target.round_trips.to(self.target.id);
-        // Generous, since the route may have become longer than was measured.
-        let overdue = interval * 3 + round_trip.unwrap_or(UNMEASURED) * 2;
+        let overdue = self
+            .target
+            .round_trips
+            .deadline(REPLY_TIMEOUT)
+            .max(interval * 3);
         self.open.take_if(|open| open.is_broken(overdue));
         let open = self.open.get_or_insert_with(|| Open::new(&self.target));
         // A peer that replies in time again is no longer one reply behind.

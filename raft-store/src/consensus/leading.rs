@@ -7,7 +7,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use openraft::Instant as _;
 use openraft::async_runtime::WatchReceiver;
 use seams::Tasks;
 use tokio::sync::watch;
@@ -67,10 +66,8 @@ pub(super) fn silence(consensus: &Consensus) -> Duration {
     }
     consensus.view(|metrics| {
         let membership = metrics.membership_config.membership();
-        match &metrics.last_quorum_acked {
-            _ if membership.voter_ids().count() == 1 => Duration::ZERO,
-            Some(heard) => heard.elapsed(),
-            None => Duration::MAX,
-        }
+        consensus
+            .followers
+            .silence(consensus.id, membership.get_joint_config())
     })
 }

@@ -7,12 +7,16 @@
 use std::fmt::Debug;
 use std::io;
 use std::ops::{Bound, RangeBounds};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use futures::{Stream, stream};
 use openraft::alias::VoteOf;
 use openraft::storage::{IOFlushed, LeaderBoundedStreamError, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+use seams::lock;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 use super::types::{
     Entry, LogId, TypeConfig, Vote, entry_from_record, entry_to_record, log_id, position,
@@ -29,13 +33,30 @@ pub(super) const APPEND_ENTRIES_MAX: u64 = 1024;
 /// A shared handle to the log.
 #[derive(Clone)]
 pub struct LogStore {
-    wal: Wal,
+    pub(super) wal: Wal,
+    vote_sync: Arc<Mutex<VoteSync>>,
+}
+
+/// The latest sync of a vote.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum VoteSync {
+    /// Raft's core waits for it: it handles no message, and its metrics are outdated.
+    Pending,
+    /// It was for a candidate, who needs further syncs to take office.
+    ForCandidate { finished: Instant, took: Duration },
+    /// It was for a leader, or there was none.
+    Settled,
 }
 
 impl LogStore {
     /// Wraps an open WAL.
     pub fn new(wal: Wal) -> Self {
-        Self { wal }
+        let vote_sync = Arc::new(Mutex::new(VoteSync::Settled));
+        Self { wal, vote_sync }
+    }
+
+    pub(super) fn vote_sync(&self) -> VoteSync {
+        *lock(&self.vote_sync)
     }
 
     /// Bytes of entries that wait to be written.
@@ -242,8 +263,18 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let (done, wait) = completion();
+        let started = Instant::now();
+        *lock(&self.vote_sync) = VoteSync::Pending;
         self.wal.save_vote(vote_to_wal(vote), done);
-        wait.await
+        wait.await?;
+        *lock(&self.vote_sync) = match vote.is_committed() {
+            true => VoteSync::Settled,
+            false => VoteSync::ForCandidate {
+                finished: Instant::now(),
+                took: started.elapsed(),
+            },
+        };
+        Ok(())
     }
 
     async fn save_committed(&mut self, committed: Option<LogId>) -> Result<(), io::Error> {

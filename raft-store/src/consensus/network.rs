@@ -3,6 +3,8 @@
 mod locate;
 
 use std::cmp::Reverse;
+use std::io;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::Duration;
@@ -31,12 +33,12 @@ use super::acknowledged::Acknowledged;
 use super::appends::{Leading, Session};
 use super::connections::{Connections, SETUP_TIMEOUT};
 use super::contact::Contact;
-use super::election_timeout::ElectionTimeout;
+use super::election_timeout::{ElectionTimeout, VOTE_TIMEOUT};
 use super::followers::Followers;
 use super::heartbeats::{self, Heartbeats};
 use super::log_store::LogStore;
 use super::outgoing::{self, Awaited, Spare};
-use super::peers::{Client, Peers};
+use super::peers::{Client, PING_TIMEOUT, Peers};
 use super::probing::Hints;
 use super::raft::Parts;
 use super::reach::{self, Reach};
@@ -68,7 +70,7 @@ pub struct Network {
     tie_break: TieBreak,
     election_timeout: ElectionTimeout,
     #[cfg(feature = "mutants")]
-    dials_per_vote: bool,
+    mutants: crate::mutants::Mutants,
     hints: Arc<Hints>,
     from: u64,
     metrics: Arc<Metrics>,
@@ -101,7 +103,7 @@ impl Network {
             tie_break,
             election_timeout,
             #[cfg(feature = "mutants")]
-            dials_per_vote: parts.mutants.dial_per_vote,
+            mutants: parts.mutants,
             hints: Arc::default(),
             from: parts.id,
             metrics: parts.metrics.clone(),
@@ -126,6 +128,7 @@ impl Network {
             heartbeats: tokio::sync::Mutex::default(),
             search: Search::Pending,
             appends: Mutex::default(),
+            timeouts: AtomicU32::new(0),
             client: self.connections.client(target, node),
             node: node.clone(),
             figures: Figures::new(&self.metrics, target, heartbeat),
@@ -156,6 +159,8 @@ pub struct Link {
     /// The connection for appends, between two streams: a new leader looks for the last entry that a peer shares
     /// with it by one stream after the other, and commits nothing before it is found.
     appends: Mutex<Option<Leading>>,
+    /// Consecutive streams of appends, or transfers of a snapshot, that ran out of time.
+    timeouts: AtomicU32,
     client: Client,
     node: Node,
     figures: Figures,
@@ -229,8 +234,15 @@ impl Link {
         requests: BoxStream<'static, peer::AppendRequest>,
         spare: Arc<Spare>,
     ) -> Rpc<Answers<'_>> {
+        let mut replies = Session::new(self.connect().await?, requests);
+        replies.back_off(self.timeouts.load(Ordering::Relaxed));
+        #[cfg(feature = "mutants")]
+        if self.network.mutants.fixed_append_deadline {
+            replies.plant_fixed_deadline();
+        }
         Ok(Answers {
-            replies: Session::new(self.connect().await?, requests),
+            replies,
+            timeouts: &self.timeouts,
             target: self.target,
             vote,
             acknowledged: self.network.acknowledged.clone(),
@@ -254,14 +266,31 @@ impl Link {
             .await
     }
 
-    /// The channel and the deadline of a vote, a pre-vote or a leadership transfer.
+    /// The channel for a vote, a pre-vote or a leadership transfer, and the length of an election round.
     fn for_election(&self, option: &RPCOption) -> (Client, Duration) {
         let limit = self.network.election_timeout.deadline(option.hard_ttl());
         #[cfg(feature = "mutants")]
-        if self.network.dials_per_vote {
+        if self.network.mutants.dial_per_vote {
             return (self.network.peers.client(self.target, &self.node), limit);
         }
         (self.client.clone(), limit)
+    }
+
+    fn vote_deadline(&self, round: Duration) -> Duration {
+        #[cfg(feature = "mutants")]
+        if self.network.mutants.elections_ignore_syncs {
+            return round;
+        }
+        round.max(VOTE_TIMEOUT)
+    }
+
+    fn vote_request(&self, request: &VoteRequest<TypeConfig>) -> peer::VoteRequest {
+        peer::VoteRequest {
+            vote: Some(vote_to_pb(&request.vote)),
+            last: request.last_log_id.as_ref().map(log_id_to_pb),
+            leadership_transfer: request.leadership_transfer,
+            reported_index: self.network.peers.reported.by(self.target),
+        }
     }
 
     fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RPCError<TypeConfig> {
@@ -340,14 +369,6 @@ fn append_result(reply: peer::AppendReply) -> Rpc<StreamAppendResult<TypeConfig>
     }
 }
 
-fn vote_request_to_pb(request: &VoteRequest<TypeConfig>) -> peer::VoteRequest {
-    peer::VoteRequest {
-        vote: Some(vote_to_pb(&request.vote)),
-        last: request.last_log_id.as_ref().map(log_id_to_pb),
-        leadership_transfer: request.leadership_transfer,
-    }
-}
-
 fn vote_response(reply: peer::VoteReply) -> VoteResponse<TypeConfig> {
     VoteResponse {
         vote: vote_from_pb(reply.vote),
@@ -383,6 +404,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 .map(tonic::Response::new)
         };
         let reply = self.within(RPCTypes::AppendEntries, limit, call).await?;
+        if reply.calls_stalled {
+            self.network.contact.note_stalled_call();
+        }
         let result = append_result(reply)?;
         let acknowledged = &self.network.acknowledged;
         // The reply may be that to an earlier heartbeat, so openraft is told no position.
@@ -451,8 +475,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         option: RPCOption,
     ) -> Rpc<VoteResponse<TypeConfig>> {
         let (mut client, limit) = self.for_election(&option);
-        let call = client.vote(vote_request_to_pb(&request));
-        let reply = self.within(RPCTypes::Vote, limit, call).await?;
+        let call = client.vote(self.vote_request(&request));
+        let deadline = self.vote_deadline(limit);
+        let reply = self.within(RPCTypes::Vote, deadline, call).await?;
         let (response, term) = (vote_response(reply), request.vote.leader_id().term);
         self.network
             .hints
@@ -473,8 +498,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
         let last = request.last_log_id.as_ref().map(position);
         let (mut client, limit) = self.for_election(&option);
         tie_break.begin((last, Reverse(self.network.from)), limit);
-        let call = client.pre_vote(vote_request_to_pb(&request));
-        let reply = self.within(RPCTypes::Vote, limit, call).await?;
+        let call = client.pre_vote(self.vote_request(&request));
+        let deadline = self.network.peers.round_trips.deadline(limit);
+        let reply = self.within(RPCTypes::Vote, deadline, call).await?;
         if reply.granted && tie_break.defers() {
             return Err(deferred());
         }
@@ -490,10 +516,13 @@ impl RaftNetworkV2<TypeConfig> for Link {
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         self.follow_peer_urls();
         let network = &self.network;
+        let interruptions = self.timeouts.load(Ordering::Relaxed);
         let transfer = Transfer {
             target: self.target,
             // On a connection of its own: it must not delay heartbeats.
-            receiver: network.peers.client(self.target, &self.node),
+            receiver: network
+                .peers
+                .snapshot_client(self.target, &self.node, interruptions),
             vote,
             peers: &network.peers,
             connections: &network.connections,
@@ -516,6 +545,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
             sent = sending => {
                 self.figures.snapshots[usize::from(sent.is_ok())].inc();
                 self.figures.snapshot_time.observe_duration(begun.elapsed());
+                if sent.is_err() && begun.elapsed() >= PING_TIMEOUT {
+                    self.timeouts.fetch_add(1, Ordering::Relaxed);
+                }
                 match sent {
                     Ok((reply, last)) => {
                         let granted = vote_from_pb(reply.vote);
@@ -546,6 +578,7 @@ impl RaftNetworkV2<TypeConfig> for Link {
             from_leader: Some(vote_to_pb(request.from_leader())),
             to: *request.to_node_id(),
             last: request.last_log_id().map(log_id_to_pb),
+            abandon_calls: false,
         });
         let reply = self.within(RPCTypes::TransferLeader, limit, call).await?;
         Ok(match reply.refusal {
@@ -586,6 +619,7 @@ struct Answers<'s> {
     acknowledged: Arc<Acknowledged>,
     spare: Arc<Spare>,
     followers: Followers,
+    timeouts: &'s AtomicU32,
     /// Where the connection goes afterwards.
     kept: &'s Mutex<Option<Leading>>,
 }
@@ -593,16 +627,23 @@ struct Answers<'s> {
 impl Answers<'_> {
     /// The next one, and those after it if there can be any; `None` when the peer ended the stream.
     async fn next(mut self) -> Option<(Rpc<StreamAppendResult<TypeConfig>>, Option<Self>)> {
-        let (reply, sent) = match self.replies.next().await {
-            Some(Ok(answer)) => answer,
-            Some(Err(error)) => {
-                return Some((Err(RPCError::Network(NetworkError::new(&error))), None));
-            }
-            None => {
-                *lock(self.kept) = self.replies.into_connection();
-                return None;
+        let (reply, sent) = loop {
+            match self.replies.next().await {
+                Some(Ok((reply, _))) if reply.receiving => self.followers.hear(self.target),
+                Some(Ok(answer)) => break answer,
+                Some(Err(error)) => {
+                    if error.kind() == io::ErrorKind::TimedOut {
+                        self.timeouts.fetch_add(1, Ordering::Relaxed);
+                    }
+                    return Some((Err(RPCError::Network(NetworkError::new(&error))), None));
+                }
+                None => {
+                    *lock(self.kept) = self.replies.into_connection();
+                    return None;
+                }
             }
         };
+        self.timeouts.store(0, Ordering::Relaxed);
         let answer = append_result(reply);
         let answer =
             answer.and_then(|result| self.acknowledged.check(self.target, self.vote, result));

@@ -1,12 +1,8 @@
-//! When Raft is woken although nobody calls it.
+//! The timers of heartbeats and campaigns.
 //!
-//! openraft's own clock strikes five times per heartbeat interval, on every member, whether or not there is
-//! something to do: that was a third of what an idle member cost. Here it stands still as long as nothing can
-//! be due. A leader is woken for each round of heartbeats. A follower is woken once its leader's lease has run
-//! out: it then stands for election, at a moment of its own so that votes are rarely split, and with a
-//! pre-vote, which disturbs nobody who still hears the leader. openraft by itself would wait for an election
-//! timeout after the lease. Whatever follows is timed by its clock again, until a leader is heard, unless the
-//! election timeout has grown beyond openraft's: further campaigns then start here too.
+//! openraft's tick is off: it wakes every member five times per heartbeat, waits a second timeout before a campaign,
+//! and cannot adapt to slow disks or links. A leader is woken for each round of heartbeats. A follower is woken when
+//! the election timeout has passed, staggered from the others, and starts with a pre-vote.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -18,8 +14,15 @@ use seams::{Tasks, lock};
 use tokio::time::{Instant, sleep};
 
 use super::leading;
+use super::log_store::VoteSync;
 use super::raft::Consensus;
 use super::runtime::Runtime;
+
+/// Election timeouts by which an impaired member campaigns after the others. It must still campaign, since it may
+/// be the only survivor with a committed entry.
+const IMPAIRED_DELAY: u32 = 4;
+/// A longer sync of a vote was a stall, which says little about the next ones.
+const VOTE_SYNC_MAX: Duration = Duration::from_secs(5);
 
 /// The place of a member among the candidates of an election.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -85,7 +88,7 @@ struct Pace {
 }
 
 impl Pace {
-    /// Does what is due of a member that knows a leader, or else lets the clock run; yields for how long.
+    /// Does what is due, and returns the time until the next turn. `state` is `None` without a leader.
     async fn turn(&mut self, state: Option<ServerState>) -> Duration {
         let consensus = &self.consensus;
         let (heartbeat, timeout) = (consensus.timings.heartbeat, consensus.election_timeout());
@@ -96,38 +99,69 @@ impl Pace {
         consensus.contact.set_muted(false);
         #[cfg(feature = "mutants")]
         if consensus.mutants.witness_refuses_to_lead && consensus.witness.load(Ordering::Acquire) {
-            self.set_ticking(false);
             return heartbeat;
         }
-        if matches!(state, Some(ServerState::Follower | ServerState::Learner)) {
-            let due = timeout + self.delay(timeout) + self.witness_delay(timeout);
-            let patience = due.saturating_sub(consensus.contact.silence());
-            if !patience.is_zero() {
-                self.set_ticking(false);
+        let is_following = matches!(state, Some(ServerState::Follower | ServerState::Learner));
+        let handicap = self.witness_delay(timeout) + self.impaired_delay(timeout);
+        if is_following {
+            let due = timeout + self.delay(timeout) + handicap;
+            let left = due
+                .saturating_sub(consensus.contact.silence())
+                .max(consensus.contact.congested_for());
+            if !left.is_zero() {
                 self.stands = false;
-                return patience;
-            }
-            if !self.stands {
-                self.campaign().await;
+                // The handicap may end meanwhile.
+                return left.min(timeout * 2);
             }
         }
-        let is_extended = self.consensus.election_timeout.is_extended();
-        self.set_ticking(!is_extended);
-        if !is_extended {
-            return heartbeat;
-        }
-        // As openraft would: between three quarters of the timeout and all of it.
-        let due = timeout.mul_f64(0.75 + self.draw / 4.0) + self.witness_delay(timeout);
-        let patience = due.saturating_sub(self.since.elapsed());
-        if patience.is_zero() {
+        let is_due_now = (is_following || self.is_sole_voter()) && !self.stands;
+        let retry = match is_due_now {
+            true => Duration::ZERO,
+            false => timeout.mul_f64(0.75 + self.draw / 4.0) + handicap,
+        };
+        let left = retry
+            .saturating_sub(self.since.elapsed())
+            .max(self.sync_delay());
+        if left.is_zero() {
             self.campaign().await;
             return heartbeat;
         }
-        patience.min(heartbeat)
+        left.min(heartbeat)
+    }
+
+    /// Whether this member is the only voter, and no candidate yet.
+    fn is_sole_voter(&self) -> bool {
+        self.consensus.view(|metrics| {
+            let voters = metrics.membership_config.membership().voter_ids();
+            metrics.state == ServerState::Follower && voters.eq([self.consensus.id])
+        })
+    }
+
+    /// The time that the election under way may still need. After the candidate's sync come those of the voters and
+    /// the winner, and each may wait for an earlier one.
+    fn sync_delay(&self) -> Duration {
+        #[cfg(feature = "mutants")]
+        if self.consensus.mutants.elections_ignore_syncs {
+            return Duration::ZERO;
+        }
+        match self.consensus.log.vote_sync() {
+            VoteSync::Pending => Duration::MAX,
+            VoteSync::ForCandidate { finished, took } => took
+                .min(VOTE_SYNC_MAX)
+                .mul_f64(3.0 + self.draw * 2.0)
+                .saturating_sub(finished.elapsed()),
+            VoteSync::Settled => Duration::ZERO,
+        }
+    }
+
+    fn impaired_delay(&self, timeout: Duration) -> Duration {
+        match self.consensus.impaired.load(Ordering::Acquire) {
+            true => timeout * IMPAIRED_DELAY,
+            false => Duration::ZERO,
+        }
     }
 
     async fn lead(&self, timeout: Duration) {
-        self.set_ticking(false);
         let consensus = &self.consensus;
         let without_quorum = leading::silence(consensus).min(self.since.elapsed());
         let is_muted = is_muted(without_quorum, timeout);
@@ -143,10 +177,6 @@ impl Pace {
             (self.stands, self.draw, self.since) = (true, draw(), Instant::now());
             let _ = self.consensus.raft.trigger().elect(true).await;
         }
-    }
-
-    fn set_ticking(&self, is_ticking: bool) {
-        self.consensus.raft.runtime_config().tick(is_ticking);
     }
 
     /// Members heard their leader at about the same time: far enough apart for one to be elected before the next

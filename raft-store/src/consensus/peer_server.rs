@@ -1,18 +1,19 @@
 //! What a member answers to its peers.
 
 use std::cmp::Reverse;
+use std::future::ready;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use futures::{Stream, StreamExt};
+use futures::{Stream, StreamExt, stream};
 use http::HeaderMap;
 use openraft::raft::{
     AppendEntriesRequest, StreamAppendError, StreamAppendResult, TransferLeaderError,
     TransferLeaderRequest, VoteRequest, VoteResponse,
 };
 use seams::Tasks;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::frames::FollowerCodec;
@@ -22,10 +23,10 @@ use super::snapshot::pulling;
 use super::snapshot::receiving::Inbox;
 use super::snapshot::sending::{chunks, held_of};
 use super::types::{
-    TypeConfig, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position, vote_from_pb,
-    vote_to_pb,
+    LogId, TypeConfig, Vote, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position,
+    vote_from_pb, vote_to_pb,
 };
-use super::{appends, compression, forward, heartbeats};
+use super::{appends, arrival, compression, forward, heartbeats};
 use crate::error::Error;
 use crate::pb::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
@@ -41,6 +42,11 @@ pub const FORMAT: u32 = 1;
 
 /// How long a member that is asked for a hash waits until it has applied that revision.
 const HASH_PATIENCE: Duration = Duration::from_secs(2);
+
+/// A follower whose sync takes longer has failed, and no longer replies to heartbeats.
+const SYNC_MAX: Duration = Duration::from_secs(10);
+/// The longest that a slowly arriving append extends the election timeout.
+const CONGESTION_MAX: Duration = Duration::from_secs(3);
 
 /// What the member answers beyond Raft.
 #[tonic::async_trait]
@@ -67,6 +73,14 @@ pub trait Local: Send + Sync + 'static {
     }
     /// This member's log lacks an entry that it had acknowledged: it must not go on.
     fn lost_log(&self, entry: u64);
+    /// The leader has replaced an entry that this member knows to be committed: it must not go on.
+    fn lost_commit(&self, entry: u64) {
+        self.lost_log(entry);
+    }
+    /// Runs a measurement for a peer; `None` if it does not finish.
+    async fn self_test(&self, _test: peer::SelfTest) -> Option<peer::SelfTestResult> {
+        None
+    }
     /// Adds the fields of a description that consensus does not know.
     fn complete_description(&self, _reply: &mut peer::DescribeReply) -> crate::Result<()> {
         Ok(())
@@ -142,6 +156,36 @@ impl PeerService {
         }
     }
 
+    /// Retires this member if it lacks an entry that a peer remembers it to have.
+    #[allow(clippy::result_large_err, reason = "tonic's error type")]
+    fn check_reported(&self, index: u64) -> Result<(), Status> {
+        match self.consensus.has_lost(index) {
+            true => Err(self.lost_log(index)),
+            false => Ok(()),
+        }
+    }
+
+    fn lost_log(&self, entry: u64) -> Status {
+        self.local.lost_log(entry);
+        Status::data_loss(format!(
+            "entry {entry} of the log, which was acknowledged, is lost"
+        ))
+    }
+
+    /// Decodes an append; `None` if Raft must not get it.
+    fn admit_append(
+        &self,
+        message: peer::AppendRequest,
+    ) -> Option<AppendEntriesRequest<TypeConfig>> {
+        self.check_not_paused().ok()?;
+        let request = append_from_pb(message).ok()?;
+        if let Some(entry) = self.consensus.replaced_entry(&request) {
+            self.local.lost_commit(entry);
+            return None;
+        }
+        Some(request)
+    }
+
     /// Answers a request for a connection for appends, whose messages have at most so many bytes, and serves it.
     pub(crate) fn take_appends<B, R>(
         &self,
@@ -157,12 +201,13 @@ impl PeerService {
         }
         let region = self.consensus.peers.region.as_deref();
         let is_compressed = compression::is_wanted(request.headers(), region);
+        let reports_progress = arrival::are_reports_requested(request.headers());
         let codec = FollowerCodec::new(most, is_compressed);
         let this = self.clone();
         self.tasks.spawn("appends", async move {
             let serving = async {
                 match appends::take_over(request, codec).await {
-                    Ok(connection) => this.serve_appends(connection).await,
+                    Ok(connection) => this.serve_appends(connection, reports_progress).await,
                     Err(error) => tracing::debug!(%error, "could not upgrade a peer connection"),
                 }
             };
@@ -174,25 +219,37 @@ impl PeerService {
         appends::granted(is_compressed)
     }
 
-    async fn serve_appends(&self, connection: appends::Following) {
+    async fn serve_appends(&self, connection: appends::Following, reports_progress: bool) {
+        let progress = connection.codec().arrival.reports().filter_map(|age| {
+            let span = self.consensus.election_timeout() + (age * 2).min(CONGESTION_MAX);
+            self.consensus.contact.note_congestion(span);
+            let frame = peer::AppendReply {
+                receiving: true,
+                ..peer::AppendReply::default()
+            };
+            ready(reports_progress.then_some(Ok(frame)))
+        });
         let (replies, requests) = connection.split();
         // A broken connection or request ends the input; what arrived before is answered.
         // openraft reads the input in a task of its own, which must not outlive the member.
-        let paused = self.consensus.paused.clone();
+        let this = self.clone();
         let input = requests
             .take_until(self.tasks.token().cancelled_owned())
-            .take_while(move |_| std::future::ready(!paused.load(Ordering::Acquire)))
-            .map(|message| append_from_pb(message.ok()?).ok())
-            .take_while(|request| std::future::ready(request.is_some()))
-            .filter_map(std::future::ready);
+            .map(move |message| this.admit_append(message.ok()?))
+            .take_while(|request| ready(request.is_some()))
+            .filter_map(ready);
         let answers = self.consensus.raft.stream_append(input).map(|result| {
-            // A busy disk can hold up the answers to heartbeats for longer than the leader waits.
             if let Ok(Ok(_)) = &result {
                 self.consensus.contact.hear();
             }
             result.map(append_to_pb).map_err(std::io::Error::other)
         });
-        if let Err(error) = answers.forward(replies).await {
+        // The connection ends with the last answer.
+        let answers = answers.map(Some).chain(stream::once(ready(None)));
+        let frames = stream::select(answers, progress.map(Some))
+            .take_while(|frame| ready(frame.is_some()))
+            .filter_map(ready);
+        if let Err(error) = frames.forward(replies).await {
             tracing::debug!(%error, "a peer's append stream ended");
         }
     }
@@ -205,28 +262,51 @@ impl PeerService {
             request.prev_log_id,
             request.entries.last().map(|entry| entry.log_id),
         );
-        let answered = self.consensus.raft.append_entries(request).await;
-        let result = answered
-            .map_err(stopped)?
-            .into_stream_result(prev, last.or(prev));
+        let (vote, committed) = (request.vote, request.leader_commit);
+        let result = tokio::select! {
+            biased;
+            answered = self.consensus.raft.append_entries(request) => {
+                answered.map_err(stopped)?.into_stream_result(prev, last.or(prev))
+            }
+            () = self.accept_during_sync(vote, prev), if last.is_none() => Ok(prev),
+        };
         match &result {
             Ok(_) => {
                 self.consensus.contact.note_alone(alone);
+                let committed = committed.map_or(0, |id| id.index);
+                self.consensus.contact.note_leader_commit(committed);
                 self.consensus.contact.note_silent(silent);
                 self.consensus.contact.hear();
             }
             // A heartbeat names the last entry that this member has acknowledged to that leader,
             // which must have been on its disk.
-            Err(StreamAppendError::Conflict(at)) => {
-                self.local.lost_log(at.index);
-                return Err(Status::data_loss(format!(
-                    "entry {} of the log, which was acknowledged, is lost",
-                    at.index
-                )));
-            }
+            Err(StreamAppendError::Conflict(at)) => return Err(self.lost_log(at.index)),
             Err(StreamAppendError::HigherVote(_)) => {}
         }
-        Ok(append_to_pb(result))
+        Ok(peer::AppendReply {
+            calls_stalled: self.consensus.contact.has_stalled_calls(),
+            ..append_to_pb(result)
+        })
+    }
+
+    /// Resolves if a heartbeat can be accepted while Raft's reply still waits for a sync.
+    ///
+    /// That reply promises nothing new about the disk: `prev` was acknowledged before. It confirms reads only by saying
+    /// that no later vote was granted, and the log knows of a vote before its candidate does.
+    async fn accept_during_sync(&self, vote: Vote, prev: Option<LogId>) {
+        let log = &self.consensus.log;
+        loop {
+            sleep(self.consensus.timings.heartbeat / 3).await;
+            let is_syncing = log
+                .wal
+                .timing()
+                .busy_for()
+                .is_some_and(|age| age < SYNC_MAX);
+            let holds_prev = log.wal.last() >= prev.as_ref().map(position);
+            if is_syncing && holds_prev && !log.is_outvoted(&vote) {
+                return;
+            }
+        }
     }
 
     async fn vote_with<F>(
@@ -241,6 +321,13 @@ impl PeerService {
     {
         self.check(&request)?;
         let request = request.into_inner();
+        self.check_reported(request.reported_index)?;
+        let candidate = request.vote.unwrap_or_default().node;
+        if request.last.unwrap_or_default().index < self.consensus.peers.reported.by(candidate) {
+            return Err(Status::failed_precondition(
+                "trireme: the candidate reported a longer log",
+            ));
+        }
         let mut wanted = VoteRequest::new(
             vote_from_pb(request.vote),
             request.last.as_ref().map(log_id_from_pb),
@@ -311,6 +398,7 @@ fn append_to_pb(result: StreamAppendResult<TypeConfig>) -> peer::AppendReply {
     };
     peer::AppendReply {
         result: Some(result),
+        ..peer::AppendReply::default()
     }
 }
 
@@ -388,6 +476,10 @@ impl Peer for PeerService {
         use transfer_leader_reply::Refusal;
         self.check(&request)?;
         let request = request.into_inner();
+        if request.abandon_calls {
+            self.consensus
+                .abandon_calls(request.from_leader.unwrap_or_default().term);
+        }
         let transfer = TransferLeaderRequest::new(
             vote_from_pb(request.from_leader),
             request.to,
@@ -554,7 +646,9 @@ impl Peer for PeerService {
         let mut applied = mvcc.applied_watch();
         let reached = applied.wait_for(|_| mvcc.revision() >= revision);
         let _ = timeout(HASH_PATIENCE, reached).await;
-        let hash = mvcc.hash(revision).map_err(|error| status(&error))?;
+        let mvcc = mvcc.clone();
+        let hash = self.tasks.blocking(move || mvcc.hash(revision)).await;
+        let hash = hash.map_err(|error| status(&error))?;
         Ok(Response::new(peer::HashReply {
             hash: hash.hash,
             revision: hash.revision,
@@ -566,6 +660,16 @@ impl Peer for PeerService {
         &self,
         request: Request<peer::DescribeRequest>,
     ) -> Result<Response<peer::DescribeReply>, Status> {
+        // Anyone may ask for a description, but the rest of the request is for one member.
+        if self.admitted.load(Ordering::Acquire) && self.check(&request).is_ok() {
+            self.check_reported(request.get_ref().reported_index)?;
+            if let Some(test) = request.get_ref().self_test.clone() {
+                return Ok(Response::new(peer::DescribeReply {
+                    self_test: self.local.self_test(test).await,
+                    ..peer::DescribeReply::default()
+                }));
+            }
+        }
         let confirmed = if request.get_ref().confirmed_for == self.cluster_id {
             let members = self.local.confirmed_members().await;
             Some(members.map_err(|error| status(&error))?)
@@ -579,6 +683,7 @@ impl Peer for PeerService {
                 .unwrap_or_else(|| members_of(metrics.membership_config.membership())),
             leader: metrics.current_leader.unwrap_or(0),
             format: FORMAT,
+            durable_index: self.consensus.log.wal.durable_index(),
             ..peer::DescribeReply::default()
         });
         let completed = self.local.complete_description(&mut reply);

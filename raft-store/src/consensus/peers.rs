@@ -1,7 +1,7 @@
 //! Connections to the other members.
 //!
 //! A channel connects when it is used and again after it broke. HTTP/2 pings find a dead peer
-//! within two seconds even when nothing is under way.
+//! within four seconds even when nothing is under way.
 
 use std::io;
 use std::sync::Arc;
@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use hyper_util::rt::TokioIo;
-use seams::BoxedStream;
+use seams::{Backoff, BoxedStream};
+use tokio::runtime::Handle;
 use tokio::time::timeout;
 use tonic::Status;
 use tonic::metadata::{Ascii, MetadataMap, MetadataValue};
@@ -19,6 +20,7 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::appends::{self, Leading};
 use super::compression;
+use super::rollback::Reported;
 use super::round_trips::RoundTrips;
 use super::snapshot::donors::LogHolds;
 use super::snapshot::throttle::Throttle;
@@ -34,7 +36,10 @@ pub(crate) const TARGET_KEY: &str = "trireme-to";
 /// This and the ping's timeout grow with the round-trip time.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 const PING_INTERVAL: Duration = Duration::from_secs(1);
-const PING_TIMEOUT: Duration = Duration::from_secs(1);
+/// Enough for a retransmission on a congested link. No failover waits for it.
+pub(super) const PING_TIMEOUT: Duration = Duration::from_secs(3);
+/// During a snapshot, a ping waits behind a full socket buffer.
+const SNAPSHOT_PING_TIMEOUT: Backoff = Backoff::new(PING_TIMEOUT, Duration::from_secs(120));
 /// HTTP/2 windows: a full append must never wait for a window update.
 const WINDOW_BYTES: u32 = 8 << 20;
 
@@ -72,6 +77,8 @@ impl Address {
 pub struct Peers {
     cluster_id: u64,
     dial: Dial,
+    /// The member's runtime. Channels run on it, also if a caller on a busier one creates them.
+    runtime: Option<Handle>,
     /// Where is counted, on behalf of which member.
     metrics: Option<(Arc<Metrics>, u64)>,
     pub(crate) round_trips: RoundTrips,
@@ -79,6 +86,7 @@ pub struct Peers {
     pub(super) region: Option<Arc<str>>,
     pub(super) throttle: Throttle,
     pub(crate) log_holds: LogHolds,
+    pub(crate) reported: Reported,
 }
 
 impl Peers {
@@ -87,11 +95,13 @@ impl Peers {
         Self {
             cluster_id,
             dial,
+            runtime: Handle::try_current().ok(),
             metrics: None,
             round_trips: RoundTrips::default(),
             region: None,
             throttle: Throttle::new(None),
             log_holds: LogHolds::default(),
+            reported: Reported::default(),
         }
     }
 
@@ -158,9 +168,24 @@ impl Peers {
 
     /// A client for whoever listens at one of the URLs.
     pub(crate) fn client_of_urls(&self, target: Option<u64>, urls: &[String]) -> Client {
+        self.client_with(target, urls, PING_TIMEOUT)
+    }
+
+    /// A client for a snapshot whose transfer was interrupted so many times.
+    pub(super) fn snapshot_client(&self, target: u64, node: &Node, interruptions: u32) -> Client {
+        self.client_with(
+            Some(target),
+            &node.peer_urls,
+            SNAPSHOT_PING_TIMEOUT.nth(interruptions),
+        )
+    }
+
+    fn client_with(&self, target: Option<u64>, urls: &[String], ping_timeout: Duration) -> Client {
         let address = self.address(target);
         let dial = self.dial(target);
-        PeerClient::with_interceptor(channel(&dial, urls, &self.round_trips), address)
+        let _entered = self.runtime.as_ref().map(Handle::enter);
+        let channel = channel(&dial, urls, &self.round_trips, ping_timeout);
+        PeerClient::with_interceptor(channel, address)
             // Answers to writes may hold whole ranges: what was done must not fail for the size of its answer.
             .max_decoding_message_size(usize::MAX)
     }
@@ -186,8 +211,13 @@ async fn connect(dial: Dial, urls: Arc<[String]>, limit: Duration) -> io::Result
 }
 
 /// A lazy channel.
-fn channel(dial: &Dial, urls: &[String], round_trips: &RoundTrips) -> Channel {
-    let ping_timeout = round_trips.deadline(PING_TIMEOUT);
+fn channel(
+    dial: &Dial,
+    urls: &[String],
+    round_trips: &RoundTrips,
+    ping_timeout: Duration,
+) -> Channel {
+    let ping_timeout = round_trips.deadline(ping_timeout);
     let (dial, round_trips) = (dial.clone(), round_trips.clone());
     let urls: Arc<[String]> = urls.into();
     let connector = tower::service_fn(move |_: http::Uri| {

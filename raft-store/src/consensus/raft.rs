@@ -4,7 +4,7 @@
 //! proposals travel in batches and are never sent twice once they may have arrived; read
 //! barriers share one round of heartbeats.
 
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use super::connections::Connections;
 use super::contact::Contact;
 use super::election_timeout::ElectionTimeout;
 use super::followers::Followers;
-use super::log_store::{APPEND_ENTRIES_MAX, LogStore};
+use super::log_store::{APPEND_ENTRIES_MAX, LogStore, VoteSync};
 use super::network::Network;
 use super::outgoing::Awaited;
 use super::peers::{Client, Peers};
@@ -39,8 +39,7 @@ use crate::mvcc::{Mvcc, Outcome};
 pub struct Timings {
     /// How often the leader tells its followers that it is alive.
     pub heartbeat: Duration,
-    /// The deadline of a vote, and the shortest wait before another election when one came to nothing; the
-    /// longest is `election_max`.
+    /// The length of an election round, and the deadline of a leadership transfer.
     pub election_min: Duration,
     /// The leader's lease: for how long it may be silent before others stand for election. It should be the
     /// same on all members.
@@ -78,7 +77,7 @@ pub struct Consensus {
     pub(crate) id: u64,
     pub(crate) mvcc: Mvcc,
     pub(crate) state_machine: StateMachine,
-    log: LogStore,
+    pub(super) log: LogStore,
     pub(crate) peers: Peers,
     pub(crate) timings: Timings,
     pub(crate) election_timeout: ElectionTimeout,
@@ -99,6 +98,12 @@ pub struct Consensus {
     pub(super) paused: Arc<AtomicBool>,
     /// Set on a witness, which campaigns after the others; see `pace`.
     pub(super) witness: Arc<AtomicBool>,
+    /// Set on an impaired member, which campaigns last; see `pace`.
+    pub(super) impaired: Arc<AtomicBool>,
+    /// Set while this leader takes no proposals; see `resignation`.
+    pub(super) resigning: Arc<AtomicBool>,
+    /// The latest term whose leader will not answer its calls; see `failover`.
+    pub(super) abandoned_term: watch::Sender<u64>,
     /// Set once a peer has sent a Raft message for this member's ID before it was admitted.
     pub(crate) addressed: Arc<AtomicBool>,
 }
@@ -199,6 +204,9 @@ impl Consensus {
             tie_break,
             paused: Arc::default(),
             witness: Arc::default(),
+            impaired: Arc::default(),
+            resigning: Arc::default(),
+            abandoned_term: watch::Sender::default(),
             addressed: Arc::default(),
         };
         parts.tasks.core(
@@ -362,6 +370,10 @@ impl Consensus {
         // The answer would come from wrong data. Somebody else is to lead.
         if *self.quarantined.borrow() {
             return Err(Attempt::Retry(Error::Quarantined));
+        }
+        // A leader that saves a vote was deposed, which its metrics do not show yet.
+        if self.resigning.load(Ordering::Acquire) || self.log.vote_sync() == VoteSync::Pending {
+            return Err(Attempt::Retry(Error::LeaderChanged));
         }
         if self.log.unwritten_bytes() > UNWRITTEN_MAX {
             return Err(Attempt::Final(Error::TooManyRequests));
@@ -535,6 +547,8 @@ fn raft_config(parts: &Parts) -> Result<RaftConfig> {
         heartbeat_interval: millis(timings.heartbeat),
         election_timeout_min: millis(timings.election_min),
         election_timeout_max: millis(timings.election_max),
+        // `pace` starts all heartbeats and campaigns.
+        enable_tick: false,
         enable_pre_vote: Some(true),
         // Followers are sent entries while the leader's own disk is still writing them.
         broadcast_submitted_on_append: Some(true),

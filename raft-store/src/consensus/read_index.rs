@@ -12,7 +12,7 @@ use std::time::Duration;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
 use openraft::RaftState;
-use seams::Tasks;
+use seams::{Backoff, Tasks};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::{Instant, sleep_until, timeout, timeout_at};
 
@@ -85,12 +85,22 @@ fn reply(batch: Batch, index: &Result<u64>) {
 async fn round(consensus: &Consensus) -> Result<u64> {
     let deadline = consensus.deadline();
     let mut pause = Pause::new(consensus);
+    // A reply may be lost or merely slow: ask again before the deadline, and wait longer each time.
+    let mut limits = Backoff::new(
+        consensus.timings.election_max * 2,
+        consensus.timings.request_timeout,
+    );
+    let mut limit = limits.next_exact();
     loop {
         let attempt = if consensus.is_leader() {
             consensus.read_index_here().await
         } else {
-            ask_leader(consensus, deadline).await
+            let limit = consensus.peers.round_trips.deadline(limit);
+            ask_leader(consensus, deadline.min(Instant::now() + limit)).await
         };
+        if matches!(attempt, Err(Attempt::Retry(Error::Timeout))) {
+            limit = limits.next_exact();
+        }
         match attempt {
             Ok(index) => return Ok(index),
             Err(Attempt::Final(error)) => return Err(error),
@@ -104,9 +114,6 @@ async fn ask_leader(consensus: &Consensus, deadline: Instant) -> Result<u64, Att
     let Some((leader, mut client)) = consensus.leader_client() else {
         return Err(Attempt::Retry(Error::NoLeader));
     };
-    // The leader may die while it is asked: ask again before the whole deadline is used up.
-    let round_trips = &consensus.peers.round_trips;
-    let patience = Instant::now() + round_trips.deadline(consensus.timings.election_max * 2);
     let call = async {
         // Not from the metrics, which may not show a vote that was just granted.
         let term = consensus.inspect(|state| state.vote_ref().leader_id().term);
@@ -117,10 +124,14 @@ async fn ask_leader(consensus: &Consensus, deadline: Instant) -> Result<u64, Att
         let call = consensus.unless_failed(leader, client.read_index(request));
         match call.await {
             Some(Ok(reply)) => Ok(reply.into_inner().index),
-            Some(Err(_)) | None => Err(Attempt::Retry(Error::LeaderChanged)),
+            Some(Err(_)) => {
+                consensus.note_stalled_call();
+                Err(Attempt::Retry(Error::LeaderChanged))
+            }
+            None => Err(Attempt::Retry(Error::LeaderChanged)),
         }
     };
-    let index = timeout_at(deadline.min(patience), call).await;
+    let index = timeout_at(deadline, call).await;
     index.unwrap_or(Err(Attempt::Retry(Error::Timeout)))
 }
 
@@ -168,7 +179,11 @@ impl Consensus {
 
     /// The same for a peer. One of an earlier release sends term 0, in which nobody leads.
     pub(super) async fn read_index_for(&self, peer: ReadIndexRequest) -> Result<u64, Attempt> {
-        let limit = self.peers.round_trips.deadline(self.timings.election_max);
+        // Replies may be queued behind appends on a slow link.
+        let limit = self
+            .peers
+            .round_trips
+            .deadline(self.timings.request_timeout / 2);
         let changed = self.next_change();
         tokio::select! {
             biased;

@@ -99,7 +99,7 @@ impl AsyncRuntime for Runtime {
         duration: Duration,
         future: F,
     ) -> Self::Timeout<R, F> {
-        let extended = OWNER.try_with(|owner| owner.election_timeout.deadline(duration));
+        let extended = OWNER.try_with(|owner| owner.election_timeout.outer_deadline(duration));
         TokioRuntime::timeout(extended.unwrap_or(duration), future)
     }
 

@@ -26,6 +26,7 @@ use super::types::{
     SnapshotMeta, StoredMembership, Vote, log_id_from_pb, log_id_to_pb, membership_from_pb,
     membership_to_pb, vote_to_pb,
 };
+use crate::blocking;
 use crate::pb::peer::{SnapshotFile, SnapshotOffer};
 
 /// Bytes per message of a transfer: large enough for throughput, small beside the memory budget.
@@ -46,7 +47,7 @@ struct Inner {
 impl Drop for Inner {
     fn drop(&mut self) {
         // Left-overs are also swept when the member starts.
-        if let Err(error) = self.disk.remove_dir_all(&self.path)
+        if let Err(error) = blocking::in_place(|| self.disk.remove_dir_all(&self.path))
             && error.kind() != io::ErrorKind::NotFound
         {
             tracing::warn!(path = %self.path.display(), %error, "could not remove a snapshot");

@@ -190,7 +190,12 @@ impl StateMachine {
                 () = sleep(CLOSE_PAUSE) => {}
             }
         }
-        match self.databases.remove(&path) {
+        let (databases, removed) = (self.databases.clone(), path.clone());
+        match self
+            .tasks
+            .blocking(move || databases.remove(&removed))
+            .await
+        {
             Ok(()) => tracing::info!(path = %path.display(), "removed a replaced database"),
             Err(error) => tracing::warn!(%error, "could not remove a replaced database"),
         }

@@ -10,6 +10,7 @@ use seams::Tasks;
 
 use super::Member;
 use super::identity::{Identity, Retired};
+use crate::blocking;
 use crate::consensus::raft::Consensus;
 use crate::consensus::standing::Breakdown;
 use crate::wal::Wal;
@@ -49,10 +50,22 @@ impl Member {
             ..self.0.identity.clone()
         };
         let dir = &self.config().data_dir;
-        if let Err(error) = identity.save(self.seams().disk.as_ref(), dir) {
+        if let Err(error) = blocking::in_place(|| identity.save(self.seams().disk.as_ref(), dir)) {
             tracing::warn!(%error, "could not record in the data directory that this member must not restart");
         }
         self.tasks().fail(identity.ended(dir).unwrap_or_default());
+    }
+
+    /// Stops, because the cluster has replaced a committed entry. This member may hold the only copy.
+    pub(super) fn stop_for_lost_commit(&self, entry: u64) {
+        self.stop_for_directory(format!(
+            "the cluster has lost acknowledged writes from log entry {entry} or before: its leader \
+             was elected by a member whose disk was rolled back. Keep a copy of {}, which still has \
+             them. Then remove this member with `trireme member remove {:x}`, empty the directory \
+             and start it with --join",
+            self.config().data_dir.display(),
+            self.id()
+        ));
     }
 
     /// Stops, because the peers belong to another cluster now.

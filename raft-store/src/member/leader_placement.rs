@@ -127,7 +127,9 @@ impl State {
 impl Member {
     /// This member's part of a reply to a probe.
     pub(super) fn candidacy(&self) -> peer::Candidacy {
-        let latency = self.quorum_latency().map(|time| time.as_micros());
+        // Without a latency, leaders of any release do not prefer it.
+        let latency = self.quorum_latency().filter(|_| !self.is_impaired());
+        let latency = latency.map(|time| time.as_micros());
         let state = lock(&self.0.leader_placement.state);
         let hand_overs = state.own_history().map(|one| peer::HandOver {
             term: one.term,

@@ -75,6 +75,7 @@ impl Member {
     /// Brings the metrics up to date that nobody feeds while things happen.
     pub(crate) fn refresh_metrics(&self) {
         let metrics = &self.0.metrics;
+        self.refresh_impairment_metric();
         let counts = self.0.mvcc.counts();
         for (counter, value) in [
             (&metrics.puts, counts.puts),

@@ -34,6 +34,8 @@ const PROMOTE_AT_PERCENT: u64 = 90;
 const TRANSFER_LAG_MAX: u64 = 1024;
 /// A transfer of leadership takes an election; more than this means that it failed.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
+/// The syncs in sequence until this member knows its successor.
+const TRANSFER_SYNCS: u32 = 5;
 
 impl Member {
     /// The members of the cluster, as this member knows them or as they are by now. As it was applied: what
@@ -260,6 +262,7 @@ impl Member {
             .filter(|voter| *voter != id)
             .collect();
         self.check_quorum(&left).await?;
+        self.check_not_only_witnesses(&left).await?;
         if id == self.id() {
             // A leader that removes itself hands over first; the next leader removes it.
             self.transfer_to_best().await?;
@@ -409,13 +412,17 @@ impl Member {
                 .describe_all(&BTreeSet::from([target]))
                 .await
                 .values()
-                .any(|reply| !reply.disk_full && !reply.quarantined);
+                .any(|reply| {
+                    !reply.disk_full && !reply.quarantined && reply.impairments.is_empty()
+                });
         // A transfer blocks reads and writes until the target leads: only one that can.
         if !able {
             return Err(Error::BadLeaderTransferee);
         }
         let round_trips = &self.consensus().peers.round_trips;
-        let deadline = Instant::now() + round_trips.deadline(TRANSFER_TIMEOUT);
+        let syncs = (self.0.wal.timing().latest() * TRANSFER_SYNCS)
+            .min(self.config().timings.request_timeout);
+        let deadline = Instant::now() + round_trips.deadline(TRANSFER_TIMEOUT) + syncs;
         self.consensus().transfer_leader(target).await?;
         let own = self.id();
         let mut leader = self.leader_watch();
@@ -477,6 +484,26 @@ impl Member {
             return Err(Error::NotEnoughStartedMembers);
         }
         Ok(answering)
+    }
+
+    /// Fails if all of `voters` are witnesses. They are asked, since one may have started after the last probe.
+    async fn check_not_only_witnesses(&self, voters: &BTreeSet<u64>) -> Result<()> {
+        let placements = &self.0.placements;
+        if voters.contains(&self.id()) && !placements.own.witness {
+            return Ok(());
+        }
+        let replies = self.describe_all(voters).await;
+        let is_witness = |id: &u64| match replies.get(id).and_then(|reply| reply.placement.as_ref())
+        {
+            Some(placement) => placement.witness,
+            None => *id == self.id() || placements.is_witness(*id),
+        };
+        if voters.iter().all(is_witness) {
+            let reason =
+                "only a witness would be left, which serves no clients: add a master first";
+            return Err(Error::InvalidArgument(reason.to_owned()));
+        }
+        Ok(())
     }
 
     /// Those of `ids` that answer when asked now and take part in Raft, this member included. That they were

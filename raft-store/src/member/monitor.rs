@@ -1,5 +1,5 @@
-//! Probes every peer periodically: keeps its connections open, measures the round-trip time, and notices when its
-//! address has passed to another cluster.
+//! Probes every peer periodically: keeps its connections open, measures the round-trip time and the clock offset, and
+//! notices when its address has passed to another cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -9,6 +9,7 @@ use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
+use super::clocks::{ClockCheck, Offset};
 use crate::consensus::peers::{Client, Peers};
 use crate::consensus::types::Node;
 use crate::pb::peer::{DescribeReply, DescribeRequest, Placement};
@@ -23,7 +24,7 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The result of probing one peer.
 enum Probe {
-    Connected(u64, Option<Placement>),
+    Connected(u64, Option<Placement>, Option<Offset>),
     /// Another cluster responds at its address; the text is for `status`.
     Split(String),
     Failed,
@@ -33,6 +34,7 @@ enum Probe {
 pub(super) async fn run(member: Member) {
     let consensus = member.consensus();
     let mut connected = BTreeSet::new();
+    let mut clock_check = ClockCheck::default();
     loop {
         let change = consensus.next_change();
         let membership = consensus.membership();
@@ -48,16 +50,21 @@ pub(super) async fn run(member: Member) {
         });
         let probes = join_all(probes).await;
         let (count, mut splits) = (probes.len(), Vec::new());
-        let mut replies = BTreeMap::new();
+        let (mut replies, mut offsets) = (BTreeMap::new(), Vec::new());
         for probe in probes {
             match probe {
-                Probe::Connected(id, placement) => drop(replies.insert(id, placement)),
+                Probe::Connected(id, placement, offset) => {
+                    replies.insert(id, placement);
+                    offsets.extend(offset.filter(|_| voters.contains(&id)));
+                }
                 Probe::Split(text) => splits.push(text),
                 Probe::Failed => {}
             }
         }
         lock(&member.0.splits).at_members = splits;
         connected = replies.keys().copied().collect();
+        member.0.impairments.retain_peers(&connected);
+        clock_check.update(&member, &offsets, &voters);
         member.record_placements(replies).await;
         let interval = match connected.len() == count {
             true => INTERVAL,
@@ -73,20 +80,26 @@ pub(super) async fn run(member: Member) {
 async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_lead: bool) -> Probe {
     let (connections, peers) = (&member.consensus().connections, &member.consensus().peers);
     let client = connections.client(id, node);
+    let reported = peers.reported.by(id);
     // The first call dials, so its duration is no round-trip time.
-    let is_reachable = is_connected || describe(peers, client.clone()).await.is_some();
+    let is_reachable = is_connected || describe(peers, client.clone(), reported).await.is_some();
     let sent = Instant::now();
     let reply = match is_reachable {
-        true => describe(peers, client).await,
+        true => describe(peers, client, reported).await,
         false => None,
     };
     let own = (member.cluster_id(), id);
     match reply {
         Some(reply) if (reply.cluster_id, reply.member_id) == own => {
             peers.round_trips.record(id, sent.elapsed());
+            peers.reported.record(id, reply.durable_index);
+            member.0.impairments.record_peer(id, &reply.impairments);
+            let offset = reply
+                .wall_millis
+                .map(|peer| Offset::new(peer, member.wall_millis(), sent.elapsed()));
             member.0.leader_placement.record(id, &reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
-                true => Probe::Connected(id, reply.placement),
+                true => Probe::Connected(id, reply.placement, offset),
                 false => Probe::Failed,
             }
         }
@@ -103,11 +116,15 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
 
 /// Asks whoever listens at one of the URLs, on a new connection.
 pub(super) async fn describe_at(peers: &Peers, urls: &[String]) -> Option<DescribeReply> {
-    describe(peers, peers.client_of_urls(None, urls)).await
+    describe(peers, peers.client_of_urls(None, urls), 0).await
 }
 
-async fn describe(peers: &Peers, mut client: Client) -> Option<DescribeReply> {
+async fn describe(peers: &Peers, mut client: Client, reported_index: u64) -> Option<DescribeReply> {
     let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
-    let reply = timeout(limit, client.describe(DescribeRequest::default())).await;
+    let request = DescribeRequest {
+        reported_index,
+        ..DescribeRequest::default()
+    };
+    let reply = timeout(limit, client.describe(request)).await;
     Some(reply.ok()?.ok()?.into_inner())
 }

@@ -111,12 +111,22 @@ impl Local for Member {
         self.retire(Retired::LostLog { entry });
     }
 
+    fn lost_commit(&self, entry: u64) {
+        self.stop_for_lost_commit(entry);
+    }
+
+    async fn self_test(&self, test: peer::SelfTest) -> Option<peer::SelfTestResult> {
+        self.answer_self_test(test).await
+    }
+
     fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {
         reply.disk_full = self.0.disk_short.load(Ordering::Relaxed);
         reply.paused = self.is_paused();
         reply.lineage = Some(self.0.lineage.to_pb());
         reply.placement = Some(self.0.placements.own.to_pb());
         reply.quarantined = self.is_quarantined();
+        reply.impairments = self.0.impairments.labels();
+        reply.wall_millis = Some(self.wall_millis());
         reply.candidacy = Some(self.candidacy());
         Ok(())
     }
@@ -175,6 +185,16 @@ impl Local for Late {
         if let Ok(member) = self.member() {
             member.lost_log(entry);
         }
+    }
+
+    fn lost_commit(&self, entry: u64) {
+        if let Ok(member) = self.member() {
+            member.lost_commit(entry);
+        }
+    }
+
+    async fn self_test(&self, test: peer::SelfTest) -> Option<peer::SelfTestResult> {
+        self.0.get()?.answer_self_test(test).await
     }
 
     fn complete_description(&self, reply: &mut peer::DescribeReply) -> Result<()> {

@@ -9,6 +9,7 @@ use seams::lock;
 use tokio::time::timeout;
 
 use super::{Identity, Member, StartError};
+use crate::blocking;
 use crate::pb::peer::DescribeRequest;
 use crate::release::{self, NEWEST, Release};
 
@@ -85,7 +86,7 @@ impl Member {
             format: level,
             ..self.0.identity.clone()
         };
-        identity.save(self.seams().disk.as_ref(), &self.config().data_dir)?;
+        blocking::in_place(|| identity.save(self.seams().disk.as_ref(), &self.config().data_dir))?;
         self.0.release.marked.store(level, Ordering::Release);
         Ok(())
     }

@@ -15,6 +15,7 @@ use tokio::time::sleep;
 
 use super::identity::Identity;
 use super::{Member, StartError, monitor};
+use crate::blocking;
 use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
 use crate::pb::peer::DescribeReply;
 
@@ -136,7 +137,8 @@ impl Member {
             replaced_by: Some(cluster),
             ..self.0.lineage.clone()
         };
-        if let Err(error) = lineage.save(self.seams().disk.as_ref(), dir, self.id()) {
+        let save = || lineage.save(self.seams().disk.as_ref(), dir, self.id());
+        if let Err(error) = blocking::in_place(save) {
             tracing::warn!(%error, "cannot write {LINEAGE_FILE}: do not start this member again");
         }
         recovered_without(&self.0.identity, dir, cluster)

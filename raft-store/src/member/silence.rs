@@ -18,8 +18,8 @@ const FIRST_SILENCE: Duration = Duration::from_millis(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 impl Member {
-    /// The names of the voters and learners that the leader has not heard of lately. Every member knows them, unless
-    /// the leader runs an earlier release. It is a hint: they may be alive.
+    /// The names of the voters and learners that the leader has not heard of lately, or whose disk, apply or network is
+    /// impaired. Every member knows them, unless the leader runs an earlier release. It is a hint: they may be alive.
     pub fn silent_watch(&self) -> watch::Receiver<BTreeSet<String>> {
         self.consensus().contact.watch_silent()
     }
@@ -49,7 +49,9 @@ async fn publish(member: &Member) {
     loop {
         // Long enough for a lost heartbeat to be sent again.
         let patience = SILENCE.max(consensus.timings.heartbeat.max(member.round_trip()) * 3);
-        consensus.contact.note_silent(member.silent(patience));
+        let mut names = member.silent(patience);
+        names.extend(member.stalled_peers());
+        consensus.contact.note_silent(names);
         sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
     }
 }

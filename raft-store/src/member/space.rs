@@ -21,6 +21,7 @@ use tokio::time::sleep;
 use super::Member;
 use super::config::Limits;
 use super::pause::{Role, Roles};
+use crate::blocking;
 use crate::pb::etcdserverpb::alarm_request::AlarmAction;
 use crate::pb::etcdserverpb::{AlarmRequest, AlarmType};
 
@@ -200,8 +201,8 @@ pub(super) async fn watch(member: Member) {
     };
     let dir = member.config().data_dir.clone();
     let mut reserve = Reserve::new(&dir, wanted);
-    if disk.exists(&reserve.path) {
-        report(reserve.make(disk.as_ref()), "claim the reserve file");
+    if blocking::in_place(|| disk.exists(&reserve.path)) {
+        try_io(|| reserve.make(disk.as_ref()), "claim the reserve file");
     }
     // Without a reserve it is given up, until there is room for one.
     let mut stand = Stand {
@@ -210,7 +211,12 @@ pub(super) async fn watch(member: Member) {
     };
     let (mut quota_warned, mut roles) = (false, Roles::default());
     loop {
-        match disk.free_bytes(&dir) {
+        let (polled, dir) = (disk.clone(), dir.clone());
+        match member
+            .tasks()
+            .blocking(move || polled.free_bytes(&dir))
+            .await
+        {
             Ok(free) => {
                 let size = reserve.size(free);
                 let marks = Marks::new(size, member.0.segment_bytes);
@@ -239,8 +245,9 @@ pub(super) async fn watch(member: Member) {
     }
 }
 
-fn report(result: io::Result<()>, what: &str) {
-    if let Err(error) = result {
+/// Runs a disk operation, and logs its failure.
+fn try_io(work: impl FnOnce() -> io::Result<()>, what: &str) {
+    if let Err(error) = blocking::in_place(work) {
         tracing::warn!(%error, "could not {what}");
     }
 }
@@ -260,13 +267,13 @@ impl Member {
                     "the disk under {dir} is nearly full: free disk space, or delete keys and \
                      compact; this member then recovers by itself"
                 );
-                report(reserve.give_up(disk), "release the reserve file");
+                try_io(|| reserve.give_up(disk), "release the reserve file");
             }
             Step::Open => {
                 if self.0.disk_short.load(Ordering::Relaxed) {
                     tracing::info!(free, "disk space has recovered");
                 }
-                report(reserve.make(disk), "create the reserve file");
+                try_io(|| reserve.make(disk), "create the reserve file");
             }
         }
     }

@@ -299,6 +299,7 @@ async fn start(
         release: Default::default(),
         lineage,
         splits: Default::default(),
+        impairments: Default::default(),
         config,
         record,
         leader_placement: LeaderPlacement::new(options.leader_regions.clone()),

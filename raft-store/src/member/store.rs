@@ -65,13 +65,9 @@ impl Member {
     }
 
     fn encode(&self, op: Op, metadata: Bytes) -> Result<Bytes> {
-        let wall = self.0.seams.clock.wall();
-        let since = wall
-            .duration_since(std::time::UNIX_EPOCH)
-            .unwrap_or_default();
         let command = log::Command {
             metadata,
-            proposed_at_ms: i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
+            proposed_at_ms: self.wall_millis(),
             op: Some(op),
         };
         let size = command.encoded_len();

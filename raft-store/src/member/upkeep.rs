@@ -10,7 +10,9 @@ use tokio::time::{Instant, sleep, timeout};
 use super::config::AutoCompaction;
 use super::joining::namesake;
 use super::start::SNAPSHOTS_DIR;
-use super::{Member, belonging, leader_placement, monitor, replacement, silence, space, witness};
+use super::{
+    Member, belonging, leader_placement, monitor, replacement, silence, space, watchdog, witness,
+};
 use crate::consensus::snapshot::receiving::Inbox;
 use crate::error::{Error, Result};
 use crate::pb::etcdserverpb::{CompactionRequest, Member as PbMember};
@@ -87,6 +89,8 @@ pub(super) fn start(member: &Member) {
     tasks.core("belonging", belonging::watch(member.clone()));
     let probes = monitor::run(member.clone());
     tasks.core("monitor", tasks.token().run_until_cancelled_owned(probes));
+    let checks = watchdog::run(member.clone());
+    tasks.core("watchdog", tasks.token().run_until_cancelled_owned(checks));
     let hints = silence::run(member.clone());
     tasks.core("silence", tasks.token().run_until_cancelled_owned(hints));
     let transfers = leader_placement::run(member.clone());

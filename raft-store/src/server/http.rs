@@ -27,6 +27,7 @@ const READYZ: &[Check] = &[
     Check::SerializableRead,
     Check::LinearizableRead,
     Check::NonLearner,
+    Check::Unimpaired,
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +36,8 @@ enum Check {
     SerializableRead,
     LinearizableRead,
     NonLearner,
+    /// Not one of etcd's, so it is listed only when it fails.
+    Unimpaired,
 }
 
 impl Check {
@@ -44,6 +47,7 @@ impl Check {
             Check::SerializableRead => "serializable_read",
             Check::LinearizableRead => "linearizable_read",
             Check::NonLearner => "non_learner",
+            Check::Unimpaired => "unimpaired",
         }
     }
 }
@@ -134,6 +138,7 @@ async fn run_checks(server: &Inner, checks: &[Check], query: &Query<'_>) -> Resp
         }
         // Writing into a string cannot fail.
         let _ = match run_check(server, *check).await {
+            Ok(()) if *check == Check::Unimpaired => Ok(()),
             Ok(()) => writeln!(report, "[+]{name} ok"),
             Err(reason) => {
                 failed = true;
@@ -173,6 +178,7 @@ async fn run_check(server: &Inner, check: Check) -> Result<(), String> {
         }
         Check::SerializableRead => read(server, true).await,
         Check::LinearizableRead => read(server, false).await,
+        Check::Unimpaired => server.member.impairment_report().map_or(Ok(()), Err),
         Check::NonLearner => match server.member.is_learner() {
             true => Err("not supported for learner".to_owned()),
             false => Ok(()),

@@ -36,6 +36,7 @@ pub fn status(member: &Member) -> StatusResponse {
             .into_iter()
             .chain(alarms.iter().map(alarm_text))
             .chain(member.problems())
+            .chain(member.impairment_report())
             .collect(),
         db_size_in_use: sizes.live_bytes as i64,
         is_learner: member.is_learner(),

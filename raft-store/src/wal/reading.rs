@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::LogRecord;
 use super::record::{self, Record};
 use super::segment::Segment;
+use crate::blocking;
 use crate::position::LogPosition;
 
 /// Entries closer together than this are read in one go, other records between them included.
@@ -61,7 +62,7 @@ impl Plan {
         let count = self.spans.iter().map(|span| span.entries.len()).sum();
         let mut records = Vec::with_capacity(count);
         for span in self.spans {
-            span.read(&mut records)?;
+            blocking::in_place(|| span.read(&mut records))?;
         }
         if records.is_empty() {
             return Ok(self.cached);

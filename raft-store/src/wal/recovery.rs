@@ -52,6 +52,8 @@ pub(super) fn open(dir: &Path, seams: &Seams, config: WalConfig) -> Result<Opene
         wake: Notify::new(),
         spares: Mutex::new(spares),
         spare_wanted: Notify::new(),
+        timing: Default::default(),
+        durable_index: Default::default(),
         directory,
         clock: Arc::clone(&seams.clock),
         rng: Arc::clone(&seams.rng),

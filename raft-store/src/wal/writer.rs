@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockWriteGuard};
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::memory::{Marks, Memory, Placed};
 use super::record::{Chain, Record, SEAL_BYTES};
 use super::segment::{Directory, FIRST, Header, Segment};
+use super::timing::Timing;
 use super::{Durable, LogRecord, SyncReport, Vote, WalConfig};
 use crate::position::LogPosition;
 
@@ -98,6 +100,8 @@ pub(super) struct Shared {
     /// Names of files to make the next segments of; all of `segment_bytes`.
     pub(super) spares: Mutex<Vec<String>>,
     pub(super) spare_wanted: Notify,
+    pub(super) timing: Timing,
+    pub(super) durable_index: AtomicU64,
     pub(super) directory: Directory,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) rng: Arc<dyn Rng>,
@@ -250,7 +254,10 @@ impl Writer {
                 }
                 continue;
             };
-            if let Err(error) = self.commit(&mut group, committed).await {
+            shared.timing.start();
+            let result = self.commit(&mut group, committed).await;
+            shared.timing.finish();
+            if let Err(error) = result {
                 tracing::error!(%error, "the Raft log failed; this member must stop");
                 let failure = Failure {
                     kind: error.kind(),
@@ -290,6 +297,8 @@ impl Writer {
         }
         if bytes > 0 && self.must_sync(group) {
             self.sync()?;
+            let durable = self.marks.committed.map_or(0, |at| at.index);
+            self.shared.durable_index.store(durable, Ordering::Release);
             self.report(written - begun, clock.now() - written, bytes, group.len());
         }
         self.shared.memory_mut().place(&self.placed);

@@ -16,6 +16,7 @@ mod pre_vote;
 mod probes;
 mod range_stream;
 mod slow_disks;
+mod stuck_apply;
 mod support;
 mod traces;
 mod turns;

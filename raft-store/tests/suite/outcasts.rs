@@ -170,3 +170,74 @@ async fn a_member_whose_log_was_deleted_stops_and_harms_nobody() {
     put(cluster.member(leader), "b", "2").await.unwrap();
     assert_eq!(cluster.leader().await, leader);
 }
+
+/// Copies the directory of the first member, and restarts it.
+async fn take_image(cluster: &mut Cluster) {
+    cluster.stop(0).await;
+    copy(
+        &cluster.dir.path().join("m0"),
+        &cluster.dir.path().join("image"),
+    );
+    cluster.restart(0).await;
+}
+
+/// Starts the first member on that copy.
+async fn start_from_image(cluster: &mut Cluster) {
+    let dir = cluster.dir.path().join("m0");
+    fs::remove_dir_all(&dir).unwrap();
+    fs::rename(cluster.dir.path().join("image"), dir).unwrap();
+    cluster.restart(0).await;
+}
+
+async fn write_many(member: &Member) {
+    for _ in 0..20 {
+        eventually("a write", || async { put(member, "k", "v").await.ok() }).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_peer_that_never_led_detects_a_disk_that_was_rolled_back() {
+    let mut cluster = Cluster::start(2).await;
+    take_image(&mut cluster).await;
+    write_many(cluster.member(0)).await;
+    let learner = cluster.join(true).await;
+    eventually("the learner's probe", || async {
+        let mut peers = cluster.member(learner).topology().members.into_iter();
+        peers.find(|peer| peer.name == "m0" && peer.connected)
+    })
+    .await;
+    cluster.stop(1).await;
+    cluster.stop(0).await;
+    start_from_image(&mut cluster).await;
+    let why = stopped(cluster.member(0)).await;
+    assert!(why.contains("lost its log"), "{why}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_keeps_the_writes_that_a_rollback_has_voted_away() {
+    let mut cluster = Cluster::start(3).await;
+    take_image(&mut cluster).await;
+    cluster.leader().await;
+    cluster.stop(2).await;
+    write_many(cluster.member(1)).await;
+    let (term, revision) = (
+        cluster.member(1).term(),
+        cluster.member(1).mvcc().revision(),
+    );
+    cluster.stop(0).await;
+    cluster.stop(1).await;
+
+    start_from_image(&mut cluster).await;
+    cluster.restart(2).await;
+    // Entries differ visibly only in a later term.
+    eventually("a later term", || async {
+        let leader = cluster.member(cluster.leader().await);
+        leader.hand_over().await;
+        (leader.term() > term + 1).then_some(())
+    })
+    .await;
+    cluster.restart(1).await;
+    let why = stopped(cluster.member(1)).await;
+    assert!(why.contains("has lost acknowledged writes"), "{why}");
+    assert_eq!(cluster.member(1).mvcc().revision(), revision);
+}

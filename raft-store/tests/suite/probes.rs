@@ -26,7 +26,7 @@ use tonic_prost::ProstCodec;
 use crate::support::{Cluster, eventually, free_port, put};
 
 /// Status and body of the answer to a request such as `GET /livez`.
-async fn ask(address: SocketAddr, request: &str) -> (u16, String) {
+pub(crate) async fn ask(address: SocketAddr, request: &str) -> (u16, String) {
     // This version has no chunks: the answer ends with the connection.
     let request = format!("{request} HTTP/1.0\r\ncontent-length: 0\r\n\r\n");
     let mut stream = TcpStream::connect(address).await.unwrap();

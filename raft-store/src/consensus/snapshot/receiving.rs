@@ -56,7 +56,8 @@ impl Inbox {
 
     /// Bytes held of each file of an offer, in its order.
     pub(crate) async fn held(&self, offer: SnapshotOffer) -> io::Result<Vec<u64>> {
-        self.open(offer).await?.held()
+        let partial = self.open(offer).await?;
+        self.tasks.blocking(move || partial.held()).await
     }
 
     /// The files of an interrupted transfer, whichever offer they belong to.
