@@ -21,6 +21,7 @@ use turmoil::Sim;
 
 use crate::cluster::{self, Begin, Command, Configure, Setup, Shared, host_name};
 use crate::invariants::Invariants;
+use crate::links::Links;
 use crate::trace::{self, Collector, Detail};
 use crate::wan::{Shaper, Traffic, Wan, region_name};
 use crate::world;
@@ -39,6 +40,7 @@ pub struct Builder {
     regions: Vec<usize>,
     founders: Option<usize>,
     witness: Option<usize>,
+    links: Option<Links>,
     configure: Box<Configure>,
 }
 
@@ -57,6 +59,12 @@ impl Builder {
 
     pub fn witness(mut self, at: usize) -> Self {
         self.witness = Some(at);
+        self
+    }
+
+    /// Enables [`Bed::links`].
+    pub fn faulty_links(mut self) -> Self {
+        self.links = Some(Links::default());
         self
     }
 
@@ -83,6 +91,7 @@ impl Builder {
             hosts: regions.len(),
             sync_latency_ms: 1..3,
             traffic: Some(Arc::default()),
+            links: self.links,
             configure: Box::new(move |at, config, options| {
                 options.placement.region = Some(region_name(regions[at]));
                 options.placement.witness = witness == Some(at);
@@ -147,6 +156,7 @@ impl Bed {
             regions: vec![0, 1, 2],
             founders: None,
             witness: None,
+            links: None,
             configure: Box::new(|_, _, _| {}),
         }
     }
@@ -164,6 +174,17 @@ impl Bed {
     pub fn disk(&self, at: usize) -> Arc<SimDisk> {
         let disk = self.hosts.borrow().slots[at].disk.clone();
         disk.unwrap_or_else(|| panic!("m{at} does not run"))
+    }
+
+    pub fn links(&self) -> &Links {
+        self.setup.links.as_ref().expect("a bed with faulty links")
+    }
+
+    /// Sets how far a host's wall clock is ahead.
+    pub fn set_clock_offset(&self, at: usize, seconds: i64) {
+        self.hosts.borrow().slots[at]
+            .clock
+            .set_wall_offset_ms(seconds * 1000);
     }
 
     /// The host of the leader with the highest term.

@@ -16,10 +16,11 @@ use raft_store::member::config::{Config, Start};
 use raft_store::member::{Member, Options};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use seams::Seams;
-use seams::sim::SimDisk;
+use seams::sim::{SimClock, SimDisk};
 use tokio::sync::mpsc;
 use turmoil::Sim;
 
+use crate::links::{FaultyNet, Links};
 use crate::wan::{MeteredNet, Traffic};
 
 pub const PEER_PORT: u16 = 2380;
@@ -39,6 +40,8 @@ pub struct Setup {
     pub sync_latency_ms: Range<u64>,
     /// If set, traffic is counted here and dialing takes as long as with TLS.
     pub traffic: Option<Arc<Mutex<Traffic>>>,
+    /// If set, links can be slow or drop packets.
+    pub links: Option<Links>,
     pub configure: Box<Configure>,
 }
 
@@ -74,6 +77,7 @@ pub enum Begin {
 pub struct Slot {
     pub member: Option<Member>,
     pub disk: Option<Arc<SimDisk>>,
+    pub clock: Arc<SimClock>,
     pub commands: Option<mpsc::UnboundedSender<Command>>,
     pub begin: Begin,
     /// Counts up when the disk is replaced.
@@ -100,6 +104,7 @@ pub fn hosts(founders: usize, count: usize) -> Shared {
     let slots = (0..count).map(|at| Slot {
         member: None,
         disk: None,
+        clock: Arc::default(),
         commands: None,
         begin: if at < founders {
             Begin::Found
@@ -119,6 +124,15 @@ pub fn hosts(founders: usize, count: usize) -> Shared {
 
 pub fn host_name(at: usize) -> String {
     format!("m{at}")
+}
+
+/// The host of a member's `host:port`.
+pub fn host_of(address: &str) -> usize {
+    let host = address
+        .strip_prefix('m')
+        .and_then(|rest| rest.split_once(':'));
+    host.and_then(|(number, _)| number.parse().ok())
+        .expect("a member's address")
 }
 
 fn peer_url(at: usize) -> String {
@@ -181,10 +195,15 @@ async fn live(slots: Shared, setup: Rc<Setup>, at: usize) -> turmoil::Result {
         disk.set_sync_latency_ms(setup.sync_latency_ms.clone());
         let mut seams = Seams {
             disk: disk.clone(),
+            clock: slot.clock.clone(),
             ..Seams::simulated(seed)
         };
         if let Some(traffic) = setup.traffic.clone() {
             seams.net = Arc::new(MeteredNet { at, traffic });
+        }
+        if let Some(links) = setup.links.clone() {
+            let inner = seams.net;
+            seams.net = Arc::new(FaultyNet { at, links, inner });
         }
         slot.disk = Some(disk);
         let (sender, receiver) = mpsc::unbounded_channel();

@@ -18,6 +18,8 @@ mod cluster;
 mod elections;
 mod invariants;
 mod leaders;
+mod links;
+mod liveness;
 mod mutants;
 mod nemesis;
 mod plan;

@@ -161,6 +161,7 @@ impl Plan {
             hosts: plan.members + 1,
             sync_latency_ms: 0..10,
             traffic: plan.wan.as_ref().map(|_| Default::default()),
+            links: None,
             configure: Box::new(move |at, config, options| {
                 config.limits.log_entries_kept = plan.log_entries_kept;
                 config.limits.checkpoint_log_bytes = plan.checkpoint_log_bytes;

@@ -15,7 +15,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, sleep};
 use turmoil::Sim;
 
-use crate::cluster::host_name;
+use crate::cluster::{host_name, host_of};
 
 /// The round trip within a region, in milliseconds: the simulation delivers a packet a tick later at the earliest.
 const LOCAL_MS: u64 = 2;
@@ -188,11 +188,7 @@ impl Net for MeteredNet {
         let stream = SimNet.connect(address).await?;
         // The simulated TCP connects in half a round trip: add the other half, and a whole one for TLS.
         sleep(begun.elapsed() * 3).await;
-        let host = address
-            .strip_prefix('m')
-            .and_then(|rest| rest.split_once(':'));
-        let peer = host.and_then(|(number, _)| number.parse().ok());
-        let ends = (self.at, peer.expect("a member's address"));
+        let ends = (self.at, host_of(address));
         lock(&self.traffic).0.entry(ends).or_default().dials += 1;
         let traffic = self.traffic.clone();
         Ok(Box::new(Metered {

@@ -112,3 +112,18 @@ fn simulation_a_distant_witness_adds_no_latency() {
         assert!(took < bed.round_trip(0, 1) * 2, "{took:?}");
     }
 }
+
+#[test]
+fn simulation_the_last_master_beside_a_witness_is_not_removed() {
+    let mut bed = led_by_first_master(1, Wan::metro());
+    let [first, second] = [0, 1].map(|at| bed.member(at).id());
+    bed.crash(1);
+    let (removed, _) = bed.call(0, async move |member| member.member_remove(second).await);
+    removed.expect("a master is left");
+    for at in [0, WITNESS] {
+        let (removed, _) = bed.call(at, async move |member| member.member_remove(first).await);
+        let error = removed.expect_err("the last master").to_string();
+        assert!(error.contains("only a witness"), "{error}");
+    }
+    assert_eq!(bed.leader(), Some(0));
+}

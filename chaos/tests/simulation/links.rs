@@ -1,0 +1,124 @@
+//! Partial faults of the link from one host to another: a low rate, a wrong MTU, a closed port.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use seams::{BoxedStream, Listener, Net, lock};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, duplex, split};
+use tokio::time::sleep;
+
+use crate::cluster::host_of;
+
+const SOCKET_BUFFER: usize = 256 << 10;
+/// What one connection puts into a link's queue at a time.
+const BURST: usize = 4 << 10;
+const MTU: usize = 1400;
+const RETRANSMISSION: Duration = Duration::from_millis(200);
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LinkFault {
+    /// All connections share so many kbit/s.
+    Rate(u64),
+    /// A full-size packet blocks its connection.
+    DropsLarge,
+    /// Connections that the sender dials fail. Those that it accepts work.
+    Rejects,
+}
+
+/// The sending and the receiving host.
+type Direction = (usize, usize);
+
+/// The fault of each link, and the simulated time until which its queue is busy.
+#[derive(Clone, Default)]
+pub struct Links(Arc<Mutex<BTreeMap<Direction, (LinkFault, Duration)>>>);
+
+impl Links {
+    pub fn set(&self, from: usize, to: usize, fault: LinkFault) {
+        lock(&self.0).insert((from, to), (fault, Duration::ZERO));
+    }
+
+    pub fn repair(&self) {
+        lock(&self.0).clear();
+    }
+
+    fn has(&self, link: Direction, fault: LinkFault) -> bool {
+        lock(&self.0)
+            .get(&link)
+            .is_some_and(|(set, _)| *set == fault)
+    }
+
+    /// Queues bytes on a slow link, and returns the time until they have passed.
+    fn enqueue(&self, link: Direction, bytes: usize) -> Option<Duration> {
+        let mut links = lock(&self.0);
+        let (LinkFault::Rate(kbits), busy_until) = links.get_mut(&link)? else {
+            return None;
+        };
+        let now = turmoil::sim_elapsed()?;
+        *busy_until = now.max(*busy_until) + Duration::from_micros(bytes as u64 * 8000 / *kbits);
+        Some(*busy_until - now)
+    }
+
+    /// Carries one direction of a connection that was `dialed` until it ends.
+    async fn relay(
+        &self,
+        dialed: Direction,
+        link: Direction,
+        mut from: impl AsyncRead + Unpin,
+        mut to: impl AsyncWrite + Unpin,
+    ) -> io::Result<()> {
+        let mut buffer = vec![0; BURST];
+        loop {
+            let bytes = from.read(&mut buffer).await?;
+            if bytes == 0 || self.has(dialed, LinkFault::Rejects) {
+                return Ok(());
+            }
+            while bytes > MTU && self.has(link, LinkFault::DropsLarge) {
+                sleep(RETRANSMISSION).await;
+            }
+            if let Some(delay) = self.enqueue(link, bytes) {
+                sleep(delay).await;
+            }
+            to.write_all(&buffer[..bytes]).await?;
+        }
+    }
+}
+
+/// One host's network, with the faults of both directions on the connections that it dials.
+pub struct FaultyNet {
+    pub at: usize,
+    pub links: Links,
+    pub inner: Arc<dyn Net>,
+}
+
+#[tonic::async_trait]
+impl Net for FaultyNet {
+    async fn connect(&self, address: &str) -> io::Result<BoxedStream> {
+        let (links, out) = (self.links.clone(), (self.at, host_of(address)));
+        if links.has(out, LinkFault::Rejects) {
+            return Err(io::ErrorKind::ConnectionRefused.into());
+        }
+        let (from_peer, to_peer) = split(self.inner.connect(address).await?);
+        let (socket, relayed) = duplex(SOCKET_BUFFER);
+        let (from_host, to_host) = split(relayed);
+        // It ends with the connection or the host.
+        tokio::spawn(async move {
+            tokio::select! {
+                biased;
+                _ = links.relay(out, out, from_host, to_peer) => {}
+                _ = links.relay(out, (out.1, out.0), from_peer, to_host) => {}
+            }
+        });
+        Ok(Box::new(socket))
+    }
+
+    async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        self.inner.resolve(host).await
+    }
+
+    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        self.inner.listen(address).await
+    }
+}
