@@ -67,6 +67,20 @@ groups:
     annotations:
       summary: "The 99th percentile of WAL syncs on {{ $labels.instance }} is {{ $value | humanizeDuration }}."
       description: "Give the data directory a faster disk, or one of its own."
+  - alert: TriremeMemberImpaired
+    expr: trireme_store_impaired{job=~"trireme.*",reason!="clock"} == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "The store member on {{ $labels.instance }} is impaired ({{ $labels.reason }}), and avoids leading."
+      description: "`trireme status` says why. Check its disk, or the MTU, bandwidth and firewall of its links."
+  - alert: TriremeClockWrong
+    expr: trireme_store_impaired{job=~"trireme.*",reason="clock"} == 1
+    for: 1m
+    labels: {severity: warning}
+    annotations:
+      summary: "The clock of {{ $labels.instance }} differs from those of the other masters."
+      description: "Repair its time synchronization. Until then, other masters may reject the tokens that it issues."
   - alert: TriremeMemberLagging
     expr: |-
       max by (job) (etcd_server_proposals_committed_total{job=~"trireme.*"})

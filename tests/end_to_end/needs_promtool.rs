@@ -60,9 +60,17 @@ fn alerts_fire_for_their_faults_alone() {
         ("etcd_server_proposals_committed_total", "", "200000x30"),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 9] = [
+    let cases: [(Series<'_>, &[&str]); 11] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            ("trireme_store_impaired", "reason='disk'", "1x30"),
+            &["TriremeMemberImpaired"],
+        ),
+        (
+            ("trireme_store_impaired", "reason='clock'", "1x30"),
+            &["TriremeClockWrong"],
+        ),
         (
             ("etcd_server_has_leader", "", "0x30"),
             &["TriremeMemberWithoutLeader", "TriremeNoQuorum"],

@@ -1,6 +1,7 @@
 //! The controllers and the scheduler follow the store's leader, since their work is a chain of dependent writes.
 //!
-//! A master in that leader's region asks for the Leases that masters of other regions hold.
+//! A master in that leader's region asks for the Leases that masters of other regions hold. Any healthy master asks
+//! for those of a master whose store member is impaired, for example by a wrong clock.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -44,12 +45,23 @@ async fn publish(member: &Member, leader: Option<u64>, sender: &watch::Sender<BT
     let Some(leader) = leader else {
         return std::future::pending().await;
     };
-    sleep(STABLE + NEIGHBOUR_DELAY * u32::from(leader != member.id())).await;
+    let clock = &member.seams().clock;
+    let stable_at = clock.now() + STABLE + NEIGHBOUR_DELAY * u32::from(leader != member.id());
     let leader = format!("{leader:016x}");
     loop {
-        let names = remote_members(&member.topology(), &leader);
+        let unstable_for = stable_at.saturating_duration_since(clock.now());
+        let mut names = member.impaired_peers();
+        if member.is_impaired() {
+            names.clear();
+        } else if unstable_for.is_zero() {
+            names.extend(remote_members(&member.topology(), &leader));
+        }
         sender.send_if_modified(|known| std::mem::replace(known, names.clone()) != names);
-        sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
+        let pause = match unstable_for.is_zero() {
+            true => clock.until_tick(POLL_INTERVAL),
+            false => unstable_for.min(POLL_INTERVAL),
+        };
+        sleep(pause).await;
     }
 }
 
