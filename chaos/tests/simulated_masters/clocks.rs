@@ -11,9 +11,9 @@ thread_local! {
     static NOW: Cell<Option<Duration>> = const { Cell::new(None) };
 }
 
-/// Sets all clocks of this thread, as the time since the Unix epoch.
-pub(crate) fn set(now: Duration) {
-    NOW.set(Some(now));
+/// Sets all clocks of this thread, as the time since the Unix epoch. `None` restores the kernel's time.
+pub(crate) fn set(now: impl Into<Option<Duration>>) {
+    NOW.set(now.into());
 }
 
 /// Other threads get the kernel's time.

@@ -14,6 +14,8 @@
 )]
 
 mod bed;
+#[path = "../simulated_masters/clocks.rs"]
+mod clocks;
 mod cluster;
 mod elections;
 mod invariants;

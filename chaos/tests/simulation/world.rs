@@ -16,6 +16,7 @@ use seams::sim::SimNet;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use crate::clocks;
 use crate::cluster::{self, CLIENT_PORT, host_name};
 use crate::invariants::Invariants;
 use crate::nemesis::{CLIENTS, Nemesis};
@@ -74,6 +75,7 @@ fn align_task_ids() {
 }
 
 fn simulate(plan: &Plan) -> Found {
+    clocks::set(Duration::from_secs(EPOCH));
     let hosts = cluster::hosts(plan.members, plan.members + 1);
     let mut builder = builder(plan.seed);
     builder.max_message_latency(plan.latency_max);
@@ -113,6 +115,7 @@ fn simulate(plan: &Plan) -> Found {
     let mut finals: Vec<usize> = Vec::new();
     while !done.get() {
         let since = sim.elapsed();
+        clocks::set(Duration::from_secs(EPOCH) + since);
         if let Some(shaper) = &mut shaper {
             shaper.step(&sim);
         }
@@ -162,6 +165,8 @@ fn simulate(plan: &Plan) -> Found {
             break;
         }
     }
+    // The checkers' budgets are real time.
+    clocks::set(None);
     for (at, slot) in hosts.borrow().slots.iter().enumerate() {
         if let Some(refused) = &slot.refused
             && finals.contains(&at)
