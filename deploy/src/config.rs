@@ -14,6 +14,7 @@ mod memory_limit;
 mod node;
 mod placement;
 mod store;
+mod units;
 mod upstream;
 pub mod values;
 mod vip;
@@ -41,6 +42,8 @@ pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};
 pub use placement::REGION_LABEL;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
+pub use units::BareNumber;
+pub(crate) use units::migrate;
 pub use upstream::{
     ApiOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneStoreConfig,
 };
@@ -362,14 +365,14 @@ fn canonical<S: Settings>(key: &str) -> &str {
 fn check_alone<S: Settings>(key: &str, entry: &Entry) -> Result<(), ConfigError> {
     let mut alone = Mapping::new();
     alone.insert(key.into(), entry.value.clone());
-    match serde_yaml_ng::from_value::<S>(Value::Mapping(alone)) {
-        Ok(_) => Ok(()),
-        Err(error) => Err(ConfigError::Value {
+    serde_yaml_ng::from_value::<S>(Value::Mapping(alone))
+        .map_err(|error| error.to_string())
+        .and_then(|_| units::check(key, &entry.value))
+        .map_err(|message| ConfigError::Value {
             key: key.to_string(),
             origin: entry.origin.clone(),
-            message: error.to_string(),
-        }),
-    }
+            message,
+        })
 }
 
 /// The known name that a misspelt one most likely means.

@@ -65,7 +65,7 @@ pub(crate) enum Command {
     ///
     /// Runs until SIGTERM or Ctrl-C. Flags override environment variables, which override the
     /// configuration file: the key `data-dir` is the variable TRIREME_DATA_DIR and the flag --data-dir.
-    /// Durations look like 100ms, 5s or 1h30m, sizes like 512MiB or 16GiB.
+    /// Durations look like 100ms, 5s, 1h30m or 7d, sizes like 512MiB or 16GiB.
     Store(Box<StoreArguments>),
     /// Run a master: store member, API server, controllers and scheduler in one process
     ///

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A span of time such as `100ms`, `5s` or `1h30m`. A number without a unit is milliseconds.
+/// A span of time such as `100ms`, `5s`, `1h30m` or `7d`. A number without a unit is milliseconds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(pub Duration);
 
@@ -24,6 +24,8 @@ impl Span {
 
 /// Units of [`Span`] in milliseconds, largest first.
 const TIME_UNITS: [(&str, u64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+/// Read but never written, so that earlier releases can read the files of this one.
+const DAY: (&str, u64) = ("d", 86_400_000);
 
 impl FromStr for Span {
     type Err = String;
@@ -47,6 +49,7 @@ impl FromStr for Span {
             let (unit, tail) = tail.split_at(unit_end);
             let scale = TIME_UNITS
                 .iter()
+                .chain([&DAY])
                 .find(|(name, _)| *name == unit)
                 .ok_or_else(wrong)?
                 .1;
@@ -442,6 +445,7 @@ mod tests {
             ("5s", 5_000, "5s"),
             ("1h30m", 5_400_000, "90m"),
             ("1m500ms", 60_500, "60500ms"),
+            ("1d12h", 129_600_000, "36h"),
             ("0", 0, "0ms"),
         ] {
             let span: Span = text.parse().unwrap();
@@ -449,7 +453,7 @@ mod tests {
             assert_eq!(span.to_string(), written);
             assert_eq!(written.parse::<Span>().unwrap(), span);
         }
-        for text in ["", "s", "5 s", "-5s", "5d", "1.5s", "99999999999999999999h"] {
+        for text in ["", "s", "5 s", "-5s", "5w", "1.5s", "99999999999999999999h"] {
             assert!(text.parse::<Span>().is_err(), "{text}");
         }
     }

@@ -201,6 +201,7 @@ impl Shared {
     pub(super) fn settings_in(&self, dir: &Path) -> Result<BTreeMap<String, Value>, MasterError> {
         let mut settings = self.settings.clone();
         for (key, value) in &mut settings {
+            config::migrate(key, value);
             if let Some(name) = value.as_str().filter(|_| names_file(key)) {
                 *value = Value::String(below(dir, name)?.display().to_string());
             }

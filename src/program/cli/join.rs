@@ -179,7 +179,7 @@ pub(crate) enum TokenCommand {
     /// Create a token and print its join command
     Create {
         /// The token's lifetime; 0 for no expiry
-        #[arg(long, value_name = "TIME", default_value = "24h")]
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = ttl)]
         ttl: deploy::config::values::Span,
         /// A description of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
@@ -238,4 +238,13 @@ pub(crate) enum CertsCommand {
     },
     #[command(flatten)]
     Rotation(super::RotationCommand),
+}
+
+/// The command itself rejects less than a minute, in any unit.
+fn ttl(text: &str) -> Result<deploy::config::values::Span, String> {
+    let span: deploy::config::values::Span = text.parse()?;
+    if span.0.as_secs() >= 60 {
+        deploy::config::BareNumber::Millis(60_000, "24h").check(text)?;
+    }
+    Ok(span)
 }

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use api::values::duration;
 
-/// A duration as Go writes it: `1.5h`, `1h0m0s`. Only zero needs no unit.
+use crate::config::values::Span;
+
+/// A duration as Go writes it: `1.5h`, `1h0m0s`, or with days: `7d`. Only zero needs no unit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct GoDuration(pub Duration);
 
@@ -15,7 +17,12 @@ impl FromStr for GoDuration {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let nanos = duration::parse(text).map_err(|error| error.to_string())?;
+        let parsed = match text.parse::<Span>() {
+            Ok(span) if text.contains('d') => duration::parse(&span.to_string()),
+            _ => duration::parse(text),
+        };
+        let nanos =
+            parsed.map_err(|error| format!("{error}: use a value such as 50s, 1h or 7d"))?;
         let nanos = u64::try_from(nanos).map_err(|_| format!("{text} must not be negative"))?;
         Ok(Self(Duration::from_nanos(nanos)))
     }

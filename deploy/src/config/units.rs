@@ -1,0 +1,230 @@
+//! Rejects a duration or size whose unit was probably forgotten.
+//!
+//! A bare number has a default unit, as in etcd. It is accepted only where it is plausible for its setting; 0 and
+//! values with a unit always pass. Syntax and ranges are checked elsewhere.
+
+use serde_yaml_ng::Value;
+
+use self::BareNumber::{AtMost, Bytes, Millis};
+
+const SECOND: u32 = 1_000;
+const MINUTE: u32 = 60 * SECOND;
+const MIB: u32 = 1 << 20;
+
+/// The bare numbers that a setting or flag accepts, and an example of a right value.
+#[derive(Debug, Clone, Copy)]
+pub enum BareNumber {
+    /// At least so many milliseconds. A count of the seconds in whole hours, such as 86400, must also be a multiple.
+    Millis(u32, &'static str),
+    /// At least so many bytes.
+    Bytes(u32, &'static str),
+    /// At most so many of the named unit.
+    AtMost(u32, &'static str, &'static str),
+}
+
+/// A test fails for a duration or size that is missing here.
+fn rule(key: &str) -> Option<BareNumber> {
+    Some(match key {
+        "heartbeat-interval" => Millis(1, "150ms"),
+        "election-timeout" | "pod-start-after" | "pod-ready-after" | "pod-stop-after" => {
+            Millis(1, "1s")
+        }
+        "watch-progress-notify-interval" | "leader-elect-retry-period" | "job-run-time" => {
+            Millis(100, "2s")
+        }
+        "max-staleness" | "shutdown-delay-duration" => Millis(200, "30s"),
+        "shutdown-timeout" | "leader-elect-renew-deadline" => Millis(500, "10s"),
+        "leader-elect-lease-duration" | "node-lease-duration" => Millis(SECOND, "40s"),
+        "authentication-token-webhook-cache-ttl"
+        | "authorization-webhook-cache-authorized-ttl"
+        | "authorization-webhook-cache-unauthorized-ttl"
+        | "max-container-restart-period"
+        | "corrupt-check-time" => Millis(SECOND, "1m"),
+        "etcd-compaction-interval" | "node-status-report-frequency" => Millis(5 * SECOND, "5m"),
+        "backup-interval" => Millis(MINUTE, "12h"),
+        "backup-history" => Millis(MINUTE, "7d"),
+        "cluster-signing-duration" => Millis(10 * MINUTE, "365d"),
+        "container-log-max-size" => Bytes(8 << 10, "10MiB"),
+        "max-request-bytes" => Bytes(64 << 10, "1536KiB"),
+        "reserve-bytes" | "snapshot-rate-limit" | "memory-budget" => Bytes(MIB, "256MiB"),
+        "quota-backend-bytes" => Bytes(MIB, "16GiB"),
+        "memory-limit" => Bytes(32 * MIB, "4GiB"),
+        "audit-log-maxsize" => AtMost(1_000_000, "megabytes", "100"),
+        "audit-log-maxage" => AtMost(36_500, "days", "30"),
+        _ => return None,
+    })
+}
+
+/// Settings that list quantities, as `NAME=QUANTITY` or `NAME<QUANTITY`.
+const QUANTITY_LISTS: [&str; 3] = ["system-reserved", "node-capacity", "eviction-hard"];
+/// The names in those lists whose quantities are bytes.
+const BYTE_QUANTITIES: [&str; 5] = [
+    "memory",
+    "ephemeral-storage",
+    "memory.available",
+    "nodefs.available",
+    "imagefs.available",
+];
+
+impl BareNumber {
+    /// Checks a value as it was written.
+    ///
+    /// # Errors
+    /// If it is an implausible bare number. The message has an example.
+    pub fn check(self, text: &str) -> Result<(), String> {
+        let text = text.trim();
+        let Some(number) = text.parse::<f64>().ok().filter(|number| *number > 0.0) else {
+            return Ok(());
+        };
+        let is_multiple = |of: u32| (number as u64).is_multiple_of(of.into());
+        let (unit, advice, example) = match self {
+            Millis(least, example)
+                if number < least.into() || (is_multiple(3600) && !is_multiple(least)) =>
+            {
+                ("milliseconds", "add a unit (ms, s, m, h or d)", example)
+            }
+            Bytes(least, example) if number < least.into() => ("bytes", "add a unit", example),
+            AtMost(most, unit, example) if number > most.into() => (unit, "use less", example),
+            _ => return Ok(()),
+        };
+        Err(format!(
+            "`{text}` would mean {text} {unit}: {advice}, such as {example}"
+        ))
+    }
+}
+
+/// Checks the value of any setting.
+pub(super) fn check(key: &str, value: &Value) -> Result<(), String> {
+    match value {
+        Value::Number(number) => check_text(key, &number.to_string()),
+        Value::String(text) => check_text(key, text),
+        Value::Sequence(items) => items.iter().try_for_each(|item| check(key, item)),
+        _ => Ok(()),
+    }
+}
+
+fn check_text(key: &str, text: &str) -> Result<(), String> {
+    if !QUANTITY_LISTS.contains(&key) {
+        return rule(key).map_or(Ok(()), |rule| rule.check(text));
+    }
+    let pairs = text
+        .split(',')
+        .filter_map(|pair| pair.trim().split_once(['=', '<']));
+    pairs
+        .filter(|(name, _)| BYTE_QUANTITIES.contains(name))
+        .try_for_each(|(name, amount)| {
+            let checked = Bytes(1_000_000, "500Mi").check(amount);
+            checked.map_err(|why| format!("{name}: {why}"))
+        })
+}
+
+/// Rewrites a value from an earlier release's backup or join bundle, so that it is accepted and has the same effect.
+pub(crate) fn migrate(key: &str, value: &mut serde_json::Value) {
+    let text = value
+        .as_str()
+        .map_or_else(|| value.to_string(), |text| text.trim().into());
+    *value = match rule(key).filter(|rule| rule.check(&text).is_err()) {
+        Some(Millis(..)) => format!("{text}ms").into(),
+        Some(Bytes(..)) => format!("{text}B").into(),
+        Some(AtMost(most, ..)) => most.into(),
+        None => return,
+    };
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::*;
+    use super::{migrate, rule};
+    use crate::master::{Master, Ports, Shared, Start};
+
+    fn read<S: Settings>(setting: &str) -> Result<(), String> {
+        let sources = Sources::of_flags(&[setting.split_once('=').unwrap()]);
+        given::<S>(&sources)
+            .map(drop)
+            .map_err(|error| error.to_string())
+    }
+
+    /// The settings that take a duration or a size, also as a bare number.
+    fn with_default_unit<S: Settings>() -> Vec<String> {
+        let takes = |key: &str, value: &str| read::<S>(&format!("{key}={value}")).is_ok();
+        let mut keys = keys::<S>();
+        keys.retain(|key| {
+            (takes(key, "5s") || takes(key, "5MiB"))
+                && takes(key, "600000000")
+                && !takes(key, "word")
+        });
+        keys
+    }
+
+    #[test]
+    fn every_duration_and_size_has_a_rule() {
+        let mut keys = [
+            with_default_unit::<ServerConfig>(),
+            with_default_unit::<StandaloneStoreConfig>(),
+            with_default_unit::<ApiServerConfig>(),
+            with_default_unit::<ControllerManagerConfig>(),
+            with_default_unit::<SchedulerConfig>(),
+            with_default_unit::<CloudConfig>(),
+            with_default_unit::<NodeConfig>(),
+        ]
+        .concat();
+        assert!(keys.len() > 30, "{keys:?}");
+        keys.retain(|key| rule(key).is_none());
+        assert_eq!(keys, [""; 0]);
+    }
+
+    #[test]
+    fn only_implausible_bare_numbers_are_rejected() {
+        let wrong = "backup-interval=3600 backup-interval=86400 backup-history=7 backup-history=2592000 \
+            memory-limit=4096 memory-limit=0.5 cluster-signing-duration=31536000 shutdown-timeout=30 \
+            etcd-compaction-interval=300 reserve-bytes=256 event-ttl=60 audit-log-maxsize=104857600";
+        for setting in wrong.split(' ') {
+            assert!(
+                read::<ServerConfig>(setting)
+                    .expect_err(setting)
+                    .contains("such as")
+            );
+        }
+        let wrong = "node-lease-duration=40 container-log-max-size=10 system-reserved=cpu=1,memory=512 \
+            eviction-hard=nodefs.available<10";
+        for setting in wrong.split(' ') {
+            assert!(
+                read::<NodeConfig>(setting)
+                    .expect_err(setting)
+                    .contains("such as")
+            );
+        }
+        let right = "heartbeat-interval=100 election-timeout=3600 quota-backend-bytes=8589934592 memory-limit=0 \
+            backup-history=0 backup-history=7d backup-interval=3600000 backup-interval=2s event-ttl=2d";
+        for setting in right.split(' ') {
+            assert_eq!(read::<ServerConfig>(setting), Ok(()));
+        }
+        assert_eq!(
+            read::<NodeConfig>("eviction-hard=pid.available<100,nodefs.available<5%"),
+            Ok(())
+        );
+    }
+
+    #[test]
+    fn inherited_bare_numbers_keep_their_meaning() {
+        let dir = tempfile::tempdir().unwrap();
+        let master = Master {
+            dir: dir.path().join("master"),
+            data_dir: dir.path().join("store"),
+            name: "a".into(),
+            address: "127.0.0.1".into(),
+            names: Vec::new(),
+            ports: Ports::default(),
+            control_plane: None,
+            settings: Vec::new(),
+        };
+        let mut shared = Shared::default();
+        shared.settings.insert("backup-history".into(), 7.into());
+        master.create(&shared, Start::Restored).unwrap();
+        let settings = crate::master::settings(&master.dir).unwrap();
+        assert_eq!(settings.backup.backup_history.to_string(), "7ms");
+        let mut plausible = "100".into();
+        migrate("heartbeat-interval", &mut plausible);
+        assert_eq!(plausible, "100");
+    }
+}
