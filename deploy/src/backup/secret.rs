@@ -2,6 +2,7 @@
 //!
 //! It is derived once from the peer CA's key and then kept in a file. All masters of a cluster therefore arrive at
 //! the same secret without coordination, whichever release set them up, and it outlives the rotation of that CA.
+//! A secret that is replaced or reset is copied to a directory that nothing deletes.
 
 use std::fmt;
 use std::fs::{self, File};
@@ -12,10 +13,12 @@ use ring::hmac;
 
 use super::{BackupError, failed};
 use crate::files;
+use crate::master::Shared;
 
 /// A secret's file has 65 bytes; this bounds the read of a wrong one, such as the backup itself.
 const FILE_BYTES_MAX: u64 = 1024;
 const ID_BYTES: usize = 8;
+const FILE: &str = "pki/backup.secret";
 
 /// The backup secret. `Display` prints it as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
@@ -24,7 +27,7 @@ pub struct Secret([u8; 32]);
 impl Secret {
     /// The secret's file in a master's directory.
     pub fn path(dir: &Path) -> PathBuf {
-        dir.join("pki/backup.secret")
+        dir.join(FILE)
     }
 
     /// The secret of the master with this directory. Its file is created if it is missing.
@@ -46,7 +49,7 @@ impl Secret {
         }
     }
 
-    /// Reads a secret from a file or pipe. A byte order mark and surrounding white space are ignored.
+    /// Reads a secret from a file or pipe. See [`Secret::parse`].
     ///
     /// # Errors
     /// If the file is unreadable or holds anything else.
@@ -55,11 +58,73 @@ impl Secret {
         File::open(path)
             .and_then(|file| file.take(FILE_BYTES_MAX).read_to_end(&mut text))
             .map_err(failed("read", path))?;
-        let digits = text.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&text);
+        Secret::parse(&text).ok_or_else(|| BackupError::NotASecret(path.to_path_buf()))
+    }
+
+    /// Parses 64 digits in UTF-8 or UTF-16. A byte order mark and white space are ignored.
+    pub fn parse(text: &[u8]) -> Option<Secret> {
+        let utf16 = |unit: fn([u8; 2]) -> u16| {
+            String::from_utf16_lossy(&Vec::from_iter(
+                text.as_chunks().0.iter().copied().map(unit),
+            ))
+        };
+        let mut digits = match text {
+            [0xff, 0xfe, ..] => utf16(u16::from_le_bytes),
+            [0xfe, 0xff, ..] => utf16(u16::from_be_bytes),
+            _ => String::from_utf8_lossy(text).into_owned(),
+        };
+        digits.retain(|c| !c.is_whitespace() && c != '\u{feff}');
         let mut bytes = [0; 32];
-        hex::decode_to_slice(digits.trim_ascii(), &mut bytes)
-            .map_err(|_| BackupError::NotASecret(path.to_path_buf()))?;
-        Ok(Secret(bytes))
+        hex::decode_to_slice(digits, &mut bytes).ok()?;
+        Some(Secret(bytes))
+    }
+
+    /// The directory of a master's former secrets.
+    pub fn kept_dir(dir: &Path) -> PathBuf {
+        dir.join("backup-secrets")
+    }
+
+    /// Copies the secret durably to [`Secret::kept_dir`], and returns the copy's path.
+    ///
+    /// # Errors
+    /// If it cannot be written.
+    pub fn keep(&self, dir: &Path) -> Result<PathBuf, BackupError> {
+        let kept = Secret::kept_dir(dir);
+        let path = kept.join(format!("{}.secret", self.id()));
+        files::private_dir(&kept)
+            .and_then(|()| File::open(dir)?.sync_all())
+            .and_then(|()| files::replace(&path, format!("{self}\n").as_bytes(), files::SECRET))
+            .map_err(failed("write", &path))?;
+        Ok(path)
+    }
+
+    /// The secrets that were kept in a master's directory.
+    ///
+    /// # Errors
+    /// If one cannot be read.
+    pub fn kept(dir: &Path) -> Result<Vec<Secret>, BackupError> {
+        let kept = Secret::kept_dir(dir);
+        let entries = match fs::read_dir(&kept) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Vec::new()),
+            entries => entries.map_err(failed("read", &kept))?,
+        };
+        let mut secrets = Vec::new();
+        for entry in entries {
+            let path = entry.map_err(failed("read", &kept))?.path();
+            if path
+                .extension()
+                .is_some_and(|extension| extension == "secret")
+            {
+                secrets.push(Secret::read(&path)?);
+            }
+        }
+        Ok(secrets)
+    }
+
+    /// Whether a master's keys hold another secret. Sealing them with this one would reveal its successor.
+    pub fn is_replaced_in(&self, keys: &Shared) -> bool {
+        let file = keys.files.get(FILE);
+        file.is_some_and(|text| Secret::parse(text).as_ref() != Some(self))
     }
 
     /// Identifies the secret without revealing it: 16 hexadecimal digits.
@@ -142,5 +207,8 @@ mod tests {
         }
         fs::write(&path, format!("\u{feff} {}\r\n", "AB".repeat(32))).unwrap();
         assert_eq!(Secret::read(&path).unwrap(), Secret::of(0xab));
+        let powershell = format!("\u{feff}{}\r\n", Secret::of(7));
+        let utf16 = Vec::from_iter(powershell.encode_utf16().flat_map(u16::to_le_bytes));
+        assert_eq!(Secret::parse(&utf16), Some(Secret::of(7)));
     }
 }

@@ -4,8 +4,10 @@
 //! others keep their quorum. The settings are deleted last, so an interrupted reset can be run again.
 //!
 //! - [`member`]: the master's store member; [`service`]: stopping its process and the node's.
+//! - [`secret`]: the backup secret, which is kept.
 
 mod member;
+mod secret;
 mod service;
 
 use std::fs;
@@ -13,6 +15,7 @@ use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, bail};
+use deploy::backup::Secret;
 use deploy::config::{self, NodeConfig, Sources, StoreConfig};
 use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
 use node::agent::reset;
@@ -49,6 +52,7 @@ struct Plan {
     member: Option<Member>,
     node: Option<NodeConfig>,
     files: Vec<PathBuf>,
+    secret_file: Option<PathBuf>,
 }
 
 /// Runs the command.
@@ -76,7 +80,8 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<()> {
             "Delete its Node from the cluster: kubectl delete node {name}"
         ));
     }
-    let kept = entries(&plan.dir)?;
+    let mut kept = entries(&plan.dir)?;
+    kept.retain(|path| *path != Secret::kept_dir(&plan.dir));
     if !kept.is_empty() {
         say(&format!("Other files were kept: {}", list(&kept)));
     }
@@ -101,6 +106,7 @@ impl Plan {
             member: None,
             node: None,
             files: Vec::new(),
+            secret_file: None,
         };
         let mut store = match has(CONFIG_FILE) {
             true => plan
@@ -153,6 +159,7 @@ impl Plan {
                 .filter(|name| has(name) && (is_master || name.contains("node")));
             plan.files.extend(ours.map(|name| dir.join(name)));
         }
+        plan.secret_file = secret::find(&dir, &plan.files);
         Ok(plan)
     }
 
@@ -186,8 +193,12 @@ impl Plan {
         if !self.files.is_empty() {
             steps.push(format!("delete {}", list(&self.files)));
         }
-        if self.files.contains(&self.dir.join("pki")) && !master::is_witness(&self.dir) {
-            steps.push("keep backups, but not their secret: save the output of `trireme backup secret` first".into());
+        if self.secret_file.is_some() {
+            let kept = Secret::kept_dir(&self.dir);
+            steps.push(format!(
+                "keep the backups, and their secret in {}",
+                kept.display()
+            ));
         }
         steps
     }
@@ -222,6 +233,14 @@ impl Plan {
             self.unless_forced(removed.context("cannot remove the pods"))?;
             let removed = reset::remove_state(&agent, &Seams::real().tasks()).await;
             self.unless_forced(removed.context("cannot clean up after the node"))?;
+        }
+        drop(progress);
+        if let Some(file) = &self.secret_file {
+            say(&format!(
+                "To restore a backup of this cluster, pass --secret-file {}\n\
+                 That file opens the cluster's keys in the backups: delete it before you give this machine away.",
+                secret::keep(&self.dir, file)?.display()
+            ));
         }
         self.files.iter().try_for_each(|path| delete(path))
     }

@@ -93,7 +93,7 @@ fn a_joining_master_gets_authorities_settings_and_files() {
         // Of two masters, neither has a quorum alone: the one that is reset has to leave before it stops.
         m2.sh("trireme reset --yes");
         assert_eq!(
-            m2.sh("find /etc/trireme /var/lib/trireme/store -type f"),
+            m2.sh("find /etc/trireme /var/lib/trireme/store -type f ! -path '*/backup-secrets/*'"),
             ""
         );
         m1.wait_voters(1);

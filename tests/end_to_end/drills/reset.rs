@@ -3,7 +3,7 @@
 use super::{Host, Load, Site, drill};
 use crate::support::until;
 
-const FILES: &str = "find /etc/trireme /var/lib/trireme/store -type f 2>/dev/null || true";
+const FILES: &str = "find /etc/trireme /var/lib/trireme/store -type f ! -path '*/backup-secrets/*' 2>/dev/null || true";
 
 /// A `systemctl` that knows the master's unit and records its other calls.
 const SYSTEMCTL: &str = r#"

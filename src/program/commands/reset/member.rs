@@ -15,8 +15,9 @@ use raft_store::wal::{Wal, WalConfig};
 use seams::Seams;
 use tokio::time::{Instant, sleep};
 
-use super::{delete, entries};
+use super::{delete, entries, list};
 use crate::base::client::Client;
+use crate::base::output::say;
 use crate::base::this_master::ThisMaster;
 use crate::cli::Connection;
 
@@ -26,6 +27,24 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The kind of the log records that hold a membership.
 const MEMBERSHIP_KIND: u8 = 2;
 const READ_BYTES: usize = 4 << 20;
+/// What the store keeps in its directory, without the suffix of a temporary file.
+const STORE_FILES: [&str; 13] = [
+    IDENTITY_FILE,
+    LOCK_FILE,
+    WAL_DIR,
+    "db",
+    "snapshots",
+    "reserve",
+    "probe",
+    "lineage.json",
+    "placements.json",
+    "recovery",
+    "restore.new",
+    "restore.json",
+    "restore.lock",
+];
+/// The same for what a recovery or restore sets aside. A time follows the prefix.
+const STORE_PREFIXES: [&str; 3] = ["before-recovery-", "before-restore-", "recovered-"];
 
 /// A member with data on this machine.
 pub(super) struct Member {
@@ -201,7 +220,7 @@ impl Member {
         }
     }
 
-    /// Empties the data directory, which may be a mount point. A member that has left exits by itself.
+    /// Deletes the store's files, but not their directory, which may be a mount point. A member that has left exits by itself.
     pub(super) async fn delete_data(&self) -> Result<()> {
         let has_left = matches!(self.cluster, Cluster::Shared { .. });
         let deadline = Instant::now() + EXIT_TIMEOUT;
@@ -215,10 +234,16 @@ impl Member {
         // The identity goes first, so that what an interruption leaves is no member; the lock file marks it as ours.
         let lock_file = self.data_dir.join(LOCK_FILE);
         delete(&self.data_dir.join(IDENTITY_FILE))?;
-        for path in data_files(&self.data_dir)?
-            .iter()
-            .filter(|path| **path != lock_file)
-        {
+        let (own, others): (Vec<_>, Vec<_>) = data_files(&self.data_dir)?
+            .into_iter()
+            .partition(|path| is_store_file(path));
+        if !others.is_empty() {
+            say(&format!(
+                "These are not the store's and were kept; move them away before you use the directory again: {}",
+                list(&others)
+            ));
+        }
+        for path in own.iter().filter(|path| **path != lock_file) {
             delete(path)?;
         }
         delete(&lock_file)
@@ -253,6 +278,12 @@ fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client> {
         endpoints: peers.iter().map(endpoint).collect::<Result<_>>()?,
         ..master.connection()
     })
+}
+
+fn is_store_file(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    let name = name.trim_end_matches(".tmp").trim_end_matches(".part");
+    STORE_FILES.contains(&name) || STORE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 fn data_files(data_dir: &Path) -> Result<Vec<PathBuf>> {
