@@ -1,25 +1,35 @@
 //! Scheduled backups and the continuous archive, in a directory or an S3 bucket.
 //!
-//! - Storage: `target` (objects), `http` (the S3 transport), `space` (free disk space).
+//! - Storage: `target` (objects), `http` (the S3 transport), `object` (single backup files).
+//! - Directories: `disk` checks `mounts` (whether files will last), `space` and `eviction` (how much must stay free).
 //! - Formats: `timeline` (names and backup records), `segment` (revision history), `cipher` (encryption),
-//!   `keys` (the master's keys).
+//!   `keys` (the master's keys), `previous` (replaced secrets).
 //! - On a master: `service` runs `journal` (timestamps of revisions), `archiver` (segments), `scheduler` and
-//!   `snapshot` (backups and their test restores) under `policy` (schedule and retention); `report` is their status.
+//!   `snapshot` (backups and their test restores) under `policy` (the schedule); `report` is their status.
+//! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments).
 //!
 //! The backup file itself is defined by [`deploy::backup`]. docs/design/backups.md gives the reasons.
 
 mod archiver;
 mod cipher;
+mod clock;
+mod disk;
 mod error;
+mod eviction;
 mod http;
 mod journal;
 mod keys;
 mod listing;
+mod mounts;
+mod object;
 mod overlay;
 mod policy;
+mod previous;
+mod prune;
 mod replay;
 mod report;
+mod retention;
 mod scheduler;
 mod segment;
 mod service;
@@ -30,10 +40,13 @@ mod target;
 mod tests;
 mod timeline;
 
+pub use disk::check_durable;
 pub use error::ArchiveError;
 pub use listing::{Listing, Position, Window, list};
+pub use object::Object;
 pub use replay::{Point, Replayed, replay};
 pub use report::Report;
+pub use retention::Retention;
 pub use service::Service;
 pub use snapshot::{is_sealed, unseal};
 pub use target::{S3Options, Target};

@@ -9,7 +9,7 @@ use deploy::master::{Master, Ports, Shared, Start};
 use deploy::systemd::Unit;
 use node::announcer::Segment;
 
-use crate::base::output::say;
+use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
@@ -72,6 +72,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         pins = pins.join(" "),
     ));
     say(&deploy::backup::secret_notice(&master.dir)?);
+    warn_about_backup_target(&master.settings);
     // At last: there is a master, whatever is wrong with that file.
     match &arguments.machine.kubeconfig {
         Some(path) => Ok(entry.merge_into(path)?),
@@ -141,6 +142,29 @@ fn settings(file: Option<&Path>, set: &[(String, String)]) -> Result<Vec<(String
 /// The machine's own name, in lower case, as nodes are named.
 pub(crate) fn node_name() -> Result<String> {
     Ok(run::host_name()?.to_lowercase())
+}
+
+/// Only a warning: the disk may be mounted later, and the master need not run under systemd.
+fn warn_about_backup_target(settings: &[(String, String)]) {
+    let target = settings.iter().rfind(|(key, _)| key == "backup-target");
+    let Some(dir) = target
+        .map(|(_, dir)| Path::new(dir))
+        .filter(|dir| dir.is_absolute())
+    else {
+        return;
+    };
+    let hazard = match dir.starts_with("/tmp") || dir.starts_with("/var/tmp") {
+        true => Some(format!(
+            "under systemd, {} is private to the service and deleted when it stops",
+            dir.display()
+        )),
+        false => {
+            services::archive::check_durable(dir).unwrap_or_else(|error| Some(error.to_string()))
+        }
+    };
+    if let Some(hazard) = hazard {
+        complain(&format!("warning: backup-target: {hazard}"));
+    }
 }
 
 /// Rejects a `vip` among the settings of a new cluster that this machine could not hold.

@@ -102,6 +102,7 @@ impl Archiver {
 
     /// Finds the end of the archive, and appends a segment if a revision has been pending for `delay`.
     pub(super) async fn append(&mut self, delay: Duration) -> Result<()> {
+        self.context.check_disk().await?;
         let was_writer = self.is_writer;
         let tail = self.follow().await?;
         self.tail = Some(tail);
@@ -123,13 +124,12 @@ impl Archiver {
         let building = move || build(&context, &journal, tail, with_keys);
         let (header, bytes) = self.context.tasks.blocking(building).await?;
         let context = self.context.clone();
-        let (timeline, tasks) = (&context.timeline, &context.tasks);
+        let timeline = &context.timeline;
         let size = bytes.len() as u64;
         let store_bytes = context.member.mvcc().sizes().live_bytes;
         self.context.check_member()?;
-        timeline
-            .root
-            .check_space(size, Usage::Segment { store_bytes }, tasks)
+        context
+            .check_space(size, Usage::Segment { store_bytes })
             .await?;
         let name = segment_name(header.number);
         let probe = (!self.has_probed).then(|| bytes.clone());

@@ -38,6 +38,14 @@ pub enum ArchiveError {
         /// Bytes that must stay free.
         reserve: u64,
     },
+    /// The disk of a directory is absent, so a write would go to the disk below it.
+    #[error("{} is not mounted: mount it, or {otherwise} if the disk is gone for good", point.display())]
+    NotMounted {
+        /// The mount point.
+        point: PathBuf,
+        /// How to accept the directory without the disk.
+        otherwise: String,
+    },
     /// An object that is needed does not exist.
     #[error("{0} is missing")]
     Missing(String),

@@ -16,8 +16,16 @@ const READ_INTERVAL: Duration = Duration::from_secs(10);
 const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 const ENCRYPTION_FILE: &str = "pki/encryption.yaml";
 
-pub(super) fn read(dir: &Path) -> Result<Shared> {
-    Shared::read(dir).map_err(ArchiveError::failed("read this master's keys"))
+/// A master's keys, unless `secret` may no longer seal them.
+pub(super) fn read(dir: &Path, secret: &Secret) -> Result<Shared> {
+    let keys = Shared::read(dir).map_err(ArchiveError::failed("read this master's keys"))?;
+    match secret.is_replaced_in(&keys) {
+        true => Err(ArchiveError::Failed {
+            action: "seal the keys",
+            reason: format!("{} has changed", Secret::path(dir).display()),
+        }),
+        false => Ok(keys),
+    }
 }
 
 pub(super) fn seal(keys: &Shared, secret: &Secret) -> Result<SealedKeys> {
@@ -52,7 +60,8 @@ impl KeyFiles {
             return None;
         }
         self.checked = Some((Instant::now(), modified));
-        match read(&self.dir).and_then(|keys| Ok((seal(&keys, &self.secret)?, keys))) {
+        match read(&self.dir, &self.secret).and_then(|keys| Ok((seal(&keys, &self.secret)?, keys)))
+        {
             Ok((_, keys)) if self.current.as_ref() == Some(&keys) => None,
             Ok((sealed, keys)) => {
                 self.current = Some(keys);

@@ -90,6 +90,10 @@ impl Listing {
             numbers: timeline.segment_numbers().await?,
             timeline,
         };
+        if let Some(dir) = listing.timeline.root.directory() {
+            let hazard = super::check_durable(&dir).unwrap_or_else(|error| Some(error.to_string()));
+            listing.problems.extend(hazard);
+        }
         let numbers = listing.numbers.clone();
         for present in numbers.chunk_by(|a, b| a + 1 == *b).rev() {
             listing

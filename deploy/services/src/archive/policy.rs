@@ -1,12 +1,11 @@
-//! When the next backup is due, and what retention deletes. No IO.
+//! When the next backup is due. No IO.
 
 use std::time::Duration;
 
 use deploy::config::BackupConfig;
-use jiff::{SignedDuration, Timestamp};
+use jiff::Timestamp;
 
-use super::Record;
-use super::timeline::{is_backup_name, record_name};
+use super::{Record, Retention};
 
 /// The longest time that a standby leaves a due backup to the writer.
 const STANDBY_DELAY_MAX: Duration = Duration::from_secs(600);
@@ -16,15 +15,6 @@ pub(super) struct Policy {
     pub(super) interval: Duration,
     pub(super) retention: u32,
     pub(super) history: Duration,
-}
-
-/// The objects that retention deletes.
-#[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Expired {
-    /// Records before files, so that no record outlives its file.
-    pub(super) backups: Vec<String>,
-    /// Segments below this number.
-    pub(super) segments_below: u64,
 }
 
 impl Policy {
@@ -60,58 +50,34 @@ impl Policy {
         self.interval.min(STANDBY_DELAY_MAX)
     }
 
-    /// Selects from a backup folder's good backups (oldest first) and the names of all its objects.
-    ///
-    /// A backup is kept if it is among the newest `retention`, or younger than that many intervals (so that extra
-    /// backups after gaps do not push out old ones), or needed to restore a point within `history`.
-    pub(super) fn expired(&self, good: &[Record], names: &[String], now: Timestamp) -> Expired {
-        let is_older = |record: &Record, age: Duration| {
-            let age = SignedDuration::try_from(age).unwrap_or(SignedDuration::MAX);
-            now.duration_since(record.time) >= age
-        };
-        let base = good.iter().rposition(|one| is_older(one, self.history));
-        let base = base.unwrap_or(0);
-        let span = self.interval.saturating_mul(self.retention);
-        let young = good.iter().position(|one| !is_older(one, span));
-        let newest = good.len().saturating_sub(self.retention as usize);
-        let (old, kept) = good.split_at(base.min(newest).min(young.unwrap_or(newest)));
-        let Some(oldest_kept) = kept.iter().map(|one| record_name(&one.file)).min() else {
-            return Expired::default();
-        };
-        // Files without a good record are deleted when they are as old as the expired backups.
-        let is_expired = |name: &&String| {
-            let record = record_name(name);
-            let is_old = old.iter().any(|one| record_name(&one.file) == record);
-            is_backup_name(name) && (is_old || record < oldest_kept)
-        };
-        let mut backups: Vec<String> = names.iter().filter(is_expired).cloned().collect();
-        backups.sort_by_key(|name| !name.ends_with(".json"));
-        let needed = good[base..].iter().map(|one| one.segment).min();
-        Expired {
-            backups,
-            segments_below: needed.unwrap_or(0),
+    /// What this master's settings keep.
+    pub(super) fn retention(&self) -> Retention {
+        Retention {
+            count: self.retention,
+            span_seconds: self.interval.saturating_mul(self.retention).as_secs(),
+            history_seconds: self.history.as_secs(),
         }
     }
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::super::timeline::backup_name;
     use super::*;
 
-    const HOUR: Duration = Duration::from_secs(3600);
-    const POLICY: Policy = Policy {
+    pub(crate) const HOUR: Duration = Duration::from_secs(3600);
+    pub(crate) const POLICY: Policy = Policy {
         interval: Duration::from_secs(10 * 3600),
         retention: 2,
         history: Duration::from_secs(5 * 3600),
     };
 
-    fn at(hour: u32) -> Timestamp {
+    pub(crate) fn at(hour: u32) -> Timestamp {
         Timestamp::UNIX_EPOCH + HOUR * hour
     }
 
     /// A backup whose revision and segment number are its hour.
-    fn record(hour: u32) -> Record {
+    pub(crate) fn record(hour: u32) -> Record {
         Record {
             format: 1,
             file: backup_name(at(hour), hour.into(), false),
@@ -125,17 +91,9 @@ mod tests {
             file_hash: String::new(),
             secret_id: String::new(),
             segment: hour.into(),
+            clock_millis: Some(u64::from(hour) * 3_600_000),
+            retention: Some(POLICY.retention()),
         }
-    }
-
-    /// The hours of the backups that remain, and the first segment that does.
-    fn kept(policy: Policy, hours: &[u32], now: u32) -> (Vec<u32>, u64) {
-        let good: Vec<Record> = hours.iter().copied().map(record).collect();
-        let names: Vec<String> = good.iter().map(|one| one.file.clone()).collect();
-        let expired = policy.expired(&good, &names, at(now));
-        let is_kept = |hour: &u32| !expired.backups.contains(&record(*hour).file);
-        let kept = hours.iter().copied().filter(is_kept).collect();
-        (kept, expired.segments_below)
     }
 
     #[test]
@@ -148,26 +106,5 @@ mod tests {
         assert_eq!(due(None, 30), Duration::ZERO);
         assert_eq!(due(None, 19), HOUR * 10);
         assert_eq!(due(None, 1), Duration::ZERO);
-    }
-
-    #[test]
-    fn retention_keeps_the_count_the_span_and_the_history() {
-        assert_eq!(kept(POLICY, &[0, 10, 20, 30], 30), (vec![20, 30], 20));
-        // Backups have failed for a long time.
-        assert_eq!(kept(POLICY, &[0, 10, 20], 500), (vec![10, 20], 20));
-        // Gaps caused extra backups.
-        let extra = kept(POLICY, &[10, 20, 28, 29, 30], 30);
-        assert_eq!(extra, (vec![20, 28, 29, 30], 20));
-        let history = HOUR * 25;
-        let long = kept(Policy { history, ..POLICY }, &[0, 10, 20, 30, 40], 40);
-        assert_eq!(long, (vec![10, 20, 30, 40], 10));
-        assert_eq!(kept(POLICY, &[], 40), (vec![], 0));
-    }
-
-    #[test]
-    fn retention_deletes_old_leftovers_and_no_foreign_files() {
-        let names = [record(1).file, record(99).file, "0-notes.json".into()];
-        let expired = POLICY.expired(&[record(50)], &names, at(100));
-        assert_eq!(expired.backups, [record(1).file]);
     }
 }

@@ -12,6 +12,7 @@ use seams::RealDisk;
 
 use super::cipher::Cipher;
 use super::overlay::Overlay;
+use super::previous::{self, Replaced};
 use super::segment::{self, Body, Header};
 use super::snapshot::download;
 use super::timeline::{record_name, segment_name};
@@ -97,11 +98,35 @@ pub async fn replay(
     scratch: &Path,
     progress: &(dyn Fn(u64) + Sync),
 ) -> Result<Replayed> {
-    let listing = select_timeline(target, list(target).await?, point)?;
-    let record = select_backup(&listing, point)?;
+    let all = list(target).await?;
+    let replaced = previous::find(&all, secret).await?;
+    let listing = select_timeline(target, &all, &replaced, point)?;
+    let Some(earlier) = replaced
+        .iter()
+        .find(|one| one.listing.location == listing.location)
+    else {
+        return replay_timeline(listing, point, secret, scratch, progress).await;
+    };
+    let mut replayed = replay_timeline(listing, point, &earlier.secret, scratch, progress).await?;
+    if let Some(keys) = &mut replayed.keys {
+        *keys = earlier
+            .update_keys(keys, secret, scratch, &mut replayed.warnings)
+            .await?;
+    }
+    Ok(replayed)
+}
+
+async fn replay_timeline(
+    listing: &Listing,
+    point: Point,
+    secret: &Secret,
+    scratch: &Path,
+    progress: &(dyn Fn(u64) + Sync),
+) -> Result<Replayed> {
+    let record = select_backup(listing, point)?;
     let cipher = Cipher::new(secret);
     cipher.check_id(&record.secret_id)?;
-    let opened = open_backup(&listing, record, &cipher, &scratch.join("backup")).await;
+    let opened = open_backup(listing, record, &cipher, &scratch.join("backup")).await;
     let (base, hash, keys) = opened.map_err(|error| match error {
         ArchiveError::Damaged { path, reason } => {
             let record = record_name(&record.file);
@@ -118,10 +143,10 @@ pub async fn replay(
         reached: Position::of_backup(record),
         next: None,
     };
-    state.run(&listing, record, &cipher, progress).await?;
+    state.run(listing, record, &cipher, progress).await?;
     let reached = state.reached;
     let mut warnings = listing.broken_backups.clone();
-    let newest = keys::newest(&listing, record, &cipher, reached.revision, &mut warnings).await?;
+    let newest = keys::newest(listing, record, &cipher, reached.revision, &mut warnings).await?;
     let keys = match (state.keys, newest) {
         (Some(then), Some(newest)) => Some(keys::combine(&then, &newest, secret)?),
         (then, _) => then,
@@ -143,10 +168,20 @@ pub async fn replay(
 }
 
 /// The one timeline that holds the point. The latest point is in the one that began after all others ended.
-fn select_timeline(target: &Target, mut all: Vec<Listing>, point: Point) -> Result<Listing> {
+fn select_timeline<'a>(
+    target: &Target,
+    all: &'a [Listing],
+    replaced: &[Replaced<'_>],
+    point: Point,
+) -> Result<&'a Listing> {
+    let mut all = Vec::from_iter(all);
     all.retain(|listing| !listing.backups.is_empty() || !listing.broken_backups.is_empty());
     let start = |listing: &Listing| listing.backups.first().map(Position::of_backup);
-    let newest = all.iter().filter_map(start).max_by_key(|start| start.time);
+    let newest = all
+        .iter()
+        .copied()
+        .filter_map(start)
+        .max_by_key(|start| start.time);
     let holds = |listing: &Listing| match (point, newest) {
         (Point::Latest, Some(newest)) => listing.end.is_none_or(|end| end.time >= newest.time),
         _ => {
@@ -158,9 +193,13 @@ fn select_timeline(target: &Target, mut all: Vec<Listing>, point: Point) -> Resu
         (Some(start), Some(end)) => format!("\n  {}: {start} to {end}", listing.location),
         _ => format!("\n  {}: {}", listing.location, listing.problems.join("; ")),
     };
-    let choices: String = all.iter().map(describe).collect();
+    let choices: String = all.iter().copied().map(describe).collect();
     if all.len() > 1 {
-        all.retain(holds);
+        all.retain(|listing| holds(listing));
+        // Masters change to a new secret one by one, so a timeline may overlap its successor.
+        for earlier in replaced.iter().filter(|one| holds(one.successor)) {
+            all.retain(|listing| listing.location != earlier.listing.location);
+        }
     }
     Err(ArchiveError::NoSuchPoint(match all.pop() {
         Some(listing) if all.is_empty() => return Ok(listing),

@@ -37,6 +37,8 @@ pub struct Report {
     pub revision: Option<i64>,
     /// Its size.
     pub bytes: Option<u64>,
+    /// The ID of its secret.
+    pub secret_id: Option<String>,
     /// The time between backups.
     pub interval_seconds: u64,
     /// The last revision that is known to be archived.
@@ -82,6 +84,8 @@ pub(super) struct Status {
 struct State {
     journal: Option<Arc<Journal>>,
     newest: Option<Record>,
+    /// The warning that backups in the target will vanish. None counts as good then.
+    hazard: Option<String>,
     broken: Vec<String>,
     archived: Option<i64>,
     gaps: u64,
@@ -163,6 +167,31 @@ impl Status {
         self.role.send_if_modified(replace);
     }
 
+    /// Records why backups in the target will vanish, or that they will last.
+    pub(super) fn set_hazard(&self, hazard: Option<&str>) {
+        let warning = hazard.map(|why| {
+            format!(
+                "no backup counts as good: {why}. Set backup-target to a mounted disk or a bucket"
+            )
+        });
+        let mut state = lock(&self.state);
+        if state.hazard != warning {
+            if let Some(warning) = &warning {
+                tracing::warn!("{warning}");
+            }
+            (state.hazard, state.newest) = (warning, None);
+        }
+    }
+
+    /// Forgets the contents of a timeline that has ended.
+    pub(super) fn forget_timeline(&self) {
+        self.found(None, &[]);
+        self.role.send_replace(Role {
+            is_known: self.policy.history.is_zero(),
+            ..Role::default()
+        });
+    }
+
     pub(super) fn count_gap(&self) {
         lock(&self.state).gaps += 1;
     }
@@ -181,7 +210,7 @@ impl Status {
     /// Records the backups that the target holds.
     pub(super) fn found(&self, newest: Option<&Record>, broken: &[ArchiveError]) {
         let mut state = lock(&self.state);
-        state.newest = newest.cloned();
+        state.newest = newest.filter(|_| state.hazard.is_none()).cloned();
         state.broken = broken.iter().map(ToString::to_string).collect();
     }
 
@@ -199,6 +228,7 @@ impl Status {
         let errors = [&state.backups, &state.archive].map(|task| task.current.as_ref());
         let errors = errors.into_iter().flatten().map(|(text, _)| text.clone());
         let mut warnings: Vec<String> = errors.chain(state.broken.clone()).collect();
+        warnings.extend(state.hazard.clone());
         if state.has_unconditional_writes {
             let text = "the target ignores conditional writes, so a change of writer can leave a gap in the archive";
             warnings.push(text.into());
@@ -218,6 +248,7 @@ impl Status {
             age_seconds,
             revision: newest.map(|record| record.revision),
             bytes: newest.map(|record| record.bytes),
+            secret_id: newest.map(|record| record.secret_id.clone()),
             interval_seconds: self.policy.interval.as_secs(),
             archive_revision: state.archived,
             archive_lag_seconds: lag.map(|lag| lag.as_millis() as f64 / 1000.0),

@@ -9,16 +9,17 @@ use jiff::Timestamp;
 use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::segment::KEYS_PERIOD;
-use super::service::Context;
-use super::timeline::segment_name;
-use super::{Result, snapshot};
+use super::service::{Context, KEYS_POLL_INTERVAL};
+use super::{ArchiveError, Result, previous, prune, snapshot};
+use crate::keys;
 
 /// How often the target is listed, for the status and the backups of other masters.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// The same while another master is expected to take a backup.
 const OVERDUE_POLL_INTERVAL: Duration = Duration::from_secs(2);
 const RETRY_DELAY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(300));
+/// Checking for a disk is cheap, so backups resume soon after it is mounted.
+const MOUNT_RETRY_MAX: Duration = Duration::from_secs(5);
 
 /// Runs forever.
 pub(super) async fn run(context: &Context) {
@@ -30,31 +31,59 @@ pub(super) async fn run(context: &Context) {
     let mut overdue_since = None;
     loop {
         role.mark_unchanged();
+        let rotation = last_rotation(context).ok();
         let result = step(context, &mut overdue_since).await;
         context.status.scheduled(result.as_ref().err());
         match result {
             Ok(pause) => {
                 backoff.reset();
-                let _ = timeout(pause, role.changed()).await;
+                tokio::select! {
+                    _ = timeout(pause, role.changed()) => {}
+                    () = next_rotation(context, rotation) => {}
+                }
+            }
+            Err(ArchiveError::NotMounted { .. }) => {
+                sleep(backoff.next_exact().min(MOUNT_RETRY_MAX)).await
             }
             Err(_) => sleep(backoff.next_exact()).await,
         }
     }
 }
 
-/// Takes a backup if this master should; returns the time until the next check.
+/// Returns the time until the next step.
 async fn step(context: &Context, overdue_since: &mut Option<Instant>) -> Result<Duration> {
+    context.check_disk().await?;
+    let publishing = async {
+        prune::publish(context).await?;
+        previous::publish(context).await
+    };
+    // Its failure must not prevent a backup.
+    let published = publishing.await;
+    let pause = back_up_if_due(context, overdue_since).await?;
+    published.map(|()| pause)
+}
+
+/// Takes a backup if this master should; returns the time until the next check.
+async fn back_up_if_due(
+    context: &Context,
+    overdue_since: &mut Option<Instant>,
+) -> Result<Duration> {
     let role = *context.status.role().borrow();
-    let backups = context.timeline.read_backups().await?;
+    let backups = context.read_backups().await?;
     let (newest, policy) = (backups.good.last(), &context.policy);
     context.status.found(newest, &backups.broken);
-    let due_in = policy.due_in(newest, role.run_first, Timestamp::now());
+    let rotation = last_rotation(context)?;
+    let with_current_keys = newest.filter(|record| Some(record.revision) >= rotation);
+    let due_in = policy.due_in(with_current_keys, role.run_first, Timestamp::now());
     if !due_in.is_zero() {
         *overdue_since = None;
         return Ok(due_in.min(POLL_INTERVAL));
     }
     let overdue = overdue_since.get_or_insert_with(Instant::now).elapsed();
-    let is_writer = role.is_writer.unwrap_or_else(|| context.member.is_leader());
+    let is_writer = role.is_writer.unwrap_or_else(|| {
+        let took_newest = newest.is_some_and(|record| record.master == context.member.name());
+        context.member.is_leader() || (took_newest && with_current_keys.is_none())
+    });
     if !is_writer && overdue < policy.standby_delay() {
         return Ok(OVERDUE_POLL_INTERVAL);
     }
@@ -66,25 +95,20 @@ async fn step(context: &Context, overdue_since: &mut Option<Instant>) -> Result<
         *overdue_since = None;
     }
     // Also after a failure: expired segments may be what fills the target.
-    let pruned = prune(context).await;
+    let pruned = prune::run(context).await;
     taken
         .and(pruned)
         .map(|()| OVERDUE_POLL_INTERVAL.min(policy.interval))
 }
 
-async fn prune(context: &Context) -> Result<()> {
-    let timeline = &context.timeline;
-    let backups = timeline.read_backups().await?;
-    let now = Timestamp::now();
-    let expired = context.policy.expired(&backups.good, &backups.names, now);
-    timeline.backups.delete(expired.backups.into_iter()).await?;
-    let mut numbers = timeline.segment_numbers().await?;
-    // Archivers continue from the last segments, and restores take the newest keys from them.
-    numbers.truncate(numbers.len().saturating_sub(KEYS_PERIOD as usize));
-    numbers.retain(|number| *number < expired.segments_below);
-    let names = numbers.into_iter().map(segment_name);
-    timeline.segments.delete(names).await?;
-    timeline.backups.remove_abandoned(&context.tasks).await;
-    timeline.segments.remove_abandoned(&context.tasks).await;
-    Ok(())
+fn last_rotation(context: &Context) -> Result<Option<i64>> {
+    keys::last_rotation(context.member.mvcc())
+        .map_err(ArchiveError::failed("read the state of the keys"))
+}
+
+/// Returns once the last rotation is another than `known`.
+async fn next_rotation(context: &Context, known: Option<Option<i64>>) {
+    while last_rotation(context).ok() == known {
+        sleep(context.member.seams().clock.until_tick(KEYS_POLL_INTERVAL)).await;
+    }
 }

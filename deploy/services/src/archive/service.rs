@@ -3,12 +3,13 @@
 //! They have a runtime of their own, so a target that blocks threads takes none from the store.
 
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use deploy::backup::Secret;
 use deploy::config::{BackupConfig, sibling};
+use jiff::Timestamp;
 use raft_store::Store;
 use raft_store::backup::live::Directories;
 use raft_store::engine::rocks::{RocksConfig, RocksEngine};
@@ -18,18 +19,20 @@ use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, Target
 use raft_store::pb::etcdserverpb::{
     Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, request_op,
 };
-use seams::{Backoff, Tasks};
+use seams::{Backoff, Tasks, lock};
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::{sleep, timeout};
 
 use super::archiver::Archiver;
 use super::cipher::{Cipher, random};
+use super::clock::TimelineClock;
 use super::journal::Journal;
 use super::keys::KeyFiles;
 use super::policy::Policy;
 use super::report::Status;
-use super::timeline::{Timeline, timeline_name};
-use super::{ArchiveError, Result, S3Options, Target, scheduler};
+use super::space::{self, Usage};
+use super::timeline::{Backups, Timeline, timeline_name};
+use super::{ArchiveError, Result, S3Options, Target, disk, scheduler};
 
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
 const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
@@ -38,6 +41,8 @@ const START_RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Dura
 /// The engine's memory during a test restore.
 const ENGINE_BYTES: usize = 32 << 20;
 const BLOCKING_THREADS: usize = 16;
+/// How often a master looks for a new backup secret or an ended rotation. Both are local reads.
+pub(super) const KEYS_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The running backups of a master.
 pub struct Service {
@@ -50,6 +55,7 @@ pub struct Service {
 pub(super) struct Setup {
     pub(super) member: Member,
     pub(super) target: Target,
+    /// The secret at the start.
     pub(super) secret: Secret,
     /// The directory that `init` or `join` wrote. Without one, backups hold no keys.
     pub(super) master_dir: Option<PathBuf>,
@@ -61,7 +67,12 @@ pub(super) struct Setup {
 pub(super) struct Context {
     pub(super) member: Member,
     pub(super) name: String,
+    pub(super) archive_id: Bytes,
+    pub(super) target: Target,
     pub(super) timeline: Timeline,
+    pub(super) clock: Mutex<TimelineClock>,
+    /// Held during a check of the disk, which may write a file.
+    disk_check: tokio::sync::Mutex<()>,
     pub(super) secret: Secret,
     pub(super) cipher: Cipher,
     pub(super) master_dir: Option<PathBuf>,
@@ -167,11 +178,48 @@ fn master_dir(config_file: &Path) -> Option<&Path> {
     (has_keys && config_file.ends_with("server.yaml")).then_some(dir)
 }
 
+/// Runs one timeline for each backup secret that the master has in turn.
 async fn run(setup: Arc<Setup>, tasks: Tasks) {
+    let mut secret = stored_secret(&setup).unwrap_or_else(|| setup.secret.clone());
+    loop {
+        let (timeline, shared, current) = (tasks.child(), setup.clone(), secret.clone());
+        timeline.supervise("backup timeline", move |tasks| {
+            run_timeline(shared.clone(), current.clone(), tasks)
+        });
+        let next = tasks
+            .token()
+            .run_until_cancelled(next_secret(&setup, &secret))
+            .await;
+        timeline.shutdown().await;
+        let Some(next) = next else { return };
+        tracing::info!(
+            id = next.id(),
+            "the backup secret was replaced; backups continue in a new folder"
+        );
+        setup.status.forget_timeline();
+        secret = next;
+    }
+}
+
+/// An unreadable file is reported by the next backup, which includes it.
+fn stored_secret(setup: &Setup) -> Option<Secret> {
+    Secret::read(&Secret::path(setup.master_dir.as_ref()?)).ok()
+}
+
+async fn next_secret(setup: &Setup, current: &Secret) -> Secret {
+    loop {
+        sleep(setup.member.seams().clock.until_tick(KEYS_POLL_INTERVAL)).await;
+        if let Some(next) = stored_secret(setup).filter(|stored| stored != current) {
+            return next;
+        }
+    }
+}
+
+async fn run_timeline(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
     let opening = async {
         let mut backoff = START_RETRY_DELAY;
         loop {
-            match Context::open(&setup, &tasks).await {
+            match Context::open(&setup, &secret, &tasks).await {
                 Ok(context) => return Arc::new(context),
                 // A member without a leader says so itself.
                 Err(_) if setup.member.leader().is_none() => {}
@@ -204,7 +252,7 @@ async fn run(setup: Arc<Setup>, tasks: Tasks) {
 }
 
 impl Context {
-    pub(super) async fn open(setup: &Setup, tasks: &Tasks) -> Result<Self> {
+    pub(super) async fn open(setup: &Setup, secret: &Secret, tasks: &Tasks) -> Result<Self> {
         const ACTION: &str = "read the archive's ID from the store";
         let member = &setup.member;
         let id = timeout(
@@ -214,7 +262,7 @@ impl Context {
         .await;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
         let id = id.map_err(ArchiveError::failed(ACTION))?;
-        let cipher = Cipher::new(&setup.secret);
+        let cipher = Cipher::new(secret);
         let name = timeline_name(member.cluster_id(), &id, &cipher.secret_id);
         let rocks = RocksConfig {
             memory_bytes: ENGINE_BYTES,
@@ -224,7 +272,11 @@ impl Context {
             member: member.clone(),
             timeline: Timeline::new(setup.target.child(&name)),
             name,
-            secret: setup.secret.clone(),
+            archive_id: id,
+            target: setup.target.clone(),
+            clock: Mutex::new(TimelineClock::new(setup.policy.interval)),
+            disk_check: tokio::sync::Mutex::default(),
+            secret: secret.clone(),
             cipher,
             master_dir: setup.master_dir.clone(),
             scratch_dir: sibling(&member.config().data_dir, "-test-restore"),
@@ -245,6 +297,47 @@ impl Context {
         let journal = Journal::new(self.member.mvcc(), self.master_dir.as_ref().map(keys));
         journal.mark();
         Arc::new(journal)
+    }
+
+    /// Lists the backups, and sets the timeline's clock by the newest.
+    pub(super) async fn read_backups(&self) -> Result<Backups> {
+        let backups = self.timeline.read_backups().await?;
+        lock(&self.clock).observe(backups.good.last(), Instant::now(), Timestamp::now());
+        Ok(backups)
+    }
+
+    /// Fails if the target's disk is not mounted, and records whether backups on it will last.
+    pub(super) async fn check_disk(&self) -> Result<()> {
+        let Some(dir) = self.target.directory() else {
+            return Ok(());
+        };
+        let _only = self.disk_check.lock().await;
+        let data_dir = self.member.config().data_dir.clone();
+        let checked = self
+            .tasks
+            .blocking(move || disk::check_target(&dir, &data_dir))
+            .await;
+        let hazard = match checked {
+            Ok(hazard) => hazard,
+            Err(error @ ArchiveError::NotMounted { .. }) => {
+                self.status.found(None, &[]);
+                return Err(error);
+            }
+            // A backup on a disk that could not be checked is better than none.
+            Err(error) => Some(error.to_string()),
+        };
+        self.status.set_hazard(hazard.as_deref());
+        Ok(())
+    }
+
+    /// Fails if a write of `bytes` would leave too little space in a directory.
+    pub(super) async fn check_space(&self, bytes: u64, usage: Usage) -> Result<()> {
+        let Some(dir) = self.timeline.root.directory() else {
+            return Ok(());
+        };
+        let master_dir = self.master_dir.clone();
+        let check = move || space::check(&dir, bytes, usage, master_dir.as_deref());
+        self.tasks.blocking(check).await
     }
 
     /// Waits until this member has every committed write.

@@ -3,6 +3,7 @@
 use std::fs::File;
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use deploy::backup::{Attach, SealedKeys, Secret};
 use deploy::files;
@@ -15,7 +16,7 @@ use raft_store::member::Member;
 use raft_store::mvcc::{Export, Mvcc, MvccConfig};
 use raft_store::pb::mvccpb::KeyValue;
 use ring::digest;
-use seams::Tasks;
+use seams::{Tasks, lock};
 
 use super::cipher::{self, Cipher, Opener, Sealer};
 use super::service::Context;
@@ -48,6 +49,7 @@ pub(super) struct Content {
 /// Takes a backup. It has a record only if it passed the test restore; otherwise it is deleted.
 pub(super) async fn take(context: &Context) -> Result<Record> {
     let (timeline, tasks) = (&context.timeline, &context.tasks);
+    let started = Instant::now();
     // The barrier comes second, so the backup includes every revision of the listed segments.
     let numbers = timeline.segment_numbers().await?;
     context.read_barrier().await?;
@@ -65,9 +67,7 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
     let sealer = content
         .has_plain_secrets
         .then(|| Sealer::new(&context.cipher));
-    let root = &timeline.root;
-    root.check_space(content.bytes, Usage::Backup, tasks)
-        .await?;
+    context.check_space(content.bytes, Usage::Backup).await?;
     let bytes = upload(context, &file, source, keys, sealer.transpose()?).await?;
     let mut record = Record {
         format: RECORD_FORMAT,
@@ -82,6 +82,8 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
         file_hash: String::new(),
         secret_id: context.cipher.secret_id.clone(),
         segment: numbers.last().map_or(0, |last| last + 1),
+        clock_millis: Some(lock(&context.clock).millis_at(started)),
+        retention: Some(context.policy.retention()),
     };
     match test_restore(context, &record, content).await {
         Ok(hash) => record.file_hash = hex::encode(hash),
@@ -94,7 +96,9 @@ pub(super) async fn take(context: &Context) -> Result<Record> {
     let json =
         serde_json::to_vec_pretty(&record).map_err(ArchiveError::failed("encode a record"))?;
     let name = record_name(&record.file);
+    context.check_disk().await?;
     timeline.backups.create(&name, json).await?;
+    lock(&context.clock).observe(Some(&record), started, time);
     Ok(record)
 }
 
@@ -105,7 +109,7 @@ fn pin(
     tasks: &Tasks,
 ) -> Result<Pinned> {
     const ACTION: &str = "read the store";
-    let before = master_dir.map(keys::read).transpose()?;
+    let before = master_dir.map(|dir| keys::read(dir, secret)).transpose()?;
     let header = Header {
         cluster_id: member.cluster_id(),
         member_id: member.id(),
@@ -117,7 +121,7 @@ fn pin(
     let time = Timestamp::now();
     let export = member.mvcc().export(source.header().revision, CHUNK_BYTES);
     let export = export.map_err(ArchiveError::failed(ACTION))?;
-    if before != master_dir.map(keys::read).transpose()? {
+    if before != master_dir.map(|dir| keys::read(dir, secret)).transpose()? {
         return Err(ArchiveError::Failed {
             action: "take a backup",
             reason: "the keys are being changed".into(),
@@ -224,8 +228,8 @@ async fn upload(
             return Ok(None);
         };
         context.check_member()?;
-        let root = &timeline.root;
-        root.check_space(WRITE_AHEAD_BYTES, Usage::Backup, tasks)
+        context
+            .check_space(WRITE_AHEAD_BYTES, Usage::Backup)
             .await?;
         let piece = pieces.try_next().await;
         Ok(Some(
@@ -309,7 +313,7 @@ pub(super) async fn test_restore(
     let dir = &context.scratch_dir;
     files::gone(std::fs::remove_dir_all(dir)).map_err(ArchiveError::io("remove", dir))?;
     let scratch = Scratch(dir.clone());
-    space::check(dir, record.bytes + wanted.bytes, Usage::Backup)?;
+    space::check(dir, record.bytes + wanted.bytes, Usage::TestRestore, None)?;
     let (folder, file) = (&context.timeline.backups, dir.join("backup"));
     download(folder, record, &context.cipher, &file).await?;
     let (directories, tasks) = (context.directories.clone(), context.tasks.clone());

@@ -9,14 +9,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use deploy::config::{BackupConfig, BackupLocation, check_endpoint};
 use futures::{Stream, StreamExt, TryStreamExt};
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, S3ConditionalPut};
+use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey, Checksum, S3ConditionalPut};
 use object_store::local::LocalFileSystem;
 use object_store::path::Path as Key;
 use object_store::{Error, ObjectStore, ObjectStoreExt, PutMode, RetryConfig, WriteMultipart};
 use seams::{Tasks, error_chain};
 
 use super::http::Transport;
-use super::space::{self, Usage};
+use super::timeline::is_backup_name;
 use super::{ArchiveError, Result};
 
 /// The size of the parts in which backups are transferred. S3 takes 10,000 parts of at least 5 MiB.
@@ -50,6 +50,14 @@ impl S3Options {
 
     fn connect(&self, bucket: &str) -> Result<AmazonS3, String> {
         let mut builder = AmazonS3Builder::new();
+        // Buckets with Object Lock require checksums. The SDKs' variable is for services that reject them.
+        let checksums = self
+            .environment
+            .iter()
+            .rfind(|(name, _)| name == "AWS_REQUEST_CHECKSUM_CALCULATION");
+        if checksums.is_none_or(|(_, when)| !when.eq_ignore_ascii_case("when_required")) {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         for (name, value) in &self.environment {
             if let (true, Ok(key)) = (name.starts_with("AWS_"), name.to_lowercase().parse()) {
                 builder = builder.with_config(key, value);
@@ -254,13 +262,18 @@ impl Target {
         Ok(())
     }
 
-    /// Fails if a write of `bytes` would leave too little space in a directory.
-    pub(super) async fn check_space(&self, bytes: u64, usage: Usage, tasks: &Tasks) -> Result<()> {
-        let BackupLocation::Directory(dir) = self.location.clone() else {
-            return Ok(());
-        };
-        let checking = tasks.blocking(move || space::check(&dir, bytes, usage));
-        checking.await
+    /// Writes a small object, and replaces one that exists.
+    pub(super) async fn replace(&self, name: &str, contents: Vec<u8>) -> Result<()> {
+        let written = self.store.put(&self.key(name), contents.into()).await;
+        written.map(drop).map_err(self.failed("write", name))
+    }
+
+    /// The directory, unless this is a bucket.
+    pub(super) fn directory(&self) -> Option<PathBuf> {
+        match &self.location {
+            BackupLocation::Directory(dir) => Some(dir.clone()),
+            BackupLocation::S3 { .. } => None,
+        }
     }
 
     /// Removes the temporary files that crashes left in a directory.
@@ -296,10 +309,16 @@ impl Target {
 /// Best effort. `object_store` names its temporary files `NAME#NUMBER` and does not list them.
 fn remove_abandoned(dir: &Path) {
     let entries = std::fs::read_dir(dir).into_iter().flatten().flatten();
-    for entry in entries.filter(|entry| entry.file_name().to_string_lossy().contains('#')) {
+    for entry in entries.filter(|entry| is_temporary(&entry.file_name().to_string_lossy())) {
         let modified = entry.metadata().and_then(|metadata| metadata.modified());
         if modified.is_ok_and(|time| time.elapsed().is_ok_and(|age| age > ABANDONED_AFTER)) {
             let _ = std::fs::remove_file(entry.path());
         }
     }
+}
+
+fn is_temporary(name: &str) -> bool {
+    name.rsplit_once('#').is_some_and(|(object, number)| {
+        number.parse::<u64>().is_ok() && (object.ends_with(".segment") || is_backup_name(object))
+    })
 }

@@ -29,6 +29,7 @@ use super::timeline::segment_name;
 use super::*;
 
 mod formats;
+mod upkeep;
 
 struct Cluster {
     dir: tempfile::TempDir,
@@ -103,7 +104,7 @@ impl Cluster {
             status: Arc::new(Status::new("master", target.to_string(), policy)),
         };
         let tasks = member.seams().tasks();
-        let context = Arc::new(Context::open(&setup, &tasks).await.unwrap());
+        let context = Arc::new(Context::open(&setup, &setup.secret, &tasks).await.unwrap());
         let journal = context.journal();
         let archiver = Archiver::new(context.clone(), journal.clone());
         let mut cluster = Self {
@@ -482,7 +483,7 @@ async fn a_backup_that_does_not_restore_to_the_stores_content_is_not_kept() {
     fs::write(&cluster.context.scratch_dir, "not a directory").unwrap();
     assert!(snapshot::take(&cluster.context).await.is_err());
     let backups = cluster.context.timeline.read_backups().await.unwrap();
-    assert_eq!((backups.good, backups.names.len()), (vec![old], 2));
+    assert_eq!((backups.good, backups.unrecorded.len()), (vec![old], 0));
 }
 
 #[tokio::test]

@@ -4,14 +4,17 @@
 //! TARGET/CLUSTER-SUFFIX/backups/TIME-REVISION.backup    a backup file, or `.sealed` if encrypted as a whole
 //! TARGET/CLUSTER-SUFFIX/backups/TIME-REVISION.json      its record, written after the test restore
 //! TARGET/CLUSTER-SUFFIX/segments/NUMBER.segment
+//! TARGET/CLUSTER-SUFFIX/retention/MEMBER.json           a master's retention settings
+//! TARGET/CLUSTER-SUFFIX/previous/CLUSTER-SUFFIX         the sealed secret of an earlier timeline
 //! ```
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use deploy::config::values::text;
 use jiff::Timestamp;
 use serde::{Deserialize, Serialize};
 
+use super::retention::Retention;
 use super::segment::{HEADER_BYTES, Header};
 use super::{ArchiveError, Result, Target};
 
@@ -49,6 +52,12 @@ pub struct Record {
     pub secret_id: String,
     /// No segment below this number holds a later revision.
     pub segment: u64,
+    /// The time on the timeline's monotonic clock. Earlier releases write none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub clock_millis: Option<u64>,
+    /// The settings under which it was taken. Earlier releases write none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub retention: Option<Retention>,
 }
 
 /// The contents of a timeline's backup folder.
@@ -58,8 +67,8 @@ pub(super) struct Backups {
     pub(super) good: Vec<Record>,
     /// The errors of backups whose record is unreadable, or whose file is missing or has the wrong size.
     pub(super) broken: Vec<ArchiveError>,
-    /// The names of all objects.
-    pub(super) names: Vec<String>,
+    /// Files without a record: those being tested or deleted, and those that a crash left.
+    pub(super) unrecorded: Vec<String>,
 }
 
 #[derive(Clone)]
@@ -98,11 +107,21 @@ impl Timeline {
             .list(|name, size| Some((name.to_string(), size)));
         let sizes = BTreeMap::from_iter(listed.await?);
         let mut backups = Backups::default();
-        for name in sizes.keys().filter(|name| name.ends_with(".json")) {
+        // A listing may be incomplete, so the other half of each backup is asked for by name.
+        let ours = sizes
+            .keys()
+            .filter(|name| name.ends_with(".json") || is_backup_name(name));
+        let records = BTreeSet::from_iter(ours.map(|name| record_name(name)));
+        for name in &records {
             match self.read_record(name, &sizes).await {
                 Ok(record) => backups.good.push(record),
-                // Retention removed it after the listing.
-                Err(ArchiveError::Missing(path)) if path == self.backups.path(name) => {}
+                Err(ArchiveError::Missing(path)) if path == self.backups.path(name) => {
+                    let is_file =
+                        |file: &&String| is_backup_name(file) && record_name(file) == *name;
+                    backups
+                        .unrecorded
+                        .extend(sizes.keys().filter(is_file).cloned());
+                }
                 Err(error @ (ArchiveError::Missing(_) | ArchiveError::Damaged { .. })) => {
                     backups.broken.push(error);
                 }
@@ -110,7 +129,6 @@ impl Timeline {
             }
         }
         backups.good.sort_by_key(|one| (one.revision, one.time));
-        backups.names = sizes.into_keys().collect();
         Ok(backups)
     }
 
@@ -128,9 +146,13 @@ impl Timeline {
         if record_name(&record.file) != name {
             return Err(self.backups.damaged(name, "it names another backup"));
         }
-        match sizes.get(&record.file) {
+        let size = match sizes.get(&record.file) {
+            Some(size) => Some(*size),
+            None => self.backups.size(&record.file).await?,
+        };
+        match size {
             None => Err(ArchiveError::Missing(self.backups.path(&record.file))),
-            Some(size) if *size == record.bytes => Ok(record),
+            Some(size) if size == record.bytes => Ok(record),
             Some(size) => {
                 let reason = format!("it has {size} bytes instead of {}", record.bytes);
                 Err(self.backups.damaged(&record.file, reason))

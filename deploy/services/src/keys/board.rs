@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result, bail};
-use deploy::keys::ring::{FORMAT, Kind, Report, Ring};
+use deploy::keys::ring::{FORMAT, Kind, Phase, Report, Ring};
 use raft_store::Store;
+use raft_store::mvcc::Mvcc;
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::{
@@ -142,6 +143,25 @@ impl Board {
             .transpose()
             .with_context(unreadable)
     }
+}
+
+/// The revision at which the last rotation or retirement of the keys in a backup ended, by a member's own state.
+pub(crate) fn last_rotation(mvcc: &Mvcc) -> raft_store::Result<Option<i64>> {
+    let mut last = None;
+    for kind in [Kind::Secrets, Kind::Authorities] {
+        let request = RangeRequest {
+            key: format!("{PREFIX}{}/ring", kind.name()).into(),
+            ..RangeRequest::default()
+        };
+        // A ring of a later format counts as ended: that costs a backup at most.
+        let has_ended = |pair: &KeyValue| {
+            let stored = serde_json::from_slice::<Stored<Ring>>(&pair.value).ok();
+            stored.is_none_or(|stored| stored.value.phase == Phase::Idle)
+        };
+        let ended = mvcc.range(&request)?.kvs.pop().filter(has_ended);
+        last = last.max(ended.map(|pair| pair.mod_revision));
+    }
+    Ok(last)
 }
 
 /// A witness serves no clients and holds none of the keys. A member without a name has not started yet.
