@@ -3,12 +3,13 @@
 //!
 //! - [`ring`]: the state machine, without IO.
 //! - [`keyring`]: the keys that this master holds; [`transfer`]: how they reach another master.
-//! - [`encryption`], [`authorities`]: the files that a ring stands for.
+//! - [`encryption`], [`authorities`], `backup_secret`: the files that a ring stands for.
 //! - [`local`]: all of a master's files, for either kind of keys.
 //!
 //! It leaves the store and the API to `services::keys`.
 
 pub mod authorities;
+mod backup_secret;
 pub mod encryption;
 pub mod keyring;
 pub mod local;
@@ -47,6 +48,9 @@ pub enum KeyError {
     /// Keys or a file with them cannot be used.
     #[error("{0}")]
     Invalid(String),
+    /// The backup secret could not be read or kept.
+    #[error(transparent)]
+    Backup(#[from] crate::backup::BackupError),
     /// A certificate could not be issued.
     #[error(transparent)]
     Pki(#[from] PkiError),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
@@ -13,6 +13,8 @@ use crate::files;
 
 /// The file's name in the directory of certificates.
 pub const FILE: &str = "keyring.json";
+/// Backup secrets have their own file: backups include [`FILE`], and earlier releases reject unknown kinds in it.
+const BACKUP_FILE: &str = "backup-keyring.json";
 const FORMAT: u32 = 1;
 
 /// The name of a key: the start of its digest.
@@ -107,7 +109,10 @@ impl Keyring {
     /// # Errors
     /// If the file cannot be read.
     pub fn load(pki: &Path, kind: Kind) -> Result<Held, KeyError> {
-        Ok(Keyring::open(pki)?.kinds.remove(&kind).unwrap_or_default())
+        Ok(Keyring::open(pki, kind)?
+            .kinds
+            .remove(&kind)
+            .unwrap_or_default())
     }
 
     /// Stores the keys of one kind durably.
@@ -115,15 +120,22 @@ impl Keyring {
     /// # Errors
     /// If the file cannot be read or written.
     pub fn save(pki: &Path, kind: Kind, held: Held) -> Result<(), KeyError> {
-        let mut keyring = Keyring::open(pki)?;
+        let mut keyring = Keyring::open(pki, kind)?;
         keyring.kinds.insert(kind, held);
         let text = serde_json::to_vec_pretty(&keyring);
         let text = text.map_err(|error| KeyError::Invalid(error.to_string()))?;
-        write(&pki.join(FILE), &text, files::SECRET).map(drop)
+        write(&Keyring::path(pki, kind), &text, files::SECRET).map(drop)
     }
 
-    fn open(pki: &Path) -> Result<Keyring, KeyError> {
-        let path = pki.join(FILE);
+    fn path(pki: &Path, kind: Kind) -> PathBuf {
+        pki.join(match kind {
+            Kind::Secrets | Kind::Authorities => FILE,
+            Kind::BackupSecret => BACKUP_FILE,
+        })
+    }
+
+    fn open(pki: &Path, kind: Kind) -> Result<Keyring, KeyError> {
+        let path = Keyring::path(pki, kind);
         let Some(text) = read(&path)? else {
             return Ok(Keyring {
                 format: FORMAT,

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use super::encryption::{self, Found};
 use super::keyring::{Held, KeyId, Keyring, Keys};
 use super::ring::{Kind, Phase, Ring};
-use super::{KeyError, authorities, read, write};
+use super::{KeyError, authorities, backup_secret, read, write};
 use crate::config::{ApiConfig, ServerConfig};
 use crate::files;
 use crate::pki::ledger::Ledger;
@@ -113,7 +113,7 @@ impl Local {
                 let id = held.insert(authorities::import(&self.pki)?);
                 (Ring::of(vec![id.clone()], Some(id)), held)
             }
-            (Kind::Authorities, None) => Default::default(),
+            (Kind::Authorities, None) | (Kind::BackupSecret, _) => Default::default(),
         };
         let needed = in_files.keys.into_iter();
         let needed = needed.filter(|(id, _)| is_adopting || ring.keys.contains(id));
@@ -144,6 +144,7 @@ impl Local {
         let material = match kind {
             Kind::Secrets => encryption::generate(),
             Kind::Authorities => authorities::generate(now)?,
+            Kind::BackupSecret => backup_secret::generate(),
         };
         let id = material.id();
         self.receive(kind, Keys::from([(id.clone(), material)]))?;
@@ -164,6 +165,10 @@ impl Local {
                 if let (None, Some(file)) = (&self.encryption_setting, &self.settings_file) {
                     encryption::add_setting(file, &self.pki)?;
                 }
+                false
+            }
+            Kind::BackupSecret => {
+                backup_secret::install(&self.dir, ring, &held)?;
                 false
             }
             // Between rotations the files are the operator's to change.
@@ -209,7 +214,7 @@ impl Local {
     /// If a file cannot be read.
     pub fn resumed(&self, kind: Kind) -> Result<Option<Ring>, KeyError> {
         let installed = Keyring::load(&self.pki, kind)?.installed;
-        if kind == Kind::Authorities || installed.is_none() {
+        if kind != Kind::Secrets || installed.is_none() {
             return Ok(installed);
         }
         Ok(match self.encryption()? {

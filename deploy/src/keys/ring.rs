@@ -22,6 +22,8 @@ pub enum Kind {
     Secrets,
     /// The certificate authorities and the service account key.
     Authorities,
+    /// The secret that seals backups. It is never retired, since earlier backups need it.
+    BackupSecret,
 }
 
 /// A rotation is `Prepare`, `Trust`, `Switch`; a retirement is `Retire`, `Drop`.
@@ -101,14 +103,15 @@ pub enum Plan {
 }
 
 impl Kind {
-    /// Both kinds.
-    pub const ALL: [Kind; 2] = [Kind::Secrets, Kind::Authorities];
+    /// All kinds. A master that catches up must have the new backup secret before it has other new keys.
+    pub const ALL: [Kind; 3] = [Kind::BackupSecret, Kind::Secrets, Kind::Authorities];
 
     /// Its name in the store and in logs.
     pub fn name(self) -> &'static str {
         match self {
             Kind::Secrets => "secrets",
             Kind::Authorities => "authorities",
+            Kind::BackupSecret => "backup-secret",
         }
     }
 }

@@ -8,6 +8,8 @@ use deploy::config::values::Url;
 use serde::Serialize;
 
 use super::Format;
+use super::archive::S3Arguments;
+use super::keys::Wait;
 use super::{ArchiveArguments, Connection, ListArguments, MACHINE_DIR, MachineArguments};
 
 /// `trireme backup`.
@@ -16,6 +18,7 @@ use super::{ArchiveArguments, Connection, ListArguments, MACHINE_DIR, MachineArg
 Examples:
   trireme backup secret
   trireme backup save /backups/monday.backup
+  trireme backup save s3://backups/monday.backup
   trireme backup verify /backups/monday.backup
   trireme backup restore /backups/monday.backup --secret-file backup.secret --address 10.0.1.1
   trireme backup list
@@ -34,11 +37,16 @@ pub(crate) enum BackupCommand {
         /// The directory of this master
         #[arg(long, value_name = "DIR", default_value = MACHINE_DIR)]
         dir: PathBuf,
+        /// Replace the secret on all masters instead; earlier backups stay restorable
+        #[arg(long)]
+        rotate: bool,
+        #[command(flatten)]
+        wait: Wait,
     },
     /// Save a running cluster to a file, and verify it. On a master the file includes the cluster's
     /// keys and settings, sealed with the backup secret
     Save {
-        /// The file to write
+        /// The file to write, or s3://BUCKET/KEY
         file: PathBuf,
         /// The directory of the master whose keys are included [default: /etc/trireme, if its master
         /// is a member of the cluster]
@@ -46,24 +54,30 @@ pub(crate) enum BackupCommand {
         dir: Option<PathBuf>,
         #[command(flatten)]
         connection: Connection,
+        #[command(flatten)]
+        s3: S3Arguments,
     },
     /// List the scheduled backups in a target, and the ranges that can be restored
     List(ListArguments),
     /// Check that a backup is complete and undamaged
     Verify {
-        /// The backup
+        /// A backup file, or s3://BUCKET/KEY
         file: PathBuf,
         /// Also check that the secret in this file opens the backup's keys
         #[arg(long, value_name = "FILE")]
         secret_file: Option<PathBuf>,
+        #[command(flatten)]
+        s3: S3Arguments,
     },
     /// Show a backup's revision, size and origin
     Status {
-        /// The backup
+        /// A backup file, or s3://BUCKET/KEY
         file: PathBuf,
         /// Output format
         #[arg(short, long, value_enum, default_value_t)]
         output: Format,
+        #[command(flatten)]
+        s3: S3Arguments,
     },
     /// Restore a backup as the first master of a cluster, or as a store member's data directory
     ///

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
+use deploy::config::BareNumber;
 use deploy::config::values::Span;
 
 use super::Format;
@@ -48,7 +49,13 @@ pub(crate) enum RotationCommand {
         output: Format,
     },
     /// Create new CAs and a new service account key for all masters; the previous ones stay trusted
-    Rotate(Wait),
+    Rotate {
+        /// Replace the backup secret first, so that a removed master cannot read the new keys in backups
+        #[arg(long)]
+        backup_secret: bool,
+        #[command(flatten)]
+        wait: Wait,
+    },
     /// End the trust in the previous CAs and service account keys
     Retire {
         /// Retire them even if nodes or clients are locked out
@@ -62,6 +69,11 @@ pub(crate) enum RotationCommand {
 #[derive(Debug, Args)]
 pub(crate) struct Wait {
     /// How long to wait for the masters; they continue after the command ends
-    #[arg(long, value_name = "DURATION", default_value = "30m")]
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = timeout)]
     pub(crate) timeout: Span,
+}
+
+fn timeout(text: &str) -> Result<Span, String> {
+    BareNumber::Millis(2_000, "30m").check(text)?;
+    text.parse()
 }

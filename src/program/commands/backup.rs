@@ -1,6 +1,7 @@
 //! `trireme backup`: [`save`], [`restore`], [`archive`], and the commands that inspect a file or print the secret.
 
 mod archive;
+mod object;
 pub(crate) mod restore;
 pub(crate) mod save;
 
@@ -19,6 +20,7 @@ use seams::Seams;
 use serde_json::json;
 
 use self::archive::PlainFile;
+use self::object::LocalFile;
 use crate::base::output::say;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{BackupArguments, BackupCommand, Format};
@@ -42,10 +44,16 @@ pub(crate) fn directories(seams: &Seams) -> Directories {
 }
 
 /// Runs the command.
-pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
+pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
+    let _copy = download_for_restore(&mut arguments.action).await?;
     let seams = Seams::real();
     match arguments.action {
-        BackupCommand::Secret { dir } => {
+        BackupCommand::Secret {
+            dir,
+            rotate: true,
+            wait,
+        } => super::keys::backups::replace_secret(&dir, wait.timeout.0).await,
+        BackupCommand::Secret { dir, .. } => {
             say(&Secret::ensure(&ThisMaster::open(&dir)?.dir)?.to_string());
             Ok(())
         }
@@ -53,14 +61,21 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
             file,
             dir,
             connection,
-        } => save::run(&file, dir.as_deref(), &connection).await,
-        BackupCommand::Verify { file, secret_file } => {
-            verify(&file, secret_file.as_deref(), &seams)
+            s3,
+        } => save::run(&file, dir.as_deref(), &connection, &s3).await,
+        BackupCommand::Verify {
+            file,
+            secret_file,
+            s3,
+        } => {
+            let local = LocalFile::open(&file, &s3).await?;
+            verify(&local.path, &file, secret_file.as_deref(), &seams)
         }
-        BackupCommand::Status { file, output } => {
-            PlainFile::open(&file, None)?;
-            let summary = saved::verify(&*seams.disk, &file, &mut progress())?;
-            let keys = SealedKeys::of_file(&file)?;
+        BackupCommand::Status { file, output, s3 } => {
+            let local = LocalFile::open(&file, &s3).await?;
+            PlainFile::open(&local.path, None)?;
+            let summary = saved::verify(&*seams.disk, &local.path, &mut progress())?;
+            let keys = SealedKeys::of_file(&local.path)?;
             say(&match output {
                 Format::Table => describe(&summary, keys.as_ref()),
                 Format::Json => document(&summary, keys.as_ref()).to_string(),
@@ -95,11 +110,24 @@ pub(crate) async fn run(arguments: BackupArguments) -> Result<()> {
     }
 }
 
-fn verify(file: &Path, secret_file: Option<&Path>, seams: &Seams) -> Result<()> {
+/// Points a restore of a single S3 object at a local copy, which lasts as long as the result.
+async fn download_for_restore(command: &mut BackupCommand) -> Result<Option<LocalFile>> {
+    let BackupCommand::Restore(arguments) = command else {
+        return Ok(None);
+    };
+    let (file, archive) = (&mut arguments.file, &arguments.archive);
+    if archive.at.is_some() {
+        return Ok(None);
+    }
+    let copy = object::fetch(file, &archive.s3).await?;
+    Ok(copy.inspect(|copy| file.clone_from(&copy.path)))
+}
+
+fn verify(file: &Path, name: &Path, secret_file: Option<&Path>, seams: &Seams) -> Result<()> {
     let plain = PlainFile::open(file, secret_file)?;
     let summary = saved::verify(&*seams.disk, &plain.path, &mut progress())?;
     let keys = SealedKeys::of_file(&plain.path)?;
-    let mut verdict = format!("{} is complete and undamaged", file.display());
+    let mut verdict = format!("{} is complete and undamaged", name.display());
     if let Some(path) = secret_file.filter(|_| plain.path == file) {
         let keys = keys.as_ref().context("the backup holds no keys")?;
         keys.open(&Secret::read(path)?)?;

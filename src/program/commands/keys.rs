@@ -2,5 +2,6 @@
 //! `services::keys`.
 
 pub(crate) mod authorities;
+pub(crate) mod backups;
 pub(crate) mod secrets;
 mod session;

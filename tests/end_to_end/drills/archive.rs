@@ -1,6 +1,7 @@
 //! Scheduled backups and the continuous archive, as docs/backups.md describes them.
 
 mod needs_seaweedfs;
+mod targets;
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -194,7 +195,7 @@ fn soak_backups_are_on_by_default_expire_and_stop_before_the_disk_is_full() {
             master.address
         ));
         master.sh(&format!(
-            "mkdir -p {DIR}; mount -t tmpfs -o size=100m tmpfs {DIR}"
+            "mkdir -p {DIR}; truncate -s 128m disk; mkfs.ext4 -q -m 0 disk; mount -o loop disk {DIR}"
         ));
         master.start();
         master.wait_ready();

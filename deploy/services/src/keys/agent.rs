@@ -196,10 +196,11 @@ impl Agent {
         let mut changes = Store::watch(&member, request).await?;
         let mut leader = member.leader_watch();
         leader.mark_unchanged();
-        // A failure of one ring must not hold up the other.
+        // A failure of one ring must not hold up the others.
+        let backups = self.turn(Kind::BackupSecret).await;
         let secrets = self.turn(Kind::Secrets).await;
         let authorities = self.turn(Kind::Authorities).await;
-        let wait = secrets?.wait.min(authorities?.wait);
+        let wait = secrets?.wait.min(authorities?.wait).min(backups?.wait);
         tokio::select! {
             change = timeout(wait, changes.next()) => drop(change.ok().transpose()?),
             changed = leader.changed() => changed?,
@@ -286,6 +287,8 @@ impl Agent {
         if let Some(live) = &self.live.clone() {
             report.acknowledged = match kind {
                 _ if ring.keys.is_empty() => true,
+                // From now on the archive seals no keys with the previous secret.
+                Kind::BackupSecret => true,
                 Kind::Secrets => self.load_encryption(live, ring).await.map(|()| true)?,
                 Kind::Authorities => self.load_authorities(live, ring, report).await?,
             };

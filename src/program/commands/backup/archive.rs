@@ -96,7 +96,7 @@ impl PlainFile {
 }
 
 /// A private directory for decrypted data. `/tmp` is not the default, since it is often in memory.
-fn scratch() -> Result<TempDir> {
+pub(super) fn scratch() -> Result<TempDir> {
     let parent = std::env::var_os("TMPDIR").map_or("/var/tmp".into(), PathBuf::from);
     tempfile::Builder::new()
         .prefix("trireme-restore-")

@@ -7,19 +7,26 @@ use deploy::backup::{Attach, KeyCheck, SealedKeys, Secret};
 use deploy::master::Shared;
 use futures::StreamExt;
 use raft_store::backup::saved::{self, Download, Summary};
+use services::archive::{ArchiveError, Object, check_durable};
 
+use super::object::{self, LocalFile};
 use super::{describe, progress};
 use crate::base::client::{self, Client};
 use crate::base::output::{chain, complain, say};
 use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
-use crate::cli::Connection;
+use crate::cli::{Connection, S3Arguments};
 
 /// A step of a key rotation spoils one attempt; steps are few and seconds apart.
 const ATTEMPTS: usize = 5;
 
 /// Runs the command.
-pub(super) async fn run(file: &Path, dir: Option<&Path>, connection: &Connection) -> Result<()> {
+pub(super) async fn run(
+    file: &Path,
+    dir: Option<&Path>,
+    connection: &Connection,
+    s3: &S3Arguments,
+) -> Result<()> {
     let is_named = !connection.is_empty() || client::is_in_environment();
     let master = dir.map(ThisMaster::open).transpose()?;
     let client = match &master {
@@ -37,15 +44,20 @@ pub(super) async fn run(file: &Path, dir: Option<&Path>, connection: &Connection
         None if is_named => optional_master(&client).await?,
         None => ThisMaster::find()?,
     };
-    let (summary, keys) = match master {
-        Some(master) => {
-            let (summary, keys) = with_keys(file, &client, &master.dir).await?;
-            (summary, Some(keys))
-        }
-        None => (plain(file, &client).await?, None),
+    let dir = master.as_ref().map(|master| master.dir.as_path());
+    let (place, (summary, keys)) = if let Some(url) = object::url(file) {
+        let object = Object::destination(url, &object::options(s3, master.as_ref())?).await?;
+        let copy = LocalFile::temporary()?;
+        let saved = save(&copy.path, &client, dir).await?;
+        let _progress = Progress::start("uploading the backup");
+        object.upload(&copy.path).await?;
+        (object.to_string(), saved)
+    } else {
+        warn_unless_durable(file)?;
+        (file.display().to_string(), save(file, &client, dir).await?)
     };
     let description = describe(&summary, keys.as_ref());
-    say(&format!("saved to {}\n\n{description}", file.display()));
+    say(&format!("saved to {place}\n\n{description}"));
     complain(match keys {
         Some(_) => {
             "note: a restore needs the output of `trireme backup secret`; keep it away from the masters"
@@ -54,6 +66,31 @@ pub(super) async fn run(file: &Path, dir: Option<&Path>, connection: &Connection
             "note: the file holds no keys; to restore a whole control plane from one file, save it on a master"
         }
     });
+    Ok(())
+}
+
+async fn save(
+    file: &Path,
+    client: &Client,
+    master_dir: Option<&Path>,
+) -> Result<(Summary, Option<SealedKeys>)> {
+    let Some(dir) = master_dir else {
+        return Ok((plain(file, client).await?, None));
+    };
+    let (summary, keys) = with_keys(file, client, dir).await?;
+    Ok((summary, Some(keys)))
+}
+
+/// A temporary place may be on the way to another machine, so only a disk that is not mounted is an error.
+fn warn_unless_durable(file: &Path) -> Result<()> {
+    match check_durable(file) {
+        Ok(None) => {}
+        Ok(Some(hazard)) => complain(&format!("warning: {hazard}. Copy the backup elsewhere")),
+        Err(error @ ArchiveError::NotMounted { .. }) => return Err(error.into()),
+        Err(error) => complain(&format!(
+            "warning: the backup's disk was not checked: {error}"
+        )),
+    }
     Ok(())
 }
 
@@ -103,7 +140,7 @@ async fn with_keys(file: &Path, client: &Client, dir: &Path) -> Result<(Summary,
         let shared = Shared::read(dir)?;
         let mut attach = Attach::new();
         let mut download = download(file, client, |chunk| attach.push(chunk)).await?;
-        if Shared::read(dir)? != shared {
+        if Shared::read(dir)? != shared || secret.is_replaced_in(&shared) {
             continue;
         }
         let keys = SealedKeys::seal(&shared, &secret)?;

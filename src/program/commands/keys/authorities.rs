@@ -11,6 +11,7 @@ use services::keys::lockout::{self, Lockouts};
 use services::keys::now;
 use tokio::time::timeout;
 
+use super::backups;
 use super::session::Session;
 use crate::base::output::say;
 use crate::cli::{Format, RotationCommand};
@@ -23,7 +24,20 @@ pub(crate) async fn run(dir: &Path, command: &RotationCommand) -> Result<()> {
     let mut session = Session::open(dir, Kind::Authorities).await?;
     match command {
         RotationCommand::Status { output } => status(&session, *output).await,
-        RotationCommand::Rotate(wait) => rotate(&mut session, wait.timeout.0).await,
+        RotationCommand::Rotate {
+            backup_secret,
+            wait,
+        } => {
+            if *backup_secret {
+                if session.ring().phase != Phase::Idle {
+                    bail!(
+                        "the authorities are being changed already: wait for that without --backup-secret; see `trireme certs status`"
+                    );
+                }
+                backups::replace_secret(dir, wait.timeout.0).await?;
+            }
+            rotate(&mut session, wait.timeout.0).await
+        }
         RotationCommand::Retire { force, wait } => {
             retire(&mut session, *force, wait.timeout.0).await
         }
@@ -43,6 +57,7 @@ async fn rotate(session: &mut Session, timeout: Duration) -> Result<()> {
         session.master.kubeconfig().display()
     ));
     session.print_warnings();
+    backups::wait_for_backup(session).await;
     Ok(())
 }
 
@@ -62,6 +77,7 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
     session.drive(session.ring().retiring(), timeout).await?;
     say("The previous authorities and service account keys are no longer trusted.");
     session.print_warnings();
+    backups::wait_for_backup(session).await;
     Ok(())
 }
 

@@ -213,7 +213,10 @@ impl Session {
 
     fn obstacle(&self, master: &Member) -> Option<String> {
         let Some(report) = self.board.report(master.id) else {
-            return Some("no response".into());
+            return Some(match self.board.kind {
+                Kind::BackupSecret => "no response; it is down or needs an upgrade".into(),
+                Kind::Secrets | Kind::Authorities => "no response".into(),
+            });
         };
         let step = match report.request {
             Some(_) => "fetching the keys",
@@ -238,6 +241,9 @@ fn describe(kind: Kind, phase: Phase) -> &'static str {
         (Phase::Trust, _) => "distributing the new key",
         (Phase::Switch, Kind::Secrets) => "encrypting Secrets with the new key",
         (Phase::Switch, Kind::Authorities) => "signing with the new key",
+        (Phase::Switch | Phase::Retire, Kind::BackupSecret) => {
+            "sealing backups with the new secret"
+        }
         (Phase::Retire, Kind::Secrets) => "checking that no Secret needs a previous key",
         (Phase::Retire, Kind::Authorities) => "reissuing the masters' certificates",
         (Phase::Drop, _) => "deleting the previous keys",

@@ -122,7 +122,9 @@ fn read_file(bundle: &mut Bundle, path: &Path, name: &str) -> Option<PathBuf> {
     let file = file_name(path);
     match file.rsplit_once('.').unwrap_or((&file, "")) {
         ("log", "") => bundle.add(name, tail(path).map(Content::Text)),
-        (_, "key" | "secret") | ("keyring", "json") | ("encryption", "yaml") => learn(bundle, path),
+        (_, "key" | "secret") | ("keyring" | "backup-keyring", "json") | ("encryption", "yaml") => {
+            learn(bundle, path)
+        }
         (role, "env") if SETTINGS_FILES.contains(&role) => {
             let variables = tail(path).map(|text| redact::environment(&text, &mut bundle.secrets));
             bundle.add(name, variables.map(Content::Text));

@@ -30,6 +30,7 @@ fn start_s3(host: &Host) -> Talk {
     until("the bucket is created", || {
         host.succeeds(
             "curl -fs -X PUT --aws-sigv4 aws:amz:us-east-1:s3 --user drill:right \
+             -H 'x-amz-bucket-object-lock-enabled: true' \
              -H 'x-amz-content-sha256: UNSIGNED-PAYLOAD' http://127.0.0.1:8333/backups",
         )
     });
@@ -82,6 +83,16 @@ fn soak_a_master_is_restored_from_s3() {
         assert_eq!(status(&master)["warnings"].to_string(), "[]");
 
         master.sh("trireme backup secret > backup.secret");
+        let saved = "s3://backups/manual/monday.backup";
+        master.sh(&format!(
+            "trireme backup save {saved}; trireme backup verify {saved} --secret-file backup.secret"
+        ));
+        master.sh(&format!("trireme backup restore {saved} --data-dir copy"));
+        let missing = master.fails(&format!("trireme backup status {saved}.typo"));
+        assert!(missing.contains("there is no object"), "{missing}");
+        // A file with the target's name would hide the target from a restore.
+        let beside = master.sh(&format!("trireme backup save {TARGET}"));
+        assert!(beside.contains(&format!("{TARGET}/trireme-")), "{beside}");
         master.kill();
         master.sh("find /etc/trireme /var/lib/trireme -mindepth 1 -delete");
         let export = format!("export {}", CREDENTIALS.replace('\n', " "));
