@@ -66,6 +66,8 @@ impl Databases {
             again += 1;
             path = self.root.join(format!("{name}-{again}"));
         }
+        // `sweep` relies on the live database's name being durable before any other.
+        self.disk.sync_dir(&self.root)?;
         self.disk.rename(complete, &path)?;
         self.disk.sync_dir(&self.root)?;
         Ok(path)
@@ -86,10 +88,27 @@ impl Databases {
     }
 
     /// Removes what is not live. Call it only while no other database is open.
+    ///
+    /// # Errors
+    /// If the live database is missing while others exist: the pointer is lost or wrong, and one of them has the data.
     pub fn sweep(&self) -> io::Result<()> {
         self.disk.create_dir_all(&self.root)?;
         let live = self.live()?;
-        for name in self.disk.read_dir(&self.root)? {
+        let names = self.disk.read_dir(&self.root)?;
+        let is_database = |name: &&String| name.starts_with(|first: char| first.is_ascii_digit());
+        if !self.disk.exists(&live)
+            && let Some(other) = names.iter().find(is_database)
+        {
+            return Err(io::Error::new(
+                io::ErrorKind::InvalidData,
+                format!(
+                    "{} is missing or names no database, but the database {other} exists: write its name \
+                     into that file, without a newline, or replace this member",
+                    self.root.join(POINTER).display()
+                ),
+            ));
+        }
+        for name in names {
             let path = self.root.join(&name);
             if name != POINTER && path != live {
                 self.disk.remove_dir_all(&path)?;
@@ -103,6 +122,20 @@ impl Databases {
 mod tests {
     use super::*;
     use seams::FaultDisk;
+
+    #[test]
+    fn a_lost_or_wrong_pointer_deletes_no_database() {
+        let disk = Arc::new(FaultDisk::new(1));
+        let databases = Databases::new(Path::new("/data"), disk.clone());
+        let only = Path::new("/data/db/3-17");
+        disk.create_dir_all(only).unwrap();
+        assert!(databases.sweep().is_err());
+        databases.make_live(Path::new("/data/db/3-16")).unwrap();
+        assert!(databases.sweep().is_err());
+        databases.make_live(only).unwrap();
+        databases.sweep().unwrap();
+        assert!(disk.exists(only));
+    }
 
     #[test]
     fn a_live_database_is_never_replaced() {
