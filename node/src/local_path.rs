@@ -1,7 +1,10 @@
 //! The node's half of the local-path provisioner: creates and removes the directories of volumes.
 //!
 //! Requests and answers are annotations `local-path.trireme.io/VOLUME` on the Node. The controller's
-//! half and the protocol are in `controllers/src/volumes/local_path/request.rs`.
+//! half and the protocol are in `controllers/src/volumes/local_path/request.rs`. `proof` has the checks
+//! before a removal.
+
+mod proof;
 
 use std::fs::{self, File};
 use std::io::{self, ErrorKind};
@@ -9,12 +12,13 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::{Informer, Queue, View, errors};
-use k8s_openapi::api::core::v1::Node;
+use k8s_openapi::api::core::v1::{Node, PersistentVolume};
 use kube::Api;
 use kube::api::{ObjectMeta, Patch, PatchParams};
 use serde_json::json;
 use tokio::time::timeout;
 
+use self::proof::Refusal;
 use crate::context::Context;
 use crate::files;
 use crate::volumes::cleanup;
@@ -37,7 +41,7 @@ const ERROR_CHARS_MAX: usize = 200;
 enum Request {
     Create,
     Delete,
-    /// Deletes the directory only if it is empty.
+    /// Deletes the directory only if it is empty, is not mounted and has no volume.
     Cancel,
 }
 
@@ -79,7 +83,11 @@ impl Request {
                 // An earlier attempt may have ended before it set the mode.
                 files::set_mode(&directory, VOLUME_MODE)?;
             }
-            Self::Delete => cleanup::remove(&directory)?,
+            Self::Delete => match proof::find_mount(volume)? {
+                Some(table) => return Err(io::Error::other(Refusal::Mounted(table))),
+                None => cleanup::remove(&directory)?,
+            },
+            Self::Cancel if proof::find_mount(volume)?.is_some() => {}
             Self::Cancel => match files::if_exists(fs::remove_dir(&directory)) {
                 Err(error) if error.kind() != ErrorKind::DirectoryNotEmpty => return Err(error),
                 _ => {}
@@ -164,15 +172,46 @@ impl Worker {
         let Some(request) = node.annotation(&key).and_then(Request::parse) else {
             return Ok(());
         };
-        let (root, name) = (self.root.clone(), volume.to_string());
-        let execute = move || request.execute(&root, &name);
-        let result = self.context.tasks.blocking(execute).await;
+        let result = self.check_and_execute(request, volume).await;
         if let Err(error) = &result {
             tracing::warn!(volume, ?request, %error, "cannot change a local-path directory");
         }
         let version = node.metadata.resource_version.clone();
         self.annotate(key, request.answer(&result), version).await?;
         result
+    }
+
+    async fn check_and_execute(&self, request: Request, name: &str) -> io::Result<()> {
+        let node = &self.context.config.name;
+        match request {
+            Request::Create => {}
+            Request::Delete => {
+                let volume = self.volume(name).await?;
+                proof::check_reclaimable(volume.as_ref(), node, &self.root.join(name))
+                    .map_err(io::Error::other)?;
+            }
+            Request::Cancel => {
+                let volume = self.volume(name).await?;
+                if volume.is_some_and(|volume| proof::is_on(&volume, node)) {
+                    return Err(io::Error::other(Refusal::Provisioned));
+                }
+            }
+        }
+        let (root, name) = (self.root.clone(), name.to_string());
+        let execute = move || request.execute(&root, &name);
+        self.context.tasks.blocking(execute).await
+    }
+
+    /// The volume as it is now. The node authorizer responds with 403 for one that does not exist.
+    async fn volume(&self, name: &str) -> io::Result<Option<PersistentVolume>> {
+        let volumes = Api::all(self.context.client.clone());
+        call(async {
+            match volumes.get_opt(name).await {
+                Err(error) if errors::is_forbidden(&error) => Ok(None),
+                response => response,
+            }
+        })
+        .await
     }
 
     /// Sets an annotation; with a version, only if the Node still has it.

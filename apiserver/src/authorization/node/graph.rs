@@ -16,6 +16,8 @@ pub(super) const SOURCES: [(&str, &str); 4] = [
     ("resource.k8s.io", "resourceslices"),
 ];
 const MIRROR: &str = "kubernetes.io/config.mirror";
+/// On a local-path volume: the node that has its directory.
+const LOCAL_PATH_NODE: &str = "trireme.io/local-path-node";
 
 /// What a vertex is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -237,7 +239,11 @@ fn edges_of(group: &str, resource: &str, object: Node<'_>) -> Option<(Vertex, Ed
     let vertex = Vertex::new(kind, metadata("namespace"), metadata("name"));
     let node = object.text(&["spec", "nodeName"]);
     let edges = match kind {
-        Kind::Volume => of_volume(&vertex, object),
+        Kind::Volume => {
+            let mut edges = of_volume(&vertex, object);
+            edges.extend(local_path_node(object).map(|node| (vertex.clone(), node)));
+            edges
+        }
         _ if node.is_empty() => Vec::new(),
         Kind::Pod => of_pod(&vertex, node, object),
         _ => vec![(vertex.clone(), End::Node(node.to_string()))],
@@ -400,6 +406,14 @@ const VOLUME_SECRETS: &[(&str, &str, bool)] = &[
     ("csi", "nodeStageSecretRef", false),
     ("csi", "nodeExpandSecretRef", false),
 ];
+
+/// A node reads a local-path volume before it removes the directory, when no pod leads to it any more. These two
+/// sources name no Secrets, so the edge grants nothing else.
+fn local_path_node(volume: Node<'_>) -> Option<End> {
+    let node = volume.text(&["metadata", "annotations", LOCAL_PATH_NODE]);
+    let has = |source| !volume.text(&["spec", source, "path"]).is_empty();
+    (!node.is_empty() && (has("local") || has("hostPath"))).then(|| End::Node(node.to_string()))
+}
 
 fn of_volume(volume: &Vertex, object: Node<'_>) -> Vec<(Vertex, End)> {
     let Some(claim) = object

@@ -89,7 +89,7 @@ pub(super) fn plan<'a>(observed: &Observed<'a>) -> Vec<Step<'a>> {
     {
         match request::state(node, observed.name).0 {
             CREATE | CREATED => steps.push(Step::Request(node.name(), Some(CANCEL))),
-            CANCEL | DELETE => {}
+            CANCEL => {}
             _ => steps.push(Step::Request(node.name(), None)),
         }
     }

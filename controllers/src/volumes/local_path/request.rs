@@ -4,7 +4,7 @@
 //! | The controller writes | The node | and answers |
 //! |---|---|---|
 //! | `create` | creates the directory | `created` |
-//! | `delete` | removes it with its contents | `deleted` |
+//! | `delete` | removes it with its contents, if the volume is released and not mounted | `deleted` |
 //! | `cancel` | removes it if it is empty | `deleted` |
 //!
 //! While the node retries a failure, the value is `REQUEST: ERROR`. The controller removes the
