@@ -6,7 +6,7 @@
 //! - [`object`] and `metadata`: documents between request and store
 //! - `create`, [`write`](mod@write) with `live`, `optimistic_create` and [`change`], and [`delete`]: the verbs that write
 //! - `admit` and `retry`: admission and optimistic attempts
-//! - `hooks`: what a row adds to writes, such as `policies` and `event_ttl`
+//! - `hooks`: what a row adds to writes, such as `policies`, `event_ttl` and `local_path_takeover`
 
 mod admit;
 pub mod call;
@@ -18,6 +18,7 @@ pub mod delete;
 mod event_ttl;
 mod hooks;
 mod live;
+mod local_path_takeover;
 pub mod long;
 mod metadata;
 pub mod object;
@@ -34,6 +35,7 @@ pub use call::Call;
 pub use context::Context;
 pub(crate) use event_ttl::EventTtl;
 pub use hooks::{Converter, WriteHook};
+pub(crate) use local_path_takeover::LocalPathTakeover;
 pub use own::{Own, myself};
 pub(crate) use policies::PolicyEpoch;
 pub use retry::is_restart;

@@ -28,7 +28,9 @@ use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
 use crate::outbound::service::Dialer;
 use crate::outbound::webhook::Webhooks;
-use crate::registry::{BuiltIn, Context, EventTtl, PolicyEpoch, Registry, WriteHook};
+use crate::registry::{
+    BuiltIn, Context, EventTtl, LocalPathTakeover, PolicyEpoch, Registry, WriteHook,
+};
 use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
 use crate::storage::{Lookup, Storage};
@@ -125,6 +127,7 @@ fn write_hooks(
         ("", "services") => vec![Arc::new(KubeDnsTakeover), allocator.clone()],
         ("" | "events.k8s.io", "events") => vec![Arc::new(EventTtl(options.event_ttl))],
         ("", "limitranges") | ("admissionregistration.k8s.io", _) => vec![Arc::new(PolicyEpoch)],
+        ("storage.k8s.io", "storageclasses") => vec![Arc::new(LocalPathTakeover)],
         ("apiextensions.k8s.io", _) => vec![Arc::new(AcceptNames)],
         _ => Vec::new(),
     }

@@ -2,6 +2,7 @@
 
 mod attachment;
 mod driver;
+pub(crate) mod local_path;
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -25,6 +26,9 @@ pub const STORAGE_CLASS: Facts = Facts {
     create: |_, new, errors| storage_class(errors, new),
     update: |_, new, old, errors| {
         storage_class(errors, new);
+        if local_path::is_built_in(old) && local_path::is_replacement(new) {
+            return;
+        }
         for field in [
             "parameters",
             "provisioner",

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use self::plan::{Observed, Step};
 use super::{Claim, Class, SELECTED_NODE, Volume};
 use crate::context::Context;
-use crate::controller::{Again, Controller, Error};
+use crate::controller::{Again, Controller, Error, require_readable};
 use crate::node::Node;
 use crate::note;
 
@@ -34,8 +34,8 @@ const RECHECK: Duration = Duration::from_secs(30);
 /// The keys of the work queue.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Key {
-    /// The default StorageClass.
-    Class,
+    /// The default StorageClass, and whether a class of its name that was just deleted was the default.
+    Class { was_default: bool },
     /// A volume by name, whether it exists or not.
     Volume(String),
 }
@@ -52,7 +52,7 @@ pub(crate) struct Provisioner {
     nodes: Informer<Node>,
     /// Nodes by the volumes that they have requests for.
     requested: Index<Node>,
-    _subscriptions: [Subscription; 3],
+    _subscriptions: [Subscription; 4],
 }
 
 #[async_trait]
@@ -63,8 +63,16 @@ impl Controller for Provisioner {
         let claims = context.informers.of::<Claim>();
         let volumes = context.informers.of::<Volume>();
         let nodes = context.informers.of::<Node>();
-        queue.add(Key::Class);
+        let classes = context.informers.of::<Class>();
+        queue.add(Key::Class { was_default: false });
+        let delayed = queue.clone();
         let subscriptions = [
+            classes.on_change(move |old, new| {
+                if let Some(old) = old.filter(|old| new.is_none() && old.name() == class::NAME) {
+                    let was_default = old.is_default();
+                    delayed.add_after(Key::Class { was_default }, class::recreate_delay(old));
+                }
+            }),
             claims.wake(queue, |old, new| {
                 let both = old.into_iter().chain(new);
                 let names = both.filter_map(|claim| plan::pending_volume(claim));
@@ -87,7 +95,7 @@ impl Controller for Provisioner {
             }),
             claims_by_name: claims,
             volumes,
-            classes: context.informers.of::<Class>(),
+            classes,
             requested: nodes.index("local-path", |node| {
                 request::all(node)
                     .map(|(volume, _)| volume.into())
@@ -101,9 +109,13 @@ impl Controller for Provisioner {
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         match key {
             Key::Volume(name) => self.sync_volume(name).await,
-            Key::Class => {
-                class::create_once(&self.client, &self.classes.list(), &self.volumes.list())
-                    .await?;
+            Key::Class { was_default } => {
+                let is_default = class::becomes_default(
+                    &self.classes.list(),
+                    &self.volumes.list(),
+                    *was_default,
+                );
+                class::create_once(&self.client, is_default).await?;
                 Ok(Again::Done)
             }
         }
@@ -129,6 +141,8 @@ impl Provisioner {
             .and_then(|claim| self.classes.get("", claim.class()));
         let volume = self.volumes.get("", name);
         let node = plan::node_name(claim.as_deref(), volume.as_deref());
+        require_readable(&self.volumes, &client::Key::new("", name))?;
+        require_readable(&self.nodes, &client::Key::new("", node.unwrap_or_default()))?;
         let node = node.and_then(|node| self.nodes.get("", node));
         let observed = Observed {
             name,

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use k8s_openapi::api::storage::v1::StorageClass;
+
 use super::*;
 use crate::manager::CONTROLLERS;
 use crate::testing::{Cluster, eventually, from, gone};
@@ -147,24 +149,26 @@ fn data_is_never_deleted_without_a_released_volume_that_says_so() {
         "request=cancel"
     );
     assert_eq!(steps(None, None, Some(agent(Some("deleted")))), "request=");
+    assert_eq!(steps(None, None, Some(agent(Some("delete")))), "request=");
 }
 
 #[test]
 fn the_class_does_not_become_the_default_where_that_changes_claims() {
     let mark = json!({"storageclass.kubernetes.io/is-default-class": "true"});
     let default = Arc::new(from(json!({"metadata": {"annotations": mark}})));
-    assert!(class::becomes_default(&[Arc::default()], &[]));
-    assert!(!class::becomes_default(&[default], &[]));
-    assert!(!class::becomes_default(&[], &[Arc::default()]));
+    assert!(class::becomes_default(&[Arc::default()], &[], false));
+    assert!(!class::becomes_default(&[default], &[], true));
+    assert!(!class::becomes_default(&[], &[Arc::default()], false));
+    assert!(class::becomes_default(&[], &[Arc::default()], true));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_deleted_class_stays_deleted() {
     let cluster = Cluster::start().await;
     let path = "/apis/storage.k8s.io/v1/storageclasses/local-path";
-    class::create_once(&cluster.admin, &[], &[]).await.unwrap();
+    class::create_once(&cluster.admin, true).await.unwrap();
     cluster.server.ask("DELETE", path, "").await.ok();
-    class::create_once(&cluster.admin, &[], &[]).await.unwrap();
+    class::create_once(&cluster.admin, true).await.unwrap();
     assert_eq!(cluster.server.ask("GET", path, "").await.code, 404);
 }
 
@@ -226,4 +230,75 @@ async fn a_claim_is_bound_and_reclaimed_through_its_node() {
     answer("deleted").await;
     gone(&volumes, &name).await;
     wait_for("").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn ranchers_class_replaces_the_built_in_one_until_it_is_deleted() {
+    let cluster = Cluster::start().await;
+    let controllers = vec!["local-path-provisioner".into()];
+    cluster.run_with(
+        CONTROLLERS,
+        crate::Settings {
+            controllers,
+            ..Default::default()
+        },
+    );
+    let classes = Api::<StorageClass>::all(cluster.admin.clone());
+    let is_default = |class: &StorageClass| {
+        class.annotation("storageclass.kubernetes.io/is-default-class") == Some("true")
+    };
+    let wait_for_built_in = async || {
+        let class = eventually("the built-in class exists", async || {
+            let class = classes.get_opt(class::NAME).await.unwrap();
+            class.filter(|class| class.annotation("trireme.io/replaceable").is_some())
+        })
+        .await;
+        assert!(class.provisioner == PROVISIONER && is_default(&class));
+    };
+    let mut rancher = json!({
+        "apiVersion": "storage.k8s.io/v1",
+        "kind": "StorageClass",
+        "metadata": {"name": class::NAME},
+        "provisioner": "rancher.io/local-path",
+        "reclaimPolicy": "Retain",
+    });
+    let patch = async |patch| {
+        classes
+            .patch(class::NAME, &PatchParams::apply("test"), &patch)
+            .await
+    };
+    let assert_immutable = async || {
+        let changed = patch(Patch::Merge(json!({"provisioner": "disk.example"}))).await;
+        assert!(errors::is_invalid(&changed.unwrap_err()));
+    };
+    for verb in ["patch", "apply", "create"] {
+        wait_for_built_in().await;
+        assert_immutable().await;
+        let replaced = match verb {
+            "patch" => patch(Patch::Merge(rancher.clone())).await,
+            "apply" => patch(Patch::Apply(rancher.clone())).await,
+            _ => {
+                classes
+                    .create(&PostParams::default(), &from(rancher.clone()))
+                    .await
+            }
+        };
+        let replaced = replaced.unwrap();
+        assert!(
+            replaced.provisioner == "rancher.io/local-path" && is_default(&replaced),
+            "{verb}"
+        );
+        assert_immutable().await;
+        classes
+            .delete(class::NAME, &DeleteParams::default())
+            .await
+            .unwrap();
+    }
+    wait_for_built_in().await;
+    rancher["reclaimPolicy"] = "Invalid".into();
+    classes
+        .create(&PostParams::default(), &from(rancher))
+        .await
+        .unwrap_err();
+    wait_for_built_in().await;
 }
