@@ -60,14 +60,15 @@ impl Cluster {
         }
     }
 
-    /// Controllers that run from now on hear nothing from a path while this holds it.
+    /// Controllers that run from now on hear nothing from a path while this holds it, except the responses to creates.
     pub(crate) fn hold(&mut self, path: &'static str, is_held: bool) -> watch::Sender<bool> {
         let (sender, held) = watch::channel(is_held);
         let access = self.access.clone();
         self.access = Access::new("kube-controller-manager", move |identity: &Identity| {
             let (way, held) = (access.transport(identity, None), held.clone());
             transport(tower::service_fn(move |request: Request<Body>| {
-                let is_meant = request.uri().path() == path;
+                let is_meant =
+                    request.uri().path() == path && request.method() != http::Method::POST;
                 let (answer, held) = (way.clone().call(request), held.clone());
                 async move {
                     let answer = answer.await?;

@@ -103,11 +103,13 @@ impl AttachDetach {
         let Some((driver, handle)) = split(name) else {
             return Ok(Again::Done);
         };
-        let world = self.informed.world(driver, handle);
+        let mut world = self.informed.world(driver, handle);
         let known = lock(&self.memories).get(name).cloned();
         let (memory, clock) =
             known.unwrap_or_else(|| (Memory::default(), self.context.steady_clock()));
-        let plan = plan::plan(&world, &memory, clock.now());
+        let unseen = self.add_unseen(&mut world, &memory).await?;
+        let mut plan = plan::plan(&world, &memory, clock.now());
+        plan.memory.unseen.extend(unseen);
         self.remember(name, plan.memory, clock);
         // One node that does not let go must not keep the volume from others.
         let mut done = Ok(());
@@ -119,6 +121,24 @@ impl AttachDetach {
             Some(wait) => Again::After(wait),
             None => Again::Done,
         })
+    }
+
+    /// Adds the VolumeAttachments that were created here and that the informer still lacks. Returns their nodes.
+    async fn add_unseen(&self, world: &mut World, memory: &Memory) -> Result<Vec<String>, Error> {
+        let mut unseen = Vec::new();
+        for node in &memory.unseen {
+            if world.attachments.contains_key(node) {
+                continue;
+            }
+            let name = attachment_name(&world.handle, &world.driver, node);
+            if let Some(live) = self.attachments().get_opt(&name).await? {
+                world
+                    .attachments
+                    .insert(node.clone(), observe::attachment(&live));
+                unseen.push(node.clone());
+            }
+        }
+        Ok(unseen)
     }
 
     /// Before anything is tried: since when nobody wants a volume counts, however often that fails.

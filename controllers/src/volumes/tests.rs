@@ -18,7 +18,10 @@ use crate::settings::Settings;
 use crate::testing::{Cluster, eventually, gone};
 
 async fn start(names: &[&str]) -> Cluster {
-    let cluster = Cluster::start().await;
+    start_on(Cluster::start().await, names).await
+}
+
+async fn start_on(cluster: Cluster, names: &[&str]) -> Cluster {
     cluster.server.namespace("default").await;
     let rows: Vec<_> = CONTROLLERS
         .iter()
@@ -451,6 +454,49 @@ async fn a_volume_is_attached_where_a_pod_is_and_detached_after_it() {
         .unwrap();
     gone(&attachments, &name).await;
     assert_eq!(attached().await, Vec::<String>::new());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_attachment_that_the_informer_lacks_excludes_other_nodes() {
+    let mut cluster = Cluster::start().await;
+    let is_held = cluster.hold("/apis/storage.k8s.io/v1/volumeattachments", false);
+    let names = [
+        "persistentvolume-binder-controller",
+        "persistentvolume-attach-detach-controller",
+    ];
+    let cluster = start_on(cluster, &names).await;
+    let apis = Apis::of(&cluster);
+    let managed = json!({"volumes.kubernetes.io/controller-managed-attach-detach": "true"});
+    for name in ["a", "b"] {
+        let node = json!({"metadata": {"name": name, "annotations": managed}});
+        create(&cluster, "/api/v1/nodes", node).await;
+    }
+    let attachments: Api<VolumeAttachment> = Api::all(cluster.admin.clone());
+    let attachment = async |volume: &str, node: &str| {
+        let name =
+            attach_detach::attachment_name(&format!("{volume}-handle"), "d.example.com", node);
+        attachments.get_opt(&name).await.unwrap()
+    };
+    let using = |claim: &str| json!({"name": "v", "persistentVolumeClaim": {"claimName": claim}});
+    // The first attachment shows that the informers have synced.
+    for name in ["first", "second"] {
+        create(&cluster, VOLUMES, csi_volume(name)).await;
+        apis.volume_is(name, "Available").await;
+        create(&cluster, CLAIMS, claim(name, Some(""))).await;
+        create(&cluster, PODS, pod(name, "b", using(name))).await;
+        eventually("the attachment exists", async || {
+            attachment(name, "b").await
+        })
+        .await;
+        is_held.send_replace(true);
+    }
+    create(&cluster, PODS, pod("rival", "a", using("second"))).await;
+    let message = apis.event("FailedAttachVolume").await;
+    assert!(
+        message.ends_with("already used by pod(s) second"),
+        "{message}"
+    );
+    assert_eq!(attachment("second", "a").await, None);
 }
 
 #[test]

@@ -373,7 +373,7 @@ fn inline_name(attachment: &VolumeAttachment) -> Option<String> {
     Some(unique_name(&source.driver, &source.volume_handle))
 }
 
-fn attachment(one: &VolumeAttachment) -> Attachment {
+pub(super) fn attachment(one: &VolumeAttachment) -> Attachment {
     let status = one.status.clone().unwrap_or_default();
     let message = |error: Option<k8s_openapi::api::storage::v1::VolumeError>| {
         error.map(|error| error.message.unwrap_or_default())

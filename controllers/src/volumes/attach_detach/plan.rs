@@ -68,6 +68,8 @@ pub(super) struct Memory {
     pub(super) told: BTreeSet<String>,
     /// Where it is being attached.
     pub(super) attaching: BTreeMap<String, Attempt>,
+    /// Where a VolumeAttachment may exist that the informer has not shown yet.
+    pub(super) unseen: BTreeSet<String>,
 }
 
 /// An attempt to attach.
@@ -222,11 +224,15 @@ fn attach(plan: &mut Plan, world: &World, memory: &Memory, node: &str, now: Time
             remember_told(plan, memory, node);
             return;
         }
-        let has_it = |other: &&(&String, &Attachment)| other.1.is_attached;
+        // The driver retries a pending or failed attachment until that is deleted, so it may succeed at any time.
+        let has_it =
+            |other: &&(&String, &Attachment)| other.1.is_attached || other.1.deleted_at.is_none();
+        let planned = plan.memory.unseen.clone();
         let holders: Vec<&str> = others
             .iter()
             .filter(has_it)
             .map(|(n, _)| n.as_str())
+            .chain(planned.iter().map(String::as_str))
             .collect();
         if !holders.is_empty() {
             if !memory.told.contains(node) {
@@ -277,6 +283,7 @@ fn wait_for_driver(
     let failure = match own {
         None => {
             plan.steps.push(Step::Attach { node: node.into() });
+            plan.memory.unseen.insert(node.into());
             None
         }
         Some(own) if own.deleted_at.is_some() => Some("volume attachment is being deleted".into()),
@@ -473,6 +480,25 @@ mod tests {
         let mut leaving = moving;
         leaving.attachments.get_mut("a").unwrap().deleted_at = Some(now());
         assert_eq!(plan(&leaving, &first.memory, now()).steps, []);
+    }
+
+    #[test]
+    fn a_planned_pending_or_failed_attachment_excludes_other_nodes() {
+        let attached = |world: &World| {
+            let steps = plan(world, &Memory::default(), now()).steps;
+            steps
+                .iter()
+                .filter(|step| matches!(step, Step::Attach { .. }))
+                .count()
+        };
+        assert_eq!(attached(&world("ReadWriteOnce", &["a", "b"], &[])), 1);
+        assert_eq!(attached(&world("ReadWriteMany", &["a", "b"], &[])), 2);
+        for wanted in [&["a", "b"][..], &["a"]] {
+            let mut pending = world("ReadWriteOncePod", wanted, &[("b", false)]);
+            assert_eq!(attached(&pending), 0);
+            pending.attachments.get_mut("b").unwrap().attach_error = Some("timeout".into());
+            assert_eq!(attached(&pending), 0);
+        }
     }
 
     #[test]
