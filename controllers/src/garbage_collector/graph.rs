@@ -133,8 +133,8 @@ impl Graph {
         self.absent.add(identity);
     }
 
-    /// An object that [`Self::gone`] removed exists under another version of its kind.
-    pub(crate) fn note_moved(&mut self, identity: &Identity) {
+    /// An object that [`Self::gone`] removed may still exist: its dependents must ask the server.
+    pub(crate) fn note_unknown(&mut self, identity: &Identity) {
         self.absent.entries.remove(identity);
     }
 

@@ -64,7 +64,11 @@ impl Remote {
             Some(Ok(path)) => path,
         };
         let request = Request::new(path).get_metadata(&identity.name, &GetParams::default());
-        Ok(match errors::if_found(self.send(request).await)? {
+        let response = self.send(request).await;
+        if response.as_ref().is_err_and(is_not_served) {
+            return Ok(Found::Unknown);
+        }
+        Ok(match errors::if_found(response)? {
             Some(live) if live.uid.as_deref() == Some(&*identity.uid.to_string()) => {
                 Found::Live(Box::new(live))
             }
@@ -81,8 +85,14 @@ impl Remote {
     ) -> Result<(), Error> {
         let mut tries = 0;
         loop {
-            let Found::Live(live) = self.get(identity).await? else {
-                return Ok(());
+            let live = match self.get(identity).await? {
+                Found::Live(live) => live,
+                Found::Unknown => {
+                    return Err(Error::other(format!(
+                        "the kind of {identity} is not served"
+                    )));
+                }
+                Found::Absent | Found::Nowhere => return Ok(()),
             };
             let (Some(patch), Some(Ok(path))) = (patch(&live), self.path(identity)) else {
                 return Ok(());
@@ -163,6 +173,12 @@ impl Remote {
         let object: PartialObjectMeta<DynamicObject> = self.client.request(request).await?;
         Ok(object.metadata)
     }
+}
+
+/// A 404 that names no object is about the resource, and says nothing of the object.
+fn is_not_served(error: &kube::Error) -> bool {
+    let details = errors::status(error).and_then(|status| status.details.as_ref());
+    errors::is_not_found(error) && details.is_none_or(|details| details.name.is_empty())
 }
 
 fn owners(meta: &ObjectMeta) -> &[OwnerReference] {

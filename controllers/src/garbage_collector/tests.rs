@@ -218,3 +218,82 @@ async fn only_foreground_and_orphan_deletions_wait_for_new_kinds() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_owner_whose_kind_is_not_served_keeps_its_dependents() {
+    const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    const OWNERS: &str = "/apis/x.example/v1/owners";
+    let mut cluster = Cluster::start().await;
+    let is_held = cluster.hold(OWNERS, false);
+    let server = &cluster.server;
+    let maps: Api<ConfigMap> = Api::namespaced(cluster.admin.clone(), "default");
+    let versions = |served: bool| {
+        let schema = json!({"openAPIV3Schema": {"type": "object"}});
+        json!([{"name": "v1", "served": served, "storage": true, "schema": schema}])
+    };
+    let names = json!({"plural": "owners", "kind": "Owner"});
+    let spec = json!({"group": "x.example", "scope": "Cluster", "names": names, "versions": versions(true)});
+    let definition = json!({"metadata": {"name": "owners.x.example"}, "spec": spec});
+    server
+        .create(DEFINITIONS, &definition.to_string())
+        .await
+        .ok();
+    let path = format!("{DEFINITIONS}/owners.x.example");
+    let wait_until_served = async |served: bool| {
+        eventually("discovery follows", async || {
+            let catalog = Catalog::fetch(&cluster.admin).await.unwrap();
+            (catalog.of_kind("x.example/v1", "Owner").is_some() == served).then_some(())
+        })
+        .await;
+    };
+    let serve = async |served: bool| {
+        let patch = json!({"spec": {"versions": versions(served)}}).to_string();
+        let request =
+            http::Request::patch(&path).header("content-type", "application/merge-patch+json");
+        cluster
+            .admin
+            .request_text(request.body(patch.into()).unwrap())
+            .await
+            .unwrap();
+        wait_until_served(served).await;
+    };
+    wait_until_served(true).await;
+    let owner = r#"{"apiVersion":"x.example/v1","kind":"Owner","metadata":{"name":"o"}}"#;
+    let owner = server.create(OWNERS, owner).await.ok();
+    let uid = owner.root().text(&["metadata", "uid"]);
+    let reference = json!({"apiVersion": "x.example/v1", "kind": "Owner", "name": "o", "uid": uid});
+    let child = make_owned(&maps, "child", vec![reference]).await;
+    let task = Task::Delete(Uid::new(&child.metadata.uid.unwrap()));
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let context = cluster.context(&ROW);
+    let collector = GarbageCollector::start(&context, &queue);
+    collector.refresh().await.unwrap();
+
+    serve(false).await;
+    for catalog in ["stale", "current"] {
+        collector.sync(&task).await.unwrap();
+        assert!(maps.get_opt("child").await.unwrap().is_some(), "{catalog}");
+        collector.refresh().await.unwrap();
+    }
+
+    // The deletion of the definition is proof, even if the watch misses that of the owner.
+    serve(true).await;
+    collector.refresh().await.unwrap();
+    is_held.send_replace(true);
+    let definition = server.ask("GET", &path, "").await.ok();
+    let definition = Uid::new(definition.root().text(&["metadata", "uid"]));
+    server.ask("DELETE", &path, "").await.ok();
+    wait_until_served(false).await;
+    eventually("the collector has seen it", async || {
+        collector
+            .shared
+            .graph()
+            .item(&definition)
+            .is_none()
+            .then_some(())
+    })
+    .await;
+    collector.refresh().await.unwrap();
+    collector.sync(&task).await.unwrap();
+    assert!(maps.get_opt("child").await.unwrap().is_none());
+}

@@ -1,6 +1,6 @@
 //! What fills the graph: an informer of every resource, as far as metadata goes.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use client::{Informer, Informers, Queue, Subscription, View};
@@ -30,6 +30,8 @@ const IGNORED: [(&str, &str); 2] = [("", "events"), ("events.k8s.io", "events")]
 pub(super) struct Shared {
     graph: Arc<Mutex<Graph>>,
     queue: Queue<Task>,
+    /// The CustomResourceDefinitions that were seen to be deleted, while their resources are still watched.
+    deleted_definitions: Arc<Mutex<HashSet<String>>>,
 }
 
 impl Shared {
@@ -37,6 +39,7 @@ impl Shared {
         Self {
             graph: Arc::default(),
             queue: queue.clone(),
+            deleted_definitions: Arc::default(),
         }
     }
 
@@ -62,6 +65,16 @@ impl Shared {
     }
 
     fn changed(&self, kind: &Arc<Kind>, old: Option<&ObjectMeta>, new: Option<&ObjectMeta>) {
+        if (&*kind.kind, &*kind.api_version)
+            == ("CustomResourceDefinition", "apiextensions.k8s.io/v1")
+            && let Some(name) = new.or(old).and_then(|meta| meta.name.clone())
+        {
+            let mut deleted = lock(&self.deleted_definitions);
+            match new.is_none_or(|new| new.deletion_timestamp.is_some()) {
+                true => deleted.insert(name),
+                false => deleted.remove(&name),
+            };
+        }
         let wakes = match (old, new) {
             (Some(old), Some(new)) if is_same(old, new) => return,
             (_, Some(new)) => {
@@ -162,13 +175,17 @@ impl Watches {
             let is_moved = wanted
                 .keys()
                 .any(|(group, _, name)| (group, name) == (&key.0, &key.2));
-            self.forget(&key, is_moved);
+            let is_deleted =
+                lock(&self.shared.deleted_definitions).contains(&definition_name(&key));
+            self.forget(&key, is_deleted && !is_moved);
         }
         wanted.retain(|key, _| !self.by_resource.contains_key(key));
         for (key, resource) in wanted {
             let watch = self.watch(resource);
             self.by_resource.insert(key, watch);
         }
+        let watched: HashSet<String> = self.by_resource.keys().map(definition_name).collect();
+        lock(&self.shared.deleted_definitions).retain(|name| watched.contains(name));
         self.shared.graph().shrink();
     }
 
@@ -226,9 +243,9 @@ impl Watches {
         })
     }
 
-    /// The objects of a resource that is served no more are gone, for all that is known; unless it
-    /// `is_moved` to another version, in which case their dependents must ask the server.
-    fn forget(&mut self, key: &(String, String, String), is_moved: bool) {
+    /// Stops watching a resource. Its objects count as gone only if its definition `is_deleted`. A resource also leaves
+    /// discovery when its version changes, or its definition is unreadable or not served, or its APIService is removed.
+    fn forget(&mut self, key: &(String, String, String), is_deleted: bool) {
         let Some(watch) = self.by_resource.remove(key) else {
             return;
         };
@@ -241,12 +258,17 @@ impl Watches {
             .iter()
             .flat_map(|identity| graph.gone(identity))
             .collect();
-        if is_moved {
-            gone.iter().for_each(|identity| graph.note_moved(identity));
+        if !is_deleted {
+            gone.iter()
+                .for_each(|identity| graph.note_unknown(identity));
         }
         drop(graph);
         self.shared.wake(wakes);
     }
+}
+
+fn definition_name((group, _, resource): &(String, String, String)) -> String {
+    format!("{resource}.{group}")
 }
 
 fn key(resource: &Resource) -> (String, String, String) {
