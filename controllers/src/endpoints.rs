@@ -99,8 +99,9 @@ impl Controller for EndpointsController {
         let Some(service) = self.services.get(&key.namespace, &key.name) else {
             self.trigger_times.forget(key);
             self.overwritten().remove(key);
-            if self.endpoints.get(&key.namespace, &key.name).is_some() {
-                errors::if_found(api.delete(&key.name, &DeleteParams::default()).await)?;
+            if let Some(seen) = self.endpoints.get(&key.namespace, &key.name) {
+                let this = DeleteParams::default().preconditions(seen.only_this());
+                errors::if_unchanged(api.delete(&key.name, &this).await)?;
             }
             return Ok(Again::Done);
         };

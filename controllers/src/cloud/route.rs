@@ -81,7 +81,8 @@ impl RouteController {
             .map_err(|e| format!("error listing routes: {e}"))?;
         let nodes = self.nodes.list();
         let plan = plan::plan(nodes.iter().map(|node| &**node), &listed, cluster);
-        for route in &plan.delete {
+        let is_readable = |node: &str| !self.nodes.is_unreadable("", node);
+        for route in plan.delete.iter().filter(|route| is_readable(&route.node)) {
             if let Err(error) = routes.delete(route).await {
                 tracing::warn!(route = route.name, %error, "cannot delete a cloud route");
             }

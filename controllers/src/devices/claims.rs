@@ -373,7 +373,8 @@ impl Claims {
             }
         }
         if plan.delete {
-            errors::if_found(claims.delete(name, &DeleteParams::default()).await)?;
+            let this = DeleteParams::default().preconditions(seen.only_this());
+            errors::if_unchanged(claims.delete(name, &this).await)?;
         }
         Ok(())
     }

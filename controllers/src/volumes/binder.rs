@@ -406,6 +406,8 @@ impl Binder {
             Step::Delete(deleter) => self.delete(deleter, judged, written).await?,
             Step::Recycle(pod) => {
                 if let Some(volume) = &judged.volume {
+                    // Fails if the cached volume is stale: it may have been rebound, or set to `Retain`.
+                    written.volume = Some(self.take_volume(judged, written).await?.1);
                     self.recycle(volume.name(), *pod).await?;
                 }
             }
@@ -487,7 +489,7 @@ impl Binder {
         let removed = self.context.tasks.blocking(move || {
             let path = std::path::Path::new(&path);
             match disk.exists(path) {
-                true => disk.remove_dir_all(path),
+                true => check_below_tmp(path).and_then(|()| disk.remove_dir_all(path)),
                 false => Ok(()),
             }
         });
@@ -509,7 +511,27 @@ impl Binder {
                 .replace(&name, &PostParams::default(), &volume)
                 .await?;
         }
-        errors::if_found(volumes.delete(&name, &DeleteParams::default()).await)?;
+        let this = DeleteParams::default().preconditions(volume.only_this());
+        errors::if_unchanged(volumes.delete(&name, &this).await)?;
         Ok(())
+    }
+}
+
+/// Anybody on the machine can create links in /tmp.
+fn check_below_tmp(path: &std::path::Path) -> std::io::Result<()> {
+    let (target, tmp) = (
+        path.canonicalize()?,
+        std::path::Path::new("/tmp").canonicalize()?,
+    );
+    match target
+        .parent()
+        .is_some_and(|parent| parent.starts_with(tmp))
+    {
+        true => Ok(()),
+        false => Err(std::io::Error::other(format!(
+            "{} is a link to {}, which is not below /tmp",
+            path.display(),
+            target.display()
+        ))),
     }
 }

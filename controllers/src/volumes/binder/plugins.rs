@@ -72,7 +72,8 @@ fn host_path(volume: &Volume) -> Result<Deleter, String> {
     let path = volume.spec.host_path.as_ref();
     let path = path.map(|source| source.path.as_str()).unwrap_or_default();
     let below = path.strip_prefix("/tmp/").unwrap_or_default();
-    let is_plain = !below.is_empty() && !below.split('/').any(|part| part == "..");
+    let has_name = below.split('/').any(|part| !matches!(part, "" | "."));
+    let is_plain = has_name && !below.split('/').any(|part| part == "..");
     match is_plain {
         true => Ok(Deleter::HostPath(path.to_string())),
         false => Err(format!(

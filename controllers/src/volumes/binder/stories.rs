@@ -341,9 +341,29 @@ fn only_directories_below_tmp_are_ever_removed() {
     let of =
         |path: &str| plugins::deleter(&volume("v", json!({"spec": {"hostPath": {"path": path}}})));
     assert_eq!(of("/tmp/a"), Ok(Deleter::HostPath("/tmp/a".into())));
-    for path in ["/tmp/", "/tmp/../etc", "/var/tmp/a", "/etc"] {
+    for path in [
+        "/tmp/",
+        "/tmp//",
+        "/tmp/.",
+        "/tmp/../etc",
+        "/var/tmp/a",
+        "/etc",
+    ] {
         let why = format!("host_path deleter only supports /tmp/.+ but received provided {path}");
         assert_eq!(of(path), Err(why));
+    }
+}
+
+#[test]
+fn a_link_does_not_lead_a_removal_out_of_tmp() {
+    let dir = tempfile::tempdir_in("/tmp").unwrap();
+    std::os::unix::fs::symlink("/", dir.path().join("link")).unwrap();
+    assert!(super::check_below_tmp(dir.path()).is_ok());
+    for path in ["link/etc", "link/tmp", "link/"] {
+        assert!(
+            super::check_below_tmp(&dir.path().join(path)).is_err(),
+            "{path}"
+        );
     }
 }
 
