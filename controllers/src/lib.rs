@@ -59,7 +59,7 @@ mod job;
 mod kube_dns;
 mod legacy_token_cleaner;
 pub mod manager;
-mod manifests;
+pub mod manifests;
 mod merge;
 mod metadata;
 mod namespace;
@@ -99,5 +99,4 @@ pub mod volumes;
 
 pub use context::Context;
 pub use controller::{Again, Controller, Error, Row};
-pub use manifests::Manifests;
 pub use settings::Settings;

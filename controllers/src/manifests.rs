@@ -1,27 +1,35 @@
 //! A directory of manifests that is kept applied: what its files say, and nothing that they say no more.
 //!
-//! - [`files`]: what the directory says; [`inventory`]: what it said before; [`objects`]: what the cluster has
+//! - `files`: what the directory says; `inventory`: what was applied; `objects`: what the cluster has
+//! - `reader`: every master records its own copy; `copies`: those records; `plan`: what may be deleted
 //!
-//! One master does it at a time, under a Lease of its own, so that the directory of whichever master
-//! leads counts: keep it the same on all. Everything is applied again from time to time, which repairs
-//! what others changed. Objects are deleted only after the directory was the same for a while and nobody
-//! writes to it: editors replace files by removing them first.
-//! What could not be done is in the log and in the inventory, and is tried again.
+//! One master applies its copy, under a Lease of its own. Everything is applied again from time to time, which
+//! repairs what others changed. An object is deleted only if a master saw its manifest and then saw it removed
+//! (`docs/design/deletion.md`). What could not be done is in the log and in the inventory, and is tried again.
 
+mod copies;
 mod files;
 mod inventory;
 mod objects;
+mod plan;
+mod reader;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
 use seams::{Backoff, Seams, Tasks};
-use tokio::time::{Instant, sleep};
+use tokio::time::sleep;
 
-use files::Stamp;
-use inventory::{Inventory, Item};
+use copies::Record;
+pub use copies::{status_paths, warnings};
+use files::Directory;
+use inventory::Item;
 use objects::Objects;
+use plan::{Holders, Verdict};
+pub use reader::{LocalCopy, Master};
 
 /// Between looks at the directory.
 const LOOK: Duration = Duration::from_secs(1);
@@ -32,39 +40,51 @@ const RETRY: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs
 
 /// A directory that is kept applied.
 pub struct Manifests {
-    /// The directory.
-    pub dir: PathBuf,
+    /// This master's copy, on which [`LocalCopy::follow`] must run.
+    pub copy: LocalCopy,
     /// Whose writes are fenced.
     pub client: kube::Client,
     /// The outside world.
     pub seams: Seams,
 }
 
+/// The state of one leadership.
+#[derive(Default)]
+struct Term {
+    /// The keys of the inventory's objects that this leader's files have had.
+    applied: BTreeSet<String>,
+}
+
+/// The records of the current masters.
+#[derive(Default)]
+struct Copies {
+    records: Vec<Record>,
+    /// The ID of the leader's.
+    own: Option<String>,
+}
+
 impl Manifests {
     /// Keeps it applied until the tasks end.
     pub async fn run(&self, tasks: &Tasks) {
         let keep = async {
+            let mut readings = self.copy.readings.subscribe();
             let mut backoff = Backoff::new(RETRY.0, RETRY.1);
-            let (mut seen, mut told) = (None, Vec::new());
-            let mut due = Instant::now();
+            let (mut term, mut seen, mut told) = (Term::default(), None, Vec::new());
             loop {
-                let stamp = self.stamp(tasks).await;
-                let is_new = seen.as_ref() != Some(&stamp);
-                if is_new {
-                    backoff.reset();
+                let reading = readings.borrow_and_update().clone();
+                if let Some(directory) = reading {
+                    let is_new = seen.as_ref() != Some(&directory.checksums);
+                    let troubles = self.pass(&directory, &mut term).await;
+                    if is_new || troubles.is_empty() {
+                        backoff.reset();
+                    }
+                    tell(&self.copy.dir, &troubles, &told, is_new);
+                    (seen, told) = (Some(directory.checksums.clone()), troubles);
                 }
-                if is_new || Instant::now() >= due {
-                    let done = self.pass((!is_new).then_some(&stamp), tasks).await;
-                    let wait = match (done.is_whole, done.troubles.is_empty()) {
-                        (false, _) => LOOK,
-                        (true, true) => REPAIR,
-                        (true, false) => backoff.next(&*self.seams.rng),
-                    };
-                    due = Instant::now() + wait;
-                    tell(&self.dir, &done.troubles, &told, is_new);
-                    (seen, told) = (Some(stamp), done.troubles);
+                tokio::select! {
+                    _ = readings.changed() => {}
+                    () = sleep(backoff.next(&*self.seams.rng)), if !told.is_empty() => {}
                 }
-                sleep(self.seams.clock.until_tick(LOOK)).await;
             }
         };
         tokio::select! {
@@ -73,94 +93,166 @@ impl Manifests {
         }
     }
 
-    /// What changes when a file does.
-    async fn stamp(&self, tasks: &Tasks) -> Stamp {
-        let dir = self.dir.clone();
-        tasks.blocking(move || files::stamp(&dir)).await
-    }
-
-    /// Whether the files still have a stamp from before they were read, and nobody is writing them.
-    async fn is_at_rest(&self, stamp: &Stamp, tasks: &Tasks) -> bool {
-        let (dir, stamp, now) = (self.dir.clone(), stamp.clone(), self.seams.clock.wall());
-        let check = move || !files::is_being_written(&stamp, now) && files::stamp(&dir) == stamp;
-        tasks.blocking(check).await
-    }
-
-    /// Applies everything, then deletes what is gone from the files if these have settled at a stamp.
-    async fn pass(&self, settled: Option<&Stamp>, tasks: &Tasks) -> Done {
-        let dir = self.dir.clone();
-        let said = tasks.blocking(move || files::read(&dir)).await;
-        let objects = Objects::new(&self.client);
-        let mut done = Done {
-            troubles: said.troubles.clone(),
-            is_whole: true,
-        };
-        let held = match objects.inventory().await {
-            Ok(held) => held,
-            Err(why) => return done.failed(why),
-        };
-        // What is about to be made is remembered first, so that nothing is made and forgotten.
-        let wanted: BTreeSet<Item> = said.objects.iter().map(|one| one.item.clone()).collect();
-        let both: BTreeSet<Item> = held.items.union(&wanted).cloned().collect();
-        if both != held.items
-            && let Err(why) = objects.remember(&Inventory::of(&both, &held.errors)).await
-        {
-            return done.failed(why);
+    /// Applies everything, then deletes the objects whose manifests were removed. Returns the errors.
+    async fn pass(&self, directory: &Directory, term: &mut Term) -> Vec<String> {
+        let mut troubles = directory.troubles.clone();
+        if let Err(why) = self.try_pass(directory, term, &mut troubles).await {
+            troubles.push(why);
         }
-        for one in &said.objects {
-            if let Err(why) = objects.apply(one).await {
-                let trouble = format!("{}: {}: {why}", one.file, one.item);
-                done.troubles.push(trouble);
+        troubles
+    }
+
+    async fn try_pass(
+        &self,
+        directory: &Directory,
+        term: &mut Term,
+        troubles: &mut Vec<String>,
+    ) -> Result<(), String> {
+        let objects = Objects::new(&self.client);
+        let stored = objects.inventory().await?;
+        let copies = self.copies(&objects).await;
+        let copies = copies.map_err(|why| troubles.push(why)).ok();
+        let mut inventory = stored.clone();
+        for one in &directory.objects {
+            inventory.items.entry(one.item.clone()).or_default();
+        }
+        let wanted = directory.keys();
+        let exact: BTreeSet<&Item> = directory.objects.iter().map(|one| &one.item).collect();
+        inventory
+            .items
+            .retain(|item, _| exact.contains(item) || !wanted.contains(&item.key()));
+        if let Some(copies) = &copies {
+            for (item, holders) in inventory
+                .items
+                .iter_mut()
+                .filter(|(item, _)| exact.contains(item))
+            {
+                // The own record may be newer than this reading. The next pass must see that removal.
+                holders.retain(|id| copies.own.as_ref() == Some(id));
+                holders.extend(plan::holders(&item.key(), &copies.records));
             }
         }
-        let is_gone = |item: &&Item| !said.objects.iter().any(|one| one.item.is_same(item));
-        let gone: Vec<&Item> = held.items.iter().rev().filter(is_gone).collect();
-        let mut left = wanted;
-        let is_settled = match settled {
-            Some(stamp) if !gone.is_empty() => self.is_at_rest(stamp, tasks).await,
-            _ => false,
-        };
-        // While a file cannot be read nobody knows what it says.
-        if said.is_complete && is_settled {
-            left.extend(delete(&objects, &gone, &mut done.troubles).await);
-        } else {
-            done.is_whole = gone.is_empty() || !said.is_complete;
-            left.extend(gone.into_iter().cloned());
+        term.applied.extend(wanted.iter().cloned());
+        // What is about to be made is remembered first, so that nothing is made and forgotten.
+        if inventory != stored {
+            objects.remember(&inventory).await?;
         }
-        let now = Inventory::of(&left, &done.troubles);
-        if (now != held || left != both)
-            && let Err(why) = objects.remember(&now).await
+        let stored = inventory.clone();
+        let mut applied = BTreeSet::new();
+        for one in &directory.objects {
+            match objects.apply(one).await {
+                Ok(()) => drop(applied.insert(one.item.key())),
+                Err(why) => troubles.push(format!("{}: {}: {why}", one.file, one.item)),
+            }
+        }
+        // While a file or a record cannot be read nobody knows what it says.
+        if let Some(copies) = copies.filter(|_| directory.is_complete && self.is_current(directory))
         {
-            done.troubles.push(why);
+            let pruning = Pruning {
+                objects: &objects,
+                copies: &copies,
+                term,
+                applied: &applied,
+            };
+            let absent = stored
+                .items
+                .iter()
+                .rev()
+                .filter(|(item, _)| !exact.contains(item));
+            for (item, before) in absent {
+                match pruning.prune(item, before, troubles).await {
+                    Ok(Some(holders)) => drop(inventory.items.insert(item.clone(), holders)),
+                    Ok(None) => drop(inventory.items.remove(item)),
+                    Err(why) => troubles.push(format!("{item}: cannot be deleted: {why}")),
+                }
+            }
         }
-        done
-    }
-}
-
-/// What a pass came to.
-struct Done {
-    troubles: Vec<String>,
-    /// Nothing waits for the directory to settle.
-    is_whole: bool,
-}
-
-impl Done {
-    fn failed(mut self, why: String) -> Done {
-        self.troubles.push(why);
-        self
-    }
-}
-
-/// Deletes what no file says any more; yields what is left of it.
-async fn delete(objects: &Objects<'_>, gone: &[&Item], troubles: &mut Vec<String>) -> Vec<Item> {
-    let mut left = Vec::new();
-    for item in gone {
-        if let Err(why) = objects.delete(item).await {
-            troubles.push(format!("{item}: cannot be deleted: {why}"));
-            left.push((*item).clone());
+        let left: BTreeSet<String> = inventory.items.keys().map(Item::key).collect();
+        term.applied.retain(|key| left.contains(key));
+        inventory.errors.clone_from(troubles);
+        if inventory != stored {
+            objects.remember(&inventory).await?;
         }
+        Ok(())
     }
-    left
+
+    /// Whether no file has changed since a reading: applying can take long, and a file may be back.
+    fn is_current(&self, directory: &Directory) -> bool {
+        let latest = self.copy.readings.borrow();
+        latest
+            .as_ref()
+            .is_some_and(|latest| latest.checksums == directory.checksums)
+    }
+
+    /// Reads the records, and deletes those of masters that have left the cluster.
+    async fn copies(&self, objects: &Objects<'_>) -> Result<Copies, String> {
+        let (listed, master) = (objects.records().await?, &self.copy.master);
+        // After the list, so that it includes every member that has written a record.
+        let current: Vec<String> = (master.members)()
+            .iter()
+            .map(|id| Record::name(id))
+            .collect();
+        let mut copies = Copies::default();
+        for (name, object) in listed {
+            if current.contains(&name) {
+                let record = Record::read(&object);
+                let record =
+                    record.map_err(|error| format!("cannot read the ConfigMap {name}: {error}"))?;
+                if name == Record::name(&master.member) {
+                    copies.own = Some(record.id.clone());
+                }
+                copies.records.push(record);
+            } else if name.starts_with(&Record::name("")) {
+                objects.delete_record(&name).await?;
+            }
+        }
+        Ok(copies)
+    }
+}
+
+/// What one pass knows when it deletes.
+struct Pruning<'a> {
+    objects: &'a Objects<'a>,
+    copies: &'a Copies,
+    term: &'a Term,
+    /// The keys of the objects that this pass has applied without an error.
+    applied: &'a BTreeSet<String>,
+}
+
+impl Pruning<'_> {
+    /// Handles an object that the leader's files lack. Returns its holders, or `None` if it is gone.
+    async fn prune(
+        &self,
+        item: &Item,
+        before: &Holders,
+        troubles: &mut Vec<String>,
+    ) -> Result<Option<Holders>, String> {
+        let (key, records) = (item.key(), &self.copies.records);
+        let leader = self
+            .copies
+            .own
+            .as_deref()
+            .filter(|_| self.term.applied.contains(&key));
+        let (why, holders) = match plan::verdict(&key, before, records, leader) {
+            Verdict::Held(holders) => return Ok(Some(holders)),
+            Verdict::Delete if !plan::may_be_mistyped(item, before, records, self.applied) => {
+                return self.objects.delete(item).await.map(|()| None);
+            }
+            Verdict::Delete => (
+                "another manifest has its name and is not applied",
+                before.clone(),
+            ),
+            Verdict::Orphaned => (
+                "no master has its manifest or saw it removed; put the file back, or delete the object",
+                Holders::new(),
+            ),
+        };
+        if !self.objects.exists(item).await? {
+            return Ok(None);
+        }
+        troubles.push(format!("{item} is kept: {why}"));
+        Ok(Some(holders))
+    }
 }
 
 /// Says what changed, once.

@@ -61,6 +61,7 @@ export interface ClusterStatus {
   leaders: Lease[];
   certificates: { of: string; notAfter: string; daysLeft: number }[];
   webhookWarnings: string[];
+  manifestWarnings?: string[];
   troubles: string[];
   topology?: Topology | null;
   backups?: Backup[];

@@ -5,13 +5,14 @@
     reason = "it reads modification times and /proc, and no simulation runs it"
 )]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io;
-use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 
 use super::inventory::Item;
@@ -51,6 +52,31 @@ pub(super) struct Directory {
     pub(super) troubles: Vec<String>,
     /// Whether everything could be read.
     pub(super) is_complete: bool,
+    /// Of the files that could be read, by name.
+    pub(super) checksums: BTreeMap<String, String>,
+}
+
+/// Tells a directory from another one at the same path.
+pub(super) struct Identity {
+    /// May change with a reboot.
+    pub(super) device: u64,
+    pub(super) inode: u64,
+    /// Inode numbers are reused. 0 if the file system does not record it.
+    pub(super) created_nanos: u128,
+}
+
+/// `None` if the directory is missing or inaccessible.
+pub(super) fn identity(dir: &Path) -> Option<Identity> {
+    let metadata = fs::metadata(dir).ok()?;
+    let created = metadata
+        .created()
+        .ok()
+        .and_then(|at| at.duration_since(SystemTime::UNIX_EPOCH).ok());
+    Some(Identity {
+        device: metadata.dev(),
+        inode: metadata.ino(),
+        created_nanos: created.unwrap_or_default().as_nanos(),
+    })
 }
 
 /// What tells whether a file has changed.
@@ -111,6 +137,7 @@ pub(super) fn read(dir: &Path) -> Directory {
         objects: Vec::new(),
         troubles: Vec::new(),
         is_complete: true,
+        checksums: BTreeMap::new(),
     };
     let files = match list(dir) {
         Ok(files) => files,
@@ -125,7 +152,10 @@ pub(super) fn read(dir: &Path) -> Directory {
             .unwrap_or_default()
             .to_string_lossy()
             .into_owned();
-        let objects = contents(&path).and_then(|bytes| objects(&bytes));
+        let objects = contents(&path).and_then(|bytes| {
+            said.checksums.insert(file.clone(), checksum(&bytes));
+            objects(&bytes)
+        });
         match objects {
             Ok(objects) => said.add(&file, objects),
             Err(why) => said.refuse(format!("{file}: {why}")),
@@ -135,7 +165,18 @@ pub(super) fn read(dir: &Path) -> Directory {
     said
 }
 
+/// The first four digits of `sha256sum`. More would let readers of ConfigMaps confirm guesses of a Secret in the file.
+fn checksum(bytes: &[u8]) -> String {
+    let hash = digest(&SHA256, bytes);
+    format!("{:02x}{:02x}", hash.as_ref()[0], hash.as_ref()[1])
+}
+
 impl Directory {
+    /// The keys of all objects.
+    pub(super) fn keys(&self) -> BTreeSet<String> {
+        self.objects.iter().map(|one| one.item.key()).collect()
+    }
+
     fn refuse(&mut self, why: String) {
         self.troubles.push(why);
         self.is_complete = false;

@@ -1,11 +1,13 @@
 //! What was applied, as a ConfigMap remembers it, so that what a file says no more can be deleted. It also
 //! holds what went wrong.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+
+use super::plan::Holders;
 
 /// Where the ConfigMap is.
 pub(super) const NAMESPACE: &str = "kube-system";
@@ -50,16 +52,20 @@ impl Item {
 
     /// Whether both are one object, of whatever version of its group.
     pub(super) fn is_same(&self, other: &Item) -> bool {
-        let place = |item: &Item| match &*item.namespace {
-            "" => "default".to_string(),
-            namespace => namespace.to_string(),
+        self.name == other.name && self.key() == other.key()
+    }
+
+    /// `GROUP/KIND/NAMESPACE/NAME`, which is the same for all versions of the group.
+    pub(super) fn key(&self) -> String {
+        let group = self
+            .api_version
+            .rsplit_once('/')
+            .map_or("", |(group, _)| group);
+        let namespace = match &*self.namespace {
+            "" => "default",
+            namespace => namespace,
         };
-        let group = |item: &Item| {
-            let group = item.api_version.rsplit_once('/');
-            group.map_or(String::new(), |(group, _)| group.to_string())
-        };
-        (&self.kind, &self.name) == (&other.kind, &other.name)
-            && (place(self), group(self)) == (place(other), group(other))
+        format!("{group}/{}/{namespace}/{}", self.kind, self.name)
     }
 
     fn ranked(mut self) -> Item {
@@ -89,24 +95,27 @@ fn path(pointer: &str) -> String {
 /// What the ConfigMap holds.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Inventory {
-    pub(super) items: BTreeSet<Item>,
+    /// Each with the copies that had its manifest at the last pass.
+    pub(super) items: BTreeMap<Item, Holders>,
     pub(super) errors: Vec<String>,
 }
 
-impl Inventory {
-    pub(super) fn of(items: &BTreeSet<Item>, errors: &[String]) -> Inventory {
-        Inventory {
-            items: items.clone(),
-            errors: errors.to_vec(),
-        }
-    }
+/// A line of the ConfigMap. Older releases neither write nor read `copies`.
+#[derive(Serialize, Deserialize)]
+struct Line {
+    #[serde(flatten)]
+    item: Item,
+    #[serde(default)]
+    copies: Holders,
+}
 
+impl Inventory {
     /// Reads the ConfigMap.
     pub(super) fn read(object: &Value) -> Result<Inventory, String> {
         let data = |key: &str| object["data"][key].as_str().unwrap_or_default();
         let items = data("objects").lines().map(|line| {
-            let item = serde_json::from_str::<Item>(line);
-            item.map(Item::ranked)
+            let line = serde_json::from_str::<Line>(line);
+            line.map(|line| (line.item.ranked(), line.copies))
                 .map_err(|error| format!("{NAME}: {error}"))
         });
         Ok(Inventory {
@@ -117,8 +126,9 @@ impl Inventory {
 
     /// The ConfigMap, an object and an error a line.
     pub(super) fn object(&self) -> Value {
-        let line = |item: &Item| serde_json::to_string(item).unwrap_or_default();
-        let items: Vec<String> = self.items.iter().map(line).collect();
+        let line =
+            |(item, copies)| serde_json::to_string(&Line { item, copies }).unwrap_or_default();
+        let items: Vec<String> = self.items.clone().into_iter().map(line).collect();
         json!({
             "apiVersion": "v1",
             "kind": "ConfigMap",
@@ -143,9 +153,12 @@ mod tests {
             of("Namespace", ""),
             of("CustomResourceDefinition", ""),
         ];
-        let inventory = Inventory::of(&items.into_iter().collect(), &["one".into(), "two".into()]);
+        let inventory = Inventory {
+            items: items.map(|item| (item, ["copy".into()].into())).into(),
+            errors: vec!["one".into(), "two".into()],
+        };
         assert_eq!(Inventory::read(&inventory.object()).unwrap(), inventory);
-        let order: Vec<&str> = inventory.items.iter().map(|item| &*item.kind).collect();
+        let order: Vec<&str> = inventory.items.keys().map(|item| &*item.kind).collect();
         assert_eq!(
             order,
             ["Namespace", "CustomResourceDefinition", "ConfigMap"]

@@ -5,13 +5,15 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use client::errors;
-use kube::api::{Api, DeleteParams, DynamicObject, Patch, PatchParams, Preconditions};
+use kube::api::{Api, DeleteParams, DynamicObject, ListParams, Patch, PatchParams, Preconditions};
 use kube::core::GroupVersionKind;
 use kube::discovery::{ApiResource, Scope, pinned_kind};
 use kube::{Client, Error};
 use seams::lock;
+use serde_json::Value;
 use tokio::time::timeout;
 
+use super::copies::{LABEL, Record};
 use super::files::Manifest;
 use super::inventory::{Inventory, Item, NAME, NAMESPACE};
 
@@ -53,25 +55,9 @@ impl<'c> Objects<'c> {
 
     /// Deletes what was applied, unless it is gone, or is somebody else's by now.
     pub(super) async fn delete(&self, item: &Item) -> Result<(), String> {
-        let api = match self.of(item).await {
-            Ok(api) => api,
-            // With a definition its objects went.
-            Err(Failure::NoKind(_)) => return Ok(()),
-            Err(failure) => return Err(failure.into()),
-        };
-        let found = bounded(api.get_opt(&item.name)).await.map_err(words)?;
-        let Some(object) = found.filter(is_ours) else {
+        let Some((api, object)) = self.find(item).await? else {
             return Ok(());
         };
-        // A file may name it in another way: a cluster-scoped object with another namespace.
-        if object
-            .metadata
-            .uid
-            .as_ref()
-            .is_some_and(|uid| lock(&self.applied).contains(uid))
-        {
-            return Ok(());
-        }
         let params = DeleteParams {
             preconditions: Some(Preconditions {
                 uid: object.metadata.uid,
@@ -84,6 +70,54 @@ impl<'c> Objects<'c> {
             Err(Failure::Api(error)) if errors::is_not_found(&error) => Ok(()),
             Err(failure) => Err(words(failure)),
         }
+    }
+
+    /// Whether [`Self::delete`] would delete something.
+    pub(super) async fn exists(&self, item: &Item) -> Result<bool, String> {
+        Ok(self.find(item).await?.is_some())
+    }
+
+    async fn find(
+        &self,
+        item: &Item,
+    ) -> Result<Option<(Api<DynamicObject>, DynamicObject)>, String> {
+        let api = match self.of(item).await {
+            Ok(api) => api,
+            // With a definition its objects went.
+            Err(Failure::NoKind(_)) => return Ok(None),
+            Err(failure) => return Err(failure.into()),
+        };
+        let found = bounded(api.get_opt(&item.name)).await.map_err(words)?;
+        // A file may name it in another way: a cluster-scoped object with another namespace.
+        let is_applied = |uid: &String| lock(&self.applied).contains(uid);
+        let found = found.filter(|object| {
+            is_ours(object) && !object.metadata.uid.as_ref().is_some_and(is_applied)
+        });
+        Ok(found.map(|object| (api, object)))
+    }
+
+    /// A master's own record; `None` also if it is malformed, so that a new one replaces it.
+    pub(super) async fn record(&self, name: &str) -> Result<Option<Record>, String> {
+        let found = bounded(self.maps().get_opt(name)).await?;
+        Ok(found.and_then(|object| Record::read(&object.data).ok()))
+    }
+
+    /// The ConfigMaps of all records, with their names.
+    pub(super) async fn records(&self) -> Result<Vec<(String, Value)>, String> {
+        let listed = bounded(self.maps().list(&ListParams::default().labels(LABEL))).await?;
+        let named = |object: DynamicObject| (object.metadata.name.unwrap_or_default(), object.data);
+        Ok(listed.into_iter().map(named).collect())
+    }
+
+    pub(super) async fn write_record(&self, name: &str, record: &Record) -> Result<(), String> {
+        let (params, object) = (PatchParams::apply(MANAGER).force(), record.object(name));
+        bounded(self.maps().patch(name, &params, &Patch::Apply(&object))).await?;
+        Ok(())
+    }
+
+    pub(super) async fn delete_record(&self, name: &str) -> Result<(), String> {
+        bounded(self.maps().delete(name, &DeleteParams::default())).await?;
+        Ok(())
     }
 
     /// What was applied before.
@@ -187,7 +221,7 @@ fn is_ours(object: &DynamicObject) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 

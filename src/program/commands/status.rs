@@ -4,6 +4,7 @@
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives
 //! - [`backups`]: the age of the last good one, and the lag of the archive
+//! - [`manifests`]: copies of `manifests-dir` that differ
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -11,6 +12,7 @@
 mod backups;
 mod certificates;
 mod leaders;
+mod manifests;
 mod masters;
 mod members;
 pub(crate) mod regions;
@@ -78,7 +80,13 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             let warnings = report.backups.iter().flat_map(backups::warnings);
             warnings.for_each(|warning| complain(&warning));
             let layout = report.regions.iter().flat_map(regions::Report::warnings);
-            for problem in report.webhooks.iter().cloned().chain(layout) {
+            for problem in report
+                .webhooks
+                .iter()
+                .chain(&report.manifests)
+                .cloned()
+                .chain(layout)
+            {
                 complain(&format!("warning: {problem}"));
             }
             troubles.iter().for_each(|trouble| complain(trouble));
@@ -161,6 +169,8 @@ struct Report {
     backups: Vec<backups::Report>,
     /// Problems of webhooks, which do not make the control plane unhealthy.
     webhooks: Vec<String>,
+    /// Warnings about `manifests-dir`.
+    manifests: Vec<String>,
     /// `None` without a quorum.
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
@@ -193,7 +203,10 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .filter(|one| masters::answers(one))
         .map(masters::url);
     let backups = OptionFuture::from(cluster.map(|cluster| backups::ask(cluster, urls))).await;
+    let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
+    let manifests = OptionFuture::from(applying.map(manifests::ask)).await;
     Ok(Report {
+        manifests: manifests.unwrap_or_default(),
         backups: backups.unwrap_or_default(),
         members,
         regions,
@@ -270,6 +283,7 @@ impl Report {
             ("certificates", certificates.collect()),
             ("backups", serde_json::json!(self.backups)),
             ("webhookWarnings", self.webhooks.clone().into()),
+            ("manifestWarnings", self.manifests.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("troubles", troubles.to_vec().into()),

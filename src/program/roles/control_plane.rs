@@ -21,9 +21,9 @@ use apiserver::user::User;
 use client::election::{self, Dead, Replaceable};
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};
-use controllers::Manifests;
 use controllers::cloud;
 use controllers::manager::{CONTROLLERS, Manager};
+use controllers::manifests::{LocalCopy, Manifests, Master};
 use controllers::{Row, Settings};
 use deploy::config::values::Span;
 use deploy::config::{
@@ -167,7 +167,7 @@ impl ControlPlane {
             candidate(SCHEDULER).schedule(settings::scheduler(file, seams)?)?;
         }
         if let Some(dir) = &control_plane.manifests_dir {
-            candidate(MANIFESTS).keep_applied(dir);
+            candidate(MANIFESTS).keep_applied(dir, member);
         }
         Ok(ControlPlane { tasks })
     }
@@ -268,13 +268,40 @@ impl Candidate {
         });
     }
 
-    /// Keeps a directory of manifests applied whenever this candidate leads.
-    fn keep_applied(&self, dir: &Path) {
+    /// Records this master's directory of manifests, and keeps it applied whenever this candidate leads.
+    fn keep_applied(&self, dir: &Path, member: &Member) {
+        let store = member.clone();
+        let members = move || -> Vec<String> {
+            store
+                .topology()
+                .members
+                .into_iter()
+                .map(|one| one.id)
+                .collect()
+        };
+        let master = Master {
+            name: member.name().to_string(),
+            member: format!("{:016x}", member.id()),
+            cluster: member.cluster_id(),
+            members: Arc::new(members),
+        };
+        let copy = LocalCopy::new(dir.to_path_buf(), master);
+        let client = self.access.client(&Identity::Component, None);
+        let parts = (copy.clone(), client, self.seams.clone(), self.api.clone());
+        let entered = self.runtime.enter();
+        self.tasks.supervise("manifests reader", move |tasks| {
+            let (copy, client, seams, api) = parts.clone();
+            tasks.token().run_until_cancelled_owned(async move {
+                bootstrapped(api).await;
+                copy.follow(&client, &seams, &tasks).await;
+            })
+        });
+        drop(entered);
         let elector = self.elector(election::Config::new(MANIFESTS, &self.process));
-        let (access, seams, dir) = (self.access.clone(), self.seams.clone(), dir.to_path_buf());
+        let (access, seams) = (self.access.clone(), self.seams.clone());
         self.compete("manifests", elector, move |term: Leadership| {
             let manifests = Manifests {
-                dir: dir.clone(),
+                copy: copy.clone(),
                 client: access.client(&Identity::Component, Some(&term.fence)),
                 seams: seams.clone(),
             };

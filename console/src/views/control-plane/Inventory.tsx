@@ -8,10 +8,12 @@ import { None, State } from "../../ui/Badge";
 import { Card, PlainTable } from "../../ui/Card";
 import { Notice } from "../../ui/States";
 
-function warningsOf({ apiServers, webhookWarnings, topology, backups = [], upgrade }: ClusterStatus): string[] {
+function warningsOf(status: ClusterStatus): string[] {
+  const { apiServers, webhookWarnings, manifestWarnings = [], topology, backups = [], upgrade } = status;
   return [
     ...apiServers.flatMap(({ url, readyz }) => readyz.warnings?.map((warning) => `${url}: ${warning}`) ?? []),
     ...webhookWarnings,
+    ...manifestWarnings,
     ...(topology?.warnings ?? []),
     ...backups.flatMap(({ server, warnings }) => warnings.map((warning) => `${server}: ${warning}`)),
     ...(upgrade?.canFinalize

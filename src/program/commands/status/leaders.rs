@@ -51,6 +51,13 @@ pub(super) async fn ask(cluster: &Cluster) -> Vec<Report> {
     join_all(asked).await.into_iter().flatten().collect()
 }
 
+/// Whether a master applies manifests, or has done so.
+pub(super) fn has_manifests(reports: &[Report]) -> bool {
+    reports
+        .iter()
+        .any(|report| report.lease == "trireme-manifests" && report.answer.is_ok())
+}
+
 /// The answer of whichever server is the first to have one; none if there is no such object.
 pub(super) async fn first(cluster: &Cluster, path: &str) -> Result<Option<Value>> {
     let asked = cluster.servers().iter().map(|server| {
