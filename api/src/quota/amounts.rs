@@ -78,14 +78,49 @@ impl Amounts {
 /// What a pod's containers need at once: `requests` or `limits` of all of them, and of those that run
 /// before. What the pod says of itself counts instead.
 pub fn of_pod(spec: At<'_>, which: &'static str) -> Amounts {
-    let of = |container: At<'_>| Amounts::read(container.path(&["resources", which]));
+    sum(spec, which, |container, _| {
+        Amounts::read(container.path(&["resources", which]))
+    })
+}
+
+/// As [`of_pod`], for a whole pod that may be in a resize: a container counts with the larger of its spec and its
+/// status, or with its status alone if the node found the resize infeasible.
+pub(super) fn held_by_pod(pod: At<'_>, which: &'static str) -> Amounts {
+    let status = pod.get("status");
+    let pending = status.get("conditions").find("type", "PodResizePending");
+    let is_infeasible = pending.is_some_and(|one| one.get("reason").str() == "Infeasible");
+    let statuses =
+        ["containerStatuses", "initContainerStatuses"].map(|key| status.get(key).by_field("name"));
+    sum(pod.get("spec"), which, |container, keeps_running| {
+        let desired = Amounts::read(container.path(&["resources", which]));
+        let status = statuses
+            .iter()
+            .find_map(|list| list.get(container.get("name").str()));
+        let Some(status) = status.filter(|status| keeps_running && status.has("resources")) else {
+            return desired;
+        };
+        let mut held = if is_infeasible {
+            Amounts::default()
+        } else {
+            desired
+        };
+        held.raise(&Amounts::read(status.path(&["resources", which])));
+        if which == "requests" {
+            held.raise(&Amounts::read(status.get("allocatedResources")));
+        }
+        held
+    })
+}
+
+/// `of` gets each container, and whether it keeps running after the pod's initialization.
+fn sum(spec: At<'_>, which: &'static str, of: impl Fn(At<'_>, bool) -> Amounts) -> Amounts {
     let mut total = Amounts::default();
     for container in spec.get("containers").items() {
-        total.add(&of(container));
+        total.add(&of(container, true));
     }
     let (mut sidecars, mut start) = (Amounts::default(), Amounts::default());
     for container in spec.get("initContainers").items() {
-        let mut needs = of(container);
+        let mut needs = of(container, is_sidecar(container));
         if is_sidecar(container) {
             total.add(&needs);
             sidecars.add(&needs);

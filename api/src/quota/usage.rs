@@ -241,9 +241,9 @@ fn of_pod(pod: At<'_>, now: Moment) -> Amounts {
     }
     let spec = pod.get("spec");
     let overhead = Amounts::read(spec.get("overhead"));
-    let mut requests = amounts::of_pod(spec, "requests");
+    let mut requests = amounts::held_by_pod(pod, "requests");
     requests.add(&overhead);
-    let mut limits = amounts::of_pod(spec, "limits");
+    let mut limits = amounts::held_by_pod(pod, "limits");
     limits.add(&overhead.only(|name| limits.get(name).is_some()));
     named(&requests, &limits)
 }

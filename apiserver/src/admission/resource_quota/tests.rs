@@ -147,3 +147,28 @@ async fn many_writers_neither_overshoot_nor_starve() {
     assert_eq!(done.iter().filter(|made| **made).count(), MOST);
     assert_eq!(used(&one, "q").await, r#"{"count/configmaps":"40"}"#);
 }
+
+#[test]
+fn a_pod_in_a_resize_uses_the_larger_of_spec_and_status() {
+    use serde_json::json;
+    let resources = |cpu: &str| json!({"requests": {"cpu": cpu}, "limits": {"cpu": cpu}});
+    let pods = api::quota::Kind::of("", "pods").unwrap();
+    for (list, policy, [spec, allocated, actual], reason, want) in [
+        ("container", "", ["1", "1", "2"], "", ["2", "2"]),
+        ("container", "", ["1", "3", "2"], "", ["3", "2"]),
+        ("container", "", ["4", "2", "2"], "Deferred", ["4", "4"]),
+        ("container", "", ["4", "2", "2"], "Infeasible", ["2", "2"]),
+        ("initContainer", "Always", ["1", "2", "2"], "", ["2", "2"]),
+        ("initContainer", "", ["1", "2", "2"], "", ["1", "1"]),
+    ] {
+        let mut pod =
+            json!({"status": {"conditions": [{"type": "PodResizePending", "reason": reason}]}});
+        pod["spec"][format!("{list}s")] =
+            json!([{"name": "c", "restartPolicy": policy, "resources": resources(spec)}]);
+        pod["status"][format!("{list}Statuses")] = json!([{"name": "c", "allocatedResources": {"cpu": allocated}, "resources": resources(actual)}]);
+        let pod = api::doc::Doc::literal(&pod.to_string());
+        let used = pods.usage(At::root(&pod), std::time::UNIX_EPOCH.into());
+        let found = ["requests.cpu", "limits.cpu"].map(|name| used.get(name).unwrap().to_string());
+        assert_eq!(found, want, "{pod}");
+    }
+}
