@@ -12,6 +12,7 @@ mod anti_affinity;
 mod attempt;
 mod certificates;
 mod claim_resize;
+mod claim_status_access;
 mod configuration;
 mod credentials;
 mod default_ingress_class;

@@ -5,7 +5,8 @@ use super::{
     external_ips,
 };
 use super::{
-    certificates, claim_resize, default_ingress_class, default_storage_class, limit_ranger,
+    certificates, claim_resize, claim_status_access, default_ingress_class, default_storage_class,
+    limit_ranger,
 };
 use super::{
     namespace_lifecycle, network_policy_warning, node_declared_features, node_restriction,
@@ -44,6 +45,7 @@ impl Selection {
         // Upstream's order.
         let plugins = [
             self.rejects_privileged.then_some(privileged),
+            Some(Box::new(claim_status_access::ClaimStatusAccess)),
             on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
             off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
             on(Box::<limit_ranger::LimitRanger>::default()),

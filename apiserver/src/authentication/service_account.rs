@@ -28,7 +28,7 @@ pub const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
 const MAX_USES: usize = 1024;
 const POD_NAME: &str = "authentication.kubernetes.io/pod-name";
 const POD_UID: &str = "authentication.kubernetes.io/pod-uid";
-const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
+pub(crate) const NODE_NAME: &str = "authentication.kubernetes.io/node-name";
 const NODE_UID: &str = "authentication.kubernetes.io/node-uid";
 const INVALIDATED: &str = "service account token has been invalidated";
 
