@@ -59,7 +59,8 @@ pub struct RemoteConfig {
     pub probe_interval: Duration,
     /// A probe without an answer for this long ends the connection.
     pub probe_timeout: Duration,
-    /// How long a watch looks for an endpoint that serves it before it fails.
+    /// How long a watch looks for an endpoint that serves it before it fails. With zero, a watch fails as soon
+    /// as its stream breaks, for readers that must check whether the store's data was replaced meanwhile.
     pub watch_patience: Duration,
 }
 

@@ -189,8 +189,11 @@ fn error(failure: &Failure) -> Error {
 #[async_trait]
 impl Store for Encrypted {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
+        let has_values = !request.keys_only;
         let mut response = self.inner.range(request).await?;
-        self.values.open_all(&mut response.kvs).await;
+        if has_values {
+            self.values.open_all(&mut response.kvs).await;
+        }
         Ok(response)
     }
 

@@ -4,6 +4,7 @@
 //! them. A reader that must not be behind asks the store which revision is the latest and waits until
 //! the stream has come that far: no read ever scans the store.
 
+mod consistency;
 mod custom;
 mod reread;
 
@@ -321,24 +322,20 @@ impl Cache {
         });
     }
 
-    /// Reads all that is below a prefix at a revision. Each value is given up at once, and the next object takes
+    /// Reads all objects with the options of a request. Each value is given up at once, and the next object takes
     /// its memory.
     async fn scan(
         &self,
-        prefix: &str,
-        revision: i64,
-        serializable: bool,
+        options: RangeRequest,
         mut take: impl FnMut(KeyValue),
     ) -> Result<(), Error> {
-        let mut start = prefix.as_bytes().to_vec();
+        let mut start = ROOT.as_bytes().to_vec();
         loop {
             let request = RangeRequest {
                 key: start.into(),
-                range_end: keys::end(prefix.as_bytes()).into(),
-                revision,
-                serializable,
+                range_end: keys::end(ROOT.as_bytes()).into(),
                 limit: PAGE,
-                ..RangeRequest::default()
+                ..options.clone()
             };
             let page = self.store.range(request).await?;
             let last = page.kvs.last().filter(|_| page.more);
@@ -366,12 +363,15 @@ impl Cache {
                 objects.push((local.into(), object));
             }
         };
-        self.scan(ROOT, revision, true, take).await?;
-        let request = RangeRequest {
-            key: keys::POLICIES.into(),
+        let local = RangeRequest {
             revision,
             serializable: true,
             ..RangeRequest::default()
+        };
+        self.scan(local.clone(), take).await?;
+        let request = RangeRequest {
+            key: keys::POLICIES.into(),
+            ..local
         };
         let policies = self.store.range(request).await?;
         let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
@@ -389,6 +389,8 @@ impl Cache {
 
     /// Follows the store from where the cache is, until the stream ends.
     async fn resume(&self, is_reconnect: bool) -> Result<(), Error> {
+        // At start, a member without a leader fails here a few times, which must not cost a scan.
+        let was_serving = is_reconnect && self.applied() > 0;
         self.learn_floor().await?;
         let position = self.position.load(Ordering::Relaxed);
         // A watch from a future revision would wait in silence, and then skip the revisions before it.
@@ -404,6 +406,10 @@ impl Cache {
             ..WatchCreateRequest::default()
         };
         let mut stream = self.store.watch(request).await?;
+        // After the watch is open, so that a later replacement ends it.
+        if was_serving && !self.matches_store(position).await? {
+            return Err(Error::Quarantined);
+        }
         let mut unused = Instant::now() + UNUSED;
         // When watchers are to be woken that were woken a moment ago.
         let mut due: Option<Instant> = None;

@@ -11,6 +11,7 @@ mod judge;
 mod lists;
 mod load;
 mod past;
+mod replaced;
 mod stores;
 mod watches;
 mod writes;

@@ -84,6 +84,8 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
 fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<RemoteStore> {
     let endpoints = config.etcd_servers.iter().map(Url::to_string);
     let mut remote = RemoteConfig::new(endpoints);
+    // The watch cache reconnects by itself, after checking that the store still has the same data.
+    remote.watch_patience = std::time::Duration::ZERO;
     if let Some(ca) = &config.etcd_cafile {
         let identity = config
             .etcd_certfile

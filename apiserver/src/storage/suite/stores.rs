@@ -16,7 +16,7 @@ use crate::testing::{Lie, Lossy, OneMember, PATIENCE, eventually};
 #[path = "../../../../raft-store/tests/suite/debian.rs"]
 mod debian;
 #[path = "../../../../raft-store/tests/suite/support.rs"]
-mod support;
+pub(super) mod support;
 
 /// Members of a cluster, and API servers over any store.
 pub(super) const SIZE: usize = 3;
@@ -65,9 +65,13 @@ impl Stores {
     }
 }
 
-fn remote(endpoints: impl IntoIterator<Item = String>) -> Arc<dyn Store> {
+pub(super) fn remote(endpoints: impl IntoIterator<Item = String>) -> Arc<dyn Store> {
     let seams = Seams::real();
-    let store = RemoteStore::new(RemoteConfig::new(endpoints), &seams, &seams.tasks());
+    let config = RemoteConfig {
+        watch_patience: Duration::ZERO,
+        ..RemoteConfig::new(endpoints)
+    };
+    let store = RemoteStore::new(config, &seams, &seams.tasks());
     Arc::new(store.unwrap())
 }
 
