@@ -83,6 +83,7 @@ fn writes(doc: &Doc, schema: &'static Type) {
         kind: "Pod",
         subresource: "",
         reset: None,
+        writable: None,
         now: "2026-03-01T11:00:00Z",
         versions: None,
     };

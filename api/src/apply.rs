@@ -9,6 +9,7 @@ mod atom;
 mod configuration;
 mod custom;
 mod managed;
+mod remove;
 mod scale;
 mod set;
 mod versions;
@@ -61,6 +62,8 @@ pub struct FieldManager<'a> {
     pub subresource: &'a str,
     /// Fields that this endpoint resets, which nobody comes to own through it.
     pub reset: Option<&'a Set>,
+    /// If this endpoint resets all but a few fields, their paths. `*` is any list item.
+    pub writable: Option<&'a [&'a [&'a str]]>,
     /// The time of the write, as metav1.Time.
     pub now: &'a str,
     /// The versions of a custom kind; none for built-in kinds.
@@ -124,17 +127,10 @@ fn conflict_message(conflicts: &[Conflict]) -> String {
         let Conflict { manager, path } = one;
         return format!("Apply failed with 1 conflict: conflict with {manager}: {path}");
     }
-    let mut by_manager: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
-    for conflict in conflicts {
-        by_manager
-            .entry(&conflict.manager)
-            .or_default()
-            .push(&conflict.path);
-    }
     let mut lines = Vec::new();
-    for (manager, paths) in by_manager {
-        lines.push(format!("conflicts with {manager}:"));
-        lines.extend(paths.into_iter().map(|path| format!("- {path}")));
+    for group in conflicts.chunk_by(|one, next| one.manager == next.manager) {
+        lines.push(format!("conflicts with {}:", group[0].manager));
+        lines.extend(group.iter().map(|one| format!("- {}", one.path)));
     }
     format!(
         "Apply failed with {} conflicts: {}",
@@ -207,6 +203,21 @@ impl FieldManager<'_> {
         manager: &str,
         force: bool,
     ) -> Result<Doc, ApplyError> {
+        Ok(self.apply_and_compare(live, config, manager, force)?.0)
+    }
+
+    /// As [`Self::apply`], and whether that changed more than the managed fields.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::apply`].
+    pub fn apply_and_compare(
+        &self,
+        live: &Doc,
+        config: &Doc,
+        manager: &str,
+        force: bool,
+    ) -> Result<(Doc, bool), ApplyError> {
         self.check(config)?;
         let mut managed = Managed::read(live).map_err(|error| {
             ApplyError::Invalid(format!("failed to decode managed fields: {error}"))
@@ -233,7 +244,8 @@ impl FieldManager<'_> {
             }
             other => other?,
         };
-        if new == old {
+        let is_changed = new != old;
+        if !is_changed {
             // Nothing to do is no reason for a new time, or for a first one.
             let before = Managed::read(live).unwrap_or_default();
             managed.restore_time(&self.id(manager, managed::APPLY), &before);
@@ -251,7 +263,7 @@ impl FieldManager<'_> {
             refresh_last_applied(&mut new, config);
         }
         managed.write(&mut new);
-        Ok(new)
+        Ok((new, is_changed))
     }
 
     fn check(&self, config: &Doc) -> Result<(), ApplyError> {
@@ -302,31 +314,38 @@ impl FieldManager<'_> {
         let id = self.id(manager, managed::APPLY);
         let merged = walk::merge(live.root(), config.root(), self.schema);
         let mut wanted = walk::field_set(config.root(), self.schema);
-        if let Some(reset) = self.reset {
-            wanted.subtract_with_below(reset);
-        }
+        self.drop_reset(&mut wanted);
         let owned = Owned {
             fields: wanted,
             api_version: self.api_version.to_string(),
             time: Some(self.now.to_string()),
         };
         let last = managed.owners.insert(id.clone(), owned);
-        let pruned = last.and_then(|last| self.prune(&merged, &managed, &last));
+        let pruned = last.and_then(|last| self.prune(&merged, config, &managed, &last));
         let new = pruned.unwrap_or(merged);
-        let mut conflicts = Bounded::default();
+        let mut contested = BTreeMap::new();
         self.dispossess(
             &mut managed,
             Some(&id),
             [live, &new],
             |other, owned, lost| {
-                if let Takes::Only(allowed) = takes {
-                    conflicts.extend(lost.difference(allowed).paths().map(|path| Conflict {
-                        manager: other.describe(owned),
-                        path,
-                    }));
+                if let Takes::Only(allowed) = takes
+                    && !lost.is_empty()
+                {
+                    contested.insert(
+                        other.conflict_order(),
+                        (other.describe(owned), lost.difference(allowed)),
+                    );
                 }
             },
         );
+        let mut conflicts = Bounded::default();
+        for (manager, fields) in contested.values() {
+            conflicts.extend(fields.paths().map(|path| Conflict {
+                manager: manager.clone(),
+                path,
+            }));
+        }
         if !conflicts.is_empty() {
             return Err(ApplyError::Conflict(conflicts.into_vec()));
         }
@@ -358,11 +377,19 @@ impl FieldManager<'_> {
         let (mut changed, mut removed) = (found.modified, found.removed);
         changed.unite(found.added);
         removed.drop_fields(&[&["metadata", "managedFields"]]);
-        if let Some(reset) = self.reset {
-            changed.subtract_with_below(reset);
-            removed.subtract_with_below(reset);
-        }
+        self.drop_reset(&mut changed);
+        self.drop_reset(&mut removed);
         Changes { changed, removed }
+    }
+
+    /// Drops the fields that this endpoint cannot change.
+    fn drop_reset(&self, fields: &mut Set) {
+        if let Some(reset) = self.reset {
+            fields.subtract_with_below(reset);
+        }
+        if let Some(writable) = self.writable {
+            fields.retain_along(writable);
+        }
     }
 
     fn id(&self, name: &str, operation: &'static str) -> Manager {

@@ -13,7 +13,6 @@ use crate::audit::Auditor;
 use crate::authentication::Authenticator;
 use crate::discovery::{Addresses, Build};
 use crate::flow::Flow;
-use crate::flow::memory::Memory;
 use crate::registry::Context;
 use crate::resource_metrics::UsageCache;
 use crate::service_account_tokens::Issuer;
@@ -51,8 +50,6 @@ pub struct Api {
     pub more_metrics: fn(&mut String),
     /// Says when a request may run.
     pub flow: Arc<Flow>,
-    /// Says who is refused while memory is short.
-    pub memory: Memory,
     /// Records requests.
     pub auditor: Option<Arc<Auditor>>,
     /// How many requests in one make their client connect anew, perhaps to another server.

@@ -75,6 +75,10 @@ impl<'s> Custom<'s> {
         }
     }
 
+    pub(super) fn is_nullable(self) -> bool {
+        self.schema.nullable
+    }
+
     pub(super) fn declares(self, key: &str) -> bool {
         self.is_resource && is_resource_field(key) || self.schema.property(key).is_some()
     }
@@ -189,6 +193,7 @@ mod tests {
             kind: "Foo",
             subresource: "",
             reset: None,
+            writable: None,
             now: "2026-01-01T00:00:00Z",
             versions: Some(&foo),
         };

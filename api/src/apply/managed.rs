@@ -32,6 +32,23 @@ pub(super) struct Managed {
 }
 
 impl Manager {
+    /// The order of managers in a conflict's message. Upstream sorts them as JSON, so subresources come first.
+    pub(super) fn conflict_order(&self) -> impl Ord + use<> {
+        let Self {
+            name,
+            operation,
+            api_version,
+            subresource,
+        } = self.clone();
+        (
+            name,
+            operation,
+            api_version,
+            subresource.is_empty(),
+            subresource,
+        )
+    }
+
     /// As conflicts name it.
     pub(super) fn describe(&self, owned: &Owned) -> String {
         let mut text = format!("{:?}", self.name);
@@ -82,6 +99,15 @@ impl Managed {
         owners
             .filter(|owned| owned.api_version == api_version)
             .fold(Set::default(), |all, owned| all.union(&owned.fields))
+    }
+
+    /// All that is owned by applies.
+    pub(super) fn applied(&self) -> Set {
+        let appliers = self.owners.iter().filter(|(id, _)| id.operation == APPLY);
+        appliers.fold(Set::default(), |mut all, (_, owned)| {
+            all.unite(owned.fields.clone());
+            all
+        })
     }
 
     /// The owners of an object.

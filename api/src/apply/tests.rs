@@ -44,6 +44,7 @@ impl Story {
             kind: self.kind,
             subresource: self.subresource,
             reset: None,
+            writable: None,
             now: self.now,
             versions: None,
         })

@@ -5,10 +5,11 @@ use std::borrow::Cow;
 
 use super::atom::Place;
 use super::managed::{Managed, Manager, Owned};
+use super::remove::{Emptied, paths_where, remove};
 use super::{Changes, FieldManager, Set, custom, split, walk};
 use crate::conform::{Unknown, conform};
 use crate::convert::convert;
-use crate::doc::Doc;
+use crate::doc::{Doc, Kind};
 use crate::schema::{self, Type};
 
 /// The versions of a custom kind. The owners that wrote through a version without a type or a
@@ -71,31 +72,47 @@ impl FieldManager<'_> {
 
     /// A merged object without what its manager applied `last`, does not any more, and nobody else owns. None if that
     /// was through a version that exists no more.
-    pub(super) fn prune(&self, merged: &Doc, managed: &Managed, last: &Owned) -> Option<Doc> {
+    pub(super) fn prune(
+        &self,
+        merged: &Doc,
+        config: &Doc,
+        managed: &Managed,
+        last: &Owned,
+    ) -> Option<Doc> {
         let then = self.through(&last.api_version)?;
         let merged = then.converted(merged, self)?;
         let last = walk::with_named(&last.fields, then.schema);
-        let mut pruned = walk::remove(merged.root(), &last, then.schema);
-        pruned = then.with_owned(&pruned, &merged, managed);
+        let sent = |matches| paths_where(config.root(), Place::root(self.schema), matches);
+        let (applied, nulls) = (managed.applied(), sent(|node| node.is_null()));
+        let mut emptied = Emptied {
+            empty: Some(&applied),
+            null: Some(&nulls),
+        };
+        let mut pruned = remove(merged.root(), &last, then.schema, emptied);
+        pruned = then.with_owned(&pruned, &merged, managed, emptied);
         for version in managed.versions().filter(|one| *one != then.api_version) {
             if let Some(other) = self.through(version)
                 && let Some(whole) = other.converted(&merged, &then)
             {
-                let kept = other.with_owned(&*other.converted(&pruned, &then)?, &whole, managed);
+                let kept =
+                    other.with_owned(&*other.converted(&pruned, &then)?, &whole, managed, emptied);
                 pruned = then.converted(&kept, &other)?.into_owned();
             }
         }
         // What was removed only because it stood in something removed comes back as well.
         let gone = then.missing(&pruned, &merged).intersection(&last);
-        let pruned = walk::remove(merged.root(), &gone, then.schema);
+        // Empty lists are in no field set: in the steps above, they and their parents would count as removed.
+        let with_lists = applied.union(&sent(|node| node.kind() == Kind::List && node.is_empty()));
+        emptied.empty = Some(&with_lists);
+        let pruned = remove(merged.root(), &gone, then.schema, emptied);
         Some(self.converted(&pruned, &then)?.into_owned())
     }
 
     /// A part of an object, with all that anybody owns of the whole through this version.
-    fn with_owned(&self, part: &Doc, whole: &Doc, managed: &Managed) -> Doc {
+    fn with_owned(&self, part: &Doc, whole: &Doc, managed: &Managed, emptied: Emptied<'_>) -> Doc {
         let owned = walk::with_named(&managed.through(self.api_version), self.schema);
         let gone = self.missing(part, whole).difference(&owned);
-        walk::remove(whole.root(), &gone, self.schema)
+        remove(whole.root(), &gone, self.schema, emptied)
     }
 
     /// The fields that a part of an object lacks.

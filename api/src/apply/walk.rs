@@ -1,5 +1,5 @@
 //! Walks over documents along their schema: which fields there are, what differs, what a merge
-//! gives, what is left when some are removed.
+//! gives.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::iter;
@@ -256,7 +256,7 @@ fn common<'s>(old: Option<Node<'_>>, new: Option<Node<'_>>, place: Place<'s>) ->
             _ => matches!(node.kind(), Kind::Object | Kind::Null),
         })
     };
-    let atom = place.atom(new.or(old));
+    let atom = place.atom(new.filter(|new| !new.is_null()).or(old));
     if fits(&atom, old) && fits(&atom, new) {
         atom
     } else {
@@ -285,6 +285,14 @@ fn differ(
     }
     match common(old, new, place) {
         Atom::Leaf if new.is_some() => {
+            // A value without a declared type may change from or to an object, whose fields have owners.
+            let fields = |node: Option<Node<'_>>| {
+                let object = node.filter(|node| node.kind() == Kind::Object);
+                object
+                    .map(|node| additions(node, place))
+                    .unwrap_or_default()
+            };
+            (found.removed, found.added) = (fields(old), fields(new));
             return Marks {
                 modified: true,
                 ..Marks::default()
@@ -555,67 +563,6 @@ fn push_merged(
 ) {
     if let Some(value) = merged(out, live, config, place) {
         out.push_id(list, value);
-    }
-}
-
-/// What is left of a document without some fields.
-pub(super) fn remove(node: Node<'_>, unwanted: &Set, schema: &Type) -> Doc {
-    let mut out = Doc::new();
-    if let Some(top) = remaining(&mut out, node, unwanted, Place::root(schema)) {
-        out.set_root(top);
-    }
-    out
-}
-
-fn remaining(out: &mut Doc, node: Node<'_>, unwanted: &Set, place: Place<'_>) -> Option<Id> {
-    match place.atom(Some(node)) {
-        // What is owned as a whole and reached by a path into it goes as a whole.
-        Atom::Leaf => match node.kind() {
-            Kind::List | Kind::Object => None,
-            _ => Some(out.graft(node)),
-        },
-        Atom::List(list) => {
-            let result = out.make(New::List);
-            let place = list.place();
-            for item in node.children() {
-                let step = list.element(item).ok();
-                if step.as_ref().is_some_and(|step| unwanted.has_step(step)) {
-                    continue;
-                }
-                let below = step.as_ref().and_then(|step| unwanted.below(step));
-                let kept = match below {
-                    Some(below) => remaining(out, item, below, place),
-                    None => Some(out.graft(item)),
-                };
-                if let Some(kept) = kept {
-                    out.push_id(result, kept);
-                }
-            }
-            (!out.node(result).is_empty()).then_some(result)
-        }
-        atom => {
-            let result = out.make(New::Object);
-            for child in node.children() {
-                let step = Step::Field(child.key().to_string().into());
-                if unwanted.has_step(&step) {
-                    continue;
-                }
-                let kept = match unwanted.below(&step) {
-                    Some(below) => remaining(
-                        out,
-                        child,
-                        below,
-                        atom.child(child.key()).unwrap_or(Place::Untyped),
-                    ),
-                    None => Some(out.graft(child)),
-                };
-                // What became empty is null for now: it is still somebody's, perhaps.
-                let kept = kept.unwrap_or_else(|| out.make(New::Null));
-                out.cells[kept.index()].key = out.add_text(child.key());
-                out.link_last(result, kept);
-            }
-            (!out.node(result).is_empty()).then_some(result)
-        }
     }
 }
 

@@ -221,6 +221,7 @@ impl Change for Rescale {
             kind: KIND,
             subresource: "scale",
             reset: None,
+            writable: None,
             now: &call.now,
             versions: None,
         };

@@ -1,6 +1,7 @@
 //! The verbs over a whole server: every kind lives and dies, reads are as fresh as they say, and nobody
 //! reaches more than they may.
 
+mod applies;
 mod around;
 mod counted;
 mod encodings;

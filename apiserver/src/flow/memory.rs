@@ -89,18 +89,23 @@ impl Memory {
                     let starts_anew = matches!(query.text("resourceVersion"), "" | "0");
                     info.name.is_empty() && (starts_anew || query.flag("sendInitialEvents"))
                 }
-                // Leases elect the controllers that free memory. Reviews store nothing.
-                "create" => {
-                    info.subresource.is_empty()
-                        && !matches!(
-                            &*info.group,
-                            "coordination.k8s.io"
-                                | "authentication.k8s.io"
-                                | "authorization.k8s.io"
-                        )
-                }
+                "create" => self.refuses_create(info, user),
                 _ => false,
             }
+    }
+
+    /// Whether a request may not create its object now, whatever its verb.
+    pub fn refuses_create(&self, info: &RequestInfo, user: &User) -> bool {
+        // Leases elect the controllers that free memory. Reviews store nothing.
+        let exempt = [
+            "coordination.k8s.io",
+            "authentication.k8s.io",
+            "authorization.k8s.io",
+        ];
+        self.is_short.load(Ordering::Relaxed)
+            && !user.is_in(MASTERS)
+            && info.subresource.is_empty()
+            && !exempt.contains(&&*info.group)
     }
 }
 

@@ -121,6 +121,19 @@ impl Strategy for Pod {
         }
     }
 
+    fn writable_fields(&self, subresource: &str) -> Option<&'static [&'static [&'static str]]> {
+        match subresource {
+            "ephemeralcontainers" => Some(&[&["spec", "ephemeralContainers"]]),
+            "resize" => Some(&[
+                &["spec", "containers", "*", "resources"],
+                &["spec", "containers", "*", "resizePolicy"],
+                &["spec", "initContainers", "*", "resources"],
+                &["spec", "initContainers", "*", "resizePolicy"],
+            ]),
+            _ => None,
+        }
+    }
+
     fn grace_seconds(&self, object: &Doc, asked: Option<i64>) -> Option<i64> {
         let pod = At::root(object);
         let own = pod.path(&["spec", "terminationGracePeriodSeconds"]);

@@ -12,6 +12,7 @@ use api::status::{Qualified, Status};
 use api::values::go;
 
 use super::call::Call;
+use super::object::normalize;
 use super::write::Change;
 use crate::error::Outcome;
 
@@ -245,10 +246,14 @@ impl Change for Apply {
             }
         };
         let applied = call.with_field_manager(|owners| {
-            owners.apply(live, &self.config, &call.manager, self.force)
+            owners.apply_and_compare(live, &self.config, &call.manager, self.force)
         });
-        let mut doc = applied.map_err(Status::apply)?;
-        call.finish(&mut doc, &call.row.schema)?;
+        let (mut doc, is_changed) = applied.map_err(Status::apply)?;
+        // A custom object is read with the defaults of its stored version. Those of another would be a change.
+        match is_changed || call.row.custom().is_none() {
+            true => call.finish(&mut doc, &call.row.schema)?,
+            false => normalize(&mut doc, &call.row.schema)?,
+        }
         Ok(doc)
     }
 

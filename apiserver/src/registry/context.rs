@@ -15,6 +15,7 @@ use crate::admission::Admission;
 use crate::authorization::Authorizer;
 use crate::encryption::Encrypted;
 use crate::error::Outcome;
+use crate::flow::memory::Memory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
@@ -44,6 +45,8 @@ pub struct Context {
     pub backends: Arc<Backends>,
     /// Builds the clients of webhooks.
     pub webhooks: Webhooks,
+    /// Says who is refused while memory is short.
+    pub memory: Memory,
     /// The server's metrics.
     pub metrics: Arc<Metrics>,
     /// Encryption at rest, if it is configured.

@@ -126,11 +126,27 @@ impl Call<'_> {
     }
 }
 
+/// Whether two objects differ at most in their generation, their revision and the times of their managed fields.
+pub(super) fn is_same_content(mut new: Doc, old: &Doc) -> bool {
+    for key in ["generation", "resourceVersion"] {
+        metadata::copy(&mut new, old, key);
+    }
+    are_alike(new.root(), old.root(), TIMES)
+}
+
+/// The entries of managed fields, in an order that does not depend on their times.
+fn by_manager(entries: Node<'_>) -> Vec<Node<'_>> {
+    let mut entries: Vec<_> = entries.children().collect();
+    let keys = ["manager", "operation", "apiVersion", "subresource"];
+    entries.sort_by_key(|entry| keys.map(|key| entry.text(&[key])));
+    entries
+}
+
 fn is_container(node: Node<'_>) -> bool {
     matches!(node.kind(), Kind::List | Kind::Object)
 }
 
-/// Whether two documents are alike but for what stands at a path; `*` is every element of a list.
+/// Whether two documents are alike but for what stands at a path; `*` is every entry of managed fields.
 fn are_alike(one: Node<'_>, other: Node<'_>, but: &[&str]) -> bool {
     let (true, [step, rest @ ..]) = (is_container(one), but) else {
         return one == other;
@@ -139,7 +155,7 @@ fn are_alike(one: Node<'_>, other: Node<'_>, but: &[&str]) -> bool {
         return false;
     }
     if one.kind() == Kind::List {
-        let mut pairs = one.children().zip(other.children());
+        let mut pairs = by_manager(one).into_iter().zip(by_manager(other));
         return one.len() == other.len() && pairs.all(|(mine, its)| are_alike(mine, its, rest));
     }
     let counts = |node: &Node<'_>| !rest.is_empty() || node.key() != *step;

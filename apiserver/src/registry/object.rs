@@ -184,7 +184,7 @@ impl Call<'_> {
     ///
     /// If the document is not of the type.
     pub fn finish(&self, doc: &mut Doc, schema: &Type) -> Outcome<()> {
-        conform_stored(doc, schema).map_err(|error| Status::bad_request(error.to_string()))?;
+        normalize(doc, schema)?;
         defaults::apply(doc, schema, &self.now);
         Ok(())
     }
@@ -232,6 +232,7 @@ impl Call<'_> {
             kind: self.row.resource().kind,
             subresource,
             reset: (!reset.is_empty()).then_some(&reset),
+            writable: self.row.strategy.writable_fields(subresource),
             now: &self.now,
             versions: versions.as_ref().map(|versions| versions as _),
         })
@@ -251,6 +252,11 @@ impl Call<'_> {
         let _ = conform(&mut doc, &self.row.schema, Unknown::Keep);
         doc
     }
+}
+
+/// Brings a document into its stored form, without adding defaults.
+pub(super) fn normalize(doc: &mut Doc, schema: &Type) -> Outcome<()> {
+    conform_stored(doc, schema).map_err(|error| Status::bad_request(error.to_string()).into())
 }
 
 fn other_version(found: &str, expected: &str) -> String {

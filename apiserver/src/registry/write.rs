@@ -13,8 +13,9 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::call::Call;
-use super::live::Live;
+use super::live::{Live, is_same_content};
 use super::long::is_long_write;
+use super::object::normalize;
 use super::retry::{BACKOFF, Refusal};
 use super::row::Stored;
 use crate::admission::Operation;
@@ -102,7 +103,9 @@ impl Call<'_> {
     /// Whatever stands against it.
     pub async fn update(&self, change: &dyn Change) -> Outcome<Written> {
         let mut live = self.cached()?;
-        if live.is_none() && !self.is_apply(change) {
+        let memory = &self.context.memory;
+        if live.is_none() && (!self.is_apply(change) || memory.refuses_create(self.info, self.user))
+        {
             live = self.verified().await?;
         }
         let mut backoff = BACKOFF;
@@ -155,6 +158,10 @@ impl Call<'_> {
         }
         // Whoever came to change what is there may not be allowed to make something new.
         self.context.authorizer.require(&self.as_create()).await?;
+        if self.context.memory.refuses_create(self.info, self.user) {
+            let message = "Too many requests, please try again later.";
+            return Err(Status::too_many_requests(message, 1).into());
+        }
         let mut doc = match change.next(self, None) {
             Ok(doc) => doc,
             Err(status) => return Err(self.confirm_refusal(status).await),
@@ -307,6 +314,16 @@ impl Call<'_> {
         }
         drop(old);
         let mut value = self.encode(new).await?;
+        if change.tracks_itself()
+            && self.row.custom().is_some()
+            && !live.object.is_of(&self.row.api_version)
+        {
+            // The conversion may have dropped all that changed. Repeating the apply would then write every time.
+            let mut stored = live.object.doc();
+            if is_same_content(Object::new(0, value.clone()).doc(), &stored) {
+                value = object::to_stored(&mut stored).into();
+            }
+        }
         let mut is_same = !is_ending && live.object.is_stored_as(&value);
         if is_same && let Some(encrypted) = &self.context.encrypted {
             // Whoever writes what is there already has it encrypted anew.
@@ -377,7 +394,12 @@ impl Call<'_> {
         for hook in &self.row.hooks {
             hook.prepare(self, new, old, along).await?;
         }
-        self.finish(new, self.stored_schema())
+        // A custom object is in the request's version here. Its defaults must not reach the parts that the update
+        // kept from the stored object, such as the spec in a status update.
+        match old.is_some() && self.row.custom().is_some() {
+            true => normalize(new, self.stored_schema()),
+            false => self.finish(new, self.stored_schema()),
+        }
     }
 
     pub(super) fn refuse(&self, doc: &Doc, errors: &[FieldError]) -> Outcome<()> {

@@ -183,7 +183,7 @@ impl Definition {
     }
 
     /// The conversion strategy `None`.
-    pub(super) fn relabel(&self, doc: &mut Doc, to: usize) -> Outcome<()> {
+    fn relabel(&self, doc: &mut Doc, to: usize) -> Outcome<()> {
         doc.set_path(&["apiVersion"], &self.versions[to].api_version);
         self.prune(doc, to)
     }

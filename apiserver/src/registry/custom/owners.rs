@@ -66,8 +66,8 @@ impl Versions for OtherVersions<'_> {
                 return None;
             }
         }
-        // Without the webhook's result, owners keep the fields that both versions have.
-        self.definition.relabel(&mut converted, to).ok()?;
+        // Not pruned: an apply converts its result to the manager's previous version and back, which must lose nothing.
+        converted.set_path(&["apiVersion"], api_version);
         Some(converted)
     }
 }
