@@ -1,6 +1,9 @@
 //! Upstream's own API server, unmodified, on a store of three members. `KUBE_APISERVER` names its binary;
 //! where it names none, these tests are counted as skipped (`deploy/skips.sh`).
 
+mod apply;
+mod writes;
+
 use std::fs::{self, File};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,15 +17,7 @@ fn nothing_is_lost_when_the_stores_leader_dies() {
     let dir = tempfile::tempdir().unwrap();
     let (store, port) = Dev::of_three(&dir.path().join("store"));
     let home = dir.path().join("server");
-    fs::create_dir(&home).unwrap();
-    let key = KeyPair::generate().unwrap();
-    fs::write(home.join("tokens.key"), key.serialize_pem()).unwrap();
-    fs::write(home.join("tokens.pub"), key.public_key_pem()).unwrap();
-    let kubectl = administrator(&home, port);
-    let server = start(&home, port, &store);
-    until("the server serves", || {
-        kubectl.succeeds(&["get", "namespace", "default"])
-    });
+    let (server, kubectl) = set_up(&home, port, &store);
 
     let watch = Talk::start(kubectl.command(&["get", "configmaps", "--watch", "-o", "name"]));
     let mut written = Vec::new();
@@ -53,6 +48,20 @@ fn nothing_is_lost_when_the_stores_leader_dies() {
     let names = kubectl.must(&list);
     is_in(&names.lines().map(str::to_owned).collect::<Vec<_>>());
     store.stop();
+}
+
+/// Creates the files of a new server in `home`, starts it, and waits until it serves.
+fn set_up(home: &Path, port: u16, store: &Dev) -> (Talk, Kubectl) {
+    fs::create_dir(home).unwrap();
+    let key = KeyPair::generate().unwrap();
+    fs::write(home.join("tokens.key"), key.serialize_pem()).unwrap();
+    fs::write(home.join("tokens.pub"), key.public_key_pem()).unwrap();
+    let kubectl = administrator(home, port);
+    let server = start(home, port, store);
+    until("the server serves", || {
+        kubectl.succeeds(&["get", "namespace", "default"])
+    });
+    (server, kubectl)
 }
 
 /// Starts the server on a port of loopback, with all of its files in `home`.
