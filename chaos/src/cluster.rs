@@ -1,13 +1,16 @@
 //! The cluster under test: processes, each in a network of its own where the run needs it.
 
 mod command;
+mod disk_delay;
 mod disks;
+mod links;
 mod logs;
 mod network;
 mod processes;
 mod questions;
 
 pub use command::{Launch, System};
+pub use disk_delay::DiskDelay;
 pub use disks::Disks;
 pub use network::Network;
 pub(crate) use network::{BRIDGE, GATEWAY};
@@ -16,7 +19,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
 use std::process::Child;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 
 use crate::client::{Target, Tls};
 use crate::evidence::Trouble;
@@ -35,6 +38,8 @@ pub struct Plan {
     pub networks: bool,
     /// What members' data lies on; all but the shared one need a sandbox.
     pub disks: Disks,
+    /// Whether members get a [`DiskDelay`].
+    pub disk_delays: bool,
     /// A library that is loaded into members before any other: for planted faults.
     pub preload: Option<PathBuf>,
     /// Directory of data and logs.
@@ -49,6 +54,8 @@ pub struct Cluster {
     network: Network,
     tls: Tls,
     places: Vec<Place>,
+    /// One for each place, or none.
+    disk_delays: Vec<DiskDelay>,
     /// What went wrong by itself.
     pub troubles: Vec<Trouble>,
 }
@@ -80,7 +87,10 @@ impl Cluster {
             Network::loopback(places)?
         };
         let tls = pki::make(&plan.dir.join("pki"), &network.addresses())?;
+        let delayed = (0..places).filter(|_| plan.disk_delays);
+        let disk_delays = delayed.map(|place| DiskDelay::new(&plan.dir, &format!("m{place}")));
         let mut cluster = Cluster {
+            disk_delays: disk_delays.collect::<Result<_>>()?,
             plan,
             network,
             tls,
@@ -116,6 +126,20 @@ impl Cluster {
     /// The members' networks.
     pub fn network(&mut self) -> &mut Network {
         &mut self.network
+    }
+
+    /// The speed of a member's disk.
+    ///
+    /// # Errors
+    ///
+    /// Unless the plan has `disk_delays`.
+    pub fn disk_delay(&self, member: usize) -> Result<&DiskDelay> {
+        let delay = self.disk_delays.get(member);
+        delay.context("the cluster is not planned for slow disks")
+    }
+
+    pub(crate) fn heal_disk_delays(&self) -> Result<()> {
+        self.disk_delays.iter().try_for_each(DiskDelay::heal)
     }
 
     /// Directory of a member's data.

@@ -227,6 +227,7 @@ impl Fault {
 /// When a member cannot be started or a rule cannot be removed.
 pub async fn heal(cluster: &mut Cluster) -> Result<()> {
     cluster.resume_all()?;
+    cluster.heal_disk_delays()?;
     cluster.network().heal()?;
     for member in cluster.members() {
         disk::free(cluster, member)?;

@@ -87,6 +87,7 @@ async fn record(options: &Run, scenario: Scenario, system: &System, dir: &Path) 
         spares: scenario.spares(),
         networks: scenario.needs_networks(),
         disks: scenario.disks(),
+        disk_delays: false,
         preload: plants::library(&options.store.plant, &members_dir)?,
         dir: members_dir,
     };

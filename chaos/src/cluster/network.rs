@@ -10,6 +10,7 @@ use std::process::Command;
 use anyhow::{Result, bail};
 use hosts::{Bridge, Host};
 
+use super::links;
 use crate::sandbox::{is_inside, system};
 
 /// The bridge in the sandbox's network, and its address.
@@ -185,8 +186,9 @@ impl Network {
     ///
     /// When nft refuses.
     pub fn heal(&self) -> Result<()> {
+        let rules = format!("flush set inet chaos blocked; {}", links::healing_rules());
         for host in &self.hosts {
-            host.run("nft", &["flush set inet chaos blocked"])?;
+            host.run("nft", &[&rules])?;
         }
         Ok(())
     }

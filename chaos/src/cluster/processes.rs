@@ -35,7 +35,11 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(self.log(member))?;
-        let mut command = self.network.command(member, self.plan.system.binary());
+        let binary = self.plan.system.binary();
+        let mut command = match self.disk_delays.get(member) {
+            Some(disk) => disk.command(binary, |path| self.network.command(member, path)),
+            None => self.network.command(member, binary),
+        };
         crate::worker_threads::vary(&mut command, member);
         if let Some(library) = &self.plan.preload {
             command.env("LD_PRELOAD", library);

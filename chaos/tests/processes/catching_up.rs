@@ -36,6 +36,7 @@ async fn soak_a_learner_catches_up_with_a_gigabyte_while_clients_write() {
         spares: 1,
         networks: false,
         disks: Disks::Shared,
+        disk_delays: false,
         preload: None,
         dir: dir.path().to_owned(),
     };
