@@ -224,7 +224,7 @@ pub struct ProcessConfig {
     /// Where traces are sent by OTLP over gRPC. Default: nowhere.
     pub otlp_endpoint: Option<String>,
     /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
-    #[serde(with = "text")]
+    #[serde(with = "super::values::small_number")]
     pub worker_threads: u8,
 }
 

@@ -139,7 +139,7 @@ pub struct StoreConfig {
     /// Where traces are sent by OTLP over gRPC, such as `http://127.0.0.1:4317`. Default: nowhere.
     pub otlp_endpoint: Option<String>,
     /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
-    #[serde(with = "text")]
+    #[serde(with = "super::values::small_number")]
     pub worker_threads: u8,
 }
 

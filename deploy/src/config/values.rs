@@ -396,6 +396,21 @@ pub mod text {
     }
 }
 
+/// As [`text`] for a `u8`, with an error that names the range.
+pub mod small_number {
+    use serde::{Deserializer, de::Error};
+
+    pub use super::text::serialize;
+
+    /// Reads the number from a scalar.
+    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
+        let text: String = super::text::deserialize(deserializer)?;
+        text.parse().map_err(|_| {
+            D::Error::custom(format!("`{text}` is not a number from 0 to {}", u8::MAX))
+        })
+    }
+}
+
 /// Several values, for `#[serde(with = …)]`: a sequence, or one text with commas between them.
 pub mod texts {
     use super::{Deserialize, FromStr, Scalar, Serialize, fmt};
