@@ -36,6 +36,15 @@ pub(super) fn expand(filter: &str) -> String {
                 continue;
             }
             let child = target.strip_prefix(former);
+            // A parent of the former path yields to a parent of the current one, unless it is the deeper of the two.
+            let overrides = |(other, _): &(&str, &str)| {
+                !other.is_empty()
+                    && current.starts_with(other)
+                    && other.split("::").count() >= target.split("::").count()
+            };
+            if child.is_none() && directives.iter().any(overrides) {
+                continue;
+            }
             if let Some(child) = child.or(former.starts_with(target).then_some("")) {
                 expanded += &format!("{current}{child}={level},");
             }
@@ -60,6 +69,23 @@ mod tests {
                 "deploy::archive=off,deploy",
                 "services::archive=trace,services::archive=off,",
             ),
+        ] {
+            assert_eq!(expand(filter), format!("{added}{filter}"));
+        }
+    }
+
+    #[test]
+    fn a_former_parent_does_not_override_the_current_one() {
+        for (filter, added) in [
+            (
+                "trireme=warn,services=debug",
+                "controllers::manifests=warn,",
+            ),
+            (
+                "services=debug,trireme=warn",
+                "controllers::manifests=warn,",
+            ),
+            ("services=warn,trireme::vip=debug", "services::vip=debug,"),
         ] {
             assert_eq!(expand(filter), format!("{added}{filter}"));
         }
