@@ -1,6 +1,7 @@
 //! Scales what HorizontalPodAutoscalers name, by what is measured.
 
 pub mod metrics;
+mod observer;
 pub mod plan;
 
 use std::collections::HashMap;
@@ -16,6 +17,7 @@ use kube::api::PostParams;
 use seams::lock;
 
 use self::metrics::Metrics;
+use self::observer::Observer;
 use self::plan::limits::History;
 use self::plan::{Decision, Measured, Observed};
 use crate::context::Context;
@@ -46,6 +48,7 @@ pub struct Autoscaling {
     metrics: Metrics,
     clock: SteadyClock,
     memory: Mutex<HashMap<Key, Memory>>,
+    observer: Arc<Observer>,
     _subscription: Subscription,
 }
 
@@ -70,6 +73,7 @@ impl Controller for Autoscaling {
             autoscalers,
             clock: context.steady_clock(),
             memory: Mutex::default(),
+            observer: Observer::shared(context),
             _subscription: subscription,
         }
     }
@@ -195,7 +199,11 @@ impl Autoscaling {
         measured: &[Measured],
     ) -> Decision {
         let mut memory = self.memory();
-        memory.entry(key.clone()).or_default().selector = selector;
+        let inherit = || Memory {
+            history: self.observer.history(key, scale.spec_replicas, &self.clock),
+            selector: None,
+        };
+        memory.entry(key.clone()).or_insert_with(inherit).selector = selector;
         let mut rivals: Vec<_> = memory
             .iter()
             .filter(|(other, _)| other.namespace == key.namespace)

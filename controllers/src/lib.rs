@@ -7,6 +7,7 @@
 //! - [`manager`]: the table of controllers, and what runs them; [`settings`]
 //! - [`controller`]: what a controller is; [`context`]: what it gets; [`note`]: what it tells users;
 //!   [`fresh`] and [`merge`]: how it changes objects; `testing`: a server for its tests
+//! - `standby`: waits that a new leader continues
 //! - `retained`: state that outlasts a term; `steady_clock`: durations that ignore steps of the wall clock
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
 //!   and [`raw`]; [`go`]: how messages show them
@@ -84,6 +85,7 @@ mod service_account_token;
 pub mod service_cidr;
 pub mod service_endpoints;
 pub mod settings;
+mod standby;
 pub mod statefulset;
 pub mod status;
 mod steady_clock;

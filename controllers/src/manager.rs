@@ -209,7 +209,7 @@ impl Manager {
             rows: rows.copied().collect(),
             informers: Informers::new(own.clone(), seams, tasks),
             reader: own,
-            retained: Retained::default(),
+            retained: Retained::new(tasks),
             access,
             settings: Arc::new(settings),
             seams: seams.clone(),

@@ -1,5 +1,6 @@
 //! Pod garbage collection: pods that no node and no controller will ever remove.
 
+mod missing_nodes;
 mod plan;
 
 use std::collections::BTreeSet;
@@ -16,11 +17,13 @@ use seams::lock;
 use serde_json::json;
 use tokio::time::sleep;
 
+use self::missing_nodes::MissingNodes;
 use self::plan::{Quarantine, Reason};
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::pod::{ConditionStatus, ConditionType, Pod};
+use crate::standby::Waits;
 use crate::steady_clock::SteadyClock;
 
 /// How often pods are looked at.
@@ -35,6 +38,7 @@ pub(crate) struct PodGc {
     nodes: Informer<Node>,
     clock: SteadyClock,
     quarantine: Mutex<Quarantine>,
+    missing: Arc<Waits<MissingNodes>>,
 }
 
 #[async_trait]
@@ -49,6 +53,7 @@ impl Controller for PodGc {
             nodes: context.informers.of::<Node>(),
             clock: context.steady_clock(),
             quarantine: Mutex::default(),
+            missing: Waits::shared(context, MissingNodes::new(&context.informers)),
         }
     }
 
@@ -68,7 +73,10 @@ impl Controller for PodGc {
         let now = self.clock.now();
         let ripe = {
             let mut quarantine = lock(&self.quarantine);
-            quarantine.look(&pods, &nodes, now)
+            quarantine.look(&pods, &nodes, now, |node| {
+                let elapsed = self.missing.elapsed(&node.to_string()).remove(node);
+                elapsed.map(|elapsed| self.clock.ago(elapsed))
+            })
         };
         let mut gone = BTreeSet::new();
         let api = Api::<Node>::all(self.context.client.clone());

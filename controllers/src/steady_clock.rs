@@ -1,6 +1,7 @@
 //! Timestamps for durations that a controller measures itself, like Go's monotonic clock reading.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use jiff::Timestamp;
 use seams::Clock;
@@ -24,6 +25,12 @@ impl SteadyClock {
 
     pub(crate) fn started(&self) -> Timestamp {
         self.origin.0
+    }
+
+    /// The reading at some time before now.
+    pub(crate) fn ago(&self, elapsed: Duration) -> Timestamp {
+        let now = self.now();
+        now.checked_sub(elapsed).unwrap_or(now)
     }
 
     pub(crate) fn now(&self) -> Timestamp {

@@ -1,5 +1,7 @@
 //! A real API server on a store in memory for tests of controllers, with clients for anybody.
 
+mod manual_cluster;
+
 use std::fmt::Debug;
 
 use apiserver::testing::Server;
@@ -17,6 +19,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 use tower::Service as _;
 
+pub(crate) use self::manual_cluster::ManualCluster;
 use crate::context::Context;
 use crate::controller::Row;
 use crate::manager::Manager;

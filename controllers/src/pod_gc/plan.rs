@@ -56,12 +56,13 @@ pub(crate) struct Quarantine(BTreeMap<String, Timestamp>);
 
 impl Quarantine {
     /// Takes in which nodes pods name and which there are. Gives those that have been missing for
-    /// long enough to ask the server about them.
+    /// long enough to ask the server about them. `observed` may know of an earlier start than now.
     pub(crate) fn look(
         &mut self,
         pods: &[Arc<Pod>],
         nodes: &[Arc<Node>],
         now: Timestamp,
+        observed: impl Fn(&str) -> Option<Timestamp>,
     ) -> BTreeSet<String> {
         let there: BTreeSet<&str> = nodes.iter().map(|node| node.name()).collect();
         let named = pods.iter().map(|pod| pod.spec.node_name.as_str());
@@ -70,7 +71,9 @@ impl Quarantine {
             .collect();
         self.0.retain(|name, _| missing.contains(name.as_str()));
         for name in missing {
-            self.0.entry(name.to_string()).or_insert(now);
+            self.0
+                .entry(name.to_string())
+                .or_insert_with(|| observed(name).unwrap_or(now));
         }
         let ripe = self
             .0
@@ -244,15 +247,25 @@ mod tests {
         let pods = pods(&["a one Running", "b two Running", "c - Pending"]);
         let both = nodes(&["one True -", "two True -"]);
         let mut quarantine = Quarantine::default();
-        assert!(quarantine.look(&pods, &both[..1], at(0)).is_empty());
-        assert!(quarantine.look(&pods, &both[..1], at(39)).is_empty());
+        assert!(
+            quarantine
+                .look(&pods, &both[..1], at(0), |_| None)
+                .is_empty()
+        );
+        assert!(
+            quarantine
+                .look(&pods, &both[..1], at(39), |_| None)
+                .is_empty()
+        );
         assert_eq!(
-            quarantine.look(&pods, &both[..1], at(40)),
+            quarantine.look(&pods, &both[..1], at(40), |_| None),
             BTreeSet::from(["two".to_string()])
         );
-        assert!(quarantine.look(&pods, &both, at(60)).is_empty());
+        assert!(quarantine.look(&pods, &both, at(60), |_| None).is_empty());
         assert!(
-            quarantine.look(&pods, &both[..1], at(61)).is_empty(),
+            quarantine
+                .look(&pods, &both[..1], at(61), |_| None)
+                .is_empty(),
             "it starts anew"
         );
     }

@@ -2,11 +2,12 @@
 //! drivers' sidecars act on, and says in a node's status what is attached to it.
 //!
 //! What is attached is what VolumeAttachments say: nothing has to be rebuilt when another process
-//! takes over. Since when nobody wants a volume is remembered here alone, as upstream does.
+//! takes over. Since when nobody wants a volume is observed by standbys too (`unwanted`).
 
 mod observe;
 mod plan;
 mod report;
+mod unwanted;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -27,6 +28,7 @@ use crate::controller::{Again, Controller, Error};
 use crate::node::Node;
 use crate::note;
 use crate::pod::Pod;
+use crate::standby::Waits;
 use crate::steady_clock::SteadyClock;
 
 /// What is to be looked at.
@@ -63,6 +65,7 @@ pub struct AttachDetach {
     context: Context,
     recorder: Recorder,
     informed: Informed,
+    unwanted: Arc<Waits<Informed>>,
     /// Each with the clock that its times are from.
     memories: Mutex<BTreeMap<Arc<str>, (Memory, SteadyClock)>>,
     /// Volumes that a node's status leaves out since they are about to be detached.
@@ -80,6 +83,7 @@ impl Controller for AttachDetach {
             context: context.clone(),
             recorder: context.recorder("attachdetach-controller"),
             _subscriptions: informed.wake(queue),
+            unwanted: Waits::shared(context, informed.clone()),
             informed,
             memories: Mutex::default(),
             leaving: Mutex::default(),
@@ -105,8 +109,7 @@ impl AttachDetach {
         };
         let mut world = self.informed.world(driver, handle);
         let known = lock(&self.memories).get(name).cloned();
-        let (memory, clock) =
-            known.unwrap_or_else(|| (Memory::default(), self.context.steady_clock()));
+        let (memory, clock) = known.unwrap_or_else(|| self.inherit(name));
         let unseen = self.add_unseen(&mut world, &memory).await?;
         let mut plan = plan::plan(&world, &memory, clock.now());
         plan.memory.unseen.extend(unseen);

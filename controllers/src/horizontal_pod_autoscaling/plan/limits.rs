@@ -8,7 +8,7 @@ use k8s_openapi::api::autoscaling::v2::{
     HPAScalingPolicy, HPAScalingRules, HorizontalPodAutoscalerBehavior,
 };
 
-/// What was recommended and done before; lost with the process, as upstream's.
+/// What was recommended and done before.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct History {
     recommendations: Vec<(Timestamp, i32)>,
@@ -175,7 +175,32 @@ impl<'a> Behavior<'a> {
     }
 }
 
+/// For the reason of an `AbleToScale` condition: 1 if a window held back more replicas, -1 if fewer.
+pub(crate) fn held_back(reason: &str) -> Option<i32> {
+    [(UP_STABILIZED.0, 1), (DOWN_STABILIZED.0, -1)]
+        .into_iter()
+        .find_map(|(known, step)| (known == reason).then_some(step))
+}
+
 impl History {
+    /// The history of earlier terms. A change is negative if it removed replicas.
+    pub(crate) fn inherited(
+        recommendations: Vec<(Timestamp, i32)>,
+        changes: &[(Timestamp, i32)],
+    ) -> Self {
+        let with_sign = |sign| {
+            let changes = changes.iter().filter(|(_, change)| change.signum() == sign);
+            changes
+                .map(|(at, change)| (*at, change.saturating_abs()))
+                .collect()
+        };
+        Self {
+            recommendations,
+            ups: with_sign(1),
+            downs: with_sign(-1),
+        }
+    }
+
     /// Starts with what there is, so that a new controller does not shrink at once.
     pub fn begin(&mut self, current: i32, now: Timestamp) {
         if self.recommendations.is_empty() {
