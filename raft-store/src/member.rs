@@ -10,6 +10,7 @@
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
 //!   [`silence`]: the hint about dead members.
 //! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
+//! - [`majority_clock`]: the time to use while the own clock is wrong.
 //! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
@@ -30,6 +31,7 @@ mod joining;
 mod leader_placement;
 mod leader_preference;
 pub mod lessor;
+mod majority_clock;
 mod measured;
 pub mod membership;
 mod monitor;
@@ -67,6 +69,7 @@ pub use crate::consensus::standing::Standing;
 pub use config::Config;
 pub use fatal::FailureKind;
 pub use identity::Identity;
+pub use majority_clock::ClockStatus;
 pub use options::Options;
 pub use placement::{Placement, Topology, TopologyMember};
 
@@ -97,6 +100,7 @@ struct Inner {
     placements: placement::Placements,
     leader_placement: leader_placement::LeaderPlacement,
     impairments: impairment::Impairments,
+    majority_clock: majority_clock::MajorityClock,
     seams: Seams,
     tasks: Tasks,
     /// The tasks that serve clients: they end before the others.

@@ -30,7 +30,7 @@ impl Offset {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Verdict {
+pub(super) enum Verdict {
     Right,
     /// The majority is ahead by so many milliseconds.
     Wrong(i64),
@@ -65,6 +65,10 @@ pub(super) struct ClockCheck {
 impl ClockCheck {
     pub(super) fn update(&mut self, member: &Member, offsets: &[Offset], voters: &BTreeSet<u64>) {
         let verdict = compare(offsets, voters.len(), voters.contains(&member.id()));
+        member
+            .0
+            .majority_clock
+            .record(verdict, &*member.seams().clock);
         match verdict {
             Verdict::Right => member.clear_impairment(Impairment::Clock),
             Verdict::Wrong(millis) if self.was_wrong => {

@@ -300,6 +300,7 @@ async fn start(
         lineage,
         splits: Default::default(),
         impairments: Default::default(),
+        majority_clock: Default::default(),
         config,
         record,
         leader_placement: LeaderPlacement::new(options.leader_regions.clone()),
