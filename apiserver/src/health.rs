@@ -1,7 +1,8 @@
 //! `/healthz`, `/livez` and `/readyz`: their responses. `checks` has the checks, and `shared_faults` decides which
-//! failures leave the server in service.
+//! failures leave the server in service. `older_servers` probes those that publish no faults.
 
 mod checks;
+mod older_servers;
 mod shared_faults;
 #[cfg(test)]
 mod tests;
@@ -9,6 +10,8 @@ mod tests;
 use std::collections::BTreeSet;
 
 use self::checks::{Probe, State};
+pub(crate) use self::older_servers::probe_older_servers;
+pub use self::shared_faults::has_started;
 pub(crate) use self::shared_faults::reported_faults;
 use crate::instance::Api;
 use crate::request::Query;

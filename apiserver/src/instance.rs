@@ -1,5 +1,6 @@
 //! One API server: everything that requests share.
 
+mod local_member;
 pub(crate) mod peers;
 
 use std::net::IpAddr;
@@ -7,6 +8,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+pub use self::local_member::LocalMember;
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
 use crate::audit::Auditor;
@@ -24,6 +26,8 @@ pub struct Api {
     pub(crate) context: Context,
     /// What every cluster has was there once: until then nobody but masters may do anything.
     pub is_bootstrapped: AtomicBool,
+    /// The bootstrap keeps failing, in a cluster that an earlier one has made usable.
+    pub(crate) is_bootstrap_stuck: AtomicBool,
     /// Gives services addresses and ports.
     pub allocator: Arc<Allocator>,
     /// Finds out who asks.
@@ -40,6 +44,8 @@ pub struct Api {
     pub addresses: Addresses,
     /// A master sets it after the start.
     pub placement: OnceLock<Placement>,
+    /// A master sets it after the start, too.
+    pub member: OnceLock<Arc<dyn LocalMember>>,
     /// The cluster's API servers.
     pub(crate) peers: Mutex<peers::Peers>,
     /// What was built.

@@ -208,6 +208,8 @@ impl Api {
             context,
             allocator,
             is_bootstrapped: AtomicBool::new(false),
+            is_bootstrap_stuck: AtomicBool::new(false),
+            member: std::sync::OnceLock::new(),
             placement: std::sync::OnceLock::new(),
             peers: std::sync::Mutex::default(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),

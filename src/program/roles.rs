@@ -3,11 +3,12 @@
 //! - [`store`]: a store member; [`apiserver`](mod@apiserver): an API server. Both follow the [`format_level`].
 //! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
 //!   their connection to the API when they run alone.
-//! - [`server`]: a master, which is all but the node, with its [`store_metrics`].
+//! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
 pub(crate) mod format_level;
+mod majority_clock;
 pub(crate) mod node;
 pub(crate) mod process;
 pub(crate) mod server;

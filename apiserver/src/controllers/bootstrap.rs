@@ -31,7 +31,7 @@ use tokio::time::{Instant, sleep};
 use crate::authorization::bootstrap_policy;
 use crate::authorization::bootstrap_policy::Operation;
 use crate::error::Outcome;
-use crate::instance::Api;
+use crate::instance::{Api, peers};
 use crate::registry::Own;
 use crate::registry::change::Replace;
 use crate::registry::delete::DeleteOptions;
@@ -59,6 +59,9 @@ const NAMESPACES: [&str; 4] = ["default", "kube-system", "kube-public", "kube-no
 const INTERVAL: Duration = Duration::from_secs(10);
 /// Before the first is done, somebody may be waiting.
 const FIRST_RETRY: Duration = Duration::from_millis(100);
+/// A bootstrap that has failed for this long is stuck. The servers have exchanged their faults by then.
+const STUCK_AFTER: Duration = peers::LIFETIME;
+const STUCK_RETRY: Duration = Duration::from_secs(2);
 /// How long one write may take.
 const PATIENCE: Duration = Duration::from_secs(10);
 /// Writes that are under way at once. Each takes a round trip between masters, and a new cluster needs about 200.
@@ -88,11 +91,12 @@ fn object(api_version: &str, kind: &str, namespace: &str, name: &str) -> Doc {
 pub fn keep(api: &Arc<Api>) {
     let namespaces_exist = Arc::new(Notify::new());
     endpoints::keep(api, namespaces_exist.clone());
+    api.keep("older-apiservers", crate::health::probe_older_servers);
     api.keep("bootstrap", move |api| run(api, namespaces_exist.clone()));
 }
 
 async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
-    let mut pause = FIRST_RETRY;
+    let (mut pause, mut failing_since) = (FIRST_RETRY, None);
     loop {
         match ensure(&api, &namespaces_exist).await {
             Ok(()) => {
@@ -100,11 +104,26 @@ async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
                 pause = INTERVAL;
             }
             Err(status) => {
-                tracing::warn!(%status, "cannot create the bootstrap objects")
+                tracing::warn!(%status, "cannot create the bootstrap objects");
+                let now = Instant::now();
+                failing_since = is_usable(&api).then(|| failing_since.unwrap_or(now));
+                if failing_since.is_some_and(|since| now - since >= STUCK_AFTER) {
+                    api.is_bootstrap_stuck.store(true, Ordering::Relaxed);
+                    pause = pause.max(STUCK_RETRY);
+                }
             }
         }
         sleep(pause).await;
     }
+}
+
+/// Whether the store commits and an earlier bootstrap has finished: this Service follows all its required steps.
+fn is_usable(api: &Api) -> bool {
+    !api.storage.quorum.scope().is_cancelled()
+        && api
+            .objects()
+            .get("", "services", "default", "kubernetes")
+            .is_some()
 }
 
 async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {

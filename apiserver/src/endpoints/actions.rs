@@ -97,6 +97,7 @@ async fn token(api: &Api, call: &Call<'_>, body: Vec<u8>, form: Form) -> Outcome
     let (mut request, schema) = write::read_as(call, body, kind)?;
     let account = call.current().await?.doc();
     call.admit_action(Operation::Create, &mut request).await?;
+    api.verified_clock().await?;
     let now = api.seams.clock.wall();
     issuer.prepare(&mut request, &account, now)?;
     let bound = issuer.bound(&request, &api.lookup).await?;

@@ -4,6 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use raft_store::member::ClockStatus;
+use seams::lock;
 use tokio::time::{Instant, timeout};
 
 use crate::instance::Api;
@@ -43,6 +45,8 @@ pub(super) enum State {
     Keys,
     /// No task of the process is in a crash loop.
     Tasks,
+    /// The machine's wall clock is no outlier among the store's members.
+    Clock,
     /// The server is not shutting down.
     Running,
 }
@@ -93,6 +97,7 @@ const READINESS: &[(&str, State)] = &[
     ("informer-sync", State::CacheFilled),
     ("encryption-keys", State::Keys),
     ("tasks", State::Tasks),
+    ("clock", State::Clock),
 ];
 
 /// Further checks of `/healthz` and `/readyz`.
@@ -128,7 +133,7 @@ impl Probe {
 impl State {
     /// Whether anonymous clients may see the reason of a failure: it names keys or tasks, and no objects.
     pub(super) fn has_public_reason(self) -> bool {
-        matches!(self, Self::Keys | Self::Tasks)
+        matches!(self, Self::Keys | Self::Tasks | Self::Clock)
     }
 
     /// # Errors
@@ -141,7 +146,11 @@ impl State {
                 Some(_) => Ok(()),
                 None => Err("the store does not answer".to_string()),
             },
-            (Self::Store, _) => store(api).await,
+            (Self::Store, _) => {
+                let outcome = store(api).await;
+                lock(&api.peers).record_store_check(outcome.is_err(), Instant::now());
+                outcome
+            }
             (Self::CacheFilled | Self::Task(_), Probe::Liveness) => {
                 unless_waiting(api, cache_filled(api))
             }
@@ -153,6 +162,7 @@ impl State {
                 let complaint = api.encrypted.as_ref().and_then(|one| one.complaint());
                 complaint.map_or(Ok(()), Err)
             }
+            (Self::Clock, _) => clock(api),
             (Self::Keys, _) => keys(api),
             (Self::Tasks, _) => tasks(api, None),
             (Self::Running, _) if api.is_leaving() => Err("process is shutting down".to_string()),
@@ -197,6 +207,15 @@ async fn store(api: &Api) -> Result<(), String> {
     }
 }
 
+pub(super) fn clock(api: &Api) -> Result<(), String> {
+    match api.clock_status() {
+        ClockStatus::Outlier(_) => {
+            Err("the clock differs from the other masters'; check time synchronization".to_string())
+        }
+        ClockStatus::Trusted | ClockStatus::Unverified => Ok(()),
+    }
+}
+
 fn cache_filled(api: &Api) -> Result<(), String> {
     match api.storage.cache.applied() {
         0 => Err("the watch cache is not filled yet".to_string()),
@@ -214,6 +233,8 @@ fn bootstrapped(api: &Api) -> Result<(), String> {
 /// Start-up is stuck only if it has not finished within the grace period although the store has a quorum.
 fn unless_waiting(api: &Api, step: Result<(), String>) -> Result<(), String> {
     let is_waiting = api.is_bootstrapped.load(Ordering::Relaxed)
+        // A restart would interrupt a server that may be in service.
+        || api.is_bootstrap_stuck.load(Ordering::Relaxed)
         || api.seams.clock.now() < api.started + LIVEZ_GRACE_PERIOD
         || api.storage.quorum.scope().is_cancelled();
     if is_waiting { Ok(()) } else { step }

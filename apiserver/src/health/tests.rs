@@ -1,14 +1,20 @@
 //! Health checks of a whole server under faults.
 
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
 use http::Request;
 use http_body_util::BodyExt;
+use raft_store::member::ClockStatus;
 use raft_store::pb::etcdserverpb::PutRequest;
+use seams::lock;
+use serde_json::json;
 use tower::Service;
 
 use crate::controllers::bootstrap::myself;
+use crate::instance::LocalMember;
 use crate::testing::{Server, eventually, until};
 
 async fn get(server: &Server, path: &str) -> (u16, String) {
@@ -115,4 +121,140 @@ async fn a_task_that_panics_is_restarted_counted_and_fails_readiness() {
     healthy.api.leave();
     let (code, page) = readiness_with(&server, "warn: staying in service").await;
     assert!(code == 200 && page.contains(failure), "{page}");
+}
+
+struct FakeMember {
+    clock: Mutex<ClockStatus>,
+    is_healthy: AtomicBool,
+    has_voters: AtomicBool,
+}
+
+impl FakeMember {
+    fn of(server: &Server) -> Arc<Self> {
+        let member = Arc::new(Self {
+            clock: Mutex::new(ClockStatus::Trusted),
+            is_healthy: true.into(),
+            has_voters: true.into(),
+        });
+        server.api.member.get_or_init(|| member.clone());
+        member
+    }
+}
+
+impl LocalMember for FakeMember {
+    fn clock_status(&self) -> ClockStatus {
+        *lock(&self.clock)
+    }
+
+    fn is_healthy(&self) -> bool {
+        self.is_healthy.load(Ordering::Relaxed)
+    }
+
+    fn is_voter(&self, _: &str) -> bool {
+        self.has_voters.load(Ordering::Relaxed)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unverified_clock_issues_no_token_and_a_wrong_one_fails_readiness() {
+    let server = Server::start().await;
+    let (_healthy, member) = (server.another("two").await, FakeMember::of(&server));
+    server.namespace("a").await;
+    let path = "/api/v1/namespaces/a/serviceaccounts/default/token";
+    server.create(path, r#"{"spec": {}}"#).await.ok();
+    *lock(&member.clock) = ClockStatus::Unverified;
+    assert_eq!(server.create(path, r#"{"spec": {}}"#).await.code, 503);
+    *lock(&member.clock) = ClockStatus::Outlier(UNIX_EPOCH);
+    let (_, page) = readiness_with(&server, "readyz check failed").await;
+    assert!(
+        page.contains("[-]clock failed: the clock differs"),
+        "{page}"
+    );
+    assert_eq!(get(&server, "/livez").await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_store_that_becomes_slow_fails_readiness_only_beside_an_unhealthy_member() {
+    let first = Server::start().await;
+    let (server, store) = first.another_with_losses("two").await;
+    let member = FakeMember::of(&server);
+    published(&server, "two", "trireme.io/faults").await;
+    store.delay_progress(Duration::from_secs(60));
+    assert_eq!(readiness_with(&server, "[-]etcd failed").await.0, 200);
+    member.is_healthy.store(false, Ordering::Relaxed);
+    assert_eq!(get(&server, "/readyz").await.0, 500);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_server_whose_bootstrap_fails_serves_once_no_other_does() {
+    let first = Server::start().await;
+    let roles = "/apis/rbac.authorization.k8s.io/v1/clusterroles";
+    first
+        .ask("DELETE", &format!("{roles}/system:node-proxier"), "")
+        .await
+        .ok();
+    let webhook = json!({"metadata": {"name": "down"}, "webhooks": [{"name": "down.example.com", "sideEffects": "None",
+        "admissionReviewVersions": ["v1"], "clientConfig": {"service": {"namespace": "default", "name": "missing"}},
+        "rules": [{"operations": ["*"], "apiGroups": ["*"], "apiVersions": ["*"], "resources": ["clusterroles"]}]}]});
+    let webhooks = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations";
+    first.create(webhooks, &webhook.to_string()).await.ok();
+    let (server, store) = first.another_cut_off("two");
+    store.cut_off(false);
+    until("the bootstrap is stuck", || async {
+        server.api.is_bootstrap_stuck.load(Ordering::Relaxed)
+    })
+    .await;
+    readiness_with(&server, "readyz check failed").await;
+    assert!(!super::has_started(&server.api));
+    first.tasks.cancel();
+    let (_, page) = readiness_with(&server, "readyz check passed").await;
+    assert!(
+        page.contains("[-]poststarthook/rbac/bootstrap-roles"),
+        "{page}"
+    );
+    assert!(super::has_started(&server.api));
+    server
+        .ask("DELETE", &format!("{webhooks}/down"), "")
+        .await
+        .ok();
+    readiness_with(&server, "[+]poststarthook/rbac/bootstrap-roles").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_faulty_server_leaves_service_for_a_healthy_voter_of_an_older_release() {
+    let server = Server::start().await;
+    let older = server
+        .another_with("older", |parts| {
+            // It then writes no Lease of its own.
+            parts.addresses.default = "older.test:1".into();
+        })
+        .await;
+    let (dir, pair) = (
+        tempfile::tempdir().unwrap(),
+        rcgen::generate_simple_self_signed([]).unwrap(),
+    );
+    let file = dir.path().join("server.pem");
+    std::fs::write(&file, pair.cert.pem() + &pair.signing_key.serialize_pem()).unwrap();
+    let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "apiserver-older",
+        "namespace": "kube-system", "annotations": {"trireme.io/address": older.listen(&file, &file).await}}});
+    let readiness_becomes = async |code: u16| {
+        until(&format!("/readyz answers {code}"), || async {
+            server
+                .put_raw(
+                    "/registry/leases/kube-system/apiserver-older",
+                    &lease.to_string(),
+                )
+                .await;
+            get(&server, "/readyz").await.0 == code
+        })
+        .await;
+    };
+    let member = FakeMember::of(&server);
+    *lock(&member.clock) = ClockStatus::Outlier(UNIX_EPOCH);
+    for (is_voter, code) in [(true, 500), (false, 200), (true, 500)] {
+        member.has_voters.store(is_voter, Ordering::Relaxed);
+        readiness_becomes(code).await;
+    }
+    *lock(&FakeMember::of(&older).clock) = ClockStatus::Outlier(UNIX_EPOCH);
+    readiness_becomes(200).await;
 }

@@ -17,10 +17,14 @@ pub(crate) const NAMESPACE: &str = "kube-system";
 pub(crate) const PREFIX: &str = "apiserver-";
 /// The annotation with a server's faults, as a JSON list. Read replicas and older releases do not set it.
 pub(crate) const FAULTS: &str = "trireme.io/faults";
+/// The annotation with a server's address.
+pub(crate) const ADDRESS: &str = "trireme.io/address";
 /// The fault of a server whose last renewal was slow.
 pub(crate) const SLOW_STORE: &str = "slow store";
 /// How long a server counts as alive without a renewal.
 pub(crate) const LIFETIME: Duration = Duration::from_secs(10);
+/// How long a store that has become slow may take to publish that: the renewal that measures it, and the next one.
+const PUBLISH_TIMEOUT: Duration = LIFETIME.saturating_mul(2);
 
 /// Names of faults. The same cause has the same name on every server.
 pub(crate) type Faults = BTreeSet<String>;
@@ -33,9 +37,15 @@ pub(crate) fn leases(objects: &dyn Objects) -> Vec<(u64, Doc)> {
         .collect()
 }
 
-/// All servers, this one included, by the names of their Leases.
 #[derive(Default)]
-pub(crate) struct Peers(BTreeMap<String, Peer>);
+pub(crate) struct Peers {
+    /// All servers, this one included, by the names of their Leases.
+    servers: BTreeMap<String, Peer>,
+    /// When the latest probe found a healthy server of a release that publishes no faults.
+    pub(crate) older_healthy_at: Option<Instant>,
+    /// Since when this server's check of the store has failed.
+    store_failing_since: Option<Instant>,
+}
 
 struct Peer {
     revision: u64,
@@ -45,7 +55,7 @@ struct Peer {
 
 impl Peers {
     pub(crate) fn observe(&mut self, leases: &[(u64, Doc)], now: Instant) {
-        let mut before = std::mem::take(&mut self.0);
+        let mut before = std::mem::take(&mut self.servers);
         for (revision, lease) in leases {
             let name = metadata::text(lease, "name");
             let known = before
@@ -61,14 +71,31 @@ impl Peers {
                 ]))
                 .ok(),
             });
-            self.0.insert(name.to_string(), peer);
+            self.servers.insert(name.to_string(), peer);
         }
     }
 
     pub(crate) fn has_expired(&self, lease: &str, now: Instant) -> bool {
-        self.0
+        self.servers
             .get(lease)
             .is_some_and(|peer| now - peer.since >= LIFETIME)
+    }
+
+    pub(crate) fn record_store_check(&mut self, has_failed: bool, now: Instant) {
+        self.store_failing_since = has_failed.then(|| self.store_failing_since.unwrap_or(now));
+    }
+
+    /// Whether a store that fails its check is slow, rather than unreachable. A recent write proves that. Until one can
+    /// have finished, a healthy member in the same process is enough.
+    pub(crate) fn is_store_slow(
+        &self,
+        server: &str,
+        is_member_healthy: bool,
+        now: Instant,
+    ) -> bool {
+        let published = self.faults(&format!("{PREFIX}{server}"), now);
+        let is_new = now - self.store_failing_since.unwrap_or(now) < PUBLISH_TIMEOUT;
+        published.is_some_and(|own| own.contains(SLOW_STORE)) || is_member_healthy && is_new
     }
 
     /// Whether a server should stay in service with the faults that it has now. It leaves only for a live server that
@@ -78,19 +105,21 @@ impl Peers {
     /// always minimal, even while a new fault reaches all of them.
     pub(crate) fn should_serve(&self, server: &str, current: &Faults, now: Instant) -> bool {
         let published = self.faults(&format!("{PREFIX}{server}"), now);
-        // Only a recent write tells a slow store from an unreachable one.
-        if current.contains(SLOW_STORE) && !published.is_some_and(|own| own.contains(SLOW_STORE)) {
+        if self.older_healthy_at.is_some_and(|at| now - at < LIFETIME) {
             return false;
         }
         let own = published.unwrap_or(current);
-        let mut live = self.0.keys().filter_map(|lease| self.faults(lease, now));
+        let mut live = self
+            .servers
+            .keys()
+            .filter_map(|lease| self.faults(lease, now));
         !live.any(|other| {
             other.is_subset(own) && own.difference(other).any(|fault| current.contains(fault))
         })
     }
 
     fn faults(&self, lease: &str, now: Instant) -> Option<&Faults> {
-        let faults = self.0.get(lease)?.faults.as_ref();
+        let faults = self.servers.get(lease)?.faults.as_ref();
         faults.filter(|_| !self.has_expired(lease, now))
     }
 }
@@ -115,7 +144,8 @@ mod tests {
         let (mut peers, now) = (Peers::default(), Instant::now());
         peers.observe(&leases, now);
         peers.observe(&leases, now + age);
-        peers.should_serve("0", &faults(current), now + age)
+        (current != SLOW_STORE || peers.is_store_slow("0", false, now + age))
+            && peers.should_serve("0", &faults(current), now + age)
     }
 
     #[test]
@@ -137,6 +167,21 @@ mod tests {
             );
         }
         assert!(serves("a", ["a", ""], LIFETIME), "the other server is dead");
+    }
+
+    #[test]
+    fn a_healthy_member_excuses_the_store_only_until_the_fault_should_be_published() {
+        let (mut peers, start) = (Peers::default(), Instant::now());
+        for (seconds, has_failed, is_slow) in [
+            (0, true, true),
+            (20, true, false),
+            (21, false, true),
+            (50, true, true),
+        ] {
+            let now = start + Duration::from_secs(seconds);
+            peers.record_store_check(has_failed, now);
+            assert_eq!(peers.is_store_slow("0", true, now), is_slow, "{seconds}");
+        }
     }
 
     #[test]

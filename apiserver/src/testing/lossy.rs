@@ -28,6 +28,7 @@ pub struct Lossy {
     /// The key of a read that is to be held, and where.
     held: Mutex<Option<(String, Arc<Barrier>)>>,
     progress_requests: Notify,
+    progress_delay: Mutex<Duration>,
     lie: Option<Lie>,
 }
 
@@ -80,6 +81,7 @@ impl Lossy {
             plan: Mutex::default(),
             held: Mutex::default(),
             progress_requests: Notify::new(),
+            progress_delay: Mutex::default(),
             silence: watch::Sender::new(None),
             is_cut_off: watch::Sender::new(false),
             lie,
@@ -123,6 +125,11 @@ impl Lossy {
     /// Waits until the server next asks for the store's revision, as it does to catch up.
     pub async fn progress_requested(&self) {
         self.progress_requests.notified().await;
+    }
+
+    /// Delays every answer about the store's revision, as a slow store does.
+    pub fn delay_progress(&self, delay: Duration) {
+        *lock(&self.progress_delay) = delay;
     }
 
     /// Waits for a leader, as a member does.
@@ -317,6 +324,10 @@ impl Store for Lossy {
 
     async fn progress(&self) -> Result<i64> {
         self.progress_requests.notify_waiters();
+        let delay = *lock(&self.progress_delay);
+        if !delay.is_zero() {
+            sleep(delay).await;
+        }
         self.reach().await?;
         match self.lie {
             Some(Lie::Lags) => Ok(1),

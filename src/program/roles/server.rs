@@ -24,6 +24,7 @@ use crate::base::telemetry;
 use crate::cli::ServerArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
+use crate::roles::majority_clock;
 use crate::roles::store;
 use crate::roles::store_metrics::StoreMetrics;
 
@@ -144,7 +145,7 @@ async fn serve(
         &config.api,
         &config.store.name,
         Arc::new(member.clone()),
-        &seams,
+        &majority_clock::correct(&seams, &member),
         &tasks,
     )
     .await;
@@ -155,6 +156,10 @@ async fn serve(
             return Err(error);
         }
     };
+    serving
+        .api()
+        .member
+        .get_or_init(|| Arc::new(member.clone()));
     serving.api().placement.get_or_init(|| Placement {
         zone: config.store.zone.clone(),
         virtual_ip: config.vip.vip,

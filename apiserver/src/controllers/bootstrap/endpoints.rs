@@ -19,14 +19,12 @@ use crate::controllers::bootstrap::{object, remove, write};
 use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
-use crate::instance::peers::{FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, PREFIX, leases};
+use crate::instance::peers::{ADDRESS, FAULTS, Faults, GROUP, LIFETIME, NAMESPACE, PREFIX, leases};
 use crate::storage::keys;
 use crate::validation::At;
 
 /// Where upstream says that a lease is one of an API server.
 const IDENTITY: (&str, &str) = ("apiserver.kubernetes.io/identity", "kube-apiserver");
-/// Where a lease says where its server is.
-const ADDRESS: &str = "trireme.io/address";
 /// The annotation of a lease that holds the zone of its server.
 const ZONE: &str = "trireme.io/zone";
 /// The annotation of a lease, and of the Endpoints, that holds the virtual IP.

@@ -128,7 +128,8 @@ impl Cluster {
     async fn check_member(&self, host: &Host) -> Result<()> {
         let is_master = host.role == Role::Master;
         if is_master {
-            let ready = Request::raw("/readyz");
+            // A clock fault may overlap with the one that waits here.
+            let ready = Request::raw("/readyz?exclude=clock");
             self.api()?.send(host.index, &ready).await.into_result()?;
         }
         let via = if is_master { host } else { self.founder() };
