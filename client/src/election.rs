@@ -98,6 +98,7 @@ pub struct Elector {
     seen: Informer<Lease>,
     changed: Arc<Notify>,
     dead: Option<Dead>,
+    exited: Option<Dead>,
     replaceable: Option<Replaceable>,
     attempt_timeout: Mutex<AttemptTimeout>,
     stalls: Mutex<Stalls>,
@@ -186,6 +187,7 @@ impl Elector {
             seen,
             changed,
             dead,
+            exited: None,
             replaceable: None,
             seams: seams.clone(),
             _subscription: subscription,
@@ -196,6 +198,13 @@ impl Elector {
     #[must_use]
     pub fn replacing(mut self, replaceable: Option<Replaceable>) -> Self {
         self.replaceable = replaceable;
+        self
+    }
+
+    /// Names those of the dead processes that have exited, rather than stalled. Their Leases are taken without delay.
+    #[must_use]
+    pub fn with_exited(mut self, exited: Option<Dead>) -> Self {
+        self.exited = exited;
         self
     }
 
@@ -276,6 +285,7 @@ impl Elector {
         self.seen.synced().await;
         let mut backoff = Backoff::new(TAKE_BACKOFF.0, TAKE_BACKOFF.1);
         let (mut dead, mut replaceable) = (self.dead.clone(), self.replaceable.clone());
+        let mut exited = self.exited.clone();
         let mut observed = Observed {
             version: None,
             since: Instant::now(),
@@ -283,15 +293,21 @@ impl Elector {
         };
         loop {
             let lease = self.lease();
-            let known_dead = dead.as_ref().map(|dead| dead.borrow().clone());
-            let (known_dead, now) = (known_dead.unwrap_or_default(), Instant::now());
+            let (known_exited, now) = (current(exited.as_ref()), Instant::now());
+            let mut known_dead = current(dead.as_ref());
+            // This process is no better than the holder, which would take the Lease back.
+            if known_dead.contains(&self.config.process) {
+                known_dead.retain(|name| known_exited.contains(name));
+            }
             observed.update(lease.as_deref(), &known_dead, now);
+            let dead_for = match &lease {
+                Some(lease) if known_exited.contains(process_of(holder(lease))) => Duration::MAX,
+                _ => now - observed.dead_since.unwrap_or(now),
+            };
             let mut wait = match verdict(
                 lease.as_deref(),
                 now - observed.since,
-                observed
-                    .dead_since
-                    .map_or(Duration::ZERO, |since| now - since),
+                dead_for,
                 &self.config,
                 &known_dead,
             ) {
@@ -316,6 +332,7 @@ impl Elector {
             tokio::select! {
                 () = self.changed.notified() => backoff.reset(),
                 () = next(&mut dead) => {}
+                () = next(&mut exited) => {}
                 () = next(&mut replaceable) => {}
                 () = sleep(wait) => {}
             }
@@ -622,6 +639,10 @@ fn verdict(
         true => Verdict::Take,
         false => Verdict::Wait(left),
     }
+}
+
+fn current(hint: Option<&Dead>) -> BTreeSet<String> {
+    hint.map(|hint| hint.borrow().clone()).unwrap_or_default()
 }
 
 async fn next(dead: &mut Option<Dead>) {

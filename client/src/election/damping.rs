@@ -1,6 +1,6 @@
 //! Damps takeovers from a process that keeps stalling.
 //!
-//! A stall looks like a crash to others; only the survivor knows better. So a process that was deposed before its renew
+//! A stall looks like a power cut to others; only the survivor knows better. So a process that was deposed before its renew
 //! deadline asks, in its later terms, that a hint of its death must last for some time. A process that has not stalled
 //! asks for nothing, and is replaced at once.
 
@@ -17,8 +17,7 @@ use super::holder;
 const TAKEOVER_DELAY: &str = "trireme.io/takeover-delay";
 const DELAY_MAX: Duration = Duration::from_secs(8);
 const DELAY: Backoff = Backoff::new(Duration::from_secs(2), DELAY_MAX);
-/// A stall is forgotten after this time. Above the longest wait that a new leader restarts, six minutes for a
-/// forced detach, so that it ends even if the stalls go on.
+/// A stall is forgotten after this time. Above the controllers' longest wait, six minutes for a forced detach.
 const RETENTION: Duration = Duration::from_secs(600);
 
 /// How long the holder must have seemed dead before its Lease is taken.

@@ -34,6 +34,11 @@ struct World {
     lease: watch::Sender<Lease>,
     latency: Arc<Mutex<Duration>>,
     dead: watch::Sender<BTreeSet<String>>,
+    exited: watch::Sender<BTreeSet<String>>,
+    /// The processes whose requests are held.
+    stalled: watch::Sender<BTreeSet<String>>,
+    /// Writes that failed because another came first.
+    conflicts: Arc<Mutex<usize>>,
     /// The process and scope of each term so far.
     terms: Arc<Mutex<Vec<(&'static str, Tasks)>>>,
     tasks: Tasks,
@@ -51,12 +56,16 @@ impl World {
             lease: watch::Sender::new(serde_json::from_value(lease).unwrap()),
             latency: Arc::new(Mutex::new(latency)),
             dead: watch::Sender::default(),
+            exited: watch::Sender::default(),
+            stalled: watch::Sender::default(),
+            conflicts: Arc::default(),
             terms: Arc::default(),
             tasks: seams.tasks(),
         };
         for name in ["one", "two"] {
             let (config, dead) = (Config::new("test", name), Some(world.dead.subscribe()));
-            let elector = Elector::new(config, &world.client(name), dead, &seams, &world.tasks);
+            let elector = Elector::new(config, &world.client(name), dead, &seams, &world.tasks)
+                .with_exited(Some(world.exited.subscribe()));
             let (terms, tasks) = (world.terms.clone(), world.tasks.clone());
             world.tasks.spawn("elector", async move {
                 let lead = |term: Leadership| {
@@ -75,9 +84,9 @@ impl World {
             let world = world.clone();
             async move {
                 world
-                    .dead
+                    .stalled
                     .subscribe()
-                    .wait_for(|dead| !dead.contains(name))
+                    .wait_for(|stalled| !stalled.contains(name))
                     .await?;
                 let (code, lines) = if request.method() == Method::PUT {
                     let lease =
@@ -89,6 +98,8 @@ impl World {
                         .await?;
                     (code, stream::iter([body]).boxed())
                 } else if request.uri().path().ends_with("/test") {
+                    let latency = *lock(&world.latency);
+                    sleep(latency).await;
                     (200, stream::iter([json!(*world.lease.borrow())]).boxed())
                 } else {
                     (200, world.watch())
@@ -109,6 +120,7 @@ impl World {
         let latency = *lock(&self.latency);
         sleep(latency).await;
         if lease.version() != self.lease.borrow().version() {
+            *lock(&self.conflicts) += 1;
             return (
                 409,
                 json!({"kind": "Status", "status": "Failure", "code": 409, "reason": "Conflict"}),
@@ -139,11 +151,16 @@ impl World {
         terms.len()
     }
 
+    fn leader(&self) -> BTreeSet<String> {
+        [lock(&self.terms).last().unwrap().0.to_string()].into()
+    }
+
     /// Holds the leader's requests and reports it as dead, for some time.
     async fn stall_leader(&self, time: Duration) {
-        let leader = lock(&self.terms).last().unwrap().0;
-        self.dead.send_replace([leader.to_string()].into());
+        self.stalled.send_replace(self.leader());
+        self.dead.send_replace(self.leader());
         sleep(time).await;
+        self.stalled.send_replace(BTreeSet::new());
         self.dead.send_replace(BTreeSet::new());
         sleep(5 * SECOND).await;
     }
@@ -165,6 +182,10 @@ async fn a_term_survives_a_store_that_becomes_slow() {
     for seconds in [0, 4, 2, 4, 0, 3] {
         *lock(&world.latency) = seconds * SECOND;
         sleep(30 * SECOND).await;
+        // The timeout has adapted by now: no renewal is abandoned and sent again.
+        *lock(&world.conflicts) = 0;
+        sleep(30 * SECOND).await;
+        assert_eq!(*lock(&world.conflicts), 0, "with writes of {seconds} s");
         assert_eq!(world.terms(), 1, "with writes of {seconds} s");
     }
 }
@@ -181,4 +202,34 @@ async fn short_stalls_depose_each_process_once() {
     assert_eq!(world.terms(), 3);
     world.stall_leader(4 * SECOND).await;
     assert_eq!(world.terms(), 4, "a lasting hint is still followed");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_takeover_delay_does_not_protect_a_process_that_has_exited() {
+    let world = World::start(Duration::ZERO);
+    sleep(SECOND).await;
+    world.stall_leader(SECOND).await;
+    world.stall_leader(SECOND).await;
+    world.stalled.send_replace(world.leader());
+    world.dead.send_replace(world.leader());
+    sleep(SECOND / 10).await;
+    assert_eq!(world.terms(), 3);
+    world.exited.send_replace(world.leader());
+    sleep(SECOND / 10).await;
+    assert_eq!(world.terms(), 4);
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_impaired_process_takes_over_early_only_from_one_that_has_exited() {
+    let world = World::start(SECOND / 10);
+    sleep(SECOND).await;
+    world
+        .dead
+        .send_replace(["one", "two"].map(String::from).into());
+    sleep(60 * SECOND).await;
+    assert_eq!(world.terms(), 1);
+    world.stalled.send_replace(world.leader());
+    world.exited.send_replace(world.leader());
+    sleep(SECOND).await;
+    assert_eq!(world.terms(), 2);
 }

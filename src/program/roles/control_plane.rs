@@ -4,14 +4,16 @@
 //! Whoever leads writes under the fence of its term, so that a leader that was deposed changes nothing
 //! more. When the process is told to stop, Leases are given up before anything else ends.
 
+mod exited;
 mod extenders;
 mod locality;
 pub(crate) mod settings;
 mod term;
+#[cfg(test)]
+mod tests;
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Result;
@@ -138,6 +140,7 @@ impl ControlPlane {
         let control_plane = &config.control_plane;
         settings::check(CONTROLLERS, &control_plane.controllers.controllers)?;
         let replaceable = locality::replaceable(member, &tasks);
+        let exited = exited::watch(member, &tasks);
         if !control_plane.election.leader_elect {
             tracing::warn!(
                 "leader-elect=false has no effect on a master, since others can join at any time"
@@ -151,6 +154,7 @@ impl ControlPlane {
                 ..control_plane.election.clone()
             },
             dead: Some(member.silent_watch()),
+            exited: Some(exited.clone()),
             // Each master has its own directory of manifests, so that Lease moves only when it must.
             replaceable: (component != MANIFESTS).then(|| replaceable.clone()),
             api: Some(api.clone()),
@@ -185,6 +189,7 @@ struct Candidate {
     access: Access,
     election: ElectionConfig,
     dead: Option<Dead>,
+    exited: Option<Dead>,
     replaceable: Option<Replaceable>,
     /// The API server of the same process.
     api: Option<Arc<Api>>,
@@ -202,6 +207,7 @@ impl Candidate {
             access: process.access.clone(),
             election: election.clone(),
             dead: None,
+            exited: None,
             replaceable: None,
             api: None,
             runtime: Handle::current(),
@@ -219,6 +225,7 @@ impl Candidate {
             ..lease
         };
         Elector::new(config, &own, self.dead.clone(), &self.seams, &self.tasks)
+            .with_exited(self.exited.clone())
             .replacing(self.replaceable.clone())
     }
 
@@ -348,10 +355,10 @@ impl Candidate {
     }
 }
 
-/// Waits until the API server of the same process has what every cluster has.
+/// Waits until the API server of the same process has what every cluster has, or serves without it.
 async fn bootstrapped(api: Option<Arc<Api>>) {
     let Some(api) = api else { return };
-    while !api.is_bootstrapped.load(Ordering::Acquire) {
+    while !apiserver::health::has_started(&api) {
         sleep(BOOTSTRAP_LOOK).await;
     }
 }
