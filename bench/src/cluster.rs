@@ -26,8 +26,8 @@ const PORTS: u16 = 100;
 #[derive(Debug, Clone)]
 pub(crate) struct System {
     pub(crate) name: &'static str,
-    kind: Kind,
-    path: PathBuf,
+    pub(crate) kind: Kind,
+    pub(crate) path: PathBuf,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

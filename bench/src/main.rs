@@ -10,7 +10,7 @@
 //! - [`wire`] and [`encode`]: calls; [`load`]: closed loops of clients.
 //! - [`cluster`]: starting, killing and measuring members.
 //! - [`throughput`], [`fanout`], [`failover`], [`big`]: the measurements.
-//! - [`regions`] and [`outage`]: the measurements between regions.
+//! - [`regions`] and [`outage`]: the measurements between regions; [`faults`]: under lasting faults.
 //! - [`report`]: the table and the JSON file.
 #![allow(
     clippy::disallowed_methods,
@@ -23,6 +23,7 @@ mod disk;
 mod encode;
 mod failover;
 mod fanout;
+mod faults;
 mod load;
 mod outage;
 mod regions;
@@ -34,8 +35,9 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bench::only;
+use chaos::sandbox::{self, Interrupt};
 use clap::Parser;
 
 use cluster::{Cluster, Kind, System};
@@ -49,6 +51,7 @@ use report::Results;
 ///   store-bench --etcd none --before /tmp/old/trireme --trireme target/release/trireme --seconds 1 --turns 9
 ///   store-bench --only kill-leader,stop-leader --failovers 100
 ///   store-bench --trireme target/release/trireme --regions continent --jitter 3ms --loss 1%
+///   store-bench --trireme target/release/trireme --faults --only kill,hung-disk --rounds 5
 #[derive(Parser, Debug)]
 #[command(verbatim_doc_comment)]
 pub(crate) struct Options {
@@ -73,8 +76,8 @@ pub(crate) struct Options {
     /// How often the systems take turns in each throughput measurement.
     #[arg(long, default_value_t = 3)]
     pub(crate) turns: usize,
-    /// How often everything is measured, each time on fresh data.
-    #[arg(long, default_value_t = 3)]
+    /// How often everything is measured, each time on fresh data; once with --faults.
+    #[arg(long, default_value_t = 3, default_value_if("faults", "true", "1"))]
     pub(crate) rounds: usize,
     /// Kills and shutdowns of the leader per round of kill-leader and stop-leader, and per profile of --regions.
     #[arg(long, default_value_t = 5)]
@@ -82,6 +85,9 @@ pub(crate) struct Options {
     /// Measure only latency and failover, once at each of these distances: lan, metro, continent, world. Needs root.
     #[arg(long, value_delimiter = ',', conflicts_with_all = ["only", "rounds"])]
     pub(crate) regions: Vec<regions::Profile>,
+    /// Measure only the gap in writes under faults that stay on; --list and --only then refer to faults. Needs root.
+    #[arg(long, conflicts_with = "regions")]
+    pub(crate) faults: bool,
     /// Delay each packet between regions by a further random time up to this.
     #[arg(long, requires = "regions")]
     pub(crate) jitter: Option<deploy::config::values::Span>,
@@ -178,7 +184,7 @@ const MEASUREMENTS: &[(&str, &str)] = &[
 
 fn main() -> ExitCode {
     match run(&Options::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(code) => code,
         Err(error) => {
             eprintln!("error: {error:#}");
             ExitCode::FAILURE
@@ -186,15 +192,26 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(options: &Options) -> Result<()> {
+fn run(options: &Options) -> Result<ExitCode> {
+    let measurements = match options.faults {
+        true => faults::list(),
+        false => MEASUREMENTS.to_vec(),
+    };
     if options.list {
-        for (name, what) in MEASUREMENTS {
-            println!("{name:<12} {what}");
+        for (name, what) in measurements {
+            println!("{name:<18} {what}");
         }
-        return Ok(());
+        return Ok(ExitCode::SUCCESS);
     }
-    if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
+    if let Some(unknown) = only::unknown(&options.only, &measurements) {
         bail!("no measurement is called {unknown}; --list names them");
+    }
+    if options.faults && !sandbox::is_inside() {
+        ensure!(
+            sandbox::is_possible(),
+            "--faults needs root, to create namespaces"
+        );
+        return load::block_on(async { sandbox::enter_until(&Interrupt::listen()?).await })?;
     }
     cluster::kill_members_on_signals()?;
     let mut systems = Vec::new();
@@ -212,6 +229,7 @@ fn run(options: &Options) -> Result<()> {
     }
     let mut results = Results::new(&systems, options);
     match options.regions.is_empty() {
+        true if options.faults => faults::measure(&systems, options, &mut results)?,
         true => on_loopback(&systems, options, &mut results)?,
         false => regions::measure(&systems, options, &mut results)?,
     }
@@ -219,7 +237,7 @@ fn run(options: &Options) -> Result<()> {
     if let Some(path) = &options.json {
         std::fs::write(path, results.json()?).with_context(|| path.display().to_string())?;
     }
-    Ok(())
+    Ok(ExitCode::SUCCESS)
 }
 
 fn on_loopback(systems: &[System], options: &Options, results: &mut Results) -> Result<()> {

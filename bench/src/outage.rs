@@ -17,6 +17,7 @@ use futures::stream::FuturesUnordered;
 use nix::sys::signal::Signal;
 use prost::Message;
 use raft_store::pb::etcdserverpb::RangeResponse;
+use seams::{Rng, SeededRng};
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
 use crate::cluster::Cluster;
@@ -42,10 +43,17 @@ pub(crate) struct Outage {
 }
 
 /// An acknowledged write.
-struct Write {
-    number: u64,
-    sent: Instant,
-    acknowledged: Instant,
+pub(crate) struct Write {
+    pub(crate) number: u64,
+    pub(crate) sent: Instant,
+    pub(crate) acknowledged: Instant,
+}
+
+/// The pace and size of writes. Values are random, so they cannot be compressed.
+#[derive(Clone, Copy)]
+pub(crate) struct Load {
+    pub(crate) interval: Duration,
+    pub(crate) value_bytes: usize,
 }
 
 /// Stops or kills the leader, and brings it back afterwards. Fails if an acknowledged write is lost.
@@ -69,7 +77,11 @@ async fn observe(cluster: &Cluster, leader: usize, signal: Signal, first: u64) -
     let members = cluster.endpoints.iter();
     let members = try_join_all(members.map(|endpoint| Connection::open(endpoint))).await?;
     let writes = Rc::new(RefCell::new(Vec::new()));
-    let writer = spawn(write(members.clone(), first, writes.clone()));
+    let load = Load {
+        interval: INTERVAL,
+        value_bytes: 5,
+    };
+    let writer = spawn(write(members.clone(), first, load, writes.clone()));
     sleep(WARM_UP).await;
     cluster.signal(leader, signal)?;
     let fault = Instant::now();
@@ -88,27 +100,46 @@ async fn observe(cluster: &Cluster, leader: usize, signal: Signal, first: u64) -
     drop(writer);
     let writes = writes.take();
     let survivor = &members[(leader + 1) % members.len()];
-    let stored = timeout(READ_TIMEOUT, stored_keys(survivor, first)).await;
-    let stored = stored.context("read after the failover")??;
+    verify(survivor, first, &writes).await?;
+    Ok(Outage {
+        gap,
+        acknowledged: writes.len(),
+    })
+}
+
+/// Fails unless a member has all the writes of the round that began with number `first`.
+pub(crate) async fn verify(member: &Connection, first: u64, writes: &[Write]) -> Result<()> {
+    let stored = timeout(READ_TIMEOUT, stored_keys(member, first)).await;
+    ensure_stored(writes, &stored.context("read after the failover")??)
+}
+
+fn ensure_stored(writes: &[Write], stored: &BTreeSet<Bytes>) -> Result<()> {
     let is_lost = |write: &&Write| !stored.contains(&key(KEY_SPACE, write.number)[..]);
     let (lost, acknowledged) = (writes.iter().filter(is_lost).count(), writes.len());
     ensure!(
         lost == 0,
         "{lost} of {acknowledged} acknowledged writes are lost"
     );
-    Ok(Outage { gap, acknowledged })
+    Ok(())
 }
 
 /// Runs until it is dropped. Write N goes to member N modulo their count.
-async fn write(members: Vec<Connection>, first: u64, writes: Rc<RefCell<Vec<Write>>>) {
+pub(crate) async fn write(
+    members: Vec<Connection>,
+    first: u64,
+    load: Load,
+    writes: Rc<RefCell<Vec<Write>>>,
+) {
     let (mut encoder, mut in_flight) = (Encoder::default(), FuturesUnordered::new());
-    let mut ticks = interval(INTERVAL);
+    let (rng, mut value) = (SeededRng::new(first), vec![0; load.value_bytes]);
+    let mut ticks = interval(load.interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
     let mut number = first;
     loop {
         tokio::select! {
             _ = ticks.tick() => {
-                let put = encoder.put(&key(KEY_SPACE, number), b"value");
+                rng.fill(&mut value);
+                let put = encoder.put(&key(KEY_SPACE, number), &value);
                 in_flight.push(send(&members[number as usize % members.len()], number, put));
                 number += 1;
             }
@@ -136,4 +167,25 @@ async fn stored_keys(member: &Connection, first: u64) -> Result<BTreeSet<Bytes>>
     let request = Encoder::default().range(&from, &to, false);
     let response = RangeResponse::decode(member.fetch(Rpc::Range, request).await?)?;
     Ok(response.kvs.into_iter().map(|kv| kv.key).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_acknowledged_write_fails_the_run() {
+        let now = Instant::now();
+        let writes = [1, 2].map(|number| Write {
+            number,
+            sent: now,
+            acknowledged: now,
+        });
+        let stored = [1, 3]
+            .map(|number| Bytes::copy_from_slice(&key(KEY_SPACE, number)))
+            .into();
+        ensure_stored(&writes[..1], &stored).unwrap();
+        let error = ensure_stored(&writes, &stored).unwrap_err();
+        assert_eq!(error.to_string(), "1 of 2 acknowledged writes are lost");
+    }
 }

@@ -174,7 +174,9 @@ impl Results {
                 .iter()
                 .take(others)
                 .map(|other| match (last, other) {
-                    (Some(last), Some(other)) if *other > 0.0 => format!("{:.2}x", last / other),
+                    (Some(last), Some(other)) if *other > 0.0 && (last + other).is_finite() => {
+                        format!("{:.2}x", last / other)
+                    }
                     _ => "-".into(),
                 });
             let shown = medians
@@ -199,7 +201,7 @@ impl Results {
 }
 
 fn line(table: &mut String, [test, metric, unit]: [&str; 3], cells: Vec<String>) {
-    let _ = write!(table, "{test:<12} {metric:<16} {unit:<9}");
+    let _ = write!(table, "{test:<18} {metric:<16} {unit:<9}");
     for cell in cells {
         let _ = write!(table, " {cell:>10}");
     }
@@ -210,6 +212,7 @@ fn line(table: &mut String, [test, metric, unit]: [&str; 3], cells: Vec<String>)
 fn number(value: f64) -> String {
     match value.abs() {
         0.0 => "0".into(),
+        f64::INFINITY => "never".into(),
         small if small < 1.0 => format!("{value:.3}"),
         middle if middle < 100.0 => format!("{value:.2}"),
         _ => format!("{value:.0}"),

@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, bail};
 use bytes::{Buf, Bytes, BytesMut};
+use chaos::client::Target;
 use h2::RecvStream;
 use h2::client::SendRequest;
 use http::{HeaderMap, HeaderValue, Method, Request, Uri};
 use seams::corked;
+use seams::net::Stream;
 use tokio::net::TcpStream;
 use tokio::sync::oneshot;
 
@@ -59,6 +61,18 @@ impl Connection {
             .await
             .with_context(|| format!("connect to {address}"))??;
         socket.set_nodelay(true)?;
+        Connection::over(socket, address).await
+    }
+
+    /// As `open`, with the target's TLS.
+    pub(crate) async fn open_target(target: &Target) -> Result<Connection> {
+        let stream = tokio::time::timeout(CONNECT_TIME, target.dial())
+            .await
+            .with_context(|| format!("connect to {}", target.address))??;
+        Connection::over(stream, &target.address).await
+    }
+
+    async fn over(socket: impl Stream + 'static, address: &str) -> Result<Connection> {
         let (opened, send) = oneshot::channel();
         // The task is the connection: it ends with it, and errors reach the calls. Calls that are made together
         // leave together, as those of etcd's own client do.

@@ -123,7 +123,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "bench",
-        may: ALL,
+        may: &["chaos", "deploy", "hosts", "local", "raft-store"],
         tests_may: &[],
     },
     Row {

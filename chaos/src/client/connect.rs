@@ -55,6 +55,16 @@ pub(super) fn is_spent(error: &io::Error) -> bool {
 }
 
 impl Target {
+    /// Opens a stream for another HTTP/2 client. The caller sets the deadline.
+    ///
+    /// # Errors
+    ///
+    /// If the certificates cannot be read, or the connection fails.
+    pub async fn dial(&self) -> io::Result<BoxedStream> {
+        let tls = self.tls.as_ref().map(client_config).transpose();
+        dial(&*self.net, &self.address, tls.map_err(io::Error::other)?).await
+    }
+
     /// Connects. The channel has this one connection and never another.
     ///
     /// # Errors

@@ -129,7 +129,7 @@ impl Cluster {
         let is_master = host.role == Role::Master;
         if is_master {
             // A clock fault may overlap with the one that waits here.
-            let ready = Request::raw("/readyz?exclude=clock");
+            let ready = Request::raw("/readyz").query("exclude", "clock");
             self.api()?.send(host.index, &ready).await.into_result()?;
         }
         let via = if is_master { host } else { self.founder() };

@@ -1,0 +1,99 @@
+//! The faults that are measured.
+
+use std::time::Duration;
+
+use self::Fault::{
+    DropInbound, DropLarge, DropOutbound, HungDisk, Kill, Pause, SlowLink, SlowSyncs,
+};
+use self::Victim::{All, Follower, Leader};
+use crate::outage::Load;
+
+/// A value is about a small pod, and needs a full-size packet.
+const LOAD: Load = Load {
+    interval: Duration::from_millis(10),
+    value_bytes: 2048,
+};
+/// Fits a cluster in which every link is slow.
+const LIGHT_LOAD: Load = Load {
+    interval: Duration::from_millis(50),
+    value_bytes: 64,
+};
+const TIMEOUT: Duration = Duration::from_secs(20);
+
+#[derive(Clone, Copy)]
+pub(super) enum Victim {
+    Leader,
+    Follower,
+    All,
+}
+
+/// Network faults affect only the packets between members.
+#[derive(Clone, Copy)]
+pub(super) enum Fault {
+    Kill,
+    Pause,
+    DropInbound,
+    DropOutbound,
+    /// Full-size packets, in both directions.
+    DropLarge,
+    HungDisk,
+    /// In milliseconds.
+    SlowSyncs(u64),
+    /// In kbit/s, in both directions.
+    SlowLink(u32),
+}
+
+pub(super) struct Row {
+    pub(super) name: &'static str,
+    pub(super) description: &'static str,
+    pub(super) faults: &'static [(Victim, Fault)],
+    pub(super) load: Load,
+    /// A cluster that has not recovered by then counts as never recovering.
+    pub(super) timeout: Duration,
+}
+
+const fn row(
+    name: &'static str,
+    description: &'static str,
+    faults: &'static [(Victim, Fault)],
+) -> Row {
+    Row {
+        name,
+        description,
+        faults,
+        load: LOAD,
+        timeout: TIMEOUT,
+    }
+}
+
+impl Row {
+    /// For a fault that leaves no fast majority.
+    const fn slow(self) -> Self {
+        Self {
+            load: LIGHT_LOAD,
+            timeout: TIMEOUT.saturating_mul(2),
+            ..self
+        }
+    }
+}
+
+#[rustfmt::skip]
+pub(super) const ROWS: &[Row] = &[
+    row("kill", "kill -9 of the leader", &[(Leader, Kill)]),
+    row("pause", "SIGSTOP to the leader", &[(Leader, Pause)]),
+    row("isolate", "the leader is isolated", &[(Leader, DropInbound), (Leader, DropOutbound)]),
+    row("one-way", "the leader sends, but receives nothing", &[(Leader, DropInbound)]),
+    row("hung-disk", "the leader's disk hangs", &[(Leader, HungDisk)]),
+    row("slow-disk", "the leader's syncs take 400 ms", &[(Leader, SlowSyncs(400))]),
+    row("mtu", "the leader's link drops full-size packets", &[(Leader, DropLarge)]),
+    row("slow-link", "the leader's link has 256 kbit/s", &[(Leader, SlowLink(256))]),
+    row("all-400ms", "all syncs take 400 ms", &[(All, SlowSyncs(400))]).slow(),
+    row("all-400ms-kill", "the same, and kill -9 of the leader", &[(All, SlowSyncs(400)), (Leader, Kill)]).slow(),
+    row("all-2s", "all syncs take 2 s", &[(All, SlowSyncs(2000))]).slow(),
+    row("all-slow-links", "all links have 256 kbit/s", &[(All, SlowLink(256))]).slow(),
+    row("follower-pause", "SIGSTOP to a follower", &[(Follower, Pause)]),
+    row("follower-one-way", "a follower sends, but receives nothing", &[(Follower, DropInbound)]),
+    row("follower-hung-disk", "a follower's disk hangs", &[(Follower, HungDisk)]),
+    row("follower-mtu", "a follower's link drops full-size packets", &[(Follower, DropLarge)]),
+    row("follower-slow-link", "a follower's link has 256 kbit/s", &[(Follower, SlowLink(256))]),
+];
