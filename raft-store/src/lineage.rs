@@ -3,6 +3,7 @@
 //! Members report their lineage to whoever asks, so that members of the cluster that was replaced can tell that they
 //! must stop. A cluster that was founded empty has no such file. Older releases ignore it.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -34,6 +35,17 @@ pub(crate) struct Lineage {
     pub(crate) deferred: Option<Deferred>,
     /// The cluster that `recover` made from this member's. The member never starts again.
     pub(crate) replaced_by: Option<u64>,
+    /// The clusters that restores in place have replaced with this one, the oldest first.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) superseded: Vec<Superseded>,
+}
+
+/// A cluster that was restored in place.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Superseded {
+    pub(crate) cluster_id: u64,
+    /// Of its members at that time.
+    pub(crate) peer_urls: Vec<String>,
 }
 
 /// The first revision of members that were restored one by one.
@@ -99,7 +111,12 @@ impl Lineage {
     }
 
     pub(crate) fn to_pb(&self) -> peer::Lineage {
+        let superseded = self.superseded.iter().map(|old| peer::Superseded {
+            cluster_id: old.cluster_id,
+            peer_urls: old.peer_urls.clone(),
+        });
         peer::Lineage {
+            superseded: superseded.collect(),
             ancestors: self.ancestors.clone(),
             recovered: self.recovered,
             began_at: self.began_at,
@@ -111,12 +128,44 @@ impl Lineage {
     /// The lineage of a member that joins the cluster of `peer`.
     pub(crate) fn inherited(peer: &DescribeReply) -> Self {
         let told = peer.lineage.clone().unwrap_or_default();
+        let superseded = told.superseded.into_iter().map(|old| Superseded {
+            cluster_id: old.cluster_id,
+            peer_urls: old.peer_urls,
+        });
         Self {
             ancestors: told.ancestors,
             recovered: told.recovered,
             began_at: told.began_at,
+            ..Self::superseding(superseded.collect())
+        }
+    }
+
+    /// A lineage whose former peers are the members of these clusters.
+    pub(crate) fn superseding(superseded: Vec<Superseded>) -> Self {
+        let urls: BTreeSet<_> = superseded.iter().flat_map(|old| &old.peer_urls).collect();
+        Self {
+            former_peers: urls.into_iter().map(|url| vec![url.clone()]).collect(),
+            superseded,
             ..Self::default()
         }
+    }
+
+    /// Whether the member of cluster `own` at `own_urls` must join the cluster of `peer`: a restore in place made
+    /// that one and names this member. Of two restores of the same cluster, the later one wins.
+    pub(crate) fn must_follow(&self, own: u64, own_urls: &[String], peer: &DescribeReply) -> bool {
+        let is_other = peer.cluster_id != own && !self.ancestors.contains(&peer.cluster_id);
+        let Some(theirs) = peer.lineage.as_ref().filter(|_| is_other) else {
+            return false;
+        };
+        let is_named =
+            |old: &peer::Superseded| own_urls.iter().any(|url| old.peer_urls.contains(url));
+        if let Some(old) = theirs.superseded.iter().find(|old| old.cluster_id == own) {
+            return is_named(old);
+        }
+        let is_shared = |id| self.superseded.iter().any(|old| old.cluster_id == id);
+        let mut superseded = theirs.superseded.iter();
+        (theirs.began_at, peer.cluster_id) > (self.began_at, own)
+            && superseded.any(|old| is_shared(old.cluster_id) && is_named(old))
     }
 
     /// Whether `peer` belongs to a cluster that has replaced `own`, whose lineage this is.
@@ -179,6 +228,34 @@ mod tests {
             lineage: Some(lineage.to_pb()),
             ..DescribeReply::default()
         }
+    }
+
+    #[test]
+    fn only_named_members_follow_and_only_a_later_restore_in_place() {
+        let in_place = |clusters: &[u64], began_at| {
+            let superseded = clusters.iter().map(|id| Superseded {
+                cluster_id: *id,
+                peer_urls: vec!["a".into(), "b".into()],
+            });
+            Lineage {
+                superseded: superseded.collect(),
+                ..made(clusters, true, began_at)
+            }
+        };
+        let (named, removed) = (["b".to_owned()], ["c".to_owned()]);
+        let (old, first, rival) = (Lineage::default(), in_place(&[1], 10), in_place(&[1], 20));
+        let second = Lineage::inherited(&peer(4, &in_place(&[1, 2], 5)));
+        assert!(old.must_follow(1, &named, &peer(2, &first)));
+        assert!(old.must_follow(1, &named, &peer(4, &second)));
+        assert!(!old.must_follow(1, &removed, &peer(2, &first)));
+        assert!(!old.must_follow(9, &named, &peer(2, &first)));
+        assert!(!old.must_follow(1, &named, &peer(2, &made(&[1], true, 10))));
+        assert!(!old.must_follow(1, &named, &peer(2, &made(&[1], false, 10))));
+        assert!(first.must_follow(2, &named, &peer(3, &rival)));
+        assert!(!rival.must_follow(3, &named, &peer(2, &first)));
+        // Descent counts before the clocks.
+        assert!(first.must_follow(2, &named, &peer(4, &second)));
+        assert!(!second.must_follow(4, &named, &peer(2, &first)));
     }
 
     #[test]

@@ -5,6 +5,7 @@
 //! - [`start`]: opening the directory, listening; [`joining`] and [`founding`] a cluster.
 //! - [`record`]: a cluster is founded once; [`first_revision`]: the first start after a restore;
 //!   [`replacement`]: a recovered cluster's old members stop; [`monitor`]: probes of the peers.
+//! - [`in_place`]: a restore within the data directory, which the other members follow.
 //! - [`store`]: the in-process [`crate::Store`]; [`release`]: versions and the format level.
 //! - [`placement`]: regions and zones; [`witness`]: a voter that avoids leading.
 //! - [`leader_preference`]: which voter should lead; [`leader_placement`]: the hand-over to it;
@@ -27,6 +28,7 @@ pub mod format;
 mod founding;
 pub mod identity;
 mod impairment;
+pub mod in_place;
 mod joining;
 mod leader_placement;
 mod leader_preference;

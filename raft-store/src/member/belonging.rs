@@ -9,9 +9,9 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{sleep, timeout};
 
-use super::Member;
 use super::config::Start;
 use super::identity::Retired;
+use super::{Member, in_place};
 use crate::pb::peer::{DescribeReply, DescribeRequest};
 
 /// A member that heard no leader for this long asks. Several elections.
@@ -76,6 +76,13 @@ async fn ask(member: &Member) -> Verdict {
         Some(answer.ok()?.ok()?.into_inner())
     });
     let mut answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    if let Some(reason) = answers
+        .iter()
+        .find_map(|answer| in_place::follow(member, answer))
+    {
+        member.stop_for_directory(reason);
+        return Verdict::Belongs;
+    }
     // Members of a cluster that this one has replaced are the ones that have to go.
     answers.retain(|answer| !member.0.lineage.has_replaced(member.cluster_id(), answer));
     // With this member, the others are all that could form a majority.

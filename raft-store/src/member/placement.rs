@@ -17,7 +17,7 @@ use super::Member;
 use crate::pb::peer;
 
 /// In the data directory; written only once a peer has a placement.
-const FILE: &str = "placements.json";
+pub(super) const FILE: &str = "placements.json";
 const FORMAT: u32 = 1;
 
 /// Where a member runs, and whether it is a witness.

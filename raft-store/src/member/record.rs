@@ -71,6 +71,13 @@ pub(super) fn check(
     )))
 }
 
+/// The peer URLs of the other members, if there is a record of this cluster.
+pub(super) fn peer_urls(disk: &dyn Disk, kept: &RecordConfig, cluster: u64) -> Option<Vec<String>> {
+    let mut records = kept.files.iter().filter_map(|path| read(disk, path));
+    let record = records.find(|record| record.cluster_id == cluster)?;
+    Some(record.peer_urls)
+}
+
 fn read(disk: &dyn Disk, path: &Path) -> Option<Record> {
     serde_json::from_slice(&disk.read(path).ok()?).ok()
 }

@@ -14,7 +14,7 @@ use seams::lock;
 use tokio::time::sleep;
 
 use super::identity::Identity;
-use super::{Member, StartError, monitor};
+use super::{Member, StartError, in_place, monitor};
 use crate::blocking;
 use crate::lineage::{LINEAGE_FILE, Lineage, Successor};
 use crate::pb::peer::DescribeReply;
@@ -41,6 +41,12 @@ pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
         .collect();
     let mut replies = std::pin::pin!(replies.take_until(sleep(START_TIMEOUT)));
     while let Some(reply) = replies.next().await {
+        if let Some(reason) = reply
+            .as_ref()
+            .and_then(|reply| in_place::follow(member, reply))
+        {
+            return Err(StartError::Directory(reason));
+        }
         if let Some(successor) =
             reply.and_then(|reply| lineage.successor(member.cluster_id(), &reply))
         {
@@ -60,6 +66,9 @@ pub(super) async fn watch_former_peers(member: Member) {
         let former = lineage.former_peers.iter().filter(|urls| !is_member(urls));
         let probes = former.map(|urls| async {
             let reply = monitor::describe_at(peers, urls).await?;
+            if let Some(reason) = in_place::follow(&member, &reply) {
+                member.stop_for_directory(reason);
+            }
             let serves = reply.leader != 0 && lineage.has_replaced(member.cluster_id(), &reply);
             serves.then(|| member.found_other_cluster(urls, &reply))
         });
@@ -96,6 +105,10 @@ impl Member {
 
     /// Stops this member if `reply` comes from its cluster's successor. Returns a description for `status`.
     pub(super) fn found_other_cluster(&self, urls: &[String], reply: &DescribeReply) -> String {
+        if let Some(reason) = in_place::follow(self, reply) {
+            self.stop_for_directory(reason.clone());
+            return reason;
+        }
         let (own, lineage) = (self.cluster_id(), &self.0.lineage);
         match lineage.successor(own, reply) {
             // A backup that was restored by mistake must not stop a cluster with newer data.

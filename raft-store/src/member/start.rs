@@ -119,6 +119,7 @@ async fn start(
     tasks: Tasks,
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
+    let config = super::in_place::before_start(config, seams.disk.as_ref())?;
     let open_engine = options.open_engine(&config);
     let (record, placement) = (options.record.clone(), options.placement.clone());
     let data_dir = config.data_dir.clone();
@@ -174,6 +175,8 @@ async fn start(
             identity
         }
     };
+
+    super::in_place::after_join(disk.as_ref(), &data_dir)?;
 
     if let Some(why) = identity.ended(&data_dir) {
         return Err(match identity.retired {

@@ -1,0 +1,275 @@
+//! A restore in place: one member's data is replaced with a backup, and the other members follow.
+//!
+//! [`InPlace`] builds the only member of a new cluster inside the data directory, also while the old member runs.
+//! Its lineage names the old members. Each of them stops when it finds that lineage at a peer's address, and at its
+//! next start sets its data aside and joins. `journal` makes both swaps safe against crashes. Restarting is left to
+//! the process, which asks [`pending`].
+
+mod journal;
+
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+
+use seams::{Disk, Seams};
+use thiserror::Error;
+
+use self::journal::{Journal, STAGING_DIR};
+use super::config::{Config, RecordConfig, Start};
+use super::identity::{IDENTITY_FILE, Identity, Retired};
+use super::start::LOCK_FILE;
+use super::{Member, StartError, record};
+use crate::backup::boundary::MemberInfo;
+use crate::backup::live::Directories;
+use crate::backup::restore::{self, DEFAULT_REVISION_BUMP, Restored, Target};
+use crate::backup::{BackupError, OnProgress, Source};
+use crate::blocking;
+use crate::lineage::{self, LINEAGE_FILE, Lineage, Superseded};
+use crate::pb::peer::DescribeReply;
+
+/// Its lock excludes a second restore.
+const RESTORE_LOCK_FILE: &str = "restore.lock";
+
+/// Why a restore in place failed.
+#[derive(Debug, Error)]
+pub enum InPlaceError {
+    /// The data directory is in no state for it.
+    #[error("cannot restore {0} in place: {1}")]
+    Refused(PathBuf, &'static str),
+    /// A file of the member could not be used.
+    #[error(transparent)]
+    Member(#[from] StartError),
+    /// The new member could not be built.
+    #[error(transparent)]
+    Backup(#[from] BackupError),
+}
+
+/// A data directory that is about to be restored.
+pub struct InPlace {
+    /// The peer URLs of the other members.
+    pub peer_urls: Vec<String>,
+    own: MemberInfo,
+    cluster_id: u64,
+    lineage: Lineage,
+    dir: PathBuf,
+    seams: Seams,
+    _lock: Box<dyn Send + Sync>,
+}
+
+impl InPlace {
+    /// Examines the data directory of a member, after completing an interrupted restore.
+    pub fn open(config: &Config, kept: &RecordConfig, seams: &Seams) -> Result<Self, InPlaceError> {
+        const NO_MEMBER: &str = "it holds no member. Mount its disk, or restore on another master";
+        let (disk, dir) = (&*seams.disk, &config.data_dir);
+        let refused = |why| InPlaceError::Refused(dir.clone(), why);
+        let has_identity = || disk.exists(&dir.join(IDENTITY_FILE));
+        if !has_identity() && Journal::load(disk, dir)?.is_none() {
+            return Err(refused(NO_MEMBER));
+        }
+        let lock = try_lock(disk, &dir.join(RESTORE_LOCK_FILE))?;
+        let lock = lock.ok_or_else(|| refused("another restore is running"))?;
+        if !complete_if_stopped(disk, dir)? && Journal::load(disk, dir)?.is_some() {
+            return Err(refused(
+                "its member is busy with an earlier restore. Wait for that, or stop the member",
+            ));
+        }
+        // A follower that has not joined yet still stands for its old cluster.
+        let home = match Journal::load(disk, dir)? {
+            Some(journal) if !has_identity() => dir.join(journal.aside),
+            _ => dir.clone(),
+        };
+        let identity = Identity::load(disk, &home)?.ok_or_else(|| refused(NO_MEMBER))?;
+        let lineage = Lineage::load(disk, &home, identity.member_id)
+            .map_err(|error| StartError::io("read", &home.join(LINEAGE_FILE), error))?;
+        if identity.retired == Some(Retired::Removed) || lineage.replaced_by.is_some() {
+            return Err(refused(
+                "its member has left the cluster. Restore on a current master",
+            ));
+        }
+        let peer_urls = match record::peer_urls(disk, kept, identity.cluster_id) {
+            Some(urls) => urls,
+            // It has not run since the last restore.
+            None if !identity.has_log => lineage
+                .superseded
+                .last()
+                .map(|old| old.peer_urls.clone())
+                .unwrap_or_default(),
+            None => {
+                return Err(refused(
+                    "the member record, which names the other members, is missing. Start the member once",
+                ));
+            }
+        };
+        Ok(Self {
+            peer_urls: peer_urls
+                .into_iter()
+                .filter(|url| !config.advertise_peer.contains(url))
+                .collect(),
+            own: MemberInfo {
+                id: 0,
+                name: config.name.clone(),
+                peer_urls: config.advertise_peer.clone(),
+            },
+            cluster_id: identity.cluster_id,
+            lineage,
+            dir: dir.clone(),
+            seams: seams.clone(),
+            _lock: lock,
+        })
+    }
+
+    /// Whether this is the ID of the member's cluster, or of one that it was restored or recovered from.
+    pub fn descends_from(&self, cluster_id: u64) -> bool {
+        cluster_id == self.cluster_id || self.lineage.ancestors.contains(&cluster_id)
+    }
+
+    /// Builds the new member and commits the restore. Returns it, and the directory that the old one moves to.
+    /// `revision` is the highest that the old cluster is known to have issued.
+    pub fn commit(
+        &self,
+        source: &mut dyn Source,
+        fingerprint: [u8; 32],
+        revision: i64,
+        files: &Directories,
+        report: OnProgress<'_>,
+    ) -> Result<(Restored, PathBuf), InPlaceError> {
+        let (disk, dir) = (&*self.seams.disk, &self.dir);
+        let of_source = source.header().revision;
+        let floor = revision.max(of_source).max(self.lineage.began_at);
+        let first = lineage::revision_by_clock(self.seams.clock.wall(), floor)
+            .unwrap_or(floor.saturating_add(DEFAULT_REVISION_BUMP));
+        let target = Target {
+            name: self.own.name.clone(),
+            cluster: vec![self.own.clone()],
+            token: format!("{:x}", self.cluster_id),
+            data_dir: dir.join(STAGING_DIR),
+            revision_bump: first - of_source,
+        };
+        journal::remove_staged(disk, dir)?;
+        let built = restore::restore(
+            source,
+            fingerprint,
+            &target,
+            &self.seams,
+            &*files.format,
+            files,
+            report,
+        );
+        // The first error is the one to report; the next attempt removes what is left.
+        let restored = built.inspect_err(|_| drop(journal::remove_staged(disk, dir)))?;
+        self.next_lineage(first)
+            .save(disk, &target.data_dir, restored.identity.member_id)
+            .map_err(BackupError::io(
+                "write",
+                &target.data_dir.join(LINEAGE_FILE),
+            ))?;
+        let journal = Journal::new(&self.seams, None);
+        journal.save(disk, dir)?;
+        Ok((restored, dir.join(journal.aside)))
+    }
+
+    fn next_lineage(&self, began_at: i64) -> Lineage {
+        let mut superseded = self.lineage.superseded.clone();
+        superseded.push(Superseded {
+            cluster_id: self.cluster_id,
+            peer_urls: [&self.own.peer_urls[..], &self.peer_urls].concat(),
+        });
+        Lineage {
+            ancestors: [&self.lineage.ancestors[..], &[self.cluster_id]].concat(),
+            // Old members that are not named, or whose release cannot follow, stop for good.
+            recovered: true,
+            began_at,
+            ..Lineage::superseding(superseded)
+        }
+    }
+}
+
+/// If a committed restore waits for the member to restart, the directory that its data will move to.
+pub fn pending(disk: &dyn Disk, dir: &Path) -> Result<Option<PathBuf>, StartError> {
+    let journal = Journal::load(disk, dir)?.filter(|journal| !journal.is_set_aside);
+    Ok(journal.map(|journal| dir.join(journal.aside)))
+}
+
+/// Carries out a committed restore, if there is one. Returns false, and does nothing, while the member runs.
+pub fn complete_if_stopped(disk: &dyn Disk, dir: &Path) -> Result<bool, StartError> {
+    let Some(_lock) = try_lock(disk, &dir.join(LOCK_FILE))? else {
+        return Ok(false);
+    };
+    if let Some(mut journal) = Journal::load(disk, dir)? {
+        journal.apply(disk, dir)?;
+        tracing::info!(old_data = %dir.join(journal.aside).display(), "set the data aside for a restore in place");
+    }
+    Ok(true)
+}
+
+/// Carries out a committed restore. A follower's configuration then joins the restored cluster.
+pub(super) fn before_start(mut config: Config, disk: &dyn Disk) -> Result<Config, StartError> {
+    let dir = &config.data_dir;
+    if Journal::load(disk, dir)?.is_none() {
+        return Ok(config);
+    }
+    if !complete_if_stopped(disk, dir)? {
+        let message = format!("{} is in use by another process", dir.display());
+        return Err(StartError::InUse(message));
+    }
+    if let Some(peers) = Journal::load(disk, dir)?.and_then(|journal| journal.join) {
+        let learner = matches!(config.start, Start::Join { learner: true, .. });
+        config.start = Start::Join { peers, learner };
+    }
+    Ok(config)
+}
+
+/// Ends the journal of a follower that has its new identity.
+pub(super) fn after_join(disk: &dyn Disk, dir: &Path) -> Result<(), StartError> {
+    match Journal::load(disk, dir)? {
+        Some(journal) if journal.is_set_aside => Journal::remove(disk, dir),
+        _ => Ok(()),
+    }
+}
+
+/// If the member must join the cluster of `peer`, records that and returns the reason to stop.
+pub(super) fn follow(member: &Member, peer: &DescribeReply) -> Option<String> {
+    let (config, seams) = (member.config(), member.seams());
+    if !(member.0.lineage).must_follow(member.cluster_id(), &config.advertise_peer, peer) {
+        return None;
+    }
+    let mut urls: Vec<String> = peer
+        .members
+        .iter()
+        .flat_map(|one| one.peer_ur_ls.clone())
+        .collect();
+    if urls.is_empty() {
+        // The peer has just joined and knows no members yet. A restore lists its own member first.
+        urls.extend(
+            peer.lineage
+                .as_ref()?
+                .superseded
+                .last()?
+                .peer_urls
+                .first()
+                .cloned(),
+        );
+    }
+    let (disk, dir) = (&*seams.disk, &config.data_dir);
+    let record = || match Journal::load(disk, dir)? {
+        Some(_) => Ok(()),
+        None => Journal::new(seams, Some(urls)).save(disk, dir),
+    };
+    let next = match blocking::in_place(record) {
+        Ok(()) => "this member restarts, sets its data aside and joins".to_owned(),
+        Err(error) => format!("{error}. Correct that and start this member again"),
+    };
+    Some(format!(
+        "the cluster was restored in place, as cluster {:x}: {next}",
+        peer.cluster_id
+    ))
+}
+
+/// `None` if another process holds the lock.
+fn try_lock(disk: &dyn Disk, path: &Path) -> Result<Option<Box<dyn Send + Sync>>, StartError> {
+    match disk.lock(path) {
+        Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+        lock => lock
+            .map(Some)
+            .map_err(|error| StartError::io("lock", path, error)),
+    }
+}
