@@ -127,6 +127,32 @@ impl Encryption {
         })
     }
 
+    /// A configuration that has no file, such as one from a backup.
+    ///
+    /// # Errors
+    ///
+    /// If it is invalid.
+    pub fn from_text(text: &[u8], seams: &Seams, tasks: &Tasks) -> Result<Arc<Self>, String> {
+        let encryption = Self::pending(PathBuf::new(), seams, tasks);
+        let rules = Rules::build(text, seams, tasks)?;
+        encryption.rules.store(Arc::new(rules));
+        Ok(encryption)
+    }
+
+    /// Decrypts a value that was stored under `key`, for a group and resource.
+    ///
+    /// # Errors
+    ///
+    /// If no provider can decrypt it, or a plugin fails.
+    pub async fn decrypt(
+        &self,
+        resource: (&str, &str),
+        key: &[u8],
+        value: Bytes,
+    ) -> Result<Bytes, Failure> {
+        self.open(resource, key, value, Wait::Fully).await
+    }
+
     fn follow(self: &Arc<Self>, tasks: &Tasks) {
         let encryption = self.clone();
         tasks.supervise("encryption-reload", move |domain| {
@@ -204,7 +230,7 @@ impl Encryption {
     /// # Errors
     ///
     /// If a plugin is not well, or the key is evidently wrong.
-    fn seal(
+    pub fn seal(
         &self,
         (group, resource): (&str, &str),
         key: &[u8],
