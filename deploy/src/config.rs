@@ -14,6 +14,7 @@ mod memory_limit;
 mod node;
 mod placement;
 mod store;
+mod trial;
 mod units;
 mod upstream;
 pub mod values;

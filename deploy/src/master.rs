@@ -3,6 +3,7 @@
 //!
 //! - [`shared`]: the settings and files that are equal on all masters; `references`: paths inside those files.
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
+//! - `inherit`: the part of the shared settings that a restore or a trial keeps.
 //! - `names`: certificates that follow the settings.
 //! - `witness`: the directory of a witness.
 //! - `vip`: the virtual IP in the certificate and the kubeconfig.
@@ -10,6 +11,7 @@
 pub mod address;
 mod authorities;
 mod create;
+mod inherit;
 mod names;
 mod references;
 pub mod shared;
@@ -284,8 +286,13 @@ pub fn renew_all(dir: &Path) -> Result<Vec<String>, MasterError> {
 fn administrator(pki: &Path, server: String) -> Result<Entry, MasterError> {
     let pair = Pair::at(pki, ADMINISTRATOR);
     let read = |path: &Path| std::fs::read(path).map_err(failed("read", path));
+    // Merged into a kubeconfig, a trial must not replace the entry of its original.
+    let is_trial = |dir| settings(dir).is_ok_and(|config| config.trial);
     Ok(Entry {
-        name: "trireme".into(),
+        name: match pki.parent().is_some_and(is_trial) {
+            true => "trireme-trial".into(),
+            false => "trireme".into(),
+        },
         server,
         authority: read(&pki.join("api-ca.crt"))?,
         user: Credentials::Certificate(read(&pair.cert)?, read(&pair.key)?),

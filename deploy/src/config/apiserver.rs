@@ -341,6 +341,9 @@ pub struct ServerConfig {
     /// Additional names and addresses in the API's serving certificate. Default: none.
     #[serde(rename = "tls-san", with = "texts")]
     pub tls_san: Vec<String>,
+    /// Whether the master is a trial copy of another cluster, which opens no connections. Default: false.
+    #[serde(with = "text")]
+    pub trial: bool,
     /// The member of the store.
     #[serde(flatten)]
     pub store: StoreConfig,
@@ -398,6 +401,7 @@ impl Settings for ServerConfig {
             key: "witness",
             message: "a witness has no API server: run it with `trireme store`".into(),
         }));
+        control_plane.extend(super::trial::problems(self));
         control_plane.extend(self.vip.problems(&self.api));
         control_plane.extend(self.api.options.master_problems(&self.control_plane));
         control_plane.extend(self.backup.problems(&self.store.data_dir));

@@ -98,6 +98,9 @@ pub struct Shared {
     pub control_plane: Option<String>,
     /// Additional names in the API's serving certificate.
     pub names: Vec<String>,
+    /// The API URLs of the master that it was read from. No master inherits them; a restore probes them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub read_from: Vec<String>,
 }
 
 impl Shared {
@@ -112,6 +115,12 @@ impl Shared {
         let mut shared = Shared {
             control_plane: control_plane(dir, &own)?,
             names: additional_names(dir, &own)?,
+            read_from: own
+                .api
+                .advertise_api_urls
+                .iter()
+                .map(ToString::to_string)
+                .collect(),
             ..Shared::default()
         };
         for name in PKI_FILES {

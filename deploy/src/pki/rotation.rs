@@ -18,6 +18,21 @@ pub fn is_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
     certificates(bundle).any(has_signed)
 }
 
+/// Whether two bundles have a certificate in common.
+pub fn overlap(one: &[u8], other: &[u8]) -> bool {
+    certificates(one).any(|ca| certificates(other).any(|known| known.contents == ca.contents))
+}
+
+/// Whether a rotation or a retirement leads from the bundle `earlier` to `later`, going by the ages of their CAs.
+pub fn is_rotated(earlier: &[u8], later: &[u8]) -> bool {
+    let oldest_and_newest = |bundle| {
+        let start = |ca: Pem| Some(ca.parse_x509().ok()?.validity().not_before.timestamp());
+        let starts: Vec<i64> = certificates(bundle).filter_map(start).collect();
+        (starts.iter().min().copied(), starts.iter().max().copied())
+    };
+    oldest_and_newest(earlier) < oldest_and_newest(later)
+}
+
 /// Appends the PEM blocks that a bundle lacks.
 pub fn append(bundle: &mut String, more: &str) {
     let mut block = String::new();

@@ -1,0 +1,181 @@
+//! The part of a backup's settings and files that a restored master keeps.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use super::{ENCRYPTION_FILE, Shared};
+use crate::config::values::Url;
+
+/// The settings that a trial inherits: they say how to interpret the data, and name no address, file or credential.
+const TRIAL_SETTINGS: &[&str] = &[
+    "service-cluster-ip-range",
+    "service-node-port-range",
+    "cluster-cidr",
+    "allocate-node-cidrs",
+    "node-cidr-mask-size-ipv4",
+    "node-cidr-mask-size-ipv6",
+    "runtime-config",
+    "feature-gates",
+    "enable-admission-plugins",
+    "disable-admission-plugins",
+    "allow-privileged",
+    "anonymous-auth",
+    "controllers",
+    "event-ttl",
+    "terminated-pod-gc-threshold",
+    "quota-backend-bytes",
+    "max-request-bytes",
+    "max-txn-ops",
+];
+/// The names under which the two fields that are no settings can be dropped, as their flags have them.
+const CONTROL_PLANE: &str = "control-plane";
+const NAMES: &str = "names";
+
+impl Shared {
+    /// The settings of a trial copy. Of all keys it has only those that decrypt the data.
+    #[must_use]
+    pub fn for_trial(&self) -> Shared {
+        let mut settings = self.settings.clone();
+        settings.retain(|key, _| TRIAL_SETTINGS.contains(&key.as_str()));
+        settings.extend([
+            ("trial".into(), true.into()),
+            ("backup-target".into(), "none".into()),
+            ("enable-bootstrap-token-auth".into(), false.into()),
+        ]);
+        let encryption = self.encryption().into_iter();
+        let files = encryption.map(|file| (format!("pki/{ENCRYPTION_FILE}"), file.to_vec()));
+        Shared {
+            files: files.collect(),
+            settings,
+            ..Shared::default()
+        }
+    }
+
+    /// The bundle of the API's authorities; empty if there is none.
+    pub fn api_authorities(&self) -> &[u8] {
+        self.files.get("pki/api-ca.crt").map_or(&[], Vec::as_slice)
+    }
+
+    /// The virtual IP, if there is one.
+    pub fn vip(&self) -> Option<IpAddr> {
+        self.settings.get("vip")?.as_str()?.parse().ok()
+    }
+
+    /// The names that [`Shared::unset`] takes, without the settings that every master derives from its `pki`.
+    pub fn inherited(&self) -> Vec<&str> {
+        let settings = self.settings.iter();
+        let is_derived = |name: &str| {
+            let name = name.strip_prefix("pki/");
+            name.is_some_and(|name| super::shared::PKI_FILES.contains(&name))
+        };
+        let settings = settings.filter(|(_, value)| !value.as_str().is_some_and(is_derived));
+        let mut names: Vec<&str> = settings.map(|(key, _)| key.as_str()).collect();
+        names.extend(self.control_plane.as_ref().map(|_| CONTROL_PLANE));
+        names.extend(self.names.first().map(|_| NAMES));
+        names
+    }
+
+    /// Drops a setting, with the files, the URL and the certificate name that only it needs.
+    pub fn unset(&mut self, key: &str) {
+        let url: Option<Url> = self.control_plane.as_ref().and_then(|url| url.parse().ok());
+        let host = match key {
+            "vip" => self.vip().map(|vip| vip.to_string()),
+            CONTROL_PLANE => url.as_ref().map(|url| url.host.clone()),
+            _ => None,
+        };
+        if url.is_some_and(|url| Some(url.host) == host) {
+            self.control_plane = None;
+        }
+        self.names
+            .retain(|name| key != NAMES && Some(name) != host.as_ref());
+        let before = self.files_in_use();
+        self.settings.remove(key);
+        let after = self.files_in_use();
+        for name in before
+            .difference(&after)
+            .filter(|name| !name.starts_with("pki/"))
+        {
+            self.files.remove(name);
+            self.references.remove(name);
+        }
+    }
+
+    /// The files that settings name, directly, as a directory or through other files.
+    fn files_in_use(&self) -> BTreeSet<String> {
+        let is_named = |file: &&String| {
+            let mut values = self.settings.values().filter_map(|value| value.as_str());
+            values.any(|value| std::path::Path::new(file).starts_with(value))
+        };
+        let mut pending: Vec<&String> = self.files.keys().filter(is_named).collect();
+        let mut used = BTreeSet::new();
+        while let Some(file) = pending.pop() {
+            if used.insert(file.clone()) {
+                let named = self.references.get(file).into_iter();
+                pending.extend(named.flat_map(|named| named.values()));
+            }
+        }
+        used
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::config::{self, ServerConfig};
+    use crate::master::shared::names_file;
+
+    fn original() -> Shared {
+        let shared = json!({
+            "files": {"pki/api-ca.key": "", "pki/encryption.yaml": "", "files/audit": "", "files/token": ""},
+            "references": {"files/audit": {"token": "files/token"}},
+            "settings": {
+                "vip": "10.0.0.100", "audit-webhook-config-file": "files/audit",
+                "cluster-cidr": "10.8.0.0/16", "a-later-setting": "x",
+            },
+            "control_plane": "https://10.0.0.100:6443",
+            "names": ["10.0.0.100", "api.example.test"],
+        });
+        serde_json::from_value(shared).unwrap()
+    }
+
+    #[test]
+    fn a_trial_inherits_only_what_is_listed() {
+        let trial = original().for_trial();
+        assert!(trial.files.keys().eq(["pki/encryption.yaml"]));
+        let kept = [
+            "backup-target",
+            "cluster-cidr",
+            "enable-bootstrap-token-auth",
+            "trial",
+        ];
+        assert_eq!(trial.inherited(), kept);
+        let known = config::keys::<ServerConfig>();
+        for key in TRIAL_SETTINGS {
+            assert!(
+                known.contains(&key.to_string()) && !names_file(key),
+                "{key}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_dropped_setting_takes_its_url_and_files_along() {
+        let mut shared = original();
+        shared.unset("audit-webhook-config-file");
+        assert!(
+            shared
+                .files
+                .keys()
+                .eq(["pki/api-ca.key", "pki/encryption.yaml"])
+        );
+        assert!(shared.control_plane.is_some());
+        shared.unset("vip");
+        assert_eq!(
+            shared.inherited(),
+            ["a-later-setting", "cluster-cidr", "names"]
+        );
+        assert_eq!(shared.names, ["api.example.test"]);
+    }
+}
