@@ -4,6 +4,7 @@
 //! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
 //!   their connection to the API when they run alone.
 //! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
+//! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
@@ -11,6 +12,8 @@ pub(crate) mod format_level;
 mod majority_clock;
 pub(crate) mod node;
 pub(crate) mod process;
+mod restart;
 pub(crate) mod server;
 pub(crate) mod store;
 pub(crate) mod store_metrics;
+pub(crate) mod trial;

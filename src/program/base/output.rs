@@ -1,6 +1,8 @@
 //! What commands print: lines that survive a closed pipe, and tables.
 
-use std::io::{self, Write};
+use std::io::{self, IsTerminal, Write};
+
+use anyhow::{Result, bail};
 
 use crate::base::progress;
 
@@ -15,6 +17,20 @@ pub(crate) fn say(line: &str) {
 pub(crate) fn complain(line: &str) {
     let _paused = progress::pause();
     let _ = writeln!(io::stderr().lock(), "{line}");
+}
+
+/// Asks the user to type `word`, after a plan has been printed.
+pub(crate) fn confirm(word: &str) -> Result<()> {
+    if !io::stdin().is_terminal() {
+        bail!("cannot prompt without a terminal: review the plan above, then add --yes");
+    }
+    let _ = write!(io::stderr(), "Type `{word}` to continue: ");
+    let mut line = String::new();
+    io::stdin().read_line(&mut line)?;
+    if line.trim() != word {
+        bail!("nothing was done");
+    }
+    Ok(())
 }
 
 /// An error with its causes, on one line.

@@ -3,6 +3,7 @@
 use std::ffi::OsStr;
 use std::future::Future;
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -89,6 +90,8 @@ pub(crate) fn serving(
 /// Signals that follow each other sooner are one wish.
 const ECHO: Duration = Duration::from_secs(1);
 
+static SIGNALLED: AtomicBool = AtomicBool::new(false);
+
 /// The signals by which a user or a service manager ends a process.
 pub(crate) struct Signals {
     terminate: Signal,
@@ -106,10 +109,17 @@ impl Signals {
 
     /// Waits for the next one; yields its name.
     pub(crate) async fn next(&mut self) -> &'static str {
-        tokio::select! {
+        let name = tokio::select! {
             _ = self.terminate.recv() => "SIGTERM",
             _ = self.interrupt.recv() => "SIGINT",
-        }
+        };
+        SIGNALLED.store(true, Ordering::Relaxed);
+        name
+    }
+
+    /// Whether this process has received one.
+    pub(crate) fn any_received() -> bool {
+        SIGNALLED.load(Ordering::Relaxed)
     }
 
     /// Lets what is under way end within a bound, or until somebody insists. [`Duration::MAX`] is for work that has

@@ -32,6 +32,8 @@ pub(crate) struct ServerArguments {
     backup: super::archive::BackupFlags,
     #[command(flatten)]
     vip: VipFlags,
+    #[command(flatten)]
+    trial: super::backup::TrialFlags,
 }
 
 #[derive(Debug, Args, Serialize)]
@@ -57,6 +59,7 @@ impl ServerArguments {
         [
             serving,
             given(&self.vip),
+            given(&self.trial),
             given(&self.control_plane),
             given(&self.backup),
         ]

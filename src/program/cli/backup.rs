@@ -21,6 +21,8 @@ Examples:
   trireme backup save s3://backups/monday.backup
   trireme backup verify /backups/monday.backup
   trireme backup restore /backups/monday.backup --secret-file backup.secret --address 10.0.1.1
+  trireme backup restore /backups/monday.backup --secret-file backup.secret --trial --dir trial --data-dir trial-data
+  trireme backup restore --in-place --at 2027-01-31T14:05:00Z
   trireme backup list
   trireme backup restore /mnt/backups --at 2027-01-31T14:05:00Z --secret-file backup.secret --address 10.0.1.1
   trireme backup restore /backups/monday.backup --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380
@@ -79,10 +81,10 @@ pub(crate) enum BackupCommand {
         #[command(flatten)]
         s3: S3Arguments,
     },
-    /// Restore a backup as the first master of a cluster, or as a store member's data directory
+    /// Restore a backup in place, on trial, as the first master of a cluster, or as a store member's data
     ///
     /// With --address it sets up this machine as `trireme init` does, with the backup's data, keys
-    /// and settings; the other masters then join. Without, it creates only --data-dir, for the member
+    /// and settings; the other masters then join. With --data-dir alone it creates only that, for the member
     /// --name (default: `default`).
     Restore(Box<RestoreArguments>),
     /// Create a new cluster member's data directory from an etcd database
@@ -106,18 +108,41 @@ pub(crate) const DEFAULT_MEMBER: &str = "default";
 /// `trireme backup restore`.
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("result").args(["address", "data_dir"]).multiple(true).required(true)),
+    group(ArgGroup::new("result").args(["address", "data_dir", "trial", "in_place"]).multiple(true).required(true)),
+    group(ArgGroup::new("new_master").args(["address", "trial"]).multiple(true)),
     group(
         ArgGroup::new("of_a_master")
-            .args(["authorities", "names", "control_plane", "set", "kubeconfig"])
+            .args(["authorities", "names", "control_plane", "set", "unset", "kubeconfig"])
             .multiple(true)
-            .requires("address")
+            .requires("new_master")
     ),
-    mut_arg("initial_cluster", |argument| argument.conflicts_with("address"))
+    mut_arg("initial_cluster", |argument| argument.conflicts_with_all(["address", "trial"]))
 )]
 pub(crate) struct RestoreArguments {
-    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX
-    pub(crate) file: PathBuf,
+    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX [default with --in-place: this
+    /// master's backup-target]
+    #[arg(required_unless_present_any = ["in_place"])]
+    pub(crate) file: Option<PathBuf>,
+    /// Set up an isolated copy with new credentials, which can run beside the original; --address defaults to 127.0.0.1
+    #[arg(long, conflicts_with_all = ["control_plane", "force"])]
+    pub(crate) trial: bool,
+    /// Replace the data of this master's cluster; the other masters follow, and each keeps its old data
+    #[arg(long, conflicts_with_all = [
+        "trial", "address", "data_dir", "name", "region", "zone", "api_port", "client_port", "peer_port",
+        "authorities", "names", "control_plane", "set", "unset", "kubeconfig",
+        "initial_cluster", "initial_cluster_token", "bump_revision",
+    ])]
+    pub(crate) in_place: bool,
+    /// Settings of the backup to leave out, also `control-plane` and `names`
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
+    pub(crate) unset: Vec<String>,
+    /// Restore although the original's addresses are in use; with --in-place, although the backup is of another
+    /// cluster or has objects that cannot be decrypted
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Do not ask for confirmation
+    #[arg(short, long)]
+    pub(crate) yes: bool,
     #[command(flatten)]
     pub(crate) archive: ArchiveArguments,
     /// A file with the secret that `trireme backup secret` printed; /dev/stdin reads it from a pipe
@@ -230,6 +255,14 @@ pub(crate) struct ReconnectArguments {
         default_value = "/etc/trireme/node.kubeconfig"
     )]
     pub(crate) kubeconfig: PathBuf,
+}
+
+/// The setting of `trireme server` that `backup restore --trial` writes.
+#[derive(Debug, Args, Serialize)]
+pub(super) struct TrialFlags {
+    /// Run as a trial copy of another cluster, which opens no connections [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Backups")]
+    trial: Option<String>,
 }
 
 /// The settings of `trireme server` that its certificates follow.

@@ -83,18 +83,7 @@ pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
             Ok(())
         }
         BackupCommand::List(arguments) => archive::list(&arguments).await,
-        BackupCommand::Restore(arguments) if archive::is_requested(&arguments) => {
-            archive::restore(&arguments).await
-        }
-        BackupCommand::Restore(arguments) => {
-            let plain = PlainFile::open(&arguments.file, arguments.secret_file.as_deref())?;
-            let (summary, mut source) = saved::open(&*seams.disk, &plain.path, &mut progress())?;
-            if let FileFormat::Etcd(report) = &summary.format {
-                restore::warn(report);
-            }
-            let keys = SealedKeys::of_file(&plain.path)?;
-            restore::run(&mut *source, summary.hash, keys, &arguments)
-        }
+        BackupCommand::Restore(arguments) => restore::run(*arguments).await,
         BackupCommand::Import {
             file,
             name,
@@ -116,9 +105,9 @@ async fn download_for_restore(command: &mut BackupCommand) -> Result<Option<Loca
         return Ok(None);
     };
     let (file, archive) = (&mut arguments.file, &arguments.archive);
-    if archive.at.is_some() {
+    let (Some(file), None) = (file, archive.at) else {
         return Ok(None);
-    }
+    };
     let copy = object::fetch(file, &archive.s3).await?;
     Ok(copy.inspect(|copy| file.clone_from(&copy.path)))
 }

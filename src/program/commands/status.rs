@@ -5,6 +5,7 @@
 //! - [`regions`]: where the members are, and which losses the cluster survives
 //! - [`backups`]: the age of the last good one, and the lag of the archive
 //! - [`manifests`]: copies of `manifests-dir` that differ
+//! - [`trial`]: whether the cluster is a trial copy
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
 //! nothing up.
@@ -16,6 +17,7 @@ mod manifests;
 mod masters;
 mod members;
 pub(crate) mod regions;
+mod trial;
 mod webhooks;
 
 use std::path::{Path, PathBuf};
@@ -74,6 +76,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     let troubles = report.troubles();
     match arguments.output {
         Format::Table => {
+            if report.is_trial {
+                say(&format!("TRIAL: {}\n", crate::roles::trial::NOTICE));
+            }
             say(&report.tables().join("\n\n"));
             let warnings = report.masters.iter().flat_map(masters::warnings);
             warnings.for_each(|warning| complain(&warning));
@@ -161,6 +166,7 @@ pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
 
 /// All that was found out.
 struct Report {
+    is_trial: bool,
     members: Vec<members::Report>,
     regions: Option<regions::Report>,
     masters: Vec<masters::Report>,
@@ -205,8 +211,13 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let backups = OptionFuture::from(cluster.map(|cluster| backups::ask(cluster, urls))).await;
     let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
     let manifests = OptionFuture::from(applying.map(manifests::ask)).await;
+    // A trial takes no backups, so most clusters need not be asked.
+    let may_be_trial =
+        masters.iter().any(masters::answers) && backups.as_ref().is_some_and(Vec::is_empty);
+    let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
         manifests: manifests.unwrap_or_default(),
+        is_trial: is_trial.flatten().unwrap_or_default(),
         backups: backups.unwrap_or_default(),
         members,
         regions,
@@ -272,6 +283,7 @@ impl Report {
         let topology = self.regions.as_ref().map(regions::Report::document);
         let parts = [
             ("members", members.collect()),
+            ("trial", self.is_trial.into()),
             (
                 "apiServers",
                 self.masters.iter().map(masters::document).collect(),

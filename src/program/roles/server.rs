@@ -25,8 +25,10 @@ use crate::cli::ServerArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::majority_clock;
+use crate::roles::restart::Restart;
 use crate::roles::store;
 use crate::roles::store_metrics::StoreMetrics;
+use crate::roles::trial;
 
 /// Runs a master until it is told to stop.
 pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
@@ -37,6 +39,7 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
     })?;
     let settings = telemetry::Settings::for_store(&config.store);
     let record = store::record(&config.store, arguments.config.as_deref());
+    let restart = Restart::new(&config.store.data_dir);
     let workers = config.store.worker_threads;
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
@@ -66,7 +69,7 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
         done
     });
     store.shutdown_timeout(run::LAST_TASKS);
-    done
+    restart.if_restored().and(done)
 }
 
 /// Creates the secret of a starting master that an earlier release set up.
@@ -109,7 +112,10 @@ async fn serve(
     controllers_runtime: &Handle,
 ) -> Result<()> {
     let mut signals = Signals::new()?;
-    let seams = run::seams().await?;
+    let mut seams = run::seams().await?;
+    if config.trial {
+        trial::isolate(&mut seams);
+    }
     let starting = store::start(
         member(config),
         store::options(&config.store, record),
@@ -122,7 +128,8 @@ async fn serve(
     let _metrics = StoreMetrics::publish(&member);
     let tasks = seams.tasks();
     let keys = keys.map(|local| Master::new(local, &member, &seams, &tasks));
-    if let Some(keys) = keys.as_ref().filter(|_| !config.store.join.is_empty()) {
+    let has_joined = matches!(member.config().start, member::Start::Join { .. });
+    if let Some(keys) = keys.as_ref().filter(|_| has_joined) {
         tokio::select! {
             () = keys.catch_up() => {}
             told = store::until_told(&member, &mut signals) => {

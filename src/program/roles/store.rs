@@ -18,6 +18,7 @@ use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::StoreArguments;
+use crate::roles::restart::{self, Restart};
 
 /// Runs a member until it is told to stop.
 pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
@@ -28,7 +29,8 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
     })?;
     let (notices, config) = (config.notices(), config.store);
     let settings = telemetry::Settings::for_store(&config);
-    run::serving(
+    let restart = Restart::new(&config.data_dir);
+    let done = run::serving(
         runtimes::for_store(config.worker_threads)?,
         &settings,
         async {
@@ -43,7 +45,8 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
                     }
                 })
         },
-    )
+    );
+    restart.if_restored().and(done)
 }
 
 async fn serve(config: &StoreConfig, file: Option<&Path>) -> Result<()> {
@@ -87,7 +90,7 @@ pub(crate) async fn start(
     }
 }
 
-/// Says when a member is ready, and waits until the process is told to stop.
+/// Says when a member is ready, and waits until the process is told to stop or to restart.
 ///
 /// # Errors
 ///
@@ -101,6 +104,7 @@ pub(crate) async fn until_told(member: &Member, signals: &mut Signals) -> Result
     };
     let signal = tokio::select! {
         signal = signals.next() => signal,
+        () = restart::requested(member) => return Ok(()),
         never = ready => match never {},
         // Its own tasks end only when something broke, such as the disk under the log.
         () = member.tasks().cancelled() => {

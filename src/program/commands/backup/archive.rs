@@ -12,35 +12,29 @@ use serde_json::{Value, json};
 use services::archive::{self, Listing, Point, Position, S3Options, Target};
 use tempfile::TempDir;
 
-use super::restore;
 use crate::base::output::{complain, say, table};
 use crate::base::progress::Progress;
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
 use crate::base::units::size;
-use crate::cli::{Format, ListArguments, RestoreArguments, S3Arguments};
+use crate::cli::{Format, ListArguments, S3Arguments};
 
 /// A running cluster writes at least every few seconds, so a longer pause means that no timestamps were recorded.
 const PAUSE_WARNING: SignedDuration = SignedDuration::from_secs(5);
 
-/// Whether a restore reads a backup target instead of a file.
-pub(crate) fn is_requested(arguments: &RestoreArguments) -> bool {
-    let path = &arguments.file;
-    arguments.archive.at.is_some() || path.is_dir() || path.to_string_lossy().contains("://")
-}
-
-/// `trireme backup restore TARGET`.
-pub(crate) async fn restore(arguments: &RestoreArguments) -> Result<()> {
-    let location = location(&arguments.file)?;
-    let target = open(&location, &arguments.archive.s3, from_environment())?;
-    let point = arguments.archive.at.unwrap_or(Point::Latest);
-    let (secret, scratch) = (restore::secret(arguments)?, scratch()?);
+/// The state at a point of a target, and the directory that it reads from.
+pub(super) async fn replay(
+    target: &Target,
+    point: Point,
+    secret: &Secret,
+) -> Result<(archive::Replayed, TempDir)> {
+    let scratch = scratch()?;
     let progress = Progress::start("reading the backup");
     let report = |segments| {
         progress.step("replaying segments");
         progress.count(segments, None);
     };
-    let mut replayed = archive::replay(&target, point, &secret, scratch.path(), &report).await?;
+    let replayed = archive::replay(target, point, secret, scratch.path(), &report).await?;
     drop(progress);
     for warning in &replayed.warnings {
         complain(&format!("warning: {warning}"));
@@ -54,16 +48,7 @@ pub(crate) async fn restore(arguments: &RestoreArguments) -> Result<()> {
              pass its revision"
         ));
     }
-    say(&format!(
-        "read {reached} from {} and the archive",
-        replayed.backup
-    ));
-    restore::run(
-        &mut *replayed.source,
-        replayed.fingerprint,
-        replayed.keys,
-        arguments,
-    )
+    Ok((replayed, scratch))
 }
 
 /// A backup file, or a temporary decrypted copy of one that is sealed as a whole.
@@ -114,7 +99,7 @@ pub(super) fn scratch() -> Result<TempDir> {
 pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
     let target = match &arguments.target {
         Some(target) => open(&location(target)?, &arguments.s3, from_environment())?,
-        None => own_target(arguments)?,
+        None => own_target(&arguments.dir, &arguments.s3)?,
     };
     let listings = archive::list(&target).await?;
     match arguments.output {
@@ -134,8 +119,8 @@ pub(crate) async fn list(arguments: &ListArguments) -> Result<()> {
     Ok(())
 }
 
-fn own_target(arguments: &ListArguments) -> Result<Target> {
-    let master = ThisMaster::open(&arguments.dir).context("no target is given")?;
+pub(super) fn own_target(dir: &Path, s3: &S3Arguments) -> Result<Target> {
+    let master = ThisMaster::open(dir).context("no target is given")?;
     let config = &master.config.backup;
     let location = config.location(&master.config.store.data_dir);
     let Some(location) = location.map_err(|why| anyhow!(why))? else {
@@ -146,14 +131,10 @@ fn own_target(arguments: &ListArguments) -> Result<Target> {
         deploy::master::environment(&master.dir)?,
     ]
     .concat();
-    open(
-        &location,
-        &arguments.s3,
-        S3Options::of_master(config, environment),
-    )
+    open(&location, s3, S3Options::of_master(config, environment))
 }
 
-fn location(target: &Path) -> Result<BackupLocation> {
+pub(super) fn location(target: &Path) -> Result<BackupLocation> {
     let text = target.to_string_lossy();
     if text.contains("://") {
         return text.parse().map_err(|why: String| anyhow!(why));
@@ -167,14 +148,18 @@ fn location(target: &Path) -> Result<BackupLocation> {
     }
 }
 
-fn from_environment() -> S3Options {
+pub(super) fn from_environment() -> S3Options {
     S3Options {
         environment: run::environment(),
         ..S3Options::default()
     }
 }
 
-fn open(location: &BackupLocation, flags: &S3Arguments, defaults: S3Options) -> Result<Target> {
+pub(super) fn open(
+    location: &BackupLocation,
+    flags: &S3Arguments,
+    defaults: S3Options,
+) -> Result<Target> {
     let options = S3Options {
         endpoint: flags.s3_endpoint.clone().or(defaults.endpoint),
         region: flags.s3_region.clone().or(defaults.region),

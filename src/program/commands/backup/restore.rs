@@ -1,10 +1,22 @@
 //! `trireme backup restore`: a snapshot becomes a store member's data directory or, with keys, a whole master.
+//!
+//! - `input`: the backup; `values`: the encryption of its values.
+//! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
+//! - `trial` and `in_place`: the flags of those names.
+
+mod authorities;
+mod in_place;
+mod inherited;
+mod input;
+mod original;
+mod trial;
+mod values;
 
 use std::fs;
 use std::path::Path;
 
-use anyhow::{Context, Result, bail};
-use deploy::backup::{KeyCheck, SealedKeys, Secret, WithoutFormerMasters};
+use anyhow::{Context, Result};
+use deploy::backup::{KeyCheck, WithoutFormerMasters};
 use deploy::master::{Master, Shared, Start};
 use deploy::systemd::Unit;
 use raft_store::backup::boundary::MemberInfo;
@@ -14,6 +26,8 @@ use raft_store::backup::successor::{FirstRevision, Successor};
 use raft_store::backup::{BackupError, Source};
 use seams::Seams;
 
+use self::input::{Input, Mapped};
+use self::original::Original;
 use super::{directories, progress};
 use crate::base::output::{complain, say};
 use crate::base::run;
@@ -22,62 +36,92 @@ use crate::commands::init;
 
 const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 
-/// Restores a source as the flags say. `fingerprint` identifies its state.
-pub(crate) fn run(
-    source: &mut dyn Source,
-    fingerprint: [u8; 32],
-    keys: Option<SealedKeys>,
-    arguments: &RestoreArguments,
-) -> Result<()> {
-    let (machine, cluster) = (&arguments.machine, &arguments.cluster);
-    if machine.address.is_none() {
-        let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
-        let target = target(name, &machine.data_dir, cluster)?;
-        member(source, fingerprint, &target, cluster)?;
-        if keys.is_some() {
-            complain(
-                "note: the backup's keys were not restored; --address restores a whole master",
-            );
-        }
-        return Ok(());
+/// Runs the command.
+pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
+    if arguments.in_place {
+        return in_place::run(&arguments).await;
     }
-    let shared = open_keys(keys, arguments)?;
-    first_master(source, fingerprint, shared, machine, cluster, |missing| {
-        complain(&format!(
-            "warning: objects that are encrypted with the {missing} stay unreadable until that is in \
-             the master's encryption configuration"
-        ));
-        Ok(())
-    })?;
-    say("Nodes that know only former addresses need `trireme reconnect URL` and a restart.");
+    let mut input = Input::open(&arguments, arguments.secret_file.clone()).await?;
+    let (machine, cluster) = (&arguments.machine, &arguments.cluster);
+    if arguments.trial {
+        return trial::run(input, &arguments).await;
+    }
+    if machine.address.is_some() {
+        return replace_original(input, &arguments).await;
+    }
+    let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
+    let target = target(name, &machine.data_dir, cluster)?;
+    member(&mut *input.source, input.fingerprint, &target, cluster)?;
+    if input.keys.is_some() {
+        complain("note: the backup's keys were not restored; --address restores a whole master");
+    }
     Ok(())
 }
 
-/// The secret of `--secret-file`.
-pub(crate) fn secret(arguments: &RestoreArguments) -> Result<Secret> {
-    let path = arguments.secret_file.as_deref().context(
-        "the backup is sealed: pass --secret-file with the output of `trireme backup secret`, which is \
-         also in pki/backup.secret of every former master",
+/// Sets up the first master of a cluster that takes the original's place, with its credentials.
+async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Result<()> {
+    let mut shared = open_keys(&mut input, arguments)?.context(
+        "the backup holds no keys: pass --authorities with a copy of a former master's pki directory",
     )?;
-    Ok(Secret::read(path)?)
+    let master = init::master(&arguments.machine)?;
+    master.check(&Start::Found)?;
+    let original = Original::new(&shared, master.ports.api, arguments.force);
+    original.check().await?;
+    let revived = authorities::warning(&input, &shared);
+    inherited::unset(&mut shared, &arguments.unset)?;
+    inherited::check(&shared, &master, arguments.force).await?;
+    let mut source = Mapped::new(&mut *input.source, |entry| {
+        original.observe(&entry);
+        Ok(Some(entry))
+    });
+    // The other masters' addresses are in the data, which can be read only once.
+    let accept = |missing: Option<&str>| {
+        wait(original.check())?;
+        missing.into_iter().for_each(warn_of_missing_keys);
+        Ok(())
+    };
+    let master = create_master(
+        &mut source,
+        input.fingerprint,
+        &mut shared,
+        master,
+        &arguments.cluster,
+        accept,
+    )?;
+    next_steps(&master, &shared)?;
+    say("Nodes that know only former addresses need `trireme reconnect URL` and a restart.");
+    for warning in revived
+        .into_iter()
+        .chain(inherited::check_bucket(&master.dir).await)
+    {
+        complain(&format!("warning: {warning}"));
+    }
+    merge_kubeconfig(&master, &shared, &arguments.machine)
 }
 
-fn open_keys(keys: Option<SealedKeys>, arguments: &RestoreArguments) -> Result<Shared> {
-    match (keys, &arguments.authorities) {
-        (_, Some(dir)) => {
-            let mut shared = Shared::default();
-            shared.import_authorities(dir)?;
-            let encryption = dir.join("encryption.yaml");
-            if encryption.try_exists()? {
-                shared.set(ENCRYPTION_SETTING, serde_json::to_value(encryption)?)?;
-            }
-            Ok(shared)
-        }
-        (Some(keys), None) => Ok(keys.open(&secret(arguments)?)?),
-        (None, None) => bail!(
-            "the backup holds no keys: pass --authorities with a copy of a former master's pki directory"
-        ),
+/// Waits for a future within the synchronous write of a data directory.
+fn wait<T>(future: impl Future<Output = T>) -> T {
+    tokio::task::block_in_place(|| tokio::runtime::Handle::current().block_on(future))
+}
+
+fn warn_of_missing_keys(missing: &str) {
+    complain(&format!(
+        "warning: objects that are encrypted with the {missing} stay unreadable until that is in \
+         the master's encryption configuration"
+    ));
+}
+
+fn open_keys(input: &mut Input, arguments: &RestoreArguments) -> Result<Option<Shared>> {
+    let Some(dir) = &arguments.authorities else {
+        return input.open_keys();
+    };
+    let mut shared = Shared::default();
+    shared.import_authorities(dir)?;
+    let encryption = dir.join("encryption.yaml");
+    if encryption.try_exists()? {
+        shared.set(ENCRYPTION_SETTING, serde_json::to_value(encryption)?)?;
     }
+    Ok(Some(shared))
 }
 
 /// Sets up this machine as the only master of a cluster with the source's data, and prints how to go on. After an
@@ -90,7 +134,28 @@ pub(crate) fn first_master(
     cluster: &NewCluster,
     on_missing_keys: impl FnOnce(&str) -> Result<()>,
 ) -> Result<()> {
-    let mut master = init::master(machine)?;
+    let accept = |missing: Option<&str>| missing.map_or(Ok(()), on_missing_keys);
+    let master = create_master(
+        source,
+        fingerprint,
+        &mut shared,
+        init::master(machine)?,
+        cluster,
+        accept,
+    )?;
+    next_steps(&master, &shared)?;
+    merge_kubeconfig(&master, &shared, machine)
+}
+
+/// Writes the data, and then the master's directory if `accept` agrees, which gets the missing encryption keys.
+fn create_master(
+    source: &mut dyn Source,
+    fingerprint: [u8; 32],
+    shared: &mut Shared,
+    mut master: Master,
+    cluster: &NewCluster,
+    accept: impl FnOnce(Option<&str>) -> Result<()>,
+) -> Result<Master> {
     master.check(&Start::Found)?;
     let is_encryption = |(key, _): &mut (String, String)| key == ENCRYPTION_SETTING;
     for (key, path) in master.settings.extract_if(.., is_encryption) {
@@ -109,20 +174,21 @@ pub(crate) fn first_master(
     let mut source = KeyCheck::new(&mut source, shared.encryption());
     // The data comes first: a master without it would found an empty cluster.
     let created = write(&mut source, fingerprint, &target, cluster).and_then(|written| {
-        let missing = source.missing()?;
-        if !missing.is_empty() {
-            on_missing_keys(&missing.join(" and the "))?;
-        }
-        master.create(&shared, Start::Restored)?;
+        let missing = source.missing()?.join(" and the ");
+        accept((!missing.is_empty()).then_some(missing.as_str()))?;
+        master.create(shared, Start::Restored)?;
         Ok(written)
     });
     let (restored, first) = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;
     tell(&target, &restored);
     explain_revision(first, cluster.bump_revision.is_none());
-    next_steps(&master, &shared)?;
+    Ok(master)
+}
+
+fn merge_kubeconfig(master: &Master, shared: &Shared, machine: &MachineArguments) -> Result<()> {
     if let Some(path) = &machine.kubeconfig {
         master
-            .inheriting(&shared)?
+            .inheriting(shared)?
             .administrator()?
             .merge_into(path)?;
     }

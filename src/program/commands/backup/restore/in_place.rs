@@ -1,0 +1,252 @@
+//! `trireme backup restore --in-place`: checks the backup against this master, commits it and reports who followed.
+//!
+//! The swap of the data and the other members' part are in [`raft_store::member::in_place`].
+
+use std::os::unix::fs::MetadataExt;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use deploy::backup::{Secret, WithoutFormerMasters};
+use deploy::config::values::Url;
+use deploy::master::{CONFIG_FILE, Shared};
+use deploy::pki::rotation::overlap;
+use futures::future::join_all;
+use raft_store::member::in_place::{self, InPlace};
+use raft_store::pb::mvccpb::KeyValue;
+use raft_store::{Store, release};
+use seams::{Backoff, Net, RealNet, Seams};
+use tokio::time::{Instant, sleep, timeout};
+
+use super::input::{Input, Mapped, Origin};
+use super::values::Values;
+use crate::base::client::Client;
+use crate::base::output::{complain, confirm, say};
+use crate::base::this_master::ThisMaster;
+use crate::cli::{MACHINE_DIR, RestoreArguments};
+use crate::commands::backup::{directories, progress};
+use crate::roles::store;
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+/// For this master to drain and restart, and for the others to join.
+const FOLLOW_TIMEOUT: Duration = Duration::from_secs(120);
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+
+pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
+    let (seams, master) = (Seams::real(), ThisMaster::open(&arguments.machine.dir)?);
+    let (restore, data_dir) = (open(&master, &seams)?, &master.config.store.data_dir);
+    let secret_file = arguments
+        .secret_file
+        .clone()
+        .unwrap_or_else(|| Secret::path(&master.dir));
+    let mut input = Input::open(arguments, Some(secret_file)).await?;
+    let then = input.open_keys().context(
+        "cannot open the backup's keys (one of another cluster, or with an earlier secret, needs --secret-file)",
+    )?;
+    let is_own = match &input.origin {
+        Origin::DataDir(dir) if dir.starts_with(data_dir.canonicalize()?) => true,
+        _ => {
+            let now = Shared::read(&master.dir)?;
+            restore.descends_from(input.source.header().cluster_id)
+                && then
+                    .as_ref()
+                    .is_none_or(|then| have_common_keys(then, &now))
+        }
+    };
+    ensure!(
+        is_own || arguments.force,
+        "this is a backup of another cluster, as far as its ID and keys show. Nothing was changed. --trial shows \
+         what it holds, and --force replaces this cluster's objects with it"
+    );
+    let running = running_peers(&restore.peer_urls).await;
+    say(&plan(&input.point(), &restore.peer_urls, &running));
+    if !arguments.yes {
+        confirm("restore")?;
+    }
+
+    let client = Client::new(&master.connection())?.impatient()?;
+    // A stopped master does not say. The clock is above every revision anyway, unless it is wrong.
+    let header = client
+        .store
+        .status()
+        .await
+        .ok()
+        .and_then(|status| status.header);
+    let revision = header.map_or(0, |header| header.revision);
+    let now = Shared::read(&master.dir)?;
+    let mut conversion = Conversion {
+        then: Values::new(then.as_ref().unwrap_or(&now).encryption())?,
+        now: Values::new(now.encryption())?,
+        is_forced: arguments.force,
+        unreadable: 0,
+    };
+    let mut source = WithoutFormerMasters(&mut *input.source);
+    let mut source = Mapped::new(&mut source, |entry| conversion.convert(entry).map(Some));
+    let (restored, aside) = restore.commit(
+        &mut source,
+        input.fingerprint,
+        revision,
+        &directories(&seams),
+        &mut progress(),
+    )?;
+    let is_stopped = in_place::complete_if_stopped(&*seams.disk, data_dir)?;
+    drop(input);
+
+    if conversion.unreadable > 0 {
+        complain(&format!(
+            "warning: {} objects cannot be decrypted",
+            conversion.unreadable
+        ));
+    }
+    let mut back = format!(
+        "{} backup restore --in-place {}",
+        crate::base::run::program(),
+        aside.display()
+    );
+    if master.dir.as_os_str() != MACHINE_DIR {
+        back.push_str(&format!(" --dir {}", master.dir.display()));
+    }
+    say(&format!(
+        "Restored {} keys at revision {}. To go back to the data before:\n  {back}",
+        restored.totals.keys, restored.revision
+    ));
+    if is_stopped {
+        say(
+            "Start this master now, before any other that is stopped. The others follow when they reach it.",
+        );
+        return Ok(());
+    }
+    wait_for_members(&client, restored.identity.cluster_id, &running).await?;
+    say("This master and all members that were running have the restored data.");
+    Ok(())
+}
+
+fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
+    let config = &master.config.store;
+    ensure!(
+        !config.learner,
+        "this is a read replica: restore on a master that votes"
+    );
+    let owner = |path: &std::path::Path| path.metadata().map(|file| file.uid());
+    if let (Ok(owner), Ok(user)) = (
+        owner(&config.data_dir.join("db")),
+        owner("/proc/self".as_ref()),
+    ) {
+        ensure!(
+            owner == user,
+            "the master's data belongs to the user with ID {owner}: run this as that user"
+        );
+    }
+    let record = store::record(config, Some(&master.dir.join(CONFIG_FILE)));
+    Ok(InPlace::open(
+        &store::member_config(config),
+        &record,
+        seams,
+    )?)
+}
+
+/// A cluster that is founded again with the same name and address has the same ID, but other keys.
+fn have_common_keys(then: &Shared, now: &Shared) -> bool {
+    const SECRET: &str = "pki/backup.secret";
+    then.files.get(SECRET) == now.files.get(SECRET)
+        || overlap(then.api_authorities(), now.api_authorities())
+}
+
+async fn running_peers(urls: &[String]) -> Vec<String> {
+    let probes = urls.iter().map(async |url| {
+        let address = url.parse::<Url>().ok()?.authority();
+        timeout(PROBE_TIMEOUT, RealNet.connect(&address))
+            .await
+            .ok()?
+            .ok()?;
+        Some(url.clone())
+    });
+    join_all(probes).await.into_iter().flatten().collect()
+}
+
+fn plan(point: &str, peers: &[String], running: &[String]) -> String {
+    let mut lines = vec![
+        "A restore in place will:".to_string(),
+        format!(
+            "  replace ALL OBJECTS of this cluster with those of {point}; pods created since then stop"
+        ),
+        "  keep the current keys and settings, and set each member's data aside".into(),
+    ];
+    lines.extend(peers.iter().map(|url| match running.contains(url) {
+        true => format!("  restart the member at {url}"),
+        false => {
+            format!("  let the member at {url}, which does not answer, follow when it returns")
+        }
+    }));
+    // Read replicas look like voters here, so any two may be a quorum.
+    if peers.len() - running.len() >= 2 {
+        lines.push(
+            "Members that do not answer may form a quorum and serve the old data until they reach a restored master."
+                .into(),
+        );
+    }
+    lines.join("\n")
+}
+
+/// Encrypts the backup's values with the current keys, so that retired keys stay retired and no master needs new ones.
+struct Conversion {
+    then: Values,
+    now: Values,
+    is_forced: bool,
+    unreadable: u64,
+}
+
+impl Conversion {
+    fn convert(&mut self, entry: KeyValue) -> Result<KeyValue> {
+        if entry.key == release::KEY {
+            let level = String::from_utf8_lossy(&entry.value).trim().parse::<u32>();
+            let is_known = level.is_ok_and(|level| level <= release::NEWEST);
+            ensure!(
+                is_known,
+                "the backup has a format level that this release does not know"
+            );
+        }
+        match self
+            .then
+            .decrypt(&entry)
+            .or_else(|_| self.now.decrypt(&entry))
+        {
+            Ok(plain) => self.now.encrypt(plain),
+            Err(_) if self.is_forced => {
+                self.unreadable += 1;
+                Ok(entry)
+            }
+            Err(error) => bail!(
+                "no key of the backup or of this master decrypts it ({error}). Nothing was changed; --force \
+                 restores such objects as they are"
+            ),
+        }
+    }
+}
+
+/// Waits until this master serves the new cluster, and the members at these peer URLs have started in it.
+async fn wait_for_members(client: &Client, cluster_id: u64, peers: &[String]) -> Result<()> {
+    let (deadline, mut backoff) = (Instant::now() + FOLLOW_TIMEOUT, BACKOFF);
+    loop {
+        let list = client.store.members(true).await.ok();
+        let list = list.filter(|list| {
+            list.header
+                .as_ref()
+                .is_some_and(|header| header.cluster_id == cluster_id)
+        });
+        let mut missing = vec!["this master".to_string()];
+        if let Some(list) = list {
+            let started = || list.members.iter().filter(|member| !member.name.is_empty());
+            missing = peers.to_vec();
+            missing.retain(|url| !started().any(|member| member.peer_ur_ls.contains(url)));
+        }
+        if missing.is_empty() {
+            return Ok(());
+        }
+        ensure!(
+            Instant::now() < deadline,
+            "the restore is committed, but these have not followed yet: {}. See their logs and `trireme status`",
+            missing.join(", ")
+        );
+        sleep(backoff.next_exact()).await;
+    }
+}

@@ -1,0 +1,197 @@
+//! The input of a restore: a backup file, a point in a target, or the data that a restore in place set aside.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, Result, ensure};
+use deploy::backup::{SealedKeys, Secret};
+use deploy::master::Shared;
+use raft_store::backup::boundary::IDENTITY_FILE;
+use raft_store::backup::recover::{self, Stopped};
+use raft_store::backup::saved::{self, Format};
+use raft_store::backup::{BackupError, Header, Lease, Source};
+use raft_store::pb::mvccpb::KeyValue;
+use seams::Seams;
+use services::archive::{Point, Target, is_sealed, unseal};
+use tempfile::TempDir;
+
+use crate::base::output::say;
+use crate::cli::RestoreArguments;
+use crate::commands::backup::{archive, directories, progress};
+
+pub(super) struct Input {
+    pub(super) source: Box<dyn Source>,
+    /// Identifies the state.
+    pub(super) fingerprint: [u8; 32],
+    pub(super) keys: Option<SealedKeys>,
+    pub(super) origin: Origin,
+    pub(super) secret: SecretFile,
+    _scratch: Option<TempDir>,
+}
+
+pub(super) enum Origin {
+    File(PathBuf),
+    Target,
+    DataDir(PathBuf),
+}
+
+/// The backup secret. It is read when needed and only once, since it may come from a pipe.
+pub(super) struct SecretFile {
+    path: Option<PathBuf>,
+    pub(super) read: Option<Secret>,
+}
+
+impl SecretFile {
+    fn get(&mut self) -> Result<&Secret> {
+        let secret = match self.read.take() {
+            Some(secret) => secret,
+            None => Secret::read(self.path.as_deref().context(
+                "the backup is sealed: pass --secret-file with the output of `trireme backup secret`, which is \
+                 also in pki/backup.secret of every former master",
+            )?)?,
+        };
+        Ok(self.read.insert(secret))
+    }
+}
+
+impl Input {
+    pub(super) async fn open(
+        arguments: &RestoreArguments,
+        secret_file: Option<PathBuf>,
+    ) -> Result<Input> {
+        let secret = SecretFile {
+            path: secret_file,
+            read: None,
+        };
+        let (at, s3) = (arguments.archive.at, &arguments.archive.s3);
+        let target = match &arguments.file {
+            None => archive::own_target(&arguments.machine.dir, s3)?,
+            Some(dir) if arguments.in_place && dir.join(IDENTITY_FILE).exists() => {
+                ensure!(
+                    at.is_none(),
+                    "{} is a data directory, and --at needs a backup target",
+                    dir.display()
+                );
+                return Input::of_data_dir(dir, secret);
+            }
+            Some(path)
+                if at.is_some() || path.is_dir() || path.to_string_lossy().contains("://") =>
+            {
+                archive::open(&archive::location(path)?, s3, archive::from_environment())?
+            }
+            Some(file) => return Input::of_file(file, secret),
+        };
+        Input::of_target(&target, at.unwrap_or(Point::Latest), secret).await
+    }
+
+    /// The keys and settings, if the backup has any.
+    pub(super) fn open_keys(&mut self) -> Result<Option<Shared>> {
+        match &self.keys {
+            Some(keys) => Ok(Some(keys.open(self.secret.get()?)?)),
+            None => Ok(None),
+        }
+    }
+
+    async fn of_target(target: &Target, point: Point, mut secret: SecretFile) -> Result<Input> {
+        let (replayed, scratch) = archive::replay(target, point, secret.get()?).await?;
+        let (reached, backup) = (replayed.reached, &replayed.backup);
+        say(&format!("read {reached} from {backup} and the archive"));
+        Ok(Input {
+            source: replayed.source,
+            fingerprint: replayed.fingerprint,
+            keys: replayed.keys,
+            origin: Origin::Target,
+            secret,
+            _scratch: Some(scratch),
+        })
+    }
+
+    fn of_file(file: &Path, mut secret: SecretFile) -> Result<Input> {
+        let scratch = is_sealed(file).then(archive::scratch).transpose()?;
+        let mut plain = file.to_path_buf();
+        if let Some(scratch) = &scratch {
+            plain = scratch.path().join("backup");
+            unseal(file, secret.get()?, &plain)?;
+        }
+        let (summary, source) = saved::open(&seams::RealDisk, &plain, &mut progress())?;
+        if let Format::Etcd(report) = &summary.format {
+            super::warn(report);
+        }
+        Ok(Input {
+            source,
+            fingerprint: summary.hash,
+            keys: SealedKeys::of_file(&plain)?,
+            origin: Origin::File(file.into()),
+            secret,
+            _scratch: scratch,
+        })
+    }
+
+    fn of_data_dir(dir: &Path, secret: SecretFile) -> Result<Input> {
+        let (seams, scratch) = (Seams::real(), archive::scratch()?);
+        let files = directories(&seams);
+        let plan = recover::plan(&[dir.into()], &seams, &*files.format, &files)?;
+        let header = Header {
+            cluster_id: plan.candidates[plan.chosen].identity.cluster_id,
+            ..Header::default()
+        };
+        // It only feeds the new cluster's ID, which no other member has to derive.
+        let mut fingerprint = [0; 32];
+        seams.rng.fill(&mut fingerprint);
+        Ok(Input {
+            source: files.replay(dir, &scratch.path().join("state"), header)?,
+            fingerprint,
+            keys: None,
+            origin: Origin::DataDir(dir.canonicalize()?),
+            secret,
+            _scratch: Some(scratch),
+        })
+    }
+
+    /// The revision and, if it is known, the time of the state.
+    pub(super) fn point(&self) -> String {
+        let header = self.source.header();
+        match jiff::Timestamp::from_millisecond(header.taken_at_ms) {
+            Ok(time) if header.taken_at_ms > 0 => {
+                format!("revision {} ({time:.0})", header.revision)
+            }
+            _ => format!("revision {}", header.revision),
+        }
+    }
+}
+
+/// A source whose entries pass through a function, which may drop them.
+pub(super) struct Mapped<'a, F> {
+    source: &'a mut dyn Source,
+    map: F,
+}
+
+impl<'a, F: FnMut(KeyValue) -> Result<Option<KeyValue>>> Mapped<'a, F> {
+    pub(super) fn new(source: &'a mut dyn Source, map: F) -> Self {
+        Mapped { source, map }
+    }
+}
+
+impl<F: FnMut(KeyValue) -> Result<Option<KeyValue>> + Send> Source for Mapped<'_, F> {
+    fn header(&self) -> Header {
+        self.source.header()
+    }
+
+    fn next_lease(&mut self) -> Result<Option<Lease>, BackupError> {
+        self.source.next_lease()
+    }
+
+    fn next_key(&mut self) -> Result<Option<KeyValue>, BackupError> {
+        while let Some(entry) = self.source.next_key()? {
+            let key = entry.key.clone();
+            let mapped = (self.map)(entry).map_err(|error| BackupError::Io {
+                action: "restore",
+                path: key.escape_ascii().to_string().into(),
+                source: std::io::Error::other(format!("{error:#}")),
+            })?;
+            if mapped.is_some() {
+                return Ok(mapped);
+            }
+        }
+        Ok(None)
+    }
+}
