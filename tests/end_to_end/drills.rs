@@ -10,6 +10,7 @@ mod load;
 mod site;
 
 mod archive;
+mod in_place;
 mod install;
 mod keys;
 mod needs_kubeadm;
@@ -17,6 +18,7 @@ mod packages;
 mod regions;
 mod reset;
 mod restore;
+mod trial;
 mod upgrade;
 mod vip;
 

@@ -13,7 +13,7 @@ pub(super) fn endpoints(kubectl: &Kubectl) -> String {
     )
 }
 
-fn assert_untouched(host: &Host) {
+pub(super) fn assert_untouched(host: &Host) {
     assert_eq!(
         host.sh("find /etc/trireme /var/lib/trireme -mindepth 1"),
         ""

@@ -1,4 +1,4 @@
-//! A real node's containers outlive the loss of the control plane and its restore at another address.
+//! A real node's containers outlive the loss of the control plane and its restore at another address and in place.
 
 use std::fs;
 
@@ -73,6 +73,26 @@ fn soak_pods_keep_running_through_a_restore() {
                     .trim(),
                 "alive"
             );
+            assert_eq!(kubectl.path(&["pod", "kept"], container), before);
+
+            must(&[
+                "backup",
+                "restore",
+                &backup,
+                "--in-place",
+                "--yes",
+                "--dir",
+                &new.file(""),
+            ]);
+            let kubectl = new.is_served();
+            assert!(
+                kubectl
+                    .refused(&["get", "pod", "later"])
+                    .contains("NotFound")
+            );
+            kubectl.apply(&pod("last", "echo again; exec sleep 3600").to_string());
+            kubectl.prints(&["logs", "last"], "again");
+            kubectl.prints(&["exec", "kept", "--", "echo", "alive"], "alive");
             assert_eq!(kubectl.path(&["pod", "kept"], container), before);
             // While `nsenter` is still there to reap the agent: a zombie would keep the holder from exiting.
             drop(lender);
