@@ -7,7 +7,8 @@
 //! - On a master: `service` runs `journal` (timestamps of revisions), `archiver` (segments), `scheduler` and
 //!   `snapshot` (backups and their test restores) under `policy` (the schedule); `report` is their status.
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
-//! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments).
+//! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
+//!   `history` (the changes of chosen keys).
 //!
 //! The backup file itself is defined by [`deploy::backup`]. docs/design/backups.md gives the reasons.
 
@@ -17,6 +18,7 @@ mod clock;
 mod disk;
 mod error;
 mod eviction;
+mod history;
 mod http;
 mod journal;
 mod keys;
@@ -42,6 +44,7 @@ mod timeline;
 
 pub use disk::check_durable;
 pub use error::ArchiveError;
+pub use history::{Change, history};
 pub use listing::{Listing, Position, Window, list};
 pub use object::Object;
 pub use replay::{Point, Replayed, replay};

@@ -19,7 +19,7 @@ use super::timeline::{record_name, segment_name};
 use super::{ArchiveError, Listing, Position, Record, Result, Target, keys, list};
 
 /// Segments that are downloaded at once.
-const PREFETCH: usize = 16;
+pub(super) const PREFETCH: usize = 16;
 
 /// The point to restore.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,0 +1,83 @@
+//! The archived changes of chosen keys, such as to find when an object was deleted.
+
+use deploy::backup::Secret;
+use futures::StreamExt;
+use raft_store::pb::mvccpb::KeyValue;
+use raft_store::pb::mvccpb::event::EventType;
+
+use super::cipher::Cipher;
+use super::replay::PREFETCH;
+use super::timeline::segment_name;
+use super::{ArchiveError, Position, Result, Target, list, segment};
+
+/// A write or deletion of a key.
+pub struct Change {
+    /// When it happened.
+    pub position: Position,
+    /// The new version; for a deletion, only the key.
+    pub entry: KeyValue,
+    /// Whether the key was deleted.
+    pub is_deletion: bool,
+}
+
+/// Visits the changes of wanted keys after a revision, oldest first, in every folder that the secret opens. Returns
+/// false if a gap or a damaged segment may hide some.
+///
+/// # Errors
+/// If the target cannot be read.
+pub async fn history(
+    target: &Target,
+    secret: &Secret,
+    after: i64,
+    is_wanted: impl Fn(&[u8]) -> bool,
+    mut visit: impl AsyncFnMut(Change),
+) -> Result<bool> {
+    let (cipher, mut is_complete) = (Cipher::new(secret), true);
+    let mut has_start = false;
+    for listing in list(target).await? {
+        let base = listing.backups.iter().rfind(|one| one.revision <= after);
+        let base = base.or(listing.backups.first());
+        let Some(base) = base.filter(|base| cipher.check_id(&base.secret_id).is_ok()) else {
+            continue;
+        };
+        has_start |= base.revision <= after;
+        let folder = &listing.timeline.segments;
+        let get = |number| async move {
+            let name = segment_name(number);
+            (number, folder.get(&name, segment::BYTES_MAX).await)
+        };
+        let numbers = listing.numbers.iter().copied();
+        let numbers = futures::stream::iter(numbers.filter(|number| *number >= base.segment));
+        let mut segments = numbers.map(get).buffered(PREFETCH);
+        let mut reached = after.max(base.revision);
+        while let Some((number, bytes)) = segments.next().await {
+            let decoded = match bytes {
+                Ok(bytes) => segment::decode(number, &bytes, &base.timeline, &cipher).ok(),
+                Err(ArchiveError::Missing(_) | ArchiveError::Damaged { .. }) => None,
+                Err(error) => return Err(error),
+            };
+            let Some((header, body)) = decoded else {
+                is_complete = false;
+                continue;
+            };
+            is_complete &= header.first <= reached + 1;
+            for event in body.events {
+                let entry = event.kv.filter(|kv| kv.mod_revision > reached);
+                let Some(entry) = entry.filter(|kv| is_wanted(&kv.key)) else {
+                    continue;
+                };
+                let revision = entry.mod_revision;
+                let mark = body.marks.iter().find(|mark| mark.revision >= revision);
+                let time_micros = mark.map_or(header.time_micros, |mark| mark.time_micros);
+                let change = Change {
+                    position: Position::new(revision, time_micros),
+                    entry,
+                    is_deletion: event.r#type == EventType::Delete as i32,
+                };
+                visit(change).await;
+            }
+            reached = reached.max(header.last);
+        }
+    }
+    Ok(has_start && is_complete)
+}
