@@ -11,7 +11,7 @@ mod secret;
 mod service;
 
 use std::fs;
-use std::io::{self, ErrorKind, IsTerminal, Write};
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf, absolute};
 
 use anyhow::{Context, Result, bail};
@@ -21,7 +21,7 @@ use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
 use node::agent::reset;
 use seams::Seams;
 
-use crate::base::output::{chain, complain, say};
+use crate::base::output::{chain, complain, confirm, say};
 use crate::base::progress::Progress;
 use crate::cli::{MACHINE_DIR, ResetArguments};
 use member::Member;
@@ -71,7 +71,7 @@ pub(crate) async fn run(arguments: ResetArguments) -> Result<()> {
         return Ok(());
     }
     if !arguments.yes {
-        confirm()?;
+        confirm("reset")?;
     }
     plan.apply().await?;
     say("This machine is reset.");
@@ -244,19 +244,6 @@ impl Plan {
         }
         self.files.iter().try_for_each(|path| delete(path))
     }
-}
-
-fn confirm() -> Result<()> {
-    if !io::stdin().is_terminal() {
-        bail!("cannot prompt without a terminal: review the plan above, then add --yes");
-    }
-    let _ = write!(io::stderr(), "Type `reset` to continue: ");
-    let mut line = String::new();
-    io::stdin().read_line(&mut line)?;
-    if line.trim() != "reset" {
-        bail!("nothing was done");
-    }
-    Ok(())
 }
 
 /// The paths in a directory, sorted; none if it does not exist.
