@@ -12,6 +12,7 @@ mod node;
 mod region;
 mod store;
 mod support_bundle;
+mod undo;
 mod upgrade;
 mod upstream;
 
@@ -39,6 +40,7 @@ pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
 pub(crate) use support_bundle::SupportBundleArguments;
+pub(crate) use undo::{GetArguments, ObjectFormat};
 pub(crate) use upgrade::{UpgradeArguments, UpgradeCommand};
 
 /// A highly available, Kubernetes-compatible cluster in one binary.

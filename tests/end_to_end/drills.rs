@@ -19,6 +19,7 @@ mod regions;
 mod reset;
 mod restore;
 mod trial;
+mod undo;
 mod upgrade;
 mod vip;
 

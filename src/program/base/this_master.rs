@@ -20,7 +20,11 @@ pub(crate) struct ThisMaster {
 impl ThisMaster {
     /// The master in the default directory, if there is one.
     pub(crate) fn find() -> Result<Option<ThisMaster>> {
-        let dir = Path::new(MACHINE_DIR);
+        ThisMaster::find_in(Path::new(MACHINE_DIR))
+    }
+
+    /// The master in `dir`, if there is one.
+    pub(crate) fn find_in(dir: &Path) -> Result<Option<ThisMaster>> {
         is_in(dir).then(|| ThisMaster::open(dir)).transpose()
     }
 

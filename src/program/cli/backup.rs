@@ -24,6 +24,8 @@ Examples:
   trireme backup restore /backups/monday.backup --secret-file backup.secret --trial --dir trial --data-dir trial-data
   trireme backup restore --in-place --at 2027-01-31T14:05:00Z
   trireme backup list
+  trireme backup get deployment web -n shop --at 2027-01-31T14:05:00Z -o yaml
+  trireme backup restore --namespace shop --at 2027-01-31T14:05:00Z
   trireme backup restore /mnt/backups --at 2027-01-31T14:05:00Z --secret-file backup.secret --address 10.0.1.1
   trireme backup restore /backups/monday.backup --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380,b=https://10.0.0.2:2380,c=https://10.0.0.3:2380
   trireme backup import /backups/etcd.snapshot --name a --data-dir /var/lib/trireme/store --initial-cluster a=https://10.0.0.1:2380")]
@@ -61,6 +63,8 @@ pub(crate) enum BackupCommand {
     },
     /// List the scheduled backups in a target, and the ranges that can be restored
     List(ListArguments),
+    /// Print objects as they were in a backup, or at a point in time
+    Get(Box<super::GetArguments>),
     /// Check that a backup is complete and undamaged
     Verify {
         /// A backup file, or s3://BUCKET/KEY
@@ -108,20 +112,20 @@ pub(crate) const DEFAULT_MEMBER: &str = "default";
 /// `trireme backup restore`.
 #[derive(Debug, Args)]
 #[command(
-    group(ArgGroup::new("result").args(["address", "data_dir", "trial", "in_place"]).multiple(true).required(true)),
-    group(ArgGroup::new("new_master").args(["address", "trial"]).multiple(true)),
+    group(ArgGroup::new("result").args(["address", "data_dir", "trial", "in_place", "namespace"]).multiple(true).required(true)),
+    group(ArgGroup::new("destination").args(["address", "trial", "namespace"]).multiple(true)),
     group(
         ArgGroup::new("of_a_master")
             .args(["authorities", "names", "control_plane", "set", "unset", "kubeconfig"])
             .multiple(true)
-            .requires("new_master")
+            .requires("destination")
     ),
     mut_arg("initial_cluster", |argument| argument.conflicts_with_all(["address", "trial"]))
 )]
 pub(crate) struct RestoreArguments {
-    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX [default with --in-place: this
-    /// master's backup-target]
-    #[arg(required_unless_present_any = ["in_place"])]
+    /// A backup file, or a backup target: a directory or s3://BUCKET/PREFIX [default with --in-place or
+    /// --namespace: this master's backup-target]
+    #[arg(required_unless_present_any = ["in_place", "namespace"])]
     pub(crate) file: Option<PathBuf>,
     /// Set up an isolated copy with new credentials, which can run beside the original; --address defaults to 127.0.0.1
     #[arg(long, conflicts_with_all = ["control_plane", "force"])]
@@ -155,6 +159,8 @@ pub(crate) struct RestoreArguments {
     pub(crate) machine: MachineArguments,
     #[command(flatten)]
     pub(crate) cluster: NewCluster,
+    #[command(flatten)]
+    pub(crate) undo: super::undo::UndoArguments,
 }
 
 /// The store that a restore creates.

@@ -1,9 +1,10 @@
-//! `trireme backup`: [`save`], [`restore`], [`archive`], and the commands that inspect a file or print the secret.
+//! `trireme backup`: [`save`], [`restore`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
 
 mod archive;
 mod object;
 pub(crate) mod restore;
 pub(crate) mod save;
+mod undo;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -81,6 +82,10 @@ pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
                 Format::Json => document(&summary, keys.as_ref()).to_string(),
             });
             Ok(())
+        }
+        BackupCommand::Get(arguments) => undo::get(&arguments).await,
+        BackupCommand::Restore(arguments) if arguments.undo.namespace.is_some() => {
+            undo::restore(&arguments).await
         }
         BackupCommand::List(arguments) => archive::list(&arguments).await,
         BackupCommand::Restore(arguments) => restore::run(*arguments).await,

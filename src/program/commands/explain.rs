@@ -5,7 +5,7 @@
 //! - [`terminating`], [`rollout`] and [`pods`] derive a [`report`] from them, without IO
 //! - [`scheduling`] runs the scheduler's plugins on a pod
 
-mod discovery;
+pub(super) mod discovery;
 mod facts;
 mod observe;
 mod pods;
@@ -31,6 +31,9 @@ use crate::roles::control_plane::settings;
 use discovery::Wanted;
 use facts::Facts;
 use report::{Finding, Report, State};
+
+pub(super) use facts::{items, text as text_of};
+pub(super) use observe::escape;
 
 /// For all the requests of one explanation.
 const DEADLINE: Duration = Duration::from_secs(60);

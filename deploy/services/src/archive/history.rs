@@ -8,7 +8,7 @@ use raft_store::pb::mvccpb::event::EventType;
 use super::cipher::Cipher;
 use super::replay::PREFETCH;
 use super::timeline::segment_name;
-use super::{ArchiveError, Position, Result, Target, list, segment};
+use super::{ArchiveError, Position, Result, Target, list, previous, segment};
 
 /// A write or deletion of a key.
 pub struct Change {
@@ -32,9 +32,14 @@ pub async fn history(
     is_wanted: impl Fn(&[u8]) -> bool,
     mut visit: impl AsyncFnMut(Change),
 ) -> Result<bool> {
-    let (cipher, mut is_complete) = (Cipher::new(secret), true);
-    let mut has_start = false;
-    for listing in list(target).await? {
+    let all = list(target).await?;
+    let replaced = previous::find(&all, secret).await?;
+    let (mut has_start, mut is_complete) = (false, true);
+    for listing in &all {
+        let earlier = replaced
+            .iter()
+            .find(|one| one.listing.location == listing.location);
+        let cipher = Cipher::new(earlier.map_or(secret, |one| &one.secret));
         let base = listing.backups.iter().rfind(|one| one.revision <= after);
         let base = base.or(listing.backups.first());
         let Some(base) = base.filter(|base| cipher.check_id(&base.secret_id).is_ok()) else {

@@ -9,21 +9,21 @@ pub(super) const ACCEPT: &str =
 
 /// A resource in its preferred version.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Resource {
-    pub(super) group: String,
-    pub(super) version: String,
-    pub(super) plural: String,
-    pub(super) kind: String,
+pub(crate) struct Resource {
+    pub(crate) group: String,
+    pub(crate) version: String,
+    pub(crate) plural: String,
+    pub(crate) kind: String,
     /// The singular and the short names.
-    pub(super) aliases: Vec<String>,
-    pub(super) is_namespaced: bool,
+    pub(crate) aliases: Vec<String>,
+    pub(crate) is_namespaced: bool,
     /// Whether its objects are listed and deleted with their namespace or owner.
-    pub(super) is_collected: bool,
+    pub(crate) is_collected: bool,
 }
 
 /// How a caller names a resource.
 #[derive(Debug, Clone, Copy)]
-pub(super) enum Wanted<'a> {
+pub(crate) enum Wanted<'a> {
     /// As in kubectl: `deploy`, `Deployment`, `deployments.apps`, `deployments.v1.apps`.
     Name(&'a str),
     Kind {
@@ -42,7 +42,7 @@ pub(super) struct Discovery {
 
 impl Resource {
     /// The path of its collection; `None` spans all namespaces.
-    pub(super) fn path(&self, namespace: Option<&str>) -> String {
+    pub(crate) fn path(&self, namespace: Option<&str>) -> String {
         let Resource {
             group,
             version,
@@ -64,14 +64,14 @@ impl Resource {
     }
 
     /// `name` with the group, as kubectl takes it.
-    pub(super) fn qualified(&self, name: &str) -> String {
+    pub(crate) fn qualified(&self, name: &str) -> String {
         match &*self.group {
             "" => name.to_lowercase(),
             group => format!("{}.{group}", name.to_lowercase()),
         }
     }
 
-    fn matches(&self, wanted: Wanted<'_>) -> bool {
+    pub(crate) fn matches(&self, wanted: Wanted<'_>) -> bool {
         match wanted {
             Wanted::Kind { api_version, kind } => {
                 let group = api_version.split_once('/').map_or("", |(group, _)| group);

@@ -302,7 +302,7 @@ fn warnings(mut events: Vec<Object>) -> HashMap<String, String> {
 }
 
 /// Percent-encodes a path segment or a query value.
-pub(super) fn escape(value: &str) -> String {
+pub(crate) fn escape(value: &str) -> String {
     value.bytes().fold(String::new(), |mut out, byte| {
         match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
             true => out.push(char::from(byte)),

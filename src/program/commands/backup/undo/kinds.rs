@@ -1,0 +1,166 @@
+//! The kinds in a backup, built in or from its CRDs, with their keys in the store and their paths in the API.
+
+use std::fmt;
+use std::sync::Arc;
+
+use anyhow::{Result, bail};
+use apiserver::storage::keys;
+use serde_json::Value;
+
+use super::{escape, items, text};
+use crate::commands::explain::discovery::{Resource, Wanted};
+
+pub(super) const NAMESPACE: &str = "namespace";
+pub(super) const CLAIM: &str = "persistentvolumeclaim";
+pub(super) const VOLUME: &str = "persistentvolume";
+pub(super) const DEFINITION: &str = "customresourcedefinition.apiextensions.k8s.io";
+
+/// An object within a namespace, as `kubectl get -o name` prints it.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Id {
+    /// Such as `deployment.apps`.
+    pub(super) kind: String,
+    pub(super) name: String,
+}
+
+impl Id {
+    pub(super) fn new(kind: &str, name: &str) -> Id {
+        Id {
+            kind: kind.into(),
+            name: name.into(),
+        }
+    }
+
+    /// The object that an owner reference names.
+    pub(super) fn of_owner(reference: &Value) -> Id {
+        let mut kind = text(&reference["kind"]).to_lowercase();
+        if let Some((group, _)) = text(&reference["apiVersion"]).split_once('/') {
+            kind = format!("{kind}.{group}");
+        }
+        Id::new(&kind, text(&reference["name"]))
+    }
+}
+
+impl fmt::Display for Id {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.name.escape_debug())
+    }
+}
+
+/// A kind in its storage version.
+#[derive(Debug, Clone)]
+pub(super) struct Kind {
+    /// As in [`Id::kind`].
+    pub(super) name: String,
+    pub(super) resource: Resource,
+    pub(super) is_custom: bool,
+    /// Of its keys, with a trailing slash.
+    pub(super) prefix: String,
+    categories: Vec<String>,
+}
+
+impl Kind {
+    fn new(resource: Resource, is_custom: bool, categories: Vec<String>) -> Arc<Kind> {
+        Arc::new(Kind {
+            name: resource.qualified(&resource.kind),
+            prefix: keys::prefix(&resource.group, &resource.plural, is_custom),
+            resource,
+            is_custom,
+            categories,
+        })
+    }
+
+    /// The key of an object; with an empty name, the prefix of all in the namespace.
+    pub(super) fn key(&self, namespace: &str, name: &str) -> String {
+        match self.resource.is_namespaced {
+            true => format!("{}{namespace}/{name}", self.prefix),
+            false => format!("{}{name}", self.prefix),
+        }
+    }
+
+    pub(super) fn path(&self, namespace: &str, name: &str) -> String {
+        format!("{}/{}", self.resource.path(Some(namespace)), escape(name))
+    }
+
+    /// Such as `deployments.apps`, which for a custom kind is the name of its CRD.
+    pub(super) fn plural(&self) -> String {
+        self.resource.qualified(&self.resource.plural)
+    }
+}
+
+/// In the order of precedence.
+#[derive(Debug)]
+pub(super) struct Kinds(pub(super) Vec<Arc<Kind>>);
+
+impl Kinds {
+    pub(super) fn built_in() -> Kinds {
+        let stored = api::resources::resources().iter().filter(|one| {
+            let version = one.storage_version;
+            version.split_once('/').unwrap_or(("", version)) == (one.group, one.version)
+        });
+        let kinds = stored.map(|one| {
+            let aliases = one.short_names.iter().chain([&one.singular]);
+            let resource = Resource {
+                group: one.group.into(),
+                version: one.version.into(),
+                plural: one.name.into(),
+                kind: one.kind.into(),
+                aliases: aliases.map(ToString::to_string).collect(),
+                is_namespaced: one.namespaced,
+                is_collected: true,
+            };
+            Kind::new(
+                resource,
+                false,
+                one.categories.iter().map(ToString::to_string).collect(),
+            )
+        });
+        Kinds(kinds.collect())
+    }
+
+    /// Adds the kind of a CRD.
+    pub(super) fn define(&mut self, definition: &Value) {
+        let (spec, names) = (&definition["spec"], &definition["spec"]["names"]);
+        let stored = items(&spec["versions"])
+            .iter()
+            .find(|one| one["storage"] == true);
+        let aliases = items(&names["shortNames"])
+            .iter()
+            .chain([&names["singular"]]);
+        let resource = Resource {
+            group: text(&spec["group"]).into(),
+            version: stored.map_or("", |one| text(&one["name"])).into(),
+            plural: text(&names["plural"]).into(),
+            kind: text(&names["kind"]).into(),
+            aliases: aliases.filter_map(Value::as_str).map(Into::into).collect(),
+            is_namespaced: spec["scope"] == "Namespaced",
+            is_collected: true,
+        };
+        let categories = items(&names["categories"])
+            .iter()
+            .map(|one| text(one).into());
+        self.0.push(Kind::new(resource, true, categories.collect()));
+    }
+
+    /// The kind that kubectl means by a name.
+    pub(super) fn find(&self, name: &str) -> Result<Arc<Kind>> {
+        match self
+            .0
+            .iter()
+            .find(|kind| kind.resource.matches(Wanted::Name(name)))
+        {
+            Some(kind) => Ok(kind.clone()),
+            None => bail!("the backup has no resource type {name:?}"),
+        }
+    }
+
+    /// The same, or the kinds of a category such as `all`.
+    pub(super) fn expand(&self, name: &str) -> Result<Vec<Arc<Kind>>> {
+        let is_member = |kind: &&Arc<Kind>| kind.categories.iter().any(|one| one == name);
+        let members = Vec::from_iter(self.0.iter().filter(is_member).cloned());
+        match self.find(name) {
+            Err(_) if !members.is_empty() => Ok(members),
+            found => Ok(vec![found?]),
+        }
+    }
+}

@@ -1,0 +1,275 @@
+//! Turns a stored object into the bodies of the requests that restore it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Map, Value, json};
+
+use super::history::Outcome;
+use super::kinds::{CLAIM, Id};
+use super::plan::Edit;
+use super::summary::{self, PENDING, condition};
+use super::{items, text};
+
+pub(super) const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
+/// Keeps a pod that may have finished from running again.
+pub(super) const GATE: &str = "trireme.io/restored";
+
+const ANNOTATIONS: &str = "/metadata/annotations";
+const LABELS: &str = "/metadata/labels";
+const JOB_UID_LABELS: &[&str] = &["controller-uid", "batch.kubernetes.io/controller-uid"];
+/// What the binder, the scheduler and provisioners record on a claim.
+const BINDING_ANNOTATIONS: &[&str] = &[
+    "pv.kubernetes.io/bind-completed",
+    "pv.kubernetes.io/bound-by-controller",
+    "volume.kubernetes.io/selected-node",
+    "volume.kubernetes.io/storage-provisioner",
+    "volume.beta.kubernetes.io/storage-provisioner",
+];
+/// Counters that follow an object's updates.
+const COUNTER_ANNOTATIONS: &[&str] = &[
+    "deployment.kubernetes.io/revision",
+    "deprecated.daemonset.template.generation",
+];
+
+/// The body of the create request. It has no owners, and the label [`PENDING`].
+pub(super) fn creation(kind: &str, stored: &Value, edit: &Edit) -> Value {
+    let mut object = portable(kind, stored);
+    object["metadata"]["labels"][PENDING] = "true".into();
+    match edit {
+        Edit::Reconnect(_) if object["spec"]["storageClassName"].is_null() => {
+            // Admission would add the default class.
+            object["spec"]["storageClassName"] = "".into();
+        }
+        Edit::NewVolume => remove(&mut object, "/spec", &["volumeName"]),
+        Edit::NewAddresses(taken) => release(&mut object, taken),
+        Edit::NewToken => remove_token(&mut object),
+        Edit::Task(Outcome::Unknown) if kind == "pod" => {
+            let mut gates = items(&object["spec"]["schedulingGates"]).to_vec();
+            gates.retain(|gate| gate["name"] != GATE);
+            gates.push(json!({"name": GATE}));
+            object["spec"]["schedulingGates"] = gates.into();
+        }
+        _ => {}
+    }
+    if kind == "job.batch" {
+        object["spec"]["suspend"] = true.into();
+    }
+    object
+}
+
+/// The body of the update that overwrites `live`, which keeps its identity, owners, finalizers and cluster IPs.
+pub(super) fn replacement(kind: &str, stored: &Value, live: &Value, edit: &Edit) -> Value {
+    let mut object = portable(kind, stored);
+    for field in ["uid", "resourceVersion", "ownerReferences", "finalizers"] {
+        object["metadata"][field] = live["metadata"][field].clone();
+    }
+    if let Edit::NewAddresses(taken) = edit {
+        release(&mut object, taken);
+    }
+    if kind == "service" && object["spec"]["clusterIP"] != "None" {
+        remove(
+            &mut object,
+            "/spec",
+            &["clusterIP", "clusterIPs", "healthCheckNodePort"],
+        );
+    }
+    object
+}
+
+/// The status to write to a new Job or custom object, if any.
+pub(super) fn status(kind: &str, stored: &Value, edit: &Edit) -> Option<Value> {
+    let mut status = match edit {
+        Edit::Task(Outcome::Finished(later) | Outcome::Interrupted(later)) => later.clone(),
+        _ => stored["status"].clone(),
+    };
+    if kind == "job.batch" {
+        job_status(&mut status);
+    } else {
+        // Generations start again at 1, and no controller has seen the new object.
+        let conditions =
+            (0..items(&status["conditions"]).len()).map(|at| format!("/conditions/{at}"));
+        for parent in conditions.chain([String::new()]) {
+            let observed = status.pointer_mut(&format!("{parent}/observedGeneration"));
+            if let Some(observed) = observed.filter(|observed| observed.is_number()) {
+                *observed = 0.into();
+            }
+        }
+    }
+    status
+        .as_object()
+        .is_some_and(|map| !map.is_empty())
+        .then_some(status)
+}
+
+fn job_status(status: &mut Value) {
+    remove(
+        status,
+        "",
+        &["active", "ready", "terminating", "uncountedTerminatedPods"],
+    );
+    for (end, decision) in [
+        ("Complete", "SuccessCriteriaMet"),
+        ("Failed", "FailureTarget"),
+    ] {
+        match (condition(status, end).cloned(), condition(status, decision)) {
+            (None, None) => continue,
+            // Validation demands a condition that Jobs from before Kubernetes 1.31 lack.
+            (Some(mut added), None) => {
+                added["type"] = decision.into();
+                status["conditions"] = [&[added], items(&status["conditions"])].concat().into();
+            }
+            (_, Some(_)) => {}
+        }
+        return;
+    }
+    // An unfinished Job keeps its completions. Its failures may be pods that the deletion killed.
+    remove(status, "", &["conditions", "startTime", "failed"]);
+}
+
+/// The merge patch that completes a created object. `uids` has the owners that exist now. The label stays while
+/// `awaits_owner`, so that a later run adds the rest.
+pub(super) fn completion(
+    stored: &Value,
+    live: &Value,
+    uids: &BTreeMap<Id, String>,
+    awaits_owner: bool,
+) -> Value {
+    let mut owners = items(&live["metadata"]["ownerReferences"]).to_vec();
+    for reference in items(&stored["metadata"]["ownerReferences"]) {
+        let Some(uid) = uids.get(&Id::of_owner(reference)) else {
+            continue;
+        };
+        let excludes = |other: &Value| {
+            other["uid"] == **uid
+                || (other["controller"] == true && reference["controller"] == true)
+        };
+        if !owners.iter().any(excludes) {
+            let mut reference = reference.clone();
+            reference["uid"] = uid.as_str().into();
+            owners.push(reference);
+        }
+    }
+    let mut metadata = json!({"uid": live["metadata"]["uid"]});
+    if owners != items(&live["metadata"]["ownerReferences"]) {
+        metadata["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
+        metadata["ownerReferences"] = owners.into();
+    }
+    if !awaits_owner {
+        metadata["labels"] = json!({PENDING: null});
+    }
+    // A create makes its client the manager of every field, which would conflict with the next server-side apply.
+    if let Some(managers) = stored["metadata"].get("managedFields") {
+        metadata["managedFields"] = managers.clone();
+    }
+    json!({"metadata": metadata})
+}
+
+/// What users have set in an object, without anything that a restore changes.
+pub(super) fn content(kind: &str, stored: &Value) -> Value {
+    let mut object = portable(kind, stored);
+    remove(&mut object, "", &["apiVersion", "kind", "status"]);
+    remove(
+        &mut object,
+        "/metadata",
+        &["name", "generateName", "namespace", "finalizers"],
+    );
+    remove(&mut object, ANNOTATIONS, COUNTER_ANNOTATIONS);
+    match kind {
+        "service" => release(&mut object, &summary::addresses(stored)),
+        "secret" if stored["type"] == TOKEN_TYPE => remove_token(&mut object),
+        CLAIM => remove(&mut object, "/spec", &["volumeName", "storageClassName"]),
+        _ => {}
+    }
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        metadata.retain(|_, map| !map.as_object().is_some_and(Map::is_empty));
+    }
+    object.sort_all_objects();
+    object
+}
+
+/// An object without what belongs to its former identity or placement. A create ignores the status, except for a
+/// custom resource without that subresource.
+fn portable(kind: &str, stored: &Value) -> Value {
+    const KEPT: [&str; 6] = [
+        "name",
+        "generateName",
+        "namespace",
+        "labels",
+        "annotations",
+        "finalizers",
+    ];
+    let mut object = stored.clone();
+    if let Some(metadata) = object["metadata"].as_object_mut() {
+        metadata.retain(|field, _| KEPT.contains(&&**field));
+    }
+    remove(&mut object, LABELS, &[PENDING]);
+    match kind {
+        CLAIM => remove(&mut object, ANNOTATIONS, BINDING_ANNOTATIONS),
+        "job.batch" if stored["spec"]["manualSelector"] != true => {
+            remove(&mut object, "/spec", &["selector"]);
+            remove(
+                &mut object,
+                "/spec/template/metadata/labels",
+                JOB_UID_LABELS,
+            );
+            remove(&mut object, LABELS, JOB_UID_LABELS);
+        }
+        "pod" => {
+            remove(
+                &mut object,
+                "/spec",
+                &[
+                    "ephemeralContainers",
+                    "priority",
+                    "preemptionPolicy",
+                    "overhead",
+                ],
+            );
+            if !is_pinned(stored) {
+                remove(&mut object, "/spec", &["nodeName"]);
+            }
+        }
+        _ => {}
+    }
+    object
+}
+
+/// Whether a user chose the pod's node. The scheduler's binding has no field manager.
+fn is_pinned(pod: &Value) -> bool {
+    let mut managers = items(&pod["metadata"]["managedFields"]).iter();
+    managers.any(|manager| manager["fieldsV1"]["f:spec"]["f:nodeName"].is_object())
+}
+
+/// Leaves these cluster IPs and node ports of a Service to the allocator.
+pub(super) fn release(service: &mut Value, addresses: &BTreeSet<String>) {
+    let spec = &mut service["spec"];
+    let is_released = |ip: &Value| addresses.contains(text(ip));
+    if is_released(&spec["clusterIP"]) || items(&spec["clusterIPs"]).iter().any(is_released) {
+        remove(spec, "", &["clusterIP", "clusterIPs"]);
+    }
+    if addresses.contains(&spec["healthCheckNodePort"].to_string()) {
+        remove(spec, "", &["healthCheckNodePort"]);
+    }
+    for port in spec
+        .get_mut("ports")
+        .and_then(Value::as_array_mut)
+        .into_iter()
+        .flatten()
+    {
+        if addresses.contains(&port["nodePort"].to_string()) {
+            remove(port, "", &["nodePort"]);
+        }
+    }
+}
+
+fn remove_token(secret: &mut Value) {
+    remove(secret, ANNOTATIONS, &["kubernetes.io/service-account.uid"]);
+    remove(secret, "/data", &["token", "ca.crt"]);
+}
+
+/// Removes fields from the map at a JSON pointer.
+pub(super) fn remove(object: &mut Value, pointer: &str, fields: &[&str]) {
+    if let Some(map) = object.pointer_mut(pointer).and_then(Value::as_object_mut) {
+        map.retain(|field, _| !fields.contains(&&**field));
+    }
+}
