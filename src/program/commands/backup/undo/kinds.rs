@@ -95,8 +95,11 @@ pub(super) struct Kinds(pub(super) Vec<Arc<Kind>>);
 impl Kinds {
     pub(super) fn built_in() -> Kinds {
         let stored = api::resources::resources().iter().filter(|one| {
-            let version = one.storage_version;
-            version.split_once('/').unwrap_or(("", version)) == (one.group, one.version)
+            let stored = one.storage_version;
+            let (group, version) = stored.split_once('/').unwrap_or(("", stored));
+            // Upstream stores some kinds, such as CRDs, in a version that is not served.
+            let served = api::resources::resource(group, version, one.name).unwrap_or(one);
+            !stored.is_empty() && (served.group, served.version) == (one.group, one.version)
         });
         let kinds = stored.map(|one| {
             let aliases = one.short_names.iter().chain([&one.singular]);
