@@ -1,7 +1,8 @@
 //! Runs the user's check commands, and turns their recorded results into a report.
 //!
 //! A command also fails when its API server is down, which says nothing about the invariant. So each run gets one
-//! server, which is probed meanwhile: a failure is a violation only if that server answered every probe.
+//! server, which is probed meanwhile: a result counts only if that server answered every probe. That also holds for a
+//! success, since a pipeline such as `kubectl get pods | wc -l` hides the failure of kubectl.
 
 use std::cell::Cell;
 use std::time::Duration;
@@ -21,6 +22,14 @@ use crate::kubernetes::shell;
 const PROCESS: &str = "check";
 /// The exit code of a command that cannot tell: `EX_TEMPFAIL` of `sysexits.h`.
 const CANNOT_TELL: i32 = 75;
+/// Parts of the messages with which kubectl reports that it was not served.
+const NOT_SERVED: [&str; 5] = [
+    "Unable to connect to the server",
+    "The connection to the server",
+    "couldn't get current server API group list",
+    "Error from server (ServiceUnavailable)",
+    "Error from server (Timeout)",
+];
 const PROBE_INTERVAL: Duration = Duration::from_millis(200);
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -148,7 +157,7 @@ impl Session<'_> {
         let (outcome, status) = match status {
             None => (Outcome::Inconclusive, "timed out".to_owned()),
             Some(status) => {
-                let outcome = classify(status.code(), stayed_available.get());
+                let outcome = classify(status.code(), stayed_available.get(), &output);
                 (outcome, status.to_string())
             }
         };
@@ -170,12 +179,13 @@ impl Session<'_> {
     }
 }
 
-fn classify(code: Option<i32>, was_server_available: bool) -> Outcome {
+fn classify(code: Option<i32>, was_server_available: bool, output: &str) -> Outcome {
     match code {
+        _ if !was_server_available => Outcome::Inconclusive,
+        Some(0) if NOT_SERVED.iter().any(|text| output.contains(text)) => Outcome::Inconclusive,
         Some(0) => Outcome::Passed,
         Some(CANNOT_TELL) => Outcome::Inconclusive,
-        _ if was_server_available => Outcome::Failed,
-        _ => Outcome::Inconclusive,
+        _ => Outcome::Failed,
     }
 }
 
@@ -231,12 +241,16 @@ mod tests {
     use crate::checkers::Verdict;
 
     #[test]
-    fn a_failure_counts_only_while_the_server_is_available() {
+    fn a_result_counts_only_while_the_server_is_available() {
+        let refused = "The connection to the server 127.0.0.1:1 was refused";
+        assert_eq!(classify(Some(0), true, refused), Outcome::Inconclusive);
+        let classify = |code, was_available| classify(code, was_available, "");
+        assert_eq!(classify(Some(0), true), Outcome::Passed);
         assert_eq!(classify(Some(1), true), Outcome::Failed);
         assert_eq!(classify(None, true), Outcome::Failed);
         assert_eq!(classify(Some(1), false), Outcome::Inconclusive);
         assert_eq!(classify(Some(75), true), Outcome::Inconclusive);
-        assert_eq!(classify(Some(0), false), Outcome::Passed);
+        assert_eq!(classify(Some(0), false), Outcome::Inconclusive);
     }
 
     #[test]
