@@ -78,6 +78,16 @@ pub struct Record {
     pub error: Option<String>,
 }
 
+impl Record {
+    /// Whether it is a regular refusal by a working server, such as a conflict. Timeouts and throttling are not.
+    pub(crate) fn is_rejection(&self) -> bool {
+        let is_client_error = matches!(self.value["code"].as_u64(), Some(400..429));
+        self.kind == Kind::Fail
+            && self.value["code"] != 408
+            && (is_client_error || self.error.as_deref() == Some("guard"))
+    }
+}
+
 /// How an operation ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Outcome {

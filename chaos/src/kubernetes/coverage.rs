@@ -38,6 +38,7 @@ pub fn check(records: &[Record], required: &Required) -> Report {
             (Process::Client(_), _) => match record.kind {
                 Kind::Invoke => report.count("during-faults", (!open.is_empty()).into()),
                 Kind::Ok => report.count("ok", 1),
+                Kind::Fail if record.is_rejection() => report.count("rejected", 1),
                 Kind::Fail => report.count("fail", 1),
                 Kind::Info => report.count("info", 1),
             },

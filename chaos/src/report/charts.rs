@@ -4,8 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use super::html::{duration, excerpt, moment, text};
-use super::timeline::{Call, Span, Timeline};
-use crate::history::Kind;
+use super::timeline::{Call, Ending, Span, Timeline};
 
 /// The width of the labels on the left, and of the plot beside them.
 const LABELS: u64 = 170;
@@ -198,10 +197,12 @@ pub(super) fn latencies(timeline: &Timeline<'_>, of_writes: bool) -> String {
         chart.label("label", y + 4, &duration(latency).replace(".0", ""));
         chart.shapes += &format!("<path class=\"grid\" d=\"M{LABELS} {y}h{WIDTH}\"/>\n");
     }
-    for (kind, class) in [(Kind::Ok, "ok"), (Kind::Fail, "fail"), (Kind::Info, "info")] {
+    for (ending, class) in Ending::ALL
+        .into_iter()
+        .zip(["ok", "rejected", "fail", "info"])
+    {
         let calls = timeline.calls.iter();
-        let calls =
-            calls.filter(|call| call.is_write() == of_writes && call.completion.kind == kind);
+        let calls = calls.filter(|call| call.is_write() == of_writes && call.ending() == ending);
         let dots = calls.map(|call| {
             (
                 chart.x(call.invocation.time_ns) & !1,

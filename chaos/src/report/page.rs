@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::html::{duration, excerpt, moment, table, text};
-use super::timeline::{Call, Timeline, percentiles, plain};
+use super::timeline::{Call, Ending, Timeline, percentiles, plain};
 use super::{Run, charts};
 use crate::checkers::{Anomaly, Report, Verdict};
 use crate::history::{Kind, Process, Record};
@@ -56,9 +56,19 @@ fn badge(verdict: Verdict) -> String {
 fn summary(verdict: Verdict, reports: &[Report], timeline: &Timeline<'_>) -> String {
     let faults = timeline.faults.values().flatten().count();
     let found: usize = reports.iter().map(|report| report.anomaly_count).sum();
+    let ended = |ending| {
+        timeline
+            .calls
+            .iter()
+            .filter(|call| call.ending() == ending)
+            .count()
+    };
+    let [ok, rejected, failed, unknown] = Ending::ALL.map(ended);
     let counts = format!(
-        "Violations: {found}. Operations: {}. Faults: {faults}.",
-        timeline.calls.len()
+        "Violations: {found}. Operations: {} ({ok} succeeded, {rejected} rejected as expected, {} not served). \
+         Faults: {faults}.",
+        timeline.calls.len(),
+        failed + unknown
     );
     let mut reasons = reports
         .iter()
@@ -198,19 +208,19 @@ fn latency(timeline: &Timeline<'_>) -> String {
         by_name.entry(&call.invocation.f).or_default().push(call);
     }
     let rows = by_name.iter().map(|(name, calls)| {
-        let ended = |kind| {
-            calls
-                .iter()
-                .filter(move |call| call.completion.kind == kind)
-        };
-        let [ok, fail, info] =
-            [Kind::Ok, Kind::Fail, Kind::Info].map(|kind| text(ended(kind).count()));
-        let [median, p99, max] = durations(ended(Kind::Ok).map(|call| call.latency()).collect());
-        [text(name), ok, fail, info, median, p99, max]
+        let ended = |ending| calls.iter().filter(move |call| call.ending() == ending);
+        let [ok, rejected, fail, info] = Ending::ALL.map(|ending| text(ended(ending).count()));
+        let [median, p99, max] = durations(
+            ended(Ending::Succeeded)
+                .map(|call| call.latency())
+                .collect(),
+        );
+        [text(name), ok, rejected, fail, info, median, p99, max]
     });
     let head = [
         "Operation",
         "Succeeded",
+        "Rejected",
         "Failed",
         "Unknown",
         "p50",
@@ -218,8 +228,8 @@ fn latency(timeline: &Timeline<'_>) -> String {
         "Max",
     ];
     format!(
-        "<h2>Latency</h2>\n<p class=\"note\"><i class=\"ok\"></i>succeeded <i class=\"fail\"></i>failed without effect \
-         <i class=\"info\"></i>unknown outcome. Faults are shaded.</p>\n\
+        "<h2>Latency</h2>\n<p class=\"note\"><i class=\"ok\"></i>succeeded <i class=\"rejected\"></i>rejected (4xx) \
+         <i class=\"fail\"></i>failed without effect <i class=\"info\"></i>unknown outcome. Faults are shaded.</p>\n\
          <h3>Writes</h3>\n{}<h3>Other operations</h3>\n{}\
          <details><summary>Outcomes of each operation, and the latency of those that succeeded</summary>\n{}</details>\n",
         charts::latencies(timeline, true),

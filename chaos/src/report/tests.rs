@@ -75,6 +75,23 @@ fn overlapping_faults_leaders_and_pauses_are_derived() {
 }
 
 #[test]
+fn expected_rejections_are_counted_apart_from_outages() {
+    let codes = [404, 409, 408, 429, 503].map(|code| json!({"code": code}));
+    let calls = codes.into_iter().chain([Value::Null]).map(|value| {
+        let invocation = (0, "invoke", json!(0), "get", Value::Null);
+        [invocation, (0, "fail", json!(0), "get", value)]
+    });
+    let page = page::render(&Run {
+        title: "run".into(),
+        facts: Vec::new(),
+        records: &history(&Vec::from_iter(calls.flatten())),
+        reports: &[],
+    });
+    assert!(page.contains("0 succeeded, 2 rejected as expected, 4 not served"));
+    assert!(page.contains("<td>get</td><td>0</td><td>2</td><td>4</td>"));
+}
+
+#[test]
 fn percentiles_are_by_nearest_rank() {
     assert_eq!(percentiles(Vec::new()), None);
     assert_eq!(percentiles(vec![7]), Some([7; 3]));

@@ -19,6 +19,24 @@ pub(super) struct Call<'a> {
     pub(super) completion: &'a Record,
 }
 
+/// How a call ended. The last two are outages.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Ending {
+    Succeeded,
+    Rejected,
+    Failed,
+    Unknown,
+}
+
+impl Ending {
+    pub(super) const ALL: [Ending; 4] = [
+        Ending::Succeeded,
+        Ending::Rejected,
+        Ending::Failed,
+        Ending::Unknown,
+    ];
+}
+
 impl Call<'_> {
     pub(super) fn latency(&self) -> u64 {
         (self.completion.time_ns).saturating_sub(self.invocation.time_ns)
@@ -31,8 +49,16 @@ impl Call<'_> {
 
     /// Whether it succeeded, or got a regular rejection such as a conflict.
     pub(super) fn was_served(&self) -> bool {
-        let code = self.completion.value["code"].as_u64();
-        self.completion.kind == Kind::Ok || matches!(code, Some(400..429))
+        matches!(self.ending(), Ending::Succeeded | Ending::Rejected)
+    }
+
+    pub(super) fn ending(&self) -> Ending {
+        match self.completion.kind {
+            Kind::Ok => Ending::Succeeded,
+            Kind::Fail if self.completion.is_rejection() => Ending::Rejected,
+            Kind::Fail => Ending::Failed,
+            Kind::Info | Kind::Invoke => Ending::Unknown,
+        }
     }
 }
 
