@@ -83,6 +83,13 @@ fn run(options: &Run) -> Result<ExitCode> {
         options.out.is_none() || options.scenario.len() == 1,
         "--out takes one scenario; --dir makes a directory for each"
     );
+    ensure!(
+        options
+            .old_members
+            .is_none_or(|count| (1..=options.members).contains(&count)),
+        "--old-members must be between 1 and the number of members, {}",
+        options.members
+    );
     let is_kubernetes = |name: &String| name.starts_with(PREFIX);
     if !options.scenario.iter().any(is_kubernetes) {
         let mut runtime = tokio::runtime::Builder::new_current_thread();

@@ -46,11 +46,26 @@ pub struct Plan {
     pub dir: PathBuf,
 }
 
+/// An earlier release that the first members run.
+#[derive(Debug, Clone)]
+pub struct OldMembers {
+    /// Its binary.
+    pub binary: PathBuf,
+    /// The number of those members.
+    pub count: usize,
+}
+
+/// The name of the member at a place.
+pub(crate) fn member_name(place: usize) -> String {
+    format!("m{place}")
+}
+
 /// A running cluster. Dropping it kills it.
 ///
 /// Members are known by their place, from 0. A place can be empty: members come and go.
 pub struct Cluster {
     plan: Plan,
+    old: Option<OldMembers>,
     network: Network,
     tls: Tls,
     places: Vec<Place>,
@@ -79,6 +94,11 @@ impl Cluster {
     ///
     /// When one of them cannot be made, or the members do not serve in time.
     pub async fn start(plan: Plan) -> Result<Cluster> {
+        Cluster::start_mixed(plan, None).await
+    }
+
+    /// As [`Cluster::start`], with some members of an earlier release.
+    pub(crate) async fn start_mixed(plan: Plan, old: Option<OldMembers>) -> Result<Cluster> {
         std::fs::create_dir_all(plan.dir.join("logs"))?;
         let places = plan.members + plan.spares;
         let network = if plan.networks {
@@ -88,10 +108,11 @@ impl Cluster {
         };
         let tls = pki::make(&plan.dir.join("pki"), &network.addresses())?;
         let delayed = (0..places).filter(|_| plan.disk_delays);
-        let disk_delays = delayed.map(|place| DiskDelay::new(&plan.dir, &format!("m{place}")));
+        let disk_delays = delayed.map(|place| DiskDelay::new(&plan.dir, &member_name(place)));
         let mut cluster = Cluster {
             disk_delays: disk_delays.collect::<Result<_>>()?,
             plan,
+            old,
             network,
             tls,
             places: (0..places).map(|_| Place::default()).collect(),
@@ -111,6 +132,10 @@ impl Cluster {
         (0..self.places.len())
             .filter(|place| self.places[*place].taken)
             .collect()
+    }
+
+    pub(crate) fn member_names(&self) -> Vec<String> {
+        self.members().into_iter().map(member_name).collect()
     }
 
     /// A place where a member can join.

@@ -184,6 +184,7 @@ impl Evidence {
                 }
             });
         }
+        reports.extend(crate::liveness::check(&self.records));
         reports.push(coverage::check(
             &self.records,
             &self.operations,

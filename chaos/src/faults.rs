@@ -1,6 +1,7 @@
 //! Ways to hurt a cluster, each with its healing.
 
 mod disk;
+pub(crate) mod gray;
 pub mod membership;
 mod partition;
 mod process;
@@ -9,12 +10,13 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use membership::Leaving;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio::time::{Instant, sleep, sleep_until};
 
-use crate::cluster::{Cluster, System};
+use crate::cluster::{Cluster, System, member_name};
 use crate::dice::Dice;
 use crate::history::Recorder;
+use crate::liveness::{self, Impact, Monitor};
 
 /// A fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,9 +67,31 @@ pub enum Fault {
     ReplaceDead,
     /// A member that works is replaced by a new one, and the leader is killed meanwhile.
     ReplaceAmidCrash,
+    /// The leader's disk calls block.
+    HungDisk,
+    /// The leader's syncs are slow.
+    SlowSync,
+    /// The syncs of all members are slow.
+    SlowSyncAll,
+    /// The leader's full-size packets are dropped.
+    MtuBlackHole,
+    /// The leader's links are slow.
+    SlowLink,
+    /// The member that leads at first stalls again and again.
+    Stalls,
 }
 
-/// All faults.
+/// The faults under which a member keeps running and works badly.
+pub const GRAY_FAULTS: &[Fault] = &[
+    Fault::HungDisk,
+    Fault::SlowSync,
+    Fault::SlowSyncAll,
+    Fault::MtuBlackHole,
+    Fault::SlowLink,
+    Fault::Stalls,
+];
+
+/// All other faults.
 pub const FAULTS: &[Fault] = &[
     Fault::KillOne,
     Fault::KillLeader,
@@ -121,6 +145,12 @@ impl Fault {
             Fault::ReplaceLeader => "replace-leader",
             Fault::ReplaceDead => "replace-dead",
             Fault::ReplaceAmidCrash => "replace-amid-crash",
+            Fault::HungDisk => "hung-disk",
+            Fault::SlowSync => "slow-sync",
+            Fault::SlowSyncAll => "slow-sync-all",
+            Fault::MtuBlackHole => "mtu-black-hole",
+            Fault::SlowLink => "slow-link",
+            Fault::Stalls => "stalls",
         }
     }
 
@@ -136,7 +166,14 @@ impl Fault {
                 | Fault::DeafLeader
                 | Fault::DeafOne
                 | Fault::Flapping
+                | Fault::MtuBlackHole
+                | Fault::SlowLink
         )
+    }
+
+    /// Whether members need disks that can be delayed.
+    pub fn needs_disk_delays(self) -> bool {
+        matches!(self, Fault::HungDisk | Fault::SlowSync | Fault::SlowSyncAll)
     }
 
     /// Whether members need small disks of their own.
@@ -157,8 +194,8 @@ impl Fault {
         )
     }
 
-    /// Strikes and says whom.
-    async fn strike(self, cluster: &mut Cluster, dice: &mut Dice) -> Result<Value> {
+    /// Strikes and says whom: the random member and the leader.
+    async fn strike(self, cluster: &mut Cluster, dice: &mut Dice) -> Result<(usize, usize)> {
         let all = cluster.members();
         let any = *dice.pick(&all).context("a cluster without members")?;
         let leader = cluster.leader().await.unwrap_or(any);
@@ -167,7 +204,7 @@ impl Fault {
             Fault::KillLeader => process::kill(cluster, &[leader])?,
             Fault::KillAll => process::kill(cluster, &all)?,
             Fault::PauseOne => cluster.pause(any)?,
-            Fault::PauseLeader => cluster.pause(leader)?,
+            Fault::PauseLeader | Fault::Stalls => cluster.pause(leader)?,
             Fault::PauseMajority => process::pause_all_but(cluster, any)?,
             Fault::IsolateLeader | Fault::Flapping => partition::isolate(cluster, leader)?,
             Fault::IsolateOne => partition::isolate(cluster, any)?,
@@ -185,8 +222,59 @@ impl Fault {
             Fault::ReplaceLeader => membership::replace(cluster, leader, Leaving::Alive).await?,
             Fault::ReplaceDead => membership::replace(cluster, any, Leaving::Dead).await?,
             Fault::ReplaceAmidCrash => membership::replace_amid_crash(cluster, any).await?,
+            Fault::HungDisk => cluster.disk_delay(leader)?.set_hung(true)?,
+            Fault::SlowSync => gray::slow_syncs(cluster, &[leader])?,
+            Fault::SlowSyncAll => gray::slow_syncs(cluster, &all)?,
+            Fault::MtuBlackHole => gray::mtu_black_hole(cluster, leader)?,
+            Fault::SlowLink => gray::slow_link(cluster, leader)?,
         }
-        Ok(json!({ "any": any, "leader": leader }))
+        Ok((any, leader))
+    }
+
+    fn impact(self, cluster: &Cluster, any: usize, leader: usize) -> Impact {
+        use Fault::*;
+        let members = match self {
+            KillOne | PauseOne | IsolateOne | MuteOne | DeafOne | DiskFull | TornTail
+            | PowerOne => vec![any],
+            KillLeader | PauseLeader | IsolateLeader | MuteLeader | DeafLeader | HungDisk
+            | SlowSync | MtuBlackHole | SlowLink | Stalls => vec![leader],
+            SplitHalves => partition::halves(cluster, leader).0,
+            SlowSyncAll => return Impact::Slowdown,
+            KillAll | PauseMajority | Flapping | PowerAll | MoveLeader | ReplaceOne
+            | ReplaceLeader | ReplaceDead | ReplaceAmidCrash => return Impact::Everything,
+        };
+        Impact::Hosts(members.into_iter().map(member_name).collect())
+    }
+
+    /// Strikes, lets the fault last until the time that `until` then chooses, and heals it.
+    async fn inject(
+        self,
+        cluster: &mut Cluster,
+        dice: &mut Dice,
+        (recorder, monitor): (&Recorder, Option<&Monitor>),
+        until: impl FnOnce(&mut Dice) -> Instant,
+    ) -> Result<()> {
+        // The targets are not known yet, and the injection blocks the probes.
+        liveness::record_strike(recorder, self.name(), Impact::Everything);
+        let (any, leader) = self.strike(cluster, dice).await?;
+        recorder.nemesis(self.name(), json!({ "any": any, "leader": leader }));
+        if let Some(monitor) = monitor.filter(|_| self.needs_spare()) {
+            monitor.set_servers(cluster.member_names());
+        }
+        liveness::record_strike(recorder, self.name(), self.impact(cluster, any, leader));
+        let end = until(dice);
+        match self {
+            Fault::Stalls => gray::stall_until(cluster, leader, end).await?,
+            _ => self.hold(cluster, dice, end).await?,
+        }
+        heal(cluster).await?;
+        // Trireme clears its alarm itself.
+        if self.needs_small_disks() && matches!(cluster.system(), System::Etcd(_)) {
+            disk::clear_alarms(cluster).await;
+        }
+        recorder.nemesis("heal", json!({ "fault": self.name() }));
+        liveness::record_heal(recorder, self.name());
+        Ok(())
     }
 
     /// Whether it is over as soon as it has struck: nothing has to be healed.
@@ -247,7 +335,7 @@ pub async fn torment(
     cluster: &mut Cluster,
     faults: &[Fault],
     dice: &mut Dice,
-    recorder: &Recorder,
+    observers: (&Recorder, Option<&Monitor>),
     pace: u32,
     end: Instant,
 ) -> Result<()> {
@@ -276,17 +364,34 @@ pub async fn torment(
             break;
         }
         turn += 1;
-        let whom = fault.strike(cluster, dice).await?;
-        recorder.nemesis(fault.name(), whom);
-        let lasts = dice.exponential(mean_fault).max(mean_fault / 3);
-        let until = (Instant::now() + lasts).min(end);
-        fault.hold(cluster, dice, until).await?;
-        heal(cluster).await?;
-        // Trireme clears its alarm itself.
-        if fault.needs_small_disks() && matches!(cluster.system(), System::Etcd(_)) {
-            disk::clear_alarms(cluster).await;
-        }
-        recorder.nemesis("heal", json!({ "fault": fault.name() }));
+        let until = |dice: &mut Dice| {
+            let lasts = dice.exponential(mean_fault).max(mean_fault / 3);
+            (Instant::now() + lasts).min(end)
+        };
+        fault.inject(cluster, dice, observers, until).await?;
+    }
+    Ok(())
+}
+
+/// Injects each fault once, and leaves it on for its share of `time`, but for longer than the liveness bound.
+///
+/// # Errors
+///
+/// When a fault could not be injected or healed.
+pub(crate) async fn inject_lasting(
+    cluster: &mut Cluster,
+    faults: &[Fault],
+    dice: &mut Dice,
+    observers: (&Recorder, Option<&Monitor>),
+    time: Duration,
+) -> Result<()> {
+    let bound = observers.1.map(|monitor| monitor.requirements().bound);
+    let least = bound.unwrap_or_default() + liveness::DEFAULT_BOUND;
+    for (turn, fault) in faults.iter().enumerate() {
+        sleep(liveness::CALM / if turn == 0 { 5 } else { 1 }).await;
+        let lasts = least.max(time / u32::try_from(faults.len())?);
+        let until = |_: &mut Dice| Instant::now() + lasts;
+        fault.inject(cluster, dice, observers, until).await?;
     }
     Ok(())
 }

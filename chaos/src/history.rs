@@ -247,9 +247,9 @@ pub(crate) fn pair<'a>(
 /// When the records are not a history: two operations of one process at once, a completion
 /// without an invocation, an `ok` without a reply.
 pub fn operations(records: &[Record]) -> Result<Vec<Operation>> {
-    let nemesis = Process::Named("nemesis".into());
+    let others = ["nemesis", crate::liveness::PROCESS].map(|name| Process::Named(name.into()));
     let mut operations = Vec::new();
-    for (record, completion) in pair(records.iter().filter(|one| one.process != nemesis))? {
+    for (record, completion) in pair(records.iter().filter(|one| !others.contains(&one.process)))? {
         let call = serde_json::json!({ "f": record.f, "value": record.value });
         let call = serde_json::from_value(call)
             .with_context(|| format!("record {}: not a call", record.index))?;

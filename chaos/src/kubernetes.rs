@@ -4,7 +4,7 @@
 //!
 //! - [`resource`] and [`request`]: requests and their outcomes; [`servers`] sends them and [`client`] records them.
 //! - [`oracle`] collects every change of the objects under test; [`log`] orders them by revision.
-//! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them.
+//! - [`workload`] is the interface of the [`workloads`]; [`load`] runs them. [`probes`] measure liveness beside them.
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
 //! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
 //! - [`scenarios`] names sets of faults; [`run`] runs one, and [`coverage`] checks that it met them.
@@ -29,6 +29,7 @@ pub mod nemesis;
 pub mod operation;
 pub mod operator;
 pub mod oracle;
+pub mod probes;
 pub mod request;
 pub mod resource;
 pub mod run;

@@ -12,6 +12,7 @@
 //!   [`pki`] for their certificates; `worker_threads`: their concurrency; [`faults`]: what happens to them.
 //! - [`scenarios`]: the table of all that; [`run`]: one row of it; [`dice`]: its randomness.
 //! - [`kubernetes`]: the same for a whole control plane.
+//! - [`liveness`]: whether a healthy majority serves, for both.
 //! - [`report`]: a run as an HTML page.
 //! - [`cli`]: the command line of both binaries.
 #![allow(
@@ -28,6 +29,7 @@ pub mod evidence;
 pub mod faults;
 pub mod history;
 pub mod kubernetes;
+pub mod liveness;
 pub mod model;
 pub mod mutations;
 pub mod ops;

@@ -2,6 +2,7 @@
 
 mod finish;
 mod load;
+mod probes;
 
 pub use finish::{converge, final_reads};
 pub use load::Load;
@@ -11,12 +12,14 @@ use std::time::Duration;
 
 use anyhow::Result;
 use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
 
-use crate::cluster::{Cluster, Plan};
+use crate::cluster::{Cluster, OldMembers, Plan};
 use crate::dice::Dice;
 use crate::evidence::{RunInfo, Trouble};
 use crate::faults::{self, Fault};
 use crate::history::Recorder;
+use crate::liveness::{Monitor, Requirements, Role, Service};
 use crate::plants::Plant;
 use crate::scenarios::Scenario;
 use crate::workloads::{Shared, Workload};
@@ -40,6 +43,10 @@ pub struct Settings {
     pub pace: u32,
     /// Faults to plant.
     pub plants: Vec<Plant>,
+    /// Members of an earlier release.
+    pub old: Option<OldMembers>,
+    /// The bound of the liveness checker, if it runs.
+    pub liveness_bound: Option<Duration>,
 }
 
 /// Runs a scenario and leaves the evidence in `dir`.
@@ -53,9 +60,10 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
         plan,
         seed,
         time,
-        pace,
         plants,
-    } = settings;
+        ..
+    } = &settings;
+    let (seed, time) = (*seed, *time);
     let recorder = Recorder::create(dir)?;
     let dice = Dice::new(seed);
     let mut info = RunInfo {
@@ -71,7 +79,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
             .iter()
             .map(|fault| fault.name().into())
             .collect(),
-        writes_min: writes_min(scenario.workload, time),
+        writes_min: writes_min(scenario, time),
         lease_early_ms: plan.system.lease_early_ms(),
         plants: plants.clone(),
         troubles: Vec::new(),
@@ -84,8 +92,8 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
     };
     // Written now too, so that a run that breaks off can be looked at.
     save(&info)?;
-    let mut cluster = Cluster::start(plan).await?;
-    let shared = Shared::new(scenario.value_bytes, plants);
+    let mut cluster = Cluster::start_mixed(plan.clone(), settings.old.clone()).await?;
+    let shared = Shared::new(scenario.value_bytes, plants.clone());
     let pause = Duration::from_secs(1) * u32::try_from(CLIENTS).unwrap_or(1) / CALLS_PER_SECOND;
     let mut load = Load::start(
         &cluster.possible_targets(),
@@ -98,14 +106,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
     if scenario.compacts {
         load.compact(&recorder, &shared, &dice);
     }
-    let end = Instant::now() + time;
-    let mut fate = dice.fork(0xFA7E);
-    let faults: &[Fault] = if shared.is_planted(Plant::IdleNemesis) {
-        &[]
-    } else {
-        &scenario.faults
-    };
-    let torment = faults::torment(&mut cluster, faults, &mut fate, &recorder, pace, end).await;
+    let torment = inject_and_probe(&mut cluster, &settings, &recorder, &shared).await;
     faults::heal(&mut cluster).await?;
     recorder.nemesis("end", serde_json::Value::Null);
     if let Err(error) = torment {
@@ -114,7 +115,7 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
             message: format!("{error:#}"),
         });
     }
-    if let Err(error) = finish::finish(&mut cluster, &scenario, &recorder, &shared, load, dir).await
+    if let Err(error) = finish::finish(&mut cluster, scenario, &recorder, &shared, load, dir).await
     {
         info.troubles.push(Trouble {
             of_store: true,
@@ -134,9 +135,63 @@ pub async fn run(settings: Settings, dir: &Path) -> Result<()> {
     save(&info)
 }
 
+/// Injects the scenario's faults, under the liveness probes if there is a bound.
+async fn inject_and_probe(
+    cluster: &mut Cluster,
+    settings: &Settings,
+    recorder: &Recorder,
+    shared: &Shared,
+) -> Result<()> {
+    let Some(bound) = settings.liveness_bound else {
+        return inject(cluster, settings, (recorder, None)).await;
+    };
+    let requirements = Requirements {
+        bound,
+        services: vec![Service::Write, Service::Read],
+        roles: vec![Role::Store],
+        servers: cluster.member_names(),
+        has_lasting_faults: settings.scenario.is_lasting,
+        ..Requirements::default()
+    };
+    let monitor = Monitor::start(requirements, recorder);
+    let (targets, stop) = (cluster.possible_targets(), CancellationToken::new());
+    let injected = async {
+        inject(cluster, settings, (recorder, Some(&monitor))).await?;
+        // It restarts a member that a fault made exit.
+        cluster.wait_serving().await?;
+        stop.cancel();
+        anyhow::Ok(())
+    };
+    let probed = async {
+        probes::run(&monitor, &targets, recorder, shared, &stop).await;
+        Ok(())
+    };
+    tokio::try_join!(injected, probed).map(drop)
+}
+
+async fn inject(
+    cluster: &mut Cluster,
+    settings: &Settings,
+    observers: (&Recorder, Option<&Monitor>),
+) -> Result<()> {
+    let mut fate = Dice::new(settings.seed).fork(0xFA7E);
+    let faults: &[Fault] = if settings.plants.contains(&Plant::IdleNemesis) {
+        &[]
+    } else {
+        &settings.scenario.faults
+    };
+    if settings.scenario.is_lasting {
+        return faults::inject_lasting(cluster, faults, &mut fate, observers, settings.time).await;
+    }
+    let end = Instant::now() + settings.time;
+    faults::torment(cluster, faults, &mut fate, observers, settings.pace, end).await
+}
+
 /// Acknowledged writes that a run must have: a tenth of what an unhurt one makes.
-fn writes_min(workload: Workload, time: Duration) -> i64 {
-    let per_second = match workload {
+fn writes_min(scenario: &Scenario, time: Duration) -> i64 {
+    let per_second = match scenario.workload {
+        // Each write then takes most of a second.
+        _ if scenario.faults == [Fault::SlowSyncAll] => 1,
         Workload::Lease => 1,
         _ => i64::from(CALLS_PER_SECOND) / 20,
     };

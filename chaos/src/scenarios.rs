@@ -2,7 +2,7 @@
 
 use crate::cluster::Disks;
 use crate::evidence::Check;
-use crate::faults::{FAULTS, Fault};
+use crate::faults::{FAULTS, Fault, GRAY_FAULTS};
 use crate::workloads::{WORKLOADS, Workload};
 
 /// What a run does.
@@ -20,17 +20,20 @@ pub struct Scenario {
     pub value_bytes: usize,
     /// Whether history is compacted all the time.
     pub compacts: bool,
+    /// Whether each fault strikes once and stays on.
+    pub is_lasting: bool,
 }
 
 /// Each member's disk where it has one: room for preallocated logs and an emergency reserve.
 const DISK_BYTES: u64 = 768 << 20;
 
 /// All scenarios: every workload, and `compaction`, without faults, with each fault, and with
-/// groups of faults: `partitions`, `crashes`, `churn` and `mixed`.
+/// groups of faults: `partitions`, `crashes`, `churn`, `mixed` and `gray`. Under `lasting` they stay on.
 pub fn all() -> Vec<Scenario> {
     let faults = groups();
     let mut all = Vec::new();
     for (name, faults) in &faults {
+        let is_lasting = name.starts_with("lasting");
         let scenario = |name: String, workload: Workload, compacts| Scenario {
             name,
             workload,
@@ -42,6 +45,7 @@ pub fn all() -> Vec<Scenario> {
                 0
             },
             compacts,
+            is_lasting,
         };
         for workload in WORKLOADS {
             let name = format!("{}-{name}", workload.name());
@@ -56,12 +60,13 @@ pub fn all() -> Vec<Scenario> {
     all
 }
 
-fn groups() -> Vec<(&'static str, Vec<Fault>)> {
+fn groups() -> Vec<(String, Vec<Fault>)> {
     let all = |wanted: &dyn Fn(Fault) -> bool| -> Vec<Fault> {
         let faults = FAULTS.iter().copied();
         faults.filter(|fault| wanted(*fault)).collect()
     };
-    let mut groups: Vec<_> = FAULTS.iter().map(|f| (f.name(), vec![*f])).collect();
+    let single = FAULTS.iter().chain(GRAY_FAULTS);
+    let mut groups: Vec<_> = single.map(|f| (f.name(), vec![*f])).collect();
     groups.extend([
         ("none", vec![]),
         ("crashes", all(&is_crash)),
@@ -69,8 +74,22 @@ fn groups() -> Vec<(&'static str, Vec<Fault>)> {
         ("churn", all(&|f| f.needs_spare() || f == Fault::MoveLeader)),
         // A disk is small or mortal.
         ("mixed", all(&|f| !f.needs_small_disks())),
+        ("gray", GRAY_FAULTS.to_vec()),
     ]);
-    groups
+    let clean = [
+        Fault::KillLeader,
+        Fault::PauseLeader,
+        Fault::IsolateLeader,
+        Fault::MuteLeader,
+        Fault::DeafLeader,
+    ];
+    let lasting = [&clean, GRAY_FAULTS].concat();
+    groups.push(("lasting", lasting.clone()));
+    let groups = groups
+        .into_iter()
+        .map(|(name, faults)| (name.to_owned(), faults));
+    let alone = |fault: Fault| (format!("lasting-{}", fault.name()), vec![fault]);
+    groups.chain(lasting.into_iter().map(alone)).collect()
 }
 
 fn is_crash(fault: Fault) -> bool {
@@ -89,6 +108,11 @@ impl Scenario {
     /// Whether members need networks of their own.
     pub fn needs_networks(&self) -> bool {
         self.faults.iter().any(|fault| fault.needs_networks())
+    }
+
+    /// Whether members need disks that can be delayed.
+    pub fn needs_disk_delays(&self) -> bool {
+        self.faults.iter().any(|fault| fault.needs_disk_delays())
     }
 
     /// The disks that members need.

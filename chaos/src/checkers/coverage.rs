@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use super::Report;
 use crate::history::{Operation, Outcome, Process, Record};
 
+/// The prefix of the processes of liveness probes, whose writes do not count as load.
+pub(crate) const PROBE: &str = "probe-";
+
 /// What a run must have met.
 #[derive(Debug, Clone, Default)]
 pub struct Required {
@@ -40,7 +43,7 @@ pub fn check(records: &[Record], operations: &[Operation], required: &Required) 
         report.count(fault, count);
     }
     let mut writes: Vec<u64> = Vec::new();
-    for operation in operations {
+    for operation in operations.iter().filter(|one| !is_probe(&one.process)) {
         let name = match operation.outcome {
             Outcome::Ok => "ok",
             Outcome::Fail => "fail",
@@ -78,6 +81,10 @@ pub fn check(records: &[Record], operations: &[Operation], required: &Required) 
         i64::try_from(longest_ms).unwrap_or(i64::MAX),
     );
     report
+}
+
+fn is_probe(process: &Process) -> bool {
+    matches!(process, Process::Named(name) if name.starts_with(PROBE))
 }
 
 fn nemesis() -> Process {

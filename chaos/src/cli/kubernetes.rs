@@ -11,7 +11,7 @@ use super::options::{Run, UserFlags};
 use super::verdict::{self, Summary};
 use super::{output, programs};
 use crate::checkers::Verdict;
-use crate::kubernetes::cluster::Plan;
+use crate::kubernetes::cluster::{Need, Plan};
 use crate::kubernetes::nemesis::{self, Fault};
 use crate::kubernetes::operator::{UserWorkload, manifests};
 use crate::kubernetes::run::{Settings, Subject};
@@ -98,6 +98,8 @@ fn settings(options: &Run, name: &str) -> Result<Settings> {
         None => own_cluster(options, &scenario, named)?,
     };
     Ok(Settings {
+        liveness_bound: options.liveness_bound(),
+        has_lasting_faults: scenario.is_lasting,
         scenario: scenario.name,
         seed: options.seed,
         length: Duration::from_secs(options.seconds),
@@ -165,15 +167,23 @@ fn own_cluster(
         set_default(&mut plan.settings, "node-monitor-grace-period", "8s");
         set_default(&mut plan.node_settings, "node-lease-duration", "8s");
     }
-    if let Some(old) = &flags.old_binary {
+    if let Some(old) = &options.old_binary {
         plan.old_binary = Some(programs::trireme(Some(old))?);
     } else if scenario.has_one_release {
         plan.old_binary = Some(plan.binary.clone());
     }
     plan.needs = nemesis::needs(&scenario.faults);
+    if let Some(count) = options.old_members {
+        plan.old_masters = count;
+        plan.needs.insert(Need::OldBinary);
+    }
     nemesis::validate(&scenario.faults, &plan)?;
     let length = Duration::from_secs(options.seconds);
-    let strikes = scenario.schedule(options.seed, length, options.pace);
+    let bound = options.liveness_bound().unwrap_or_default();
+    let strikes = match scenario.is_lasting {
+        true => scenario.lasting_schedule(options.seed, length, bound),
+        false => scenario.schedule(options.seed, length, options.pace),
+    };
     if names.is_empty() {
         names = scenario.workloads(&plan);
     }

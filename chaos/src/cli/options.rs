@@ -1,9 +1,11 @@
 //! Commands and flags.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand, value_parser};
 
+use crate::liveness::DEFAULT_BOUND;
 use crate::plants::Plant;
 
 /// Inject faults into a cluster under load, and check its history for violations.
@@ -80,6 +82,16 @@ pub(super) struct Run {
     /// Number of masters, or of the store's members.
     #[arg(long, visible_alias = "masters", default_value_t = 3)]
     pub(super) members: usize,
+    /// The earlier release, for --old-members or the fault `upgrade`.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["kubeconfig", "control"])]
+    pub(super) old_binary: Option<PathBuf>,
+    /// Number of masters or members that run --old-binary throughout.
+    #[arg(long, value_name = "COUNT", requires = "old_binary", conflicts_with_all = ["kubeconfig", "control"])]
+    pub(super) old_members: Option<usize>,
+    /// Seconds within which a healthy majority must write and read again; 15 more to schedule and reconcile.
+    /// 0 turns the liveness checker off [default: 5; 0 with --kubeconfig, --control or --old-members]
+    #[arg(long, value_name = "SECONDS", overrides_with = "liveness_bound", value_parser = value_parser!(u64).range(..=SECONDS_MAX))]
+    liveness_bound: Option<u64>,
     /// The directory for verdict.json, report.html and the evidence. Other files in it are kept.
     #[arg(long, conflicts_with = "dir")]
     pub(super) out: Option<PathBuf>,
@@ -99,6 +111,18 @@ pub(super) struct Run {
     pub(super) user: UserFlags,
     #[command(flatten)]
     pub(super) store: StoreFlags,
+}
+
+impl Run {
+    /// The bound of the liveness checker, if it runs. Only this release promises one.
+    pub(super) fn liveness_bound(&self) -> Option<Duration> {
+        let is_ours = self.external.kubeconfig.is_none()
+            && self.store.control.is_none()
+            && self.old_members.is_none();
+        let given = self.liveness_bound.map(Duration::from_secs);
+        let bound = given.or(is_ours.then_some(DEFAULT_BOUND));
+        bound.filter(|bound| !bound.is_zero())
+    }
 }
 
 #[derive(Args, Default, PartialEq)]
@@ -134,9 +158,6 @@ pub(super) struct ClusterFlags {
     /// A setting of every node that runs containers.
     #[arg(long, value_name = "KEY=VALUE", value_parser = setting)]
     pub(super) node_set: Vec<(String, String)>,
-    /// The earlier release, for the fault `upgrade`.
-    #[arg(long, value_name = "FILE")]
-    pub(super) old_binary: Option<PathBuf>,
     /// Enable a planted bug. Only the binary of the test suite has them.
     #[arg(long, value_name = "NAME")]
     pub(super) mutant: Option<String>,
@@ -226,6 +247,25 @@ mod tests {
     }
 
     #[test]
+    fn other_clusters_have_only_the_liveness_bound_that_the_user_gives() {
+        for (arguments, seconds) in [
+            ("--seed 1", Some(5)),
+            ("--liveness-bound 0", None),
+            ("--kubeconfig k", None),
+            ("--control etcd", None),
+            ("--old-binary x --old-members 1", None),
+            ("--kubeconfig k --liveness-bound 30", Some(30)),
+        ] {
+            let words = ["chaos", "run"].into_iter().chain(arguments.split(' '));
+            let Command::Run(run) = Options::try_parse_from(words).unwrap().command else {
+                panic!("not a run");
+            };
+            let expected = seconds.map(Duration::from_secs);
+            assert_eq!(run.liveness_bound(), expected, "{arguments}");
+        }
+    }
+
+    #[test]
     fn flags_of_our_cluster_and_of_an_existing_one_exclude_each_other() {
         assert!(parses("--faults kill --nodes 1 --set a=b --mutant x"));
         assert!(parses("--kubeconfig k --server a,b --fault-command x"));
@@ -236,6 +276,8 @@ mod tests {
             "--kubeconfig k --heal-command x",
             "--fault-command x",
             "--out a --dir b",
+            "--old-members 1",
+            "--kubeconfig k --old-binary x",
         ] {
             assert!(!parses(wrong), "{wrong}");
         }

@@ -10,7 +10,7 @@ use super::options::Run;
 use super::verdict::{self, Summary};
 use super::{output, programs};
 use crate::checkers::Verdict;
-use crate::cluster::{Disks, Plan, System};
+use crate::cluster::{Disks, OldMembers, Plan, System};
 use crate::run::Settings;
 use crate::scenarios::{self, Scenario};
 use crate::{plants, sandbox};
@@ -23,6 +23,10 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
             && options.external == Default::default()
             && options.user == Default::default(),
         "some of these flags need a kubernetes-* scenario; `run --help` lists them by family"
+    );
+    ensure!(
+        options.old_binary.is_none() || options.old_members.is_some(),
+        "--old-binary needs --old-members or a kubernetes-* scenario"
     );
     if !sandbox::is_inside() && sandbox::is_possible() {
         return sandbox::enter().await;
@@ -87,11 +91,20 @@ async fn record(options: &Run, scenario: Scenario, system: &System, dir: &Path) 
         spares: scenario.spares(),
         networks: scenario.needs_networks(),
         disks: scenario.disks(),
-        disk_delays: false,
+        disk_delays: scenario.needs_disk_delays(),
         preload: plants::library(&options.store.plant, &members_dir)?,
         dir: members_dir,
     };
+    let old = match (&options.old_binary, options.old_members) {
+        (Some(binary), Some(count)) => Some(OldMembers {
+            binary: programs::trireme(Some(binary))?,
+            count,
+        }),
+        _ => None,
+    };
     let settings = Settings {
+        old,
+        liveness_bound: options.liveness_bound(),
         scenario,
         plan,
         seed: options.seed,
@@ -110,6 +123,8 @@ fn missing(scenario: &Scenario) -> Option<&'static str> {
         Some("network namespaces or mounts, and so root")
     } else if scenario.needs_networks() && lacks("nft") {
         Some("nft (the package nftables)")
+    } else if scenario.needs_disk_delays() && lacks("cc") {
+        Some("cc (the packages gcc and libc6-dev)")
     } else if needs_loops && lacks("mkfs.ext4") {
         Some("mkfs.ext4 (the package e2fsprogs)")
     } else if needs_loops && sandbox::system("losetup", &["--find"]).is_err() {

@@ -35,7 +35,8 @@ impl Cluster {
             .create(true)
             .append(true)
             .open(self.log(member))?;
-        let binary = self.plan.system.binary();
+        let old = self.old.as_ref().filter(|old| member < old.count);
+        let binary = old.map_or(self.plan.system.binary(), |old| &old.binary);
         let mut command = match self.disk_delays.get(member) {
             Some(disk) => disk.command(binary, |path| self.network.command(member, path)),
             None => self.network.command(member, binary),

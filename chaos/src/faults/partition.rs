@@ -4,7 +4,7 @@ use anyhow::Result;
 
 use crate::cluster::Cluster;
 
-fn others(cluster: &Cluster, member: usize) -> Vec<usize> {
+pub(super) fn others(cluster: &Cluster, member: usize) -> Vec<usize> {
     let members = cluster.members();
     members.into_iter().filter(|at| *at != member).collect()
 }
@@ -17,12 +17,18 @@ pub(super) fn isolate(cluster: &mut Cluster, member: usize) -> Result<()> {
 
 /// A minority around `leader` on one side.
 pub(super) fn split(cluster: &mut Cluster, leader: usize) -> Result<()> {
+    let (minority, majority) = halves(cluster, leader);
+    cluster.network().cut(&minority, &majority)
+}
+
+/// The minority around `leader`, and the majority.
+pub(super) fn halves(cluster: &Cluster, leader: usize) -> (Vec<usize>, Vec<usize>) {
     let mut majority = others(cluster, leader);
     let mut minority = vec![leader];
     while minority.len() + 2 < majority.len() {
         minority.extend(majority.pop());
     }
-    cluster.network().cut(&minority, &majority)
+    (minority, majority)
 }
 
 /// The others do not hear this member; it hears them.

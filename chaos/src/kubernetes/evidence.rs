@@ -125,7 +125,7 @@ impl Evidence {
         Evidence::new(read_lines(&dir.join("history.jsonl"))?, observations)
     }
 
-    /// Runs the checker of the oracle log and those of the workloads.
+    /// Runs the checker of the oracle log, those of the workloads, and that of liveness.
     pub fn check(&self) -> Vec<Report> {
         let mut reports = vec![checkers::oracle::check(self)];
         for name in &self.setup.workloads {
@@ -135,6 +135,7 @@ impl Evidence {
             };
             reports.extend(workload.checkers().iter().map(|check| check(self)));
         }
+        reports.extend(crate::liveness::check(&self.records));
         reports
     }
 

@@ -22,6 +22,7 @@ use super::resource::{LEASES, NAMESPACES};
 use super::run::say;
 use super::shell::{self, Shell};
 use crate::history::Recorder;
+use crate::liveness::{self, Impact};
 
 /// Long enough for a command that reboots a machine.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
@@ -141,6 +142,7 @@ impl External {
             *lock(&self.active) = Some(number);
             let value = json!({"command": command});
             self.recorder.nemesis(&fault_name(number), value);
+            liveness::record_strike(&self.recorder, &fault_name(number), Impact::SomeMinority);
             let injected = self.execute(command).await;
             if injected.is_ok() {
                 sleep(time).await;
@@ -166,6 +168,7 @@ impl External {
         *lock(&self.active) = None;
         let value = json!({"fault": fault_name(number)});
         self.recorder.nemesis("heal", value);
+        liveness::record_heal(&self.recorder, &fault_name(number));
         Ok(())
     }
 

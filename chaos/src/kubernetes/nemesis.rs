@@ -1,7 +1,7 @@
 //! Faults for a cluster of whole masters. Each kind has its own timeline, so they overlap.
 //!
 //! - `fault`: the kinds; `schedule`: their times and targets for a seed; `target`: the hosts that a target stands for.
-//! - `process`, `partition`, `wan`, `clock`, `disk`, `starvation`, `nodes`: faults that destroy no data.
+//! - `process`, `partition`, `wan`, `clock`, `disk`, `gray`, `starvation`, `nodes`: faults that destroy no data.
 //! - `maintenance`: faults that need an operator. One runs at a time and ends with its repair, so at most one member
 //!   lacks its data.
 //! - `disaster`: restore and `recover`, which lose acknowledged writes and record that. No other fault runs meanwhile.
@@ -12,6 +12,7 @@ mod clock;
 mod disaster;
 mod disk;
 mod fault;
+mod gray;
 mod maintenance;
 mod nodes;
 mod partition;
@@ -36,6 +37,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::cluster::{Cluster, Host, Role};
 use crate::dice::Dice;
 use crate::history::Recorder;
+use crate::liveness;
 use fault::Overlap;
 use partition::Firewall;
 
@@ -136,6 +138,8 @@ impl Nemesis<'_> {
         let (name, lasts_ms) = (strike.fault.name(), strike.lasts.as_millis());
         let value = json!({"target": strike.target, "hosts": names, "servers": servers, "lasts_ms": lasts_ms});
         self.recorder.nemesis(name, value);
+        let impact = target::impact(self.cluster, strike.fault, &hosts);
+        liveness::record_strike(self.recorder, name, impact);
         let injection = Injection {
             cluster: self.cluster,
             recorder: self.recorder,
@@ -147,6 +151,7 @@ impl Nemesis<'_> {
         let detail = Box::pin(inject(strike.fault, injection)).await?;
         let value = json!({"fault": name, "detail": detail});
         self.recorder.nemesis("heal", value);
+        liveness::record_heal(self.recorder, name);
         Ok(())
     }
 }
@@ -179,6 +184,12 @@ async fn inject(fault: Fault, injection: Injection<'_>) -> Result<Value> {
         Fault::Recover => disaster::recover(injection).await,
         Fault::CertificateRotation => maintenance::rotate(injection).await,
         Fault::Upgrade => maintenance::roll_back_and_upgrade(injection).await,
+        Fault::HungDisk => gray::hung_disk(injection).await,
+        Fault::SlowSync | Fault::SlowSyncAll => gray::slow_sync(injection).await,
+        Fault::MtuBlackHole => gray::mtu_black_hole(injection).await,
+        Fault::SlowLink => gray::slow_link(injection).await,
+        Fault::ClockStep => clock::step(injection).await,
+        Fault::Stalls => gray::stalls(injection).await,
     }
 }
 

@@ -10,6 +10,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use futures::future::OptionFuture;
 use seams::{Seams, Tasks};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -22,6 +23,7 @@ use super::evidence::{Evidence, Setup};
 use super::load::Load;
 use super::nemesis::Strike;
 use super::operator::{self, Session, UserWorkload};
+use super::probes::Probes;
 use super::{external, scenarios};
 use crate::checkers::Report;
 use crate::evidence::Trouble;
@@ -50,6 +52,10 @@ pub struct Settings {
     pub subject: Subject,
     /// The user's own workload and invariant.
     pub user: UserWorkload,
+    /// The bound of the liveness checker, if it runs.
+    pub liveness_bound: Option<Duration>,
+    /// Whether the faults stay on.
+    pub has_lasting_faults: bool,
 }
 
 /// The cluster under test.
@@ -158,8 +164,13 @@ async fn exercise(
             is_foreign: settings.plan().is_none(),
             workloads: settings.workloads.clone(),
         };
-        let load = Load::prepare(setup, &target.endpoints.servers, recorder, tasks).await;
+        let servers = &target.endpoints.servers;
+        let load = Load::prepare(setup.clone(), servers, recorder, tasks).await;
         let load = load.context("cannot prepare the workloads")?;
+        let probes = match target.liveness_requirements(settings) {
+            Some(required) => Some(Probes::prepare(required, &setup, servers, recorder).await?),
+            None => None,
+        };
         let stop = CancellationToken::new();
         let has_faults = !info.required.faults.is_empty();
         let faults = async {
@@ -173,11 +184,13 @@ async fn exercise(
             stop.cancel();
             injected
         };
-        let loaded = async { tokio::join!(faults, load.run(stop.cancelled())).0 };
+        let probed = OptionFuture::from(probes.as_ref().map(|probes| probes.run(&stop)));
+        let monitor = probes.as_ref().map(|probes| &probes.monitor);
+        let loaded = async { tokio::join!(faults, load.run(stop.cancelled()), probed).0 };
         let observed = async {
             tokio::select! {
                 injected = loaded => injected,
-                never = target.sample_leaders() => match never {},
+                never = target.sample_leaders(monitor) => match never {},
                 never = progress::follow(recorder, dir, settings.length) => match never {},
             }
         };
@@ -243,6 +256,12 @@ impl RunInfo {
                 fact("masters", plan.masters.to_string());
                 let (real, hollow) = (plan.real_nodes, plan.hollow_nodes);
                 fact("nodes", format!("{real} real, {hollow} hollow"));
+                if let Some(old) = plan.old_release().filter(|_| plan.old_masters > 0) {
+                    fact(
+                        "old masters",
+                        format!("{} of {}", plan.old_masters, old.display()),
+                    );
+                }
                 if let Some(mutant) = &plan.mutant {
                     fact("planted bug", mutant.clone());
                 }

@@ -6,6 +6,7 @@ use super::cluster::Plan;
 use super::nemesis::{self, Fault, Strike, Target};
 use super::workloads;
 use crate::dice::Dice;
+use crate::liveness::{CALM, DEFAULT_BOUND, Service};
 
 /// The beginning of every scenario's name.
 pub const PREFIX: &str = "kubernetes-";
@@ -29,6 +30,8 @@ pub struct Scenario {
     pub has_containers: bool,
     /// Whether an upgrade has the binary under test at both ends, which makes it a rolling restart.
     pub has_one_release: bool,
+    /// Whether each fault strikes once and stays on.
+    pub is_lasting: bool,
     /// A story strikes these in turn, without overlap. If there are none, the seed chooses targets and times.
     story: Vec<Target>,
 }
@@ -41,12 +44,27 @@ pub fn all() -> Vec<Scenario> {
         faults: faults.to_vec(),
         has_containers: false,
         has_one_release: false,
+        is_lasting: false,
         story: Vec::new(),
     };
     let story = |name: &str, fault: Fault, targets: &[Target]| Scenario {
         story: targets.to_vec(),
         ..scenario(name, &[fault])
     };
+    let lasting = |name: &str, faults: &[Fault]| Scenario {
+        is_lasting: true,
+        ..scenario(name, faults)
+    };
+    let gray = [
+        HungDisk,
+        SlowSync,
+        SlowSyncAll,
+        MtuBlackHole,
+        SlowLink,
+        ClockStep,
+        Stalls,
+    ];
+    let survivable = [&[Kill, Pause, Isolate, OneWay][..], &gray].concat();
     let partitions = [Isolate, OneWay, Bridge, Ring];
     let mixed = [&[Kill, Pause, PowerLoss, NodePartition][..], &partitions].concat();
     // An upgrade needs a second binary, and excludes the disasters.
@@ -64,6 +82,8 @@ pub fn all() -> Vec<Scenario> {
             &[PowerLoss, SlowDisk, FullDisk, FailingDisk, BitFlip],
         ),
         scenario("starvation", &[MemoryStarvation, CpuStarvation]),
+        scenario("gray", &gray),
+        lasting("lasting", &survivable),
         scenario("disasters", &[WipedDisk, WrongKey, Restore, Recover]),
         Scenario {
             has_containers: true,
@@ -81,6 +101,8 @@ pub fn all() -> Vec<Scenario> {
         },
     ];
     all.extend(Fault::ALL.iter().map(|one| scenario(one.name(), &[*one])));
+    let alone = |one: &Fault| lasting(&format!("lasting-{}", one.name()), &[*one]);
+    all.extend(survivable.iter().map(alone));
     all
 }
 
@@ -103,13 +125,29 @@ impl Scenario {
         strikes
     }
 
+    /// One strike of each fault in turn, for its share of `length`, but for longer than all bounds of liveness.
+    pub fn lasting_schedule(&self, seed: u64, length: Duration, bound: Duration) -> Vec<Strike> {
+        let share = length / u32::try_from(self.faults.len().max(1)).unwrap_or(u32::MAX);
+        let lasts = share.max(Service::Schedule.bound(bound) + DEFAULT_BOUND);
+        let mut dice = Dice::new(seed);
+        let strike = |(&fault, number): (&Fault, u32)| Strike {
+            fault,
+            target: fault.targets()[0],
+            at: CALM + (lasts + CALM) * number,
+            lasts,
+            seed: dice.bits(),
+        };
+        self.faults.iter().zip(0..).map(strike).collect()
+    }
+
     /// The workloads that can run on this cluster, and whose checkers can reach a verdict under these faults.
     pub fn workloads(&self, plan: &Plan) -> Vec<String> {
         let mut all = workloads::all();
         all.retain(|workload| {
             let needs = workload.needs();
             // It deposes leaders by itself, which would blur the failovers of a story.
-            let is_disturbing = workload.name() == "leadership" && !self.story.is_empty();
+            let is_disturbing =
+                workload.name() == "leadership" && (self.is_lasting || !self.story.is_empty());
             (!needs.containers || plan.real_nodes > 1)
                 && (!needs.nodes || needs.containers || plan.hollow_nodes > 0)
                 && is_decidable(workload.name(), &self.faults)
@@ -169,6 +207,17 @@ mod tests {
         assert_eq!(names.len(), all().len());
         let store = crate::scenarios::all();
         assert!(!store.iter().any(|one| one.name.starts_with(PREFIX)));
+    }
+
+    #[test]
+    fn lasting_faults_outlast_the_bounds_and_do_not_overlap() {
+        let (scenario, bound) = (find("kubernetes-lasting").unwrap(), Duration::from_secs(30));
+        let strikes = scenario.lasting_schedule(1, Duration::from_secs(1), bound);
+        assert_eq!(strikes.len(), scenario.faults.len());
+        for two in strikes.windows(2) {
+            assert!(two[0].lasts > Duration::from_secs(45));
+            assert!(two[0].at + two[0].lasts < two[1].at);
+        }
     }
 
     #[test]

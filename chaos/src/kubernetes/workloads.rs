@@ -20,7 +20,7 @@ mod jobs;
 mod journals;
 mod leadership;
 mod namespaces;
-mod objects;
+pub(super) mod objects;
 mod owners;
 mod quota;
 mod replicas;

@@ -12,6 +12,9 @@ use nix::unistd::Pid;
 /// The deadline for any state on an overloaded machine.
 const DEADLINE: Duration = Duration::from_secs(180);
 
+/// The liveness bound, in seconds, for debug builds on such a machine. A test may give the flag again.
+const LIVENESS_BOUND: &str = "40";
+
 /// The name of the directory that a run is given.
 const OUT: &str = "run";
 
@@ -113,7 +116,9 @@ impl Run {
     fn of(program: &str, dir_flag: &'static str, seconds: u32, seed: u64) -> Run {
         let command = Command::new(program);
         let (seconds, seed) = (seconds.to_string(), seed.to_string());
-        Run { command, dir_flag }.with(&["run", "--seconds", &seconds, "--seed", &seed])
+        Run { command, dir_flag }
+            .with(&["run", "--seconds", &seconds, "--seed", &seed])
+            .with(&["--liveness-bound", LIVENESS_BOUND])
     }
 
     /// Adds arguments.
@@ -163,6 +168,14 @@ impl Outcome {
             report.verdict == verdict && (anomaly.is_empty() || report.has(anomaly))
         });
         self.must(holds, &format!("{checker} says {verdict} {anomaly}"))
+    }
+
+    /// Fails unless this checker counted at least one of these.
+    #[track_caller]
+    pub(crate) fn must_count(self, checker: &str, name: &str) -> Outcome {
+        let report = self.reports.iter().find(|r| r.checker == checker);
+        let holds = report.and_then(|report| report.counts.get(name)) > Some(&0);
+        self.must(holds, &format!("{checker} counts {name}"))
     }
 
     /// Fails unless each of these faults struck.

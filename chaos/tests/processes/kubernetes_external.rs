@@ -53,6 +53,7 @@ fn a_run_stays_in_its_namespace_and_removes_it_also_after_an_interrupt() {
         .must_have_no_violation()
         .must_say("process", Verdict::Valid, "")
         .must_say("oracle", Verdict::Valid, "")
+        .must_say("liveness", Verdict::Valid, "")
         .must_have_met(&["command-1"]);
     assert_eq!((&*journaled(), namespaces()), ("fault\nheal\n", 0));
 

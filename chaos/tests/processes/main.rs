@@ -5,6 +5,7 @@
 //! - [`crashes`], [`churn`], [`needs_netns`]: what happens to the members.
 //! - [`planted`], [`planted_api`], [`planted_controllers`]: every checker finds a fault that was planted into such a run.
 //! - [`nemesis`]: each fault for whole masters has its effect and is healed.
+//! - [`liveness`]: a healthy majority serves while faults stay on.
 //! - [`control`]: the harness finds etcd valid.
 //! - [`catching_up`]: a new member gets a large database.
 //! - [`kubernetes`]: whole clusters; [`kubernetes_external`]: existing ones; [`kubernetes_operator`]: the user's workload.
@@ -22,6 +23,7 @@ mod harness;
 mod kubernetes;
 mod kubernetes_external;
 mod kubernetes_operator;
+mod liveness;
 mod needs_netns;
 mod nemesis;
 mod planted;

@@ -26,6 +26,9 @@ const STORE_TIMEOUT: Duration = Duration::from_secs(5);
 pub struct Leaders {
     /// The Raft leader.
     pub store: Option<String>,
+    /// Its term.
+    #[serde(skip)]
+    pub store_term: u64,
     /// The holder of the controllers' lease.
     pub controllers: Option<String>,
     /// The holder of the scheduler's lease.
@@ -54,27 +57,31 @@ impl Cluster {
             self.lease_holder("kube-controller-manager"),
             self.lease_holder("kube-scheduler"),
         );
+        let (store, term) = store.unzip();
         Leaders {
             store,
+            store_term: term.unwrap_or_default(),
             controllers,
             scheduler,
         }
     }
 
-    async fn store_leader(&self) -> Option<String> {
+    async fn store_leader(&self) -> Option<(String, u64)> {
         let statuses = self.masters().into_iter().map(|host| async move {
             let status = store_client(host, LEADER_TIMEOUT).status().await.ok()?;
             Some((host, status))
         });
         let statuses: Vec<_> = join_all(statuses).await.into_iter().flatten().collect();
         let known = statuses.iter().filter(|(_, status)| status.leader != 0);
-        let leader = known.max_by_key(|(_, status)| status.term)?.1.leader;
+        let (term, leader) = known
+            .map(|(_, status)| (status.term, status.leader))
+            .max()?;
         match statuses.iter().find(|(_, status)| status.id == leader) {
-            Some((host, _)) => Some(host.name.clone()),
+            Some((host, _)) => Some((host.name.clone(), term)),
             // The witness has no client port.
             None if statuses.len() == self.plan.masters => {
                 let witness = self.hosts_with(|role| role == Role::Witness).pop();
-                witness.map(|host| host.name.clone())
+                witness.map(|host| (host.name.clone(), term))
             }
             None => None,
         }

@@ -18,6 +18,7 @@ use seams::{Backoff, Mutant, lock};
 use super::clock::WallClock;
 use super::command::{entered, output};
 use super::{Need, Plan, retry};
+use crate::cluster::DiskDelay;
 use crate::evidence::Trouble;
 
 /// Not the defaults, which another cluster on this machine may have bound on all addresses.
@@ -63,6 +64,7 @@ pub(in crate::kubernetes) struct Host {
     /// The binary under test, and its planted bug.
     release: (PathBuf, Option<String>),
     clock: Option<WallClock>,
+    disk_delay: Option<DiskDelay>,
     state: Mutex<State>,
 }
 
@@ -129,7 +131,10 @@ impl Host {
         let dir = plan.dir.join("hosts").join(&name);
         fs::create_dir_all(&dir)?;
         let has_clock = plan.needs.contains(&Need::Compiler);
+        let has_delay = plan.needs.contains(&Need::DiskDelay) && role.is_member();
+        let disk_delay = has_delay.then(|| DiskDelay::new(&plan.dir.join("hosts"), &name));
         let host = Host {
+            disk_delay: disk_delay.transpose()?,
             clock: has_clock.then(|| WallClock::new(&dir)).transpose()?,
             dir,
             log: plan.dir.join(format!("logs/{name}.log")),
@@ -265,6 +270,11 @@ impl Host {
             .context("the host has no clock of its own")
     }
 
+    pub(in crate::kubernetes) fn disk_delay(&self) -> Result<&DiskDelay> {
+        let delay = self.disk_delay.as_ref();
+        delay.context("the host's disk cannot be delayed")
+    }
+
     /// Notes an exit, and starts the process if it should be running.
     pub(super) fn supervise(&self) {
         let mut state = self.state();
@@ -301,7 +311,7 @@ impl Host {
 
     fn spawn(&self, state: &State) -> std::io::Result<Child> {
         let log = File::options().append(true).open(&self.log)?;
-        let mut command = self.command(&state.binary);
+        let mut command = self.command(&state.binary, self.disk_delay.as_ref());
         command.args(&state.arguments).process_group(0);
         crate::worker_threads::vary(&mut command, self.index);
         if self.namespaces.is_none() {
@@ -315,8 +325,9 @@ impl Host {
     }
 
     /// A command on this host, without the user's variables, which could name another cluster.
-    fn command(&self, program: &Path) -> Command {
-        let mut command = entered(self.namespaces.as_ref(), program);
+    fn command(&self, program: &Path, disk: Option<&DiskDelay>) -> Command {
+        let enter = |path: &Path| entered(self.namespaces.as_ref(), path);
+        let mut command = disk.map_or_else(|| enter(program), |disk| disk.command(program, enter));
         command.env("HOME", &self.dir).env("TMPDIR", &self.dir);
         if let (binary, Some(mutant)) = &self.release
             && binary == program
@@ -328,7 +339,7 @@ impl Host {
 
     /// Runs a program on this host and returns its output.
     pub(in crate::kubernetes) async fn run(&self, program: &str, words: &[&str]) -> Result<String> {
-        let result = output(self.command(Path::new(program)), words).await;
+        let result = output(self.command(Path::new(program), None), words).await;
         result.with_context(|| format!("{program} on {}", self.name))
     }
 
@@ -336,7 +347,7 @@ impl Host {
     pub(in crate::kubernetes) async fn trireme(&self, words: &[impl AsRef<str>]) -> Result<String> {
         let words: Vec<&str> = words.iter().map(AsRef::as_ref).collect();
         let binary = self.state().binary.clone();
-        let result = output(self.command(&binary), &words).await;
+        let result = output(self.command(&binary, None), &words).await;
         // Later words may be secrets.
         let subcommand = words[..words.len().min(2)].join(" ");
         result.with_context(|| format!("`trireme {subcommand}` on {}", self.name))

@@ -28,6 +28,8 @@ pub enum Need {
     IoController,
     /// A C compiler, for the library that shifts clocks.
     Compiler,
+    /// A C compiler, for the launcher that delays disk calls.
+    DiskDelay,
     /// containerd, runc, the CNI plugins and a static busybox.
     Containerd,
     /// The binary of an earlier release.
@@ -63,7 +65,7 @@ impl Need {
             Need::CpuController => controller(Controller::Cpu),
             Need::MemoryController => controller(Controller::Memory),
             Need::IoController => controller(Controller::Io),
-            Need::Compiler => programs(&[("cc", "gcc libc6-dev")]),
+            Need::Compiler | Need::DiskDelay => programs(&[("cc", "gcc libc6-dev")]),
             Need::Containerd => programs(&[
                 ("containerd", "containerd"),
                 ("ctr", "containerd"),

@@ -18,6 +18,8 @@ pub struct Plan {
     pub binary: PathBuf,
     /// An earlier release. With [`Need::OldBinary`] it founds the cluster, so that masters can roll back to it.
     pub old_binary: Option<PathBuf>,
+    /// The number of masters that keep running the earlier release.
+    pub old_masters: usize,
     /// The name of a planted bug.
     pub mutant: Option<String>,
     /// The number of masters.
@@ -44,6 +46,7 @@ impl Plan {
         Plan {
             binary: binary.into(),
             old_binary: None,
+            old_masters: 0,
             mutant: None,
             masters: 3,
             witness: false,
@@ -74,7 +77,7 @@ impl Plan {
         }
         if needs
             .iter()
-            .any(|need| !matches!(need, Need::OldBinary | Need::Compiler))
+            .any(|need| !matches!(need, Need::OldBinary | Need::Compiler | Need::DiskDelay))
         {
             needs.extend([Need::Root, Need::Namespaces, Need::Nftables]);
         }

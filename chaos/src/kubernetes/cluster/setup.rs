@@ -35,7 +35,7 @@ impl Cluster {
             return tokio::try_join!(self.join_members(), self.join_nodes()).map(drop);
         }
         self.join_members().await?;
-        let masters = self.masters().into_iter();
+        let masters = self.masters().into_iter().skip(self.plan.old_masters);
         try_join_all(masters.map(|master| self.switch_release(master, &self.plan.binary))).await?;
         self.join_nodes().await
     }

@@ -10,6 +10,8 @@ use crate::dice::Dice;
 
 /// A drifting clock is adjusted at this interval.
 const STEP: Duration = Duration::from_millis(100);
+/// Longer than a node's grace period.
+const CLOCK_STEP_MILLIS: i64 = 120_000;
 
 fn signed(magnitude: i64, dice: &mut Dice) -> i64 {
     if dice.chance(50) {
@@ -31,6 +33,14 @@ pub(super) async fn jump(mut injection: Injection<'_>) -> Result<Value> {
     injection.hold().await;
     shift(&injection, &offsets, -1)?;
     Ok(json!({"offsets_ms": offsets}))
+}
+
+pub(super) async fn step(injection: Injection<'_>) -> Result<Value> {
+    let offsets = vec![CLOCK_STEP_MILLIS; injection.hosts.len()];
+    shift(&injection, &offsets, 1)?;
+    injection.hold().await;
+    shift(&injection, &offsets, -1)?;
+    Ok(Value::Null)
 }
 
 /// Each target gains or loses 10 to 50 % in steps, and is then set right at once.

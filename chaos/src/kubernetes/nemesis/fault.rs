@@ -67,6 +67,20 @@ pub enum Fault {
     CertificateRotation,
     /// A rolling downgrade to an earlier release, and a rolling upgrade.
     Upgrade,
+    /// Syncs and other disk calls block.
+    HungDisk,
+    /// Every sync of a minority takes 400 ms.
+    SlowSync,
+    /// Every sync of all members takes 400 ms.
+    SlowSyncAll,
+    /// Full-size packets from or to members are dropped.
+    MtuBlackHole,
+    /// Members reach the others at 256 kbit/s.
+    SlowLink,
+    /// A member's wall clock steps two minutes ahead.
+    ClockStep,
+    /// Members stall for one second in every four.
+    Stalls,
 }
 
 /// The faults that may run at the same time as one.
@@ -118,6 +132,13 @@ impl Fault {
         Fault::Recover,
         Fault::CertificateRotation,
         Fault::Upgrade,
+        Fault::HungDisk,
+        Fault::SlowSync,
+        Fault::SlowSyncAll,
+        Fault::MtuBlackHole,
+        Fault::SlowLink,
+        Fault::ClockStep,
+        Fault::Stalls,
     ];
 
     /// The fault with this name.
@@ -164,10 +185,17 @@ impl Fault {
             Fault::Recover => ("recover", "all members but one are lost; `trireme recover` rebuilds the cluster"),
             Fault::CertificateRotation => ("certificate-rotation", "certificates, authorities and the encryption key are replaced"),
             Fault::Upgrade => ("upgrade", "a rolling downgrade to an earlier release, and a rolling upgrade"),
+            Fault::HungDisk => ("hung-disk", "syncs and other disk calls block"),
+            Fault::SlowSync => ("slow-sync", "every sync of a minority takes 400 ms"),
+            Fault::SlowSyncAll => ("slow-sync-all", "every sync of all members takes 400 ms"),
+            Fault::MtuBlackHole => ("mtu-black-hole", "full-size packets from or to members are dropped"),
+            Fault::SlowLink => ("slow-link", "members reach the others at 256 kbit/s"),
+            Fault::ClockStep => ("clock-step", "a member's wall clock steps two minutes ahead"),
+            Fault::Stalls => ("stalls", "members stall for one second in every four"),
         }
     }
 
-    /// Its prerequisites. All but [`Need::OldBinary`] and [`Need::Compiler`] imply root and the sandbox.
+    /// Its prerequisites. All but [`Need::OldBinary`], [`Need::Compiler`] and [`Need::DiskDelay`] imply root and the sandbox.
     pub fn needs(self) -> &'static [Need] {
         match self {
             Fault::Kill
@@ -179,15 +207,19 @@ impl Fault {
             | Fault::WrongKey
             | Fault::Restore
             | Fault::Recover
+            | Fault::Stalls
             | Fault::CertificateRotation => &[],
+            Fault::HungDisk | Fault::SlowSync | Fault::SlowSyncAll => &[Need::DiskDelay],
             Fault::PowerLoss | Fault::FullDisk | Fault::FailingDisk => &[Need::LoopDevices],
             Fault::Isolate
             | Fault::OneWay
             | Fault::Bridge
             | Fault::Ring
             | Fault::NodePartition
+            | Fault::MtuBlackHole
+            | Fault::SlowLink
             | Fault::StaleAgent => &[Need::Nftables],
-            Fault::ClockJump | Fault::ClockDrift => &[Need::Compiler],
+            Fault::ClockJump | Fault::ClockDrift | Fault::ClockStep => &[Need::Compiler],
             Fault::SlowDisk => &[Need::LoopDevices, Need::IoController],
             Fault::MemoryStarvation => &[Need::MemoryController],
             Fault::CpuStarvation => &[Need::CpuController],
@@ -197,7 +229,7 @@ impl Fault {
     }
 
     /// The targets that a schedule chooses from. The first strike takes the first.
-    pub(super) fn targets(self) -> &'static [Target] {
+    pub(in crate::kubernetes) fn targets(self) -> &'static [Target] {
         match self {
             Fault::Kill
             | Fault::Pause
@@ -206,12 +238,20 @@ impl Fault {
             | Fault::FullDisk
             | Fault::FailingDisk
             | Fault::CpuStarvation => MEMBERS,
-            Fault::Isolate | Fault::OneWay | Fault::MemoryStarvation => MINORITY,
+            Fault::Isolate
+            | Fault::OneWay
+            | Fault::MemoryStarvation
+            | Fault::HungDisk
+            | Fault::SlowSync
+            | Fault::MtuBlackHole
+            | Fault::SlowLink => MINORITY,
+            Fault::ClockStep | Fault::Stalls => &[ControllersLeader, StoreLeader, SchedulerLeader],
             Fault::Bridge | Fault::BitFlip | Fault::WrongKey | Fault::Recover => SINGLE,
             Fault::Ring
             | Fault::Wan
             | Fault::Restore
             | Fault::CertificateRotation
+            | Fault::SlowSyncAll
             | Fault::Upgrade => &[All],
             Fault::NodePartition | Fault::NodeKill | Fault::StaleAgent | Fault::RegionFence => {
                 &[Node]
@@ -269,7 +309,14 @@ pub fn validate(faults: &[Fault], plan: &Plan) -> Result<()> {
             !needs_quorum || voters >= 3,
             "the fault {name} needs three members or more"
         );
-        let needs_peer = matches!(fault, Fault::Isolate | Fault::OneWay | Fault::StaleAgent);
+        let needs_peer = matches!(
+            fault,
+            Fault::Isolate
+                | Fault::OneWay
+                | Fault::StaleAgent
+                | Fault::MtuBlackHole
+                | Fault::SlowLink
+        );
         ensure!(
             !needs_peer || voters >= 2,
             "the fault {name} needs two members or more"
@@ -284,6 +331,10 @@ pub fn validate(faults: &[Fault], plan: &Plan) -> Result<()> {
             "the cluster is not planned for the fault {name}"
         );
         let writes_new_format = matches!(fault, Fault::Restore | Fault::Recover);
+        ensure!(
+            plan.old_masters == 0 || !(writes_new_format || *fault == Fault::Upgrade),
+            "the fault {name} needs masters of one release"
+        );
         ensure!(
             !writes_new_format || !faults.contains(&Fault::Upgrade),
             "the faults {name} and upgrade exclude each other: an earlier release may not read the result"

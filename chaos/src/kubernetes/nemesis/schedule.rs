@@ -85,7 +85,15 @@ fn minimum(fault: Fault) -> Duration {
         Fault::WipedDisk | Fault::WrongKey | Fault::BitFlip | Fault::FullDisk | Fault::Wan => {
             Duration::from_secs(4)
         }
-        Fault::ClockJump | Fault::ClockDrift => Duration::from_secs(3),
+        Fault::ClockJump
+        | Fault::ClockDrift
+        | Fault::ClockStep
+        | Fault::HungDisk
+        | Fault::SlowSync
+        | Fault::SlowSyncAll
+        | Fault::MtuBlackHole
+        | Fault::SlowLink
+        | Fault::Stalls => Duration::from_secs(3),
         _ => LASTS_MIN,
     }
 }

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::{Fault, Strike};
 use crate::dice::Dice;
 use crate::kubernetes::cluster::{Cluster, Host, Role};
+use crate::liveness::Impact;
 
 /// The hosts of a strike, by role. A random member stands in for a leader that is not known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,6 +58,20 @@ pub(super) async fn resolve<'a>(
     hosts.truncate(count(fault, target, hosts.len()));
     hosts.sort_by_key(|host| host.index);
     hosts
+}
+
+/// What a strike against these hosts impairs.
+pub(super) fn impact(cluster: &Cluster, fault: Fault, hosts: &[&Host]) -> Impact {
+    let named = |hosts: &[&Host]| Impact::Hosts(hosts.iter().map(|one| one.name.clone()).collect());
+    match fault {
+        Fault::Bridge | Fault::Upgrade if cluster.members().len() >= 3 => Impact::SomeMinority,
+        Fault::SlowSyncAll => Impact::Slowdown,
+        Fault::RegionFence => named(&cluster.node_hosts()),
+        Fault::StaleAgent | Fault::Restore | Fault::Recover | Fault::CertificateRotation => {
+            Impact::Everything
+        }
+        _ => named(hosts),
+    }
 }
 
 /// The number of hosts among the candidates.

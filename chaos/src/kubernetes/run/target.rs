@@ -14,13 +14,15 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{Settings, Subject, deposing_strike, say};
 use crate::evidence::Trouble;
 use crate::history::Recorder;
-use crate::kubernetes::cluster::Cluster;
+use crate::kubernetes::cluster::{Cluster, Need};
 use crate::kubernetes::coverage::{LEADERS, OBSERVER, RECOVERY};
 use crate::kubernetes::endpoints::Endpoints;
 use crate::kubernetes::external::External;
 use crate::kubernetes::nemesis::{self, Strike};
 use crate::kubernetes::request::Request;
 use crate::kubernetes::resource::NAMESPACES;
+use crate::kubernetes::workloads;
+use crate::liveness::{Monitor, Requirements, Role, Service};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 const REQUEST_DEADLINE: Duration = Duration::from_secs(30);
@@ -99,6 +101,45 @@ impl Target {
         Ok("trireme".to_owned())
     }
 
+    /// What the liveness checker requires of this cluster, if it runs.
+    pub(super) fn liveness_requirements(&self, settings: &Settings) -> Option<Requirements> {
+        let mut required = Requirements {
+            bound: settings.liveness_bound?,
+            services: vec![Service::Write, Service::Read],
+            ..Requirements::default()
+        };
+        let Kind::Own(cluster) = &self.kind else {
+            let mut workloads = settings
+                .workloads
+                .iter()
+                .filter_map(|name| workloads::named(name));
+            if workloads.any(|workload| workload.needs().controllers) {
+                required.services.push(Service::Reconcile);
+            }
+            return Some(required);
+        };
+        let plan = cluster.plan();
+        required.services.push(Service::Reconcile);
+        required.roles = vec![Role::Store, Role::Controllers];
+        if plan.hollow_nodes > 0 {
+            required.services.push(Service::Schedule);
+            required.roles.push(Role::Scheduler);
+        }
+        // Between regions, the Leases follow the store's leader at any later time.
+        if plan.needs.contains(&Need::Tun) {
+            required.roles = vec![Role::Store];
+        }
+        required.servers = cluster
+            .members()
+            .iter()
+            .map(|one| one.name.clone())
+            .collect();
+        required.witnesses = required.servers.split_off(plan.masters);
+        required.nodes = cluster.nodes();
+        required.has_lasting_faults = settings.has_lasting_faults;
+        Some(required)
+    }
+
     /// Injects the run's faults. Returns when the run's time is over and all are healed.
     pub(super) async fn inject(&self, settings: &Settings) -> Result<()> {
         let end = Instant::now() + settings.length;
@@ -135,10 +176,16 @@ impl Target {
     }
 
     /// Records the leaders periodically.
-    pub(super) async fn sample_leaders(&self) -> Infallible {
+    pub(super) async fn sample_leaders(&self, monitor: Option<&Monitor>) -> Infallible {
         loop {
             let leaders = match &self.kind {
-                Kind::Own(cluster) => json!(cluster.leaders().await),
+                Kind::Own(cluster) => {
+                    let leaders = cluster.leaders().await;
+                    if let (Some(monitor), Some(name)) = (monitor, &leaders.store) {
+                        monitor.leader(Role::Store, name.clone(), leaders.store_term);
+                    }
+                    json!(leaders)
+                }
                 Kind::External(external) => external.leaders().await,
             };
             if let Some(store) = leaders["store"].as_str() {

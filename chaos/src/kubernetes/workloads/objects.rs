@@ -15,10 +15,10 @@ use crate::kubernetes::workload::Context;
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(120);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pods' own ServiceAccount, since only a cluster with controllers has a default one.
-const ACCOUNT: &str = "chaos-pods";
+pub(in crate::kubernetes) const ACCOUNT: &str = "chaos-pods";
 
 /// An object of a workload. `fields` has all but its type, name and labels.
-pub(super) fn object(
+pub(in crate::kubernetes) fn object(
     (resource, kind): (Resource, &str),
     workload: &str,
     name: &str,
@@ -32,7 +32,7 @@ pub(super) fn object(
 }
 
 /// The spec of a pod that no scheduler takes and no node could start. It passes the restricted Pod Security level.
-pub(super) fn inert_pod_spec() -> Value {
+pub(in crate::kubernetes) fn inert_pod_spec() -> Value {
     json!({
         "schedulerName": "chaos-none",
         "serviceAccountName": ACCOUNT,
@@ -49,7 +49,7 @@ pub(super) fn inert_pod_spec() -> Value {
 }
 
 /// A pod template with a workload's labels.
-pub(super) fn template(workload: &str, spec: &Value) -> Value {
+pub(in crate::kubernetes) fn template(workload: &str, spec: &Value) -> Value {
     json!({"metadata": {"labels": fields::labels(workload)}, "spec": spec})
 }
 

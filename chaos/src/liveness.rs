@@ -1,0 +1,25 @@
+//! Liveness: while a majority of the members is healthy and connected, it serves within a bound, keeps its leaders,
+//! and keeps healthy nodes Ready. The same for the store alone, for whole clusters and for their simulation.
+//!
+//! - `event`: the evidence, which is part of the history; `monitor` runs the probes and records it.
+//! - `health`: which hosts the faults leave healthy; `checker`: the verdict. Both are pure.
+
+mod checker;
+mod event;
+mod health;
+mod monitor;
+#[cfg(test)]
+mod tests;
+
+pub use checker::check;
+pub(crate) use event::PROCESS;
+pub use event::{Impact, Requirements, Role, Service, record_heal, record_strike};
+pub use monitor::Monitor;
+pub(crate) use monitor::payload;
+
+use std::time::Duration;
+
+/// The bound of Trireme's writes and reads. A failover takes about a second; the rest is for a busy machine.
+pub const DEFAULT_BOUND: Duration = Duration::from_secs(5);
+/// The time without faults before a lasting one, in which the previous target catches up and ceases to be impaired.
+pub(crate) const CALM: Duration = Duration::from_secs(10);

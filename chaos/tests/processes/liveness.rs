@@ -1,0 +1,54 @@
+//! The liveness checker on real processes, under faults that stay on.
+
+use chaos::checkers::Verdict::{Invalid, Valid};
+
+use crate::harness::{kubernetes, run, trireme};
+
+#[test]
+fn cluster_serves_while_the_disk_of_its_leader_hangs() {
+    run("set-lasting-hung-disk", 1, 1)
+        .with(&["--liveness-bound", "12"])
+        .must_be_valid()
+        .must_say("liveness", Valid, "")
+        .must_count("liveness", "elections");
+}
+
+#[test]
+#[ignore = "two minutes: make soak"]
+fn soak_a_slow_failover_is_a_violation() {
+    kubernetes(1, 1)
+        .with(&[
+            "--scenario",
+            "kubernetes-lasting-pause",
+            "--workloads",
+            "durability",
+        ])
+        .with(&["--set", "election-timeout=10s", "--liveness-bound", "3"])
+        .outcome()
+        .must_say("liveness", Invalid, "write-outage")
+        .must_say("liveness", Invalid, "read-outage");
+}
+
+#[test]
+#[ignore = "twenty minutes: make soak"]
+fn soak_needs_netns_a_healthy_majority_serves_under_each_lasting_fault() {
+    let masters = kubernetes(660, 1).with(&["--scenario", "kubernetes-lasting"]);
+    for run in [run("append-lasting", 1, 1), masters] {
+        let outcome = run.with(&["--liveness-bound", "10"]).must_be_valid();
+        outcome.must_count("liveness", "elections");
+    }
+}
+
+#[test]
+fn old_members_need_a_valid_count_and_suitable_faults() {
+    for (count, fault, message) in [
+        ("4", "kill", "between 1 and"),
+        ("1", "upgrade", "one release"),
+    ] {
+        kubernetes(1, 1)
+            .with(&["--old-binary", trireme().to_str().unwrap()])
+            .with(&["--old-members", count, "--faults", fault])
+            .outcome()
+            .must_exit(3, message);
+    }
+}
