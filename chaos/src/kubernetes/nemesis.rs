@@ -29,7 +29,8 @@ pub use target::Target;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use futures::future::try_join_all;
+use futures::TryStreamExt;
+use futures::stream::FuturesUnordered;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, RwLock};
 use tokio::time::{Instant, sleep, sleep_until};
@@ -110,7 +111,10 @@ pub async fn run(cluster: &Cluster, strikes: &[Strike], recorder: &Recorder) -> 
         }
         anyhow::Ok(())
     });
-    try_join_all(timelines).await?;
+    // Above 30 futures, `try_join_all` returns an error only after all earlier ones have ended.
+    FuturesUnordered::from_iter(timelines)
+        .try_collect::<()>()
+        .await?;
     cluster.wait_healthy().await.inspect_err(|error| {
         cluster.report(format!("no recovery after the last fault: {error:#}"));
     })

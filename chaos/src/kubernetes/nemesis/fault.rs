@@ -275,6 +275,8 @@ impl Fault {
             | Fault::WrongKey
             | Fault::CertificateRotation
             | Fault::Upgrade => Overlap::NoMaintenance,
+            // The repair of one would end the other.
+            Fault::SlowSync | Fault::SlowSyncAll => Overlap::NoMaintenance,
             Fault::Restore | Fault::Recover => Overlap::None,
             _ => Overlap::Any,
         }
