@@ -9,6 +9,7 @@
 
 mod clocks;
 mod hashing;
+mod lasting;
 mod master;
 mod nemesis;
 mod world;
@@ -45,6 +46,8 @@ fn simulation_of_one_seed() {
         workloads: (variable("SIM_WORKLOADS", WORKLOADS).split(','))
             .map(String::from)
             .collect(),
+        lasting: std::env::var("SIM_LASTING").ok(),
+        liveness_bound: Duration::from_secs(variable("SIM_BOUND", "5").parse().unwrap()),
     };
     let log = tracing_subscriber::fmt().with_env_filter(variable("SIM_LOG", "off"));
     log.without_time().init();
@@ -124,7 +127,41 @@ fn simulation_of_masters_has_no_violation() {
     assert!(run.is_success, "{}", run.text);
     let valid: Vec<&str> = run.checkers(Verdict::Valid).collect();
     assert!(valid.contains(&"oracle"), "{}", run.text);
+    assert!(valid.contains(&"liveness"), "{}", run.text);
     assert!(valid.len() > run.reports.len() / 2, "{}", run.text);
+}
+
+#[track_caller]
+fn assert_liveness(outcome: &Outcome, verdict: Verdict) {
+    let holds = outcome.checkers(verdict).any(|name| name == "liveness");
+    assert!(
+        holds && outcome.is_success == (verdict == Verdict::Valid),
+        "{}",
+        outcome.text
+    );
+}
+
+#[test]
+fn simulation_of_masters_serves_without_its_leader_unless_elections_are_slow() {
+    let mut variables = vec![("SIM_LASTING", "isolate"), ("SIM_WORKLOADS", "durability")];
+    assert_liveness(&simulate(1, 8, &variables), Verdict::Valid);
+    variables.push((master::SLOW_ELECTIONS, "1"));
+    assert_liveness(&simulate(1, 8, &variables), Verdict::Invalid);
+}
+
+/// The faults outlast the nodes' grace period.
+#[test]
+#[ignore = "soak"]
+fn soak_simulation_of_masters_serves_under_each_lasting_fault() {
+    for fault in lasting::FAULTS {
+        for seed in 1..=3 {
+            let variables = [
+                ("SIM_LASTING", fault),
+                ("SIM_WORKLOADS", "durability,replicas"),
+            ];
+            assert_liveness(&simulate(seed, 70, &variables), Verdict::Valid);
+        }
+    }
 }
 
 #[test]
@@ -164,7 +201,11 @@ fn simulation_of_masters_catches_planted_bugs() {
         ("quota-in-two-steps", "quota", "K7 quota"),
         ("collector-trusts-cache", "owners", "K8 owners"),
     ] {
-        let variables = [(Mutant::VARIABLE, mutant), ("SIM_WORKLOADS", workload)];
+        let variables = [
+            (Mutant::VARIABLE, mutant),
+            ("SIM_WORKLOADS", workload),
+            ("SIM_BOUND", "0"),
+        ];
         let mut outcomes = (2..8).map(|seed| simulate(seed, 15, &variables));
         let is_caught =
             outcomes.any(|one| one.checkers(Verdict::Invalid).any(|name| name == checker));

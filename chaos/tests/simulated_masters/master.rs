@@ -22,6 +22,7 @@ use raft_store::member::{Member, Options};
 use scheduler::metrics::Metrics;
 use scheduler::run::Scheduler;
 use seams::{Seams, Tasks};
+use tokio::sync::watch;
 use tokio::time::sleep;
 
 pub(crate) const MASTERS: usize = 3;
@@ -29,6 +30,8 @@ const API_PORT: u16 = 6443;
 const PEER_PORT: u16 = 2380;
 pub(crate) const CONTROLLER_MANAGER: &str = "kube-controller-manager";
 pub(crate) const SCHEDULER: &str = "kube-scheduler";
+/// If this variable is set, the store takes longer than the liveness bound to elect a leader.
+pub(crate) const SLOW_ELECTIONS: &str = "SIM_SLOW_ELECTIONS";
 
 /// The keys that all masters share, in PEM. They are random; Ed25519 gives every TLS handshake the same length.
 pub(crate) struct Keys {
@@ -110,6 +113,10 @@ async fn store(at: usize, seams: &Seams) -> turmoil::Result<Member> {
     config.timings.heartbeat = shipped.heartbeat_interval.0;
     config.timings.election_min = shipped.election_timeout_min();
     config.timings.election_max = shipped.least_election_timeout().0;
+    if std::env::var_os(SLOW_ELECTIONS).is_some() {
+        config.timings.election_min = Duration::from_secs(6);
+        config.timings.election_max = Duration::from_secs(8);
+    }
     // The simulated disk is in memory.
     config.limits.log_segment_bytes = 256 << 10;
     config.limits.reserve_bytes = 0;
@@ -163,6 +170,21 @@ impl Candidate {
         })
     }
 
+    /// The masters whose Leases this one asks for. All are in one region.
+    fn impaired_peers(&self) -> election::Replaceable {
+        let (sender, receiver) = watch::channel(Default::default());
+        let member = self.member.clone();
+        self.tasks.spawn("impaired peers", async move {
+            while !sender.is_closed() {
+                let mut names = member.impaired_peers();
+                names.retain(|_| !member.is_impaired());
+                sender.send_if_modified(|known| std::mem::replace(known, names.clone()) != names);
+                sleep(Duration::from_secs(2)).await;
+            }
+        });
+        receiver
+    }
+
     /// Runs `lead` whenever this master holds the component's Lease.
     fn compete<F>(
         &self,
@@ -179,7 +201,8 @@ impl Candidate {
             Some(self.member.silent_watch()),
             self.member.seams(),
             &self.tasks,
-        );
+        )
+        .replacing(Some(self.impaired_peers()));
         let (api, tasks) = (self.api.clone(), self.tasks.clone());
         self.tasks.core(component, async move {
             while !api.is_bootstrapped.load(Ordering::Acquire) {

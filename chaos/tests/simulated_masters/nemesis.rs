@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use chaos::dice::Dice;
 use chaos::history::Recorder;
+use chaos::liveness::{self, Impact};
 use serde_json::json;
 use turmoil::Sim;
 
@@ -15,7 +16,7 @@ use crate::world::{Masters, NODES, step};
 const MEAN_PAUSE: Duration = Duration::from_secs(6);
 const MEAN_LENGTH: Duration = Duration::from_secs(3);
 const SLOW_SYNC_MS: Range<u64> = 50..400;
-const USUAL_SYNC_MS: Range<u64> = 0..10;
+pub(crate) const USUAL_SYNC_MS: Range<u64> = 0..10;
 const CLOCK_JUMPS_MS: [i64; 4] = [-262_000, -4_000, 4_000, 262_000];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -95,6 +96,7 @@ impl Nemesis {
         let (target, is_strike) = match lane.target.take() {
             Some(target) => {
                 (self.recorder).nemesis("heal", json!({ "fault": lane.name }));
+                liveness::record_heal(&self.recorder, lane.name);
                 lane.due = now + lane.dice.exponential(MEAN_PAUSE);
                 (target, false)
             }
@@ -102,6 +104,11 @@ impl Nemesis {
                 let leader = self.masters.leader().filter(|_| lane.dice.chance(60));
                 let target = leader.unwrap_or_else(|| lane.dice.below(MASTERS));
                 (self.recorder).nemesis(lane.name, json!({ "hosts": [master::name(target)] }));
+                let impact = match lane.fault {
+                    Fault::Bridge => Impact::SomeMinority,
+                    _ => Impact::Hosts(vec![master::name(target)]),
+                };
+                liveness::record_strike(&self.recorder, lane.name, impact);
                 lane.due = now + lane.dice.exponential(MEAN_LENGTH).max(MEAN_LENGTH / 3);
                 lane.target = Some(target);
                 (target, true)

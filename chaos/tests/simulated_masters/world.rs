@@ -1,6 +1,6 @@
 //! One simulation: three masters, hollow nodes and the clients, under faults and then without.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, UNIX_EPOCH};
@@ -10,11 +10,14 @@ use apiserver::testing::ADMIN_TOKEN;
 use chaos::history::Recorder;
 use chaos::kubernetes::evidence::{Evidence, Observations, Setup};
 use chaos::kubernetes::load::Load;
+use chaos::kubernetes::probes::Probes;
 use chaos::kubernetes::request::Request;
 use chaos::kubernetes::resource::NAMESPACES;
 use chaos::kubernetes::servers::Servers;
+use chaos::liveness::{Requirements, Role, Service};
 use client::Identity;
 use client::remote::{Config, Remote, Source};
+use futures::future::{OptionFuture, join};
 use node::hollow::{self, Agent, Voices};
 use raft_store::member::Member;
 use seams::Seams;
@@ -24,9 +27,9 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use turmoil::Sim;
 
-use crate::clocks;
 use crate::master::{self, Keys, MASTERS};
 use crate::nemesis::Nemesis;
+use crate::{clocks, lasting};
 
 pub(crate) const NODES: &str = "nodes";
 const CLIENTS: &str = "clients";
@@ -47,6 +50,10 @@ pub(crate) struct Plan {
     /// The time with faults.
     pub(crate) length: Duration,
     pub(crate) workloads: Vec<String>,
+    /// A fault that stays on, instead of the overlapping ones.
+    pub(crate) lasting: Option<String>,
+    /// Zero turns the liveness checker off.
+    pub(crate) liveness_bound: Duration,
 }
 
 /// The machine of a master. Its clock and disk outlast a crash.
@@ -63,11 +70,15 @@ pub(crate) struct Masters(pub(crate) Rc<RefCell<Vec<Host>>>);
 impl Masters {
     /// The store's leader with the highest term.
     pub(crate) fn leader(&self) -> Option<usize> {
+        Some(self.term_and_leader()?.1)
+    }
+
+    fn term_and_leader(&self) -> Option<(u64, usize)> {
         let hosts = self.0.borrow();
         let standings =
             (0..MASTERS).filter_map(|at| Some((at, hosts[at].member.as_ref()?.standing())));
         let leaders = standings.filter(|(_, standing)| standing.leads);
-        Some(leaders.max_by_key(|(_, standing)| standing.term)?.0)
+        leaders.map(|(at, standing)| (standing.term, at)).max()
     }
 }
 
@@ -115,9 +126,10 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
     sim.host(CLIENTS, move || {
         let (plan, keys, recorder, phases, masters) = shared.clone();
         async move {
+            let probes = OnceCell::new();
             let result = tokio::select! {
-                result = clients(&plan, &keys, &recorder, &phases) => result,
-                never = observe(&masters, &recorder) => match never {},
+                result = clients(&plan, &keys, &recorder, &phases, &probes) => result,
+                never = observe(&masters, &recorder, &probes) => match never {},
             };
             *phases.result.borrow_mut() = Some(result);
             Ok(())
@@ -127,7 +139,10 @@ pub(crate) fn run(plan: &Plan) -> Result<Evidence> {
     let has_ended = || phases.result.borrow().is_some();
     step_until(&mut sim, || phases.is_loaded.get() || has_ended()).context("the start")?;
     let nemesis = Nemesis::new(plan.seed, masters.clone(), recorder.clone());
-    nemesis.run(&mut sim, plan.length)?;
+    match &plan.lasting {
+        Some(fault) => lasting::run(&mut sim, fault, plan.length, &masters, &recorder)?,
+        None => nemesis.run(&mut sim, plan.length)?,
+    }
     phases.healed.cancel();
     step_until(&mut sim, has_ended).context("the end")?;
     // Tasks and sockets must be dropped inside their host.
@@ -219,6 +234,7 @@ async fn clients(
     keys: &Keys,
     recorder: &Recorder,
     phases: &Phases,
+    probes: &OnceCell<Probes>,
 ) -> Result<Observations> {
     let seams = Seams::simulated(plan.seed ^ 0xC11E);
     let tasks = seams.tasks();
@@ -237,16 +253,38 @@ async fn clients(
         is_foreign: false,
         workloads: plan.workloads.clone(),
     };
-    let load = Load::prepare(setup, &servers, recorder, &tasks).await?;
+    let load = Load::prepare(setup.clone(), &servers, recorder, &tasks).await?;
+    if !plan.liveness_bound.is_zero() {
+        let prepared = Probes::prepare(requirements(plan), &setup, &servers, recorder).await?;
+        probes.get_or_init(|| prepared);
+    }
     phases.is_loaded.set(true);
     let mut recovered = Ok(());
-    load.run(async {
+    let loaded = load.run(async {
         phases.healed.cancelled().await;
         recovered = all_ready(&servers).await;
-    })
-    .await;
+    });
+    let probed = probes.get().map(|probes| probes.run(&phases.healed));
+    join(loaded, OptionFuture::from(probed)).await;
     recovered?;
     Ok(load.finish().await)
+}
+
+fn requirements(plan: &Plan) -> Requirements {
+    Requirements {
+        bound: plan.liveness_bound,
+        services: vec![
+            Service::Write,
+            Service::Read,
+            Service::Schedule,
+            Service::Reconcile,
+        ],
+        roles: vec![Role::Store, Role::Controllers, Role::Scheduler],
+        servers: (0..MASTERS).map(master::name).collect(),
+        witnesses: Vec::new(),
+        nodes: (1..=HOLLOW_NODES).map(|at| format!("node-{at}")).collect(),
+        has_lasting_faults: plan.lasting.is_some(),
+    }
 }
 
 async fn all_ready(servers: &Servers) -> Result<()> {
@@ -271,9 +309,16 @@ async fn all_ready(servers: &Servers) -> Result<()> {
     Ok(())
 }
 
-/// Records the store's leader, for the report.
-async fn observe(masters: &Masters, recorder: &Recorder) -> std::convert::Infallible {
+/// Records the store's leader, for the report and the liveness checker.
+async fn observe(
+    masters: &Masters,
+    recorder: &Recorder,
+    probes: &OnceCell<Probes>,
+) -> std::convert::Infallible {
     loop {
+        if let (Some(probes), Some((term, at))) = (probes.get(), masters.term_and_leader()) {
+            probes.monitor.leader(Role::Store, master::name(at), term);
+        }
         let leader = masters.leader().map(master::name);
         recorder.note("observer", "leaders", json!({ "store": leader }));
         sleep(Duration::from_millis(100)).await;
