@@ -234,7 +234,9 @@ async fn a_faulty_server_leaves_service_for_a_healthy_voter_of_an_older_release(
         rcgen::generate_simple_self_signed([]).unwrap(),
     );
     let file = dir.path().join("server.pem");
-    std::fs::write(&file, pair.cert.pem() + &pair.signing_key.serialize_pem()).unwrap();
+    let pem = pair.cert.pem() + &pair.signing_key.serialize_pem();
+    #[allow(clippy::disallowed_methods, reason = "a file of the test")]
+    std::fs::write(&file, pem).unwrap();
     let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": "apiserver-older",
         "namespace": "kube-system", "annotations": {"trireme.io/address": older.listen(&file, &file).await}}});
     let readiness_becomes = async |code: u16| {

@@ -155,7 +155,8 @@ async fn a_silent_master_has_exited_only_while_its_port_is_closed() {
     let exited = exited::watch(survivor, survivor.tasks());
     stopped.shutdown().await;
     until("m0 has exited", || async { exited.borrow().contains("m0") }).await;
-    let _stalled = std::net::TcpListener::bind(stopped.peer_addresses()[0]).unwrap();
+    let address = stopped.peer_addresses()[0].to_string();
+    let _stalled = Seams::real().net.listen(&address).await.unwrap();
     until("m0 only stalls", || async {
         exited.borrow().is_empty() && survivor.silent_watch().borrow().contains("m0")
     })
