@@ -80,6 +80,16 @@ pub trait Engine: Send + Sync + 'static {
     /// A consistent view of one space, before its first entry is sought.
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_>;
 
+    /// As [`get`](Engine::get), for async workers: it should fail rather than read the disk.
+    fn get_cached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get(space, key)
+    }
+
+    /// As [`cursor`](Engine::cursor), for async workers: it should fail rather than read the disk.
+    fn cursor_cached(&self, space: Space) -> Box<dyn Cursor + '_> {
+        self.cursor(space)
+    }
+
     /// Makes everything written so far durable, atomically over all spaces. Writes that arrive
     /// meanwhile are not held up.
     fn flush(&self) -> Result<(), EngineError>;

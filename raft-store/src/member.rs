@@ -138,7 +138,9 @@ struct Inner {
     /// Set while clients are rejected because of that.
     paused: AtomicBool,
     /// What bounds the memory that long ranges take together.
-    long_ranges: Semaphore,
+    long_ranges: Arc<Semaphore>,
+    /// Bounds the threads that short reads block.
+    uncached_reads: Arc<Semaphore>,
     peer_addresses: Vec<SocketAddr>,
     client_addresses: std::sync::OnceLock<Vec<SocketAddr>>,
     /// Held for as long as the member lives.

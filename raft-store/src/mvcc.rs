@@ -13,6 +13,7 @@
 //! - `index`, `leases`: what is kept in memory.
 //! - `decoded`, `apply`, `write`: entries to changes to one batch; `txn`: compares and paths.
 //! - `state`, `range`, `history`, `chunks`: reads, now and at older revisions; `cost`: of which.
+//! - `cached`: reads that stay off the disk.
 //! - `gc`: forgetting; [`Builder`]: stores from the outside.
 //! - [`check`]: what is wrong with a request before it is proposed.
 
@@ -46,6 +47,7 @@ pub use leases::{LeaseEvent, LeaseInfo, MAX_LEASE_TTL};
 
 mod apply;
 mod builder;
+mod cached;
 pub mod check;
 mod chunks;
 mod cost;

@@ -2,6 +2,9 @@
 //!
 //! RocksDB's own log is off: the Raft log replays what was not flushed. `atomic_flush` writes the
 //! memtables of all spaces together, so that the files always hold whole batches.
+//!
+//! Async workers call `write` and the cache-only reads. So those make no disk call, and RocksDB is configured to make
+//! none under the mutex that they take.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
@@ -10,11 +13,12 @@ use bytes::Bytes;
 use rocksdb::checkpoint::Checkpoint;
 use rocksdb::{
     BlockBasedIndexType, BlockBasedOptions, Cache, ColumnFamily, ColumnFamilyDescriptor, DB,
-    DBCompressionType, DBRawIterator, FlushOptions, LogLevel, Options, ReadOptions, WriteBatch,
-    WriteBufferManager, WriteOptions, properties,
+    DBCompressionType, DBRawIterator, ErrorKind, FlushOptions, InfoLogger, LogLevel, Options,
+    ReadOptions, ReadTier, WriteBatch, WriteBufferManager, WriteOptions, properties,
 };
 
 use super::{Batch, Cursor, Engine, EngineError, Op, Space};
+use crate::blocking;
 
 /// A database that kept up is asked again after so many bytes: a millisecond's worth when it begins to slow writes.
 const UNASKED_BYTES_MAX: usize = 16 << 10;
@@ -43,6 +47,9 @@ impl Default for RocksConfig {
 pub struct RocksEngine {
     db: DB,
     unlogged: WriteOptions,
+    /// The same, but a write fails instead of waiting for a flush or a compaction.
+    unstalled: WriteOptions,
+    cache_only: ReadOptions,
     /// Bytes written since it was last seen to keep up.
     unasked: AtomicUsize,
 }
@@ -61,11 +68,42 @@ impl RocksEngine {
             DB::open_cf_descriptors(&options, dir, spaces).map_err(failed("open the database"))?;
         let mut unlogged = WriteOptions::default();
         unlogged.disable_wal(true);
+        let mut unstalled = WriteOptions::default();
+        unstalled.disable_wal(true);
+        unstalled.set_no_slowdown(true);
         Ok(RocksEngine {
             db,
             unlogged,
+            unstalled,
+            cache_only: cache_only(),
             unasked: AtomicUsize::new(UNASKED_BYTES_MAX),
         })
+    }
+
+    fn encode(&self, batch: &Batch) -> Result<WriteBatch, EngineError> {
+        // 16 bytes per record cover the tag, the family and the two lengths.
+        let mut out = WriteBatch::with_capacity_bytes(batch.bytes() + 16 * batch.len() + 12);
+        let families = self.families()?;
+        for (space, op) in batch.ops() {
+            let family = families[space as usize];
+            match op {
+                Op::Put(key, value) => out.put_cf(family, key, value),
+                Op::Delete(key) => out.delete_cf(family, key),
+                Op::DeleteOnce(key) => out.single_delete_cf(family, key),
+            }
+        }
+        Ok(out)
+    }
+
+    fn cursor_with(&self, space: Space, mut options: ReadOptions) -> Box<dyn Cursor + '_> {
+        let family = match self.family(space) {
+            Ok(family) => family,
+            Err(error) => return Box::new(FailedCursor(error.to_string())),
+        };
+        // A scan must not push the working set of point reads out of the cache.
+        options.fill_cache(false);
+        options.set_auto_readahead_size(true);
+        Box::new(RocksCursor(self.db.raw_iterator_cf_opt(family, options)))
     }
 
     fn family(&self, space: Space) -> Result<&ColumnFamily, EngineError> {
@@ -87,33 +125,32 @@ impl Engine for RocksEngine {
     }
 
     fn write(&self, batch: &Batch) -> Result<(), EngineError> {
-        // 16 bytes per record cover the tag, the family and the two lengths.
-        let mut out = WriteBatch::with_capacity_bytes(batch.bytes() + 16 * batch.len() + 12);
-        let families = self.families()?;
-        for (space, op) in batch.ops() {
-            let family = families[space as usize];
-            match op {
-                Op::Put(key, value) => out.put_cf(family, key, value),
-                Op::Delete(key) => out.delete_cf(family, key),
-                Op::DeleteOnce(key) => out.single_delete_cf(family, key),
-            }
-        }
         self.unasked.fetch_add(batch.bytes(), Relaxed);
-        self.db
-            .write_opt(out, &self.unlogged)
-            .map_err(failed("write a batch"))
+        let written = match self.db.write_opt(self.encode(batch)?, &self.unstalled) {
+            // A write stall. Nothing was written.
+            Err(error) if error.kind() == ErrorKind::Incomplete => {
+                let batch = self.encode(batch)?;
+                blocking::in_place(|| self.db.write_opt(batch, &self.unlogged))
+            }
+            written => written,
+        };
+        written.map_err(failed("write a batch"))
     }
 
     fn cursor(&self, space: Space) -> Box<dyn Cursor + '_> {
-        let family = match self.family(space) {
-            Ok(family) => family,
-            Err(error) => return Box::new(FailedCursor(error.to_string())),
-        };
-        let mut options = ReadOptions::default();
-        // A scan must not push the working set of point reads out of the cache.
-        options.fill_cache(false);
-        options.set_auto_readahead_size(true);
-        Box::new(RocksCursor(self.db.raw_iterator_cf_opt(family, options)))
+        self.cursor_with(space, ReadOptions::default())
+    }
+
+    fn get_cached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let found = self
+            .db
+            .get_pinned_cf_opt(self.family(space)?, key, &self.cache_only);
+        let found = found.map_err(failed("read from the cache"))?;
+        Ok(found.map(|value| Bytes::copy_from_slice(&value)))
+    }
+
+    fn cursor_cached(&self, space: Space) -> Box<dyn Cursor + '_> {
+        self.cursor_with(space, cache_only())
     }
 
     fn flush(&self) -> Result<(), EngineError> {
@@ -235,8 +272,26 @@ fn database_options(config: &RocksConfig, cache: &Cache) -> Options {
     // Written out steadily instead of in one burst when a file is closed.
     options.set_bytes_per_sync(1 << 20);
     options.set_log_level(LogLevel::Warn);
-    options.set_keep_log_file_num(2);
-    options.set_max_log_file_size(4 << 20);
+    // RocksDB would write a warning about a stall to the stalled disk, while it holds its mutex.
+    options.set_info_logger(InfoLogger::new_callback_logger(LogLevel::Warn, log));
+    // Otherwise the last reader of an obsolete file deletes it.
+    options.set_avoid_unnecessary_blocking_io(true);
+    options
+}
+
+fn log(level: LogLevel, detail: &str) {
+    let detail = detail.trim_end();
+    match level {
+        LogLevel::Warn => tracing::info!(detail, "RocksDB warning"),
+        // The call that fails reports the error, with its remedy.
+        LogLevel::Error | LogLevel::Fatal => tracing::warn!(detail, "RocksDB error"),
+        LogLevel::Debug | LogLevel::Info | LogLevel::Header => {}
+    }
+}
+
+fn cache_only() -> ReadOptions {
+    let mut options = ReadOptions::default();
+    options.set_read_tier(ReadTier::BlockCache);
     options
 }
 
@@ -311,4 +366,50 @@ fn remove_info_logs(dir: &Path) -> Result<(), EngineError> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{Arc, mpsc};
+    use std::time::Duration;
+
+    use seams::{Tasks, Threads};
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+    async fn a_stalled_write_frees_its_worker_and_succeeds_later() {
+        let dir = tempfile::tempdir().unwrap();
+        let engine = Arc::new(RocksEngine::open(dir.path(), &RocksConfig::default()).unwrap());
+        let put = |key: &[u8]| {
+            let mut batch = Batch::default();
+            batch.put(Space::Kv, key, b"value");
+            batch
+        };
+        let stop_at = |files| {
+            let triggers = [
+                ("level0_file_num_compaction_trigger", "16"),
+                ("level0_stop_writes_trigger", files),
+            ];
+            let family = engine.family(Space::Kv).unwrap();
+            engine.db.set_options_cf(family, &triggers).unwrap();
+        };
+        engine.write(&put(b"first")).unwrap();
+        engine.flush().unwrap();
+        stop_at("1");
+        assert!(engine.is_congested());
+
+        let (tasks, (ran, has_run)) = (Tasks::new(Threads::Real), mpsc::channel());
+        let (owner, writer) = (tasks.clone(), engine.clone());
+        let write = tasks.spawn("write", async move {
+            owner.spawn("bystander", async move { ran.send(()) });
+            writer.write(&put(b"second"))
+        });
+        let bystander = has_run.recv_timeout(Duration::from_secs(20));
+        let was_stalled = !write.is_finished();
+        stop_at("60");
+        write.await.unwrap().unwrap();
+        assert!(bystander.is_ok() && was_stalled);
+        assert!(engine.get(Space::Kv, b"second").unwrap().is_some());
+    }
 }

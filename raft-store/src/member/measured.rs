@@ -50,6 +50,14 @@ impl Engine for Measured {
         self.engine.cursor(space)
     }
 
+    fn get_cached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.engine.get_cached(space, key)
+    }
+
+    fn cursor_cached(&self, space: Space) -> Box<dyn Cursor + '_> {
+        self.engine.cursor_cached(space)
+    }
+
     fn flush(&self) -> Result<(), EngineError> {
         self.engine.flush()
     }

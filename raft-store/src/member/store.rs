@@ -1,11 +1,13 @@
 //! The in-process store: no gRPC, no copy of values.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message;
+use tokio::sync::Semaphore;
 use tokio::time::{timeout, timeout_at};
 
 use super::Member;
@@ -102,13 +104,36 @@ impl Member {
         &self,
         read: impl FnOnce(&Mvcc) -> Result<T> + Send + 'static,
     ) -> Result<T> {
+        self.read_blocking(&self.0.long_ranges, read).await
+    }
+
+    /// Repeats a short read that missed the cache.
+    async fn read_uncached<T: Send + 'static>(
+        &self,
+        read: impl FnOnce(&Mvcc) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let read = self.read_blocking(&self.0.uncached_reads, read);
+        let read = timeout_at(self.consensus().deadline(), read).await;
+        read.unwrap_or(Err(Error::Timeout))
+    }
+
+    async fn read_blocking<T: Send + 'static>(
+        &self,
+        permits: &Arc<Semaphore>,
+        read: impl FnOnce(&Mvcc) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
         let deadline = self.consensus().deadline();
-        let turn = timeout_at(deadline, self.0.long_ranges.acquire()).await;
-        let _turn = turn
+        let permit = timeout_at(deadline, permits.clone().acquire_owned()).await;
+        let permit = permit
             .map_err(|_| Error::TooManyRequests)?
             .map_err(|_| Error::Stopped)?;
         let mvcc = self.0.mvcc.clone();
-        self.0.tasks.blocking(move || read(&mvcc)).await
+        let read = move || {
+            // The thread holds it, since it stays blocked after its client has given up.
+            let _permit = permit;
+            read(&mvcc)
+        };
+        self.0.tasks.blocking(read).await
     }
 
     /// Waits until this member has removed the history below a revision.
@@ -211,6 +236,9 @@ impl Member {
 /// Long reads that go on at once: 16 of 10 000 keys of 1 KiB take 160 MB.
 pub(super) const LONG_RANGES_MAX: usize = 16;
 
+/// Short reads that may wait for the disk at once. A hung disk must not use up the blocking pool.
+pub(super) const UNCACHED_READS_MAX: usize = 32;
+
 /// Collection of history goes on until nobody reads what is to go, a little at a time.
 const COLLECTION_MAX: Duration = Duration::from_secs(600);
 
@@ -231,8 +259,10 @@ impl Store for Member {
         self.ready_to_read(request.serializable).await?;
         let mut response = if self.0.mvcc.is_long_range(&request) {
             self.read_long(move |mvcc| mvcc.range(&request)).await?
+        } else if let Some(response) = self.0.mvcc.range_cached(&request) {
+            response
         } else {
-            self.0.mvcc.range(&request)?
+            self.read_uncached(move |mvcc| mvcc.range(&request)).await?
         };
         self.fill(&mut response.header);
         Ok(response)
@@ -271,8 +301,11 @@ impl Store for Member {
             self.ready_to_read(check::is_serializable(&request)).await?;
             if self.0.mvcc.is_long_txn(&request) {
                 self.read_long(move |mvcc| mvcc.read_txn(&request)).await?
+            } else if let Some(response) = self.0.mvcc.read_txn_cached(&request) {
+                response
             } else {
-                self.0.mvcc.read_txn(&request)?
+                self.read_uncached(move |mvcc| mvcc.read_txn(&request))
+                    .await?
             }
         } else {
             match self.propose(Op::Txn(request), metadata).await? {

@@ -7,12 +7,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::Mvcc;
+use super::cached::read_in_place;
 use super::index::Index;
 use super::keys::{self, ChangeRecord, KeyMeta, RevisionRecord, VersionRecord};
 use super::span::Span;
 use super::state::{Failure, Published, Row, Source};
-use super::versions::{Versions, read_version};
-use crate::engine::{Engine, EngineError, Space};
+use super::versions::{Reader, Versions, read_version};
+use crate::engine::{EngineError, Space};
 use crate::error::{Error, Result};
 use crate::pb::mvccpb::event::EventType;
 use crate::pb::mvccpb::{Event, KeyValue};
@@ -34,7 +35,7 @@ enum Found {
 impl Past {
     /// Finds what changed in the span after `at`, up to `latest`, which the engine has.
     pub(super) fn plan(
-        engine: &dyn Engine,
+        engine: Reader<'_>,
         index: &Index,
         span: &Span<'_>,
         at: i64,
@@ -150,7 +151,7 @@ fn next_found<'a>(
 
 /// Visits the records of the revisions `from..=to` until the visitor says no.
 pub(super) fn for_revisions(
-    engine: &dyn Engine,
+    engine: Reader<'_>,
     from: i64,
     to: i64,
     mut visit: impl FnMut(i64, RevisionRecord) -> Result<bool, Failure>,
@@ -214,8 +215,9 @@ impl History for Mvcc {
         let (state, _pin) = self.pinned(from.max(1))?;
         let mut found = Vec::new();
         let mut bytes = 0;
-        let mut versions = Versions::new(&*state.engine);
-        for_revisions(&*state.engine, from, state.revision(), |number, record| {
+        let engine = Reader::Disk(&*state.engine);
+        let mut versions = Versions::new(engine);
+        for_revisions(engine, from, state.revision(), |number, record| {
             if record.changes.is_empty() {
                 // Where a restored store begins.
                 return Ok(true);
@@ -231,7 +233,9 @@ impl History for Mvcc {
 
     fn version_at(&self, key: &[u8], mod_revision: i64) -> Result<Option<KeyValue>> {
         let state = self.load();
-        match read_version(&*state.engine, key, mod_revision) {
+        match read_in_place(&*state.engine, |engine| {
+            read_version(engine, key, mod_revision)
+        }) {
             Ok(version) => {
                 let row = row_of(version, Bytes::copy_from_slice(key), mod_revision);
                 Ok(Some(row.into_key_value()))

@@ -9,7 +9,7 @@
 use super::history::{for_revisions, version_missing};
 use super::keys::{self, KeyMeta, StateRecord};
 use super::state::Failure;
-use super::versions::Versions;
+use super::versions::{Reader, Versions};
 use crate::engine::tree::{Builder, Keys, Tree};
 use crate::engine::{Batch, Engine, EngineError, Space};
 
@@ -64,9 +64,9 @@ pub(super) fn load(engine: &dyn Engine, state: &mut StateRecord) -> Result<Index
     }
     let mut index = index.finish();
     let mut stale = Stale::default();
-    let mut versions = Versions::new(engine);
+    let mut versions = Versions::new(Reader::Disk(engine));
     for_revisions(
-        engine,
+        Reader::Disk(engine),
         state.indexed + 1,
         state.revision,
         |revision, record| {

@@ -11,7 +11,7 @@ use super::index::{self, Index};
 use super::keys::{self, KeyMeta, StateRecord, VersionRecord};
 use super::leases::Leases;
 use super::span::Span;
-use super::versions::{Versions, read_version};
+use super::versions::{Reader, read_values, read_version};
 use crate::engine::{Engine, EngineError, Space};
 use crate::error::Error;
 use crate::pb::mvccpb::KeyValue;
@@ -166,24 +166,20 @@ impl Source for Published {
     }
 
     fn version(&self, key: &[u8], revision: i64) -> Result<VersionRecord, Failure> {
-        read_version(&*self.engine, key, revision)
+        read_version(Reader::Disk(&*self.engine), key, revision)
     }
 
     fn fill(&self, rows: &mut [Row]) -> Result<(), Failure> {
-        let missing = rows.iter_mut().filter(|row| row.value.is_none());
-        let mut missing: Vec<&mut Row> = missing.collect();
-        missing.sort_unstable_by(|a, b| {
-            let order = a.meta.modified.cmp(&b.meta.modified);
-            order.then_with(|| a.key.cmp(&b.key))
-        });
-        let mut versions = Versions::new(&*self.engine);
-        for row in missing {
-            row.value = Some(versions.read(&row.key, row.meta.modified)?.value);
-        }
-        Ok(())
+        read_values(Reader::Disk(&*self.engine), rows)
     }
 
     fn past(&self, span: &Span<'_>, at: i64) -> Result<Past, Failure> {
-        Past::plan(&*self.engine, &self.index, span, at, self.revision())
+        Past::plan(
+            Reader::Disk(&*self.engine),
+            &self.index,
+            span,
+            at,
+            self.revision(),
+        )
     }
 }

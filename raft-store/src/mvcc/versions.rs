@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::keys::{self, VersionRecord};
-use super::state::Failure;
+use super::state::{Failure, Row};
 use crate::engine::{Cursor, Engine, EngineError, Space};
 
 /// Versions that are this few revisions apart are mostly reached by stepping, which costs a tenth
@@ -12,16 +12,56 @@ const NEAR: i64 = 6;
 /// So many versions are looked up before a cursor is opened, which costs several look-ups.
 const FEW: usize = 16;
 
+/// An engine, and how far a read may go.
+#[derive(Clone, Copy)]
+pub(super) enum Reader<'a> {
+    /// It may block.
+    Disk(&'a dyn Engine),
+    /// It fails on a cache miss.
+    Cache(&'a dyn Engine),
+}
+
+impl<'a> Reader<'a> {
+    fn get(self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        match self {
+            Self::Disk(engine) => engine.get(space, key),
+            Self::Cache(engine) => engine.get_cached(space, key),
+        }
+    }
+
+    pub(super) fn cursor(self, space: Space) -> Box<dyn Cursor + 'a> {
+        match self {
+            Self::Disk(engine) => engine.cursor(space),
+            Self::Cache(engine) => engine.cursor_cached(space),
+        }
+    }
+}
+
+/// Reads the values that are missing in `rows`.
+pub(super) fn read_values(engine: Reader<'_>, rows: &mut [Row]) -> Result<(), Failure> {
+    let missing = rows.iter_mut().filter(|row| row.value.is_none());
+    let mut missing: Vec<&mut Row> = missing.collect();
+    missing.sort_unstable_by(|a, b| {
+        let order = a.meta.modified.cmp(&b.meta.modified);
+        order.then_with(|| a.key.cmp(&b.key))
+    });
+    let mut versions = Versions::new(engine);
+    for row in missing {
+        row.value = Some(versions.read(&row.key, row.meta.modified)?.value);
+    }
+    Ok(())
+}
+
 /// Reads the version of `key` that was written at exactly `revision`.
 pub(super) fn read_version(
-    engine: &dyn Engine,
+    engine: Reader<'_>,
     key: &[u8],
     revision: i64,
 ) -> Result<VersionRecord, Failure> {
     look_up(engine, &keys::version_key(key, revision))
 }
 
-fn look_up(engine: &dyn Engine, place: &[u8]) -> Result<VersionRecord, Failure> {
+fn look_up(engine: Reader<'_>, place: &[u8]) -> Result<VersionRecord, Failure> {
     match engine.get(Space::Kv, place)? {
         Some(record) => Ok(VersionRecord::decode(place, record)?),
         None => Err(Failure::Gone),
@@ -30,7 +70,7 @@ fn look_up(engine: &dyn Engine, place: &[u8]) -> Result<VersionRecord, Failure> 
 
 /// Reads many versions. What ascends by revision and key is read fastest.
 pub(super) struct Versions<'a> {
-    engine: &'a dyn Engine,
+    engine: Reader<'a>,
     /// Opened once many versions are wanted and two are near each other.
     cursor: Option<Box<dyn Cursor + 'a>>,
     /// How many were read.
@@ -40,7 +80,7 @@ pub(super) struct Versions<'a> {
 }
 
 impl<'a> Versions<'a> {
-    pub(super) fn new(engine: &'a dyn Engine) -> Versions<'a> {
+    pub(super) fn new(engine: Reader<'a>) -> Versions<'a> {
         Versions {
             engine,
             cursor: None,

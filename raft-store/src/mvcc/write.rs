@@ -7,6 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
+use super::cached::read_in_place;
 use super::gc::Progress;
 use super::history::{Past, deleted, written};
 use super::index::{Index, Stale};
@@ -276,7 +277,7 @@ impl Source for Writer {
 
     fn version(&self, key: &[u8], revision: i64) -> Result<VersionRecord, Failure> {
         let Some(change) = self.recent(key, revision) else {
-            return read_version(&*self.engine, key, revision);
+            return read_in_place(&*self.engine, |engine| read_version(engine, key, revision));
         };
         match &change.event.kv {
             Some(kv) if !change.is_delete() => Ok(VersionRecord {
@@ -291,7 +292,9 @@ impl Source for Writer {
 
     /// Reads from the engine: what is to be found there must have been committed before.
     fn past(&self, span: &Span<'_>, at: i64) -> Result<Past, Failure> {
-        let mut past = Past::plan(&*self.engine, &self.index, span, at, self.record.revision)?;
+        let mut past = read_in_place(&*self.engine, |engine| {
+            Past::plan(engine, &self.index, span, at, self.record.revision)
+        })?;
         past.undo(span, &self.open);
         Ok(past)
     }

@@ -2,35 +2,51 @@
 #![allow(clippy::unwrap_used, reason = "helpers of a test")]
 
 use std::path::Path;
+use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::FutureExt;
 use raft_store::Store;
 use raft_store::engine::{
     Batch, Cursor, Engine, EngineError, OpenEngine, RocksConfig, RocksEngine, Space,
 };
 use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::RangeRequest;
+use raft_store::watch::History;
 use seams::Seams;
 use tokio::sync::Mutex;
 
 use crate::probes::ask;
 use crate::support::{Cluster, eventually, get, put};
 
-/// Writes wait while the gate is locked, as in a write stall.
+/// Writes and uncached reads wait while the gate is locked, as on a hung disk.
 struct Gated {
     engine: RocksEngine,
     gate: Arc<Mutex<()>>,
 }
 
-impl Engine for Gated {
-    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        self.engine.get(space, key)
-    }
-
-    fn write(&self, batch: &Batch) -> Result<(), EngineError> {
+impl Gated {
+    /// Panics if it has to wait on an async worker.
+    fn pass(&self) {
         if self.gate.try_lock().is_err() {
             drop(self.gate.blocking_lock());
         }
+    }
+}
+
+impl Engine for Gated {
+    fn get(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.pass();
+        self.engine.get(space, key)
+    }
+
+    fn get_cached(&self, space: Space, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.engine.get_cached(space, key)
+    }
+
+    fn write(&self, batch: &Batch) -> Result<(), EngineError> {
+        self.pass();
         self.engine.write(batch)
     }
 
@@ -114,4 +130,32 @@ async fn a_leader_that_cannot_apply_resigns_and_reports_it_until_it_recovers() {
     })
     .await;
     assert_eq!(get(&stuck, "key").await.unwrap().as_deref(), Some("new"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn reads_that_wait_for_the_disk_do_not_delay_cached_ones() {
+    let (mut cluster, gate) = (Cluster::start(1).await, Arc::<Mutex<()>>::default());
+    let member = gated_leader(&mut cluster, gate.clone()).await;
+    let revision = member.mvcc().revision();
+    member.mvcc().flush().unwrap();
+    put(&member, "cached", "value").await.unwrap();
+    member.recovered().await.unwrap();
+
+    let stall = gate.lock().await;
+    let mut range = pin!(member.range(RangeRequest {
+        key: "key".into(),
+        serializable: true,
+        ..RangeRequest::default()
+    }));
+    assert!(range.as_mut().now_or_never().is_none());
+    // A watch reads `prev_kv` this way.
+    let mvcc = member.mvcc().clone();
+    let previous = async move { mvcc.version_at(b"key", revision) };
+    let previous = member.tasks().spawn("prev_kv", previous);
+    assert_eq!(get(&member, "cached").await.unwrap().unwrap(), "value");
+    assert!(!previous.is_finished());
+
+    drop(stall);
+    assert_eq!(range.await.unwrap().kvs[0].value, "old");
+    assert_eq!(previous.await.unwrap().unwrap().unwrap().value, "old");
 }
