@@ -13,7 +13,7 @@
 //! - `index`, `leases`: what is kept in memory.
 //! - `decoded`, `apply`, `write`: entries to changes to one batch; `txn`: compares and paths.
 //! - `state`, `range`, `history`, `chunks`: reads, now and at older revisions; `cost`: of which.
-//! - `cached`: reads that stay off the disk.
+//! - `cached`: reads that stay off the disk; `divergence`: whether a snapshot continues this state.
 //! - `gc`: forgetting; [`Builder`]: stores from the outside.
 //! - [`check`]: what is wrong with a request before it is proposed.
 
@@ -43,6 +43,7 @@ pub(crate) use builder::rebase;
 pub use builder::{Builder, Origin};
 pub use chunks::{Export, RangeChunks};
 pub use decoded::Decoded;
+pub(crate) use divergence::Divergence;
 pub use leases::{LeaseEvent, LeaseInfo, MAX_LEASE_TTL};
 
 mod apply;
@@ -52,6 +53,7 @@ pub mod check;
 mod chunks;
 mod cost;
 mod decoded;
+mod divergence;
 mod gc;
 mod history;
 mod index;

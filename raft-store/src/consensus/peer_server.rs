@@ -19,15 +19,16 @@ use tonic::{Request, Response, Status, Streaming};
 use super::frames::FollowerCodec;
 use super::peers::{CLUSTER_KEY, TARGET_KEY};
 use super::raft::{Attempt, Consensus};
-use super::snapshot::pulling;
 use super::snapshot::receiving::Inbox;
 use super::snapshot::sending::{chunks, held_of};
+use super::snapshot::{SnapshotDir, pulling};
 use super::types::{
     LogId, TypeConfig, Vote, entry_from_pb, log_id_from_pb, log_id_to_pb, members_of, position,
     vote_from_pb, vote_to_pb,
 };
 use super::{appends, arrival, compression, forward, heartbeats};
 use crate::error::Error;
+use crate::mvcc::Divergence;
 use crate::pb::etcdserverpb::{
     LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseTimeToLiveRequest, LeaseTimeToLiveResponse,
     Member as PbMember,
@@ -184,6 +185,23 @@ impl PeerService {
             return None;
         }
         Some(request)
+    }
+
+    /// Stops this member rather than let a snapshot replace writes that the cluster has lost. Raft must not get that
+    /// snapshot: it would drop the log before the state machine could object.
+    async fn admit_snapshot(&self, snapshot: &SnapshotDir) -> Result<(), Status> {
+        let divergence = self.consensus.state_machine.divergence(snapshot).await;
+        match divergence.map_err(io_status)? {
+            None => Ok(()),
+            // This member's data is known to be corrupt.
+            Some(Divergence::Data(_)) if self.local.check_data().is_err() => Ok(()),
+            Some(Divergence::Term(entry) | Divergence::Data(entry)) => {
+                self.local.lost_commit(entry);
+                Err(Status::data_loss(format!(
+                    "the snapshot contradicts the receiver's committed log at entry {entry} or before"
+                )))
+            }
+        }
     }
 
     /// Answers a request for a connection for appends, whose messages have at most so many bytes, and serves it.
@@ -532,6 +550,7 @@ impl Peer for PeerService {
                 "a snapshot of a later term than its sender's",
             ));
         }
+        self.admit_snapshot(&snapshot.snapshot).await?;
         let response = self
             .consensus
             .raft

@@ -24,7 +24,7 @@ use super::types::{
 use crate::engine::{Engine, EngineError, OpenEngine};
 use crate::error::Error;
 use crate::metrics::{Metrics, SLOW_APPLY_SECONDS};
-use crate::mvcc::{self, Mvcc, Outcome};
+use crate::mvcc::{self, Divergence, Mvcc, Outcome};
 use crate::position::LogPosition;
 
 /// Entries applied in one engine batch. Bounds the time until the first of them is answered.
@@ -142,6 +142,16 @@ impl StateMachine {
         Ok(snapshot)
     }
 
+    /// Whether installing a received snapshot would discard entries that were applied here.
+    pub(super) async fn divergence(
+        &self,
+        incoming: &SnapshotDir,
+    ) -> io::Result<Option<Divergence>> {
+        let (this, incoming) = (self.clone(), incoming.clone());
+        let compare = move || this.mvcc.divergence(&*(this.open_engine)(incoming.path())?);
+        self.tasks.blocking(compare).await.map_err(io::Error::other)
+    }
+
     /// Makes the received database the live one.
     fn install(&self, meta: &SnapshotMeta, incoming: &SnapshotDir) -> io::Result<()> {
         let name = match &meta.last_log_id {
@@ -215,6 +225,11 @@ impl StateMachine {
             return Err(io::Error::other(
                 "the peer's data is older than this member's",
             ));
+        }
+        if let Some(Divergence::Term(entry)) = self.divergence(&snapshot).await? {
+            return Err(io::Error::other(format!(
+                "the peer has lost log entry {entry}, and this member may have the only copy"
+            )));
         }
         let this = self.clone();
         self.tasks

@@ -48,7 +48,7 @@ impl Writer {
                 }
                 Step::Command(op) => self.command(position, op)?,
             });
-            self.record.applied = Some(position);
+            self.set_applied(position);
         }
         self.commit()?;
         Ok(outcomes)

@@ -9,6 +9,7 @@
 //! | Meta      | `gc`                   | [`GcRecord`] | once history was collected |
 //! | Meta      | `membership`           | position ‖ opaque bytes | once a membership was applied |
 //! | Meta      | `alarms`               | [`AlarmsRecord`] | once an alarm was raised |
+//! | Meta      | `term/ ‖ term`         | [`TermStart`] | optional: earlier releases neither write nor read it |
 //! | Leases    | `lease ID`             | [`LeaseRecord`] | from grant to revocation |
 //!
 //! Numbers in keys are big endian, so that they sort. Versions lie in the order in which they were
@@ -30,6 +31,7 @@ pub(super) const STATE: &[u8] = b"state";
 pub(super) const GC: &[u8] = b"gc";
 pub(super) const MEMBERSHIP: &[u8] = b"membership";
 pub(super) const ALARMS: &[u8] = b"alarms";
+const TERM_PREFIX: &[u8] = b"term/";
 
 const CRC_BYTES: usize = 4;
 
@@ -55,6 +57,31 @@ pub(super) fn revision_key(revision: i64) -> [u8; 8] {
 /// The key of a record in Leases.
 pub(super) fn lease_key(id: i64) -> [u8; 8] {
     (id as u64).to_be_bytes()
+}
+
+/// The index of the first entry of a term: `index v, crc`.
+pub(super) struct TermStart;
+
+impl TermStart {
+    pub(super) fn key(term: u64) -> Vec<u8> {
+        [TERM_PREFIX, &term.to_be_bytes()].concat()
+    }
+
+    pub(super) fn encode(key: &[u8], index: u64) -> Vec<u8> {
+        let mut out = Vec::new();
+        put_varint(&mut out, index);
+        seal(key, &mut out);
+        out
+    }
+
+    /// `None` for a record of another kind.
+    pub(super) fn decode(key: &[u8], record: &[u8]) -> Result<Option<u64>, EngineError> {
+        if !key.starts_with(TERM_PREFIX) {
+            return Ok(None);
+        }
+        let mut body = unseal(Space::Meta, key, Bytes::copy_from_slice(record))?;
+        get_varint(Space::Meta, &mut body).map(Some)
+    }
 }
 
 /// One version of one key: `create v, version v, lease v, value, crc`.

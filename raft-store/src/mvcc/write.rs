@@ -198,6 +198,16 @@ impl Writer {
         self.membership = Some((position, membership));
     }
 
+    /// Records an entry as applied, and as the start of its term if it is that.
+    pub(super) fn set_applied(&mut self, position: LogPosition) {
+        let previous = self.record.applied.replace(position);
+        if previous.is_some_and(|previous| previous.term < position.term) {
+            let key = keys::TermStart::key(position.term);
+            let record = keys::TermStart::encode(&key, position.index);
+            self.batch.put(Space::Meta, &key, &record);
+        }
+    }
+
     /// Hands everything so far to the engine, with the position up to which it was applied.
     pub(super) fn commit(&mut self) -> Result<(), EngineError> {
         // What is compacted may be collected, and could not be repeated.

@@ -9,7 +9,9 @@
 use std::fs;
 use std::path::Path;
 
+use raft_store::Store;
 use raft_store::member::{FailureKind, Member, StartError};
+use raft_store::pb::etcdserverpb::CompactionRequest;
 
 use crate::support::{Cluster, eventually, get, put};
 
@@ -213,10 +215,9 @@ async fn a_peer_that_never_led_detects_a_disk_that_was_rolled_back() {
     assert!(why.contains("lost its log"), "{why}");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_member_keeps_the_writes_that_a_rollback_has_voted_away() {
-    let mut cluster = Cluster::start(3).await;
-    take_image(&mut cluster).await;
+/// Leaves the second member stopped, with writes that the others have lost. Returns its revision.
+async fn vote_writes_away(cluster: &mut Cluster) -> i64 {
+    take_image(cluster).await;
     cluster.leader().await;
     cluster.stop(2).await;
     write_many(cluster.member(1)).await;
@@ -227,7 +228,7 @@ async fn a_member_keeps_the_writes_that_a_rollback_has_voted_away() {
     cluster.stop(0).await;
     cluster.stop(1).await;
 
-    start_from_image(&mut cluster).await;
+    start_from_image(cluster).await;
     cluster.restart(2).await;
     // Entries differ visibly only in a later term.
     eventually("a later term", || async {
@@ -236,8 +237,46 @@ async fn a_member_keeps_the_writes_that_a_rollback_has_voted_away() {
         (leader.term() > term + 1).then_some(())
     })
     .await;
+    revision
+}
+
+async fn assert_writes_are_kept(cluster: &mut Cluster, revision: i64) {
     cluster.restart(1).await;
     let why = stopped(cluster.member(1)).await;
     assert!(why.contains("has lost acknowledged writes"), "{why}");
     assert_eq!(cluster.member(1).mvcc().revision(), revision);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_keeps_the_writes_that_a_rollback_has_voted_away() {
+    let mut cluster = Cluster::start(3).await;
+    let revision = vote_writes_away(&mut cluster).await;
+    assert_writes_are_kept(&mut cluster, revision).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_does_not_replace_the_writes_that_a_rollback_has_voted_away() {
+    let mut cluster = Cluster::start_tuned(3, |config| {
+        config.limits.checkpoint_log_bytes = 1;
+        config.limits.log_entries_kept = 1;
+    })
+    .await;
+    let revision = vote_writes_away(&mut cluster).await;
+    let leader = cluster.member(cluster.leader().await).clone();
+    for _ in 0..3 {
+        write_many(&leader).await;
+    }
+    // No hash at the lost revision is left to compare.
+    let compaction = CompactionRequest {
+        revision: leader.mvcc().revision(),
+        physical: true,
+    };
+    leader.compact(compaction).await.unwrap();
+    let compacted = leader.applied_index();
+    eventually("a purge", || async {
+        put(&leader, "k", "v").await.ok()?;
+        (leader.log_start() > compacted + 1).then_some(())
+    })
+    .await;
+    assert_writes_are_kept(&mut cluster, revision).await;
 }
