@@ -55,8 +55,8 @@ impl Consensus {
             ConfChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
             ConfChange::LeaveJoint => ChangeMembers::AddVoterIds([].into()),
         };
-        let done = self.raft.change_membership(change, retain).await;
-        let done = done.map_err(change_error)?;
+        let done = self.raft.change_membership(change, retain);
+        let done = self.unless_stopping(done).await?.map_err(change_error)?;
         // The answer comes before Raft shows the membership that the next change starts from.
         let shown = |metrics: &Metrics| *metrics.membership_config.log_id() >= Some(done.log_id);
         let left = deadline.saturating_duration_since(Instant::now());
@@ -103,8 +103,18 @@ impl Consensus {
         }
     }
 
+    /// Abandons a call to Raft at shutdown. openraft logs an error for each call that finds its core gone.
+    pub(super) async fn unless_stopping<T>(&self, call: impl Future<Output = T>) -> Result<T> {
+        tokio::select! {
+            biased;
+            () = self.stopping.cancelled() => Err(Error::Stopped),
+            done = call => Ok(done),
+        }
+    }
+
     /// Ends Raft, and waits for that.
     pub(crate) async fn shutdown(&self) {
+        self.stopping.cancel();
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft did not shut down cleanly");
         }

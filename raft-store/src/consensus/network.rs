@@ -27,6 +27,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use seams::{Tasks, lock};
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status};
 
 use super::acknowledged::Acknowledged;
@@ -84,6 +85,8 @@ pub struct Network {
     tasks: Tasks,
     /// Whether this member's data is known to be wrong.
     quarantined: watch::Receiver<bool>,
+    /// Cancelled just before Raft is shut down.
+    pub(super) stopping: CancellationToken,
 }
 
 impl Network {
@@ -116,6 +119,7 @@ impl Network {
             contact,
             tasks: parts.tasks.clone(),
             quarantined: parts.quarantined.clone(),
+            stopping: CancellationToken::new(),
         }
     }
 
@@ -404,6 +408,9 @@ impl RaftNetworkV2<TypeConfig> for Link {
                 .map(tonic::Response::new)
         };
         let reply = self.within(RPCTypes::AppendEntries, limit, call).await?;
+        if self.network.stopping.is_cancelled() {
+            return Err(unreachable("this member is stopping"));
+        }
         if reply.calls_stalled {
             self.network.contact.note_stalled_call();
         }

@@ -173,6 +173,14 @@ impl PeerService {
         ))
     }
 
+    async fn call_raft<T>(
+        &self,
+        call: impl Future<Output = Result<T, impl std::fmt::Display>>,
+    ) -> Result<T, Status> {
+        let done = self.consensus.unless_stopping(call).await;
+        done.map_err(stopped)?.map_err(stopped)
+    }
+
     /// Decodes an append; `None` if Raft must not get it.
     fn admit_append(
         &self,
@@ -230,7 +238,7 @@ impl PeerService {
                 }
             };
             tokio::select! {
-                () = serving => {}
+                _ = this.consensus.unless_stopping(serving) => {}
                 () = this.tasks.cancelled() => {}
             }
         });
@@ -253,6 +261,7 @@ impl PeerService {
         let this = self.clone();
         let input = requests
             .take_until(self.tasks.token().cancelled_owned())
+            .take_until(self.consensus.stopping.clone().cancelled_owned())
             .map(move |message| this.admit_append(message.ok()?))
             .take_while(|request| ready(request.is_some()))
             .filter_map(ready);
@@ -283,8 +292,8 @@ impl PeerService {
         let (vote, committed) = (request.vote, request.leader_commit);
         let result = tokio::select! {
             biased;
-            answered = self.consensus.raft.append_entries(request) => {
-                answered.map_err(stopped)?.into_stream_result(prev, last.or(prev))
+            answered = self.call_raft(self.consensus.raft.append_entries(request)) => {
+                answered?.into_stream_result(prev, last.or(prev))
             }
             () = self.accept_during_sync(vote, prev), if last.is_none() => Ok(prev),
         };
@@ -351,7 +360,7 @@ impl PeerService {
             request.last.as_ref().map(log_id_from_pb),
         );
         wanted.leadership_transfer = request.leadership_transfer;
-        let response = answer(wanted).await.map_err(stopped)?;
+        let response = self.call_raft(answer(wanted)).await?;
         Ok(Response::new(peer::VoteReply {
             vote: Some(vote_to_pb(&response.vote)),
             granted: response.vote_granted,
@@ -503,12 +512,8 @@ impl Peer for PeerService {
             request.to,
             request.last.as_ref().map(log_id_from_pb),
         );
-        let answer = self
-            .consensus
-            .raft
-            .handle_transfer_leader(transfer)
-            .await
-            .map_err(stopped)?;
+        let answer = self.consensus.raft.handle_transfer_leader(transfer);
+        let answer = self.call_raft(answer).await?;
         let refusal = answer.err().map(|error| match error {
             TransferLeaderError::VoteChanged { expected, actual } => {
                 Refusal::VoteChanged(peer::VoteChanged {
@@ -551,12 +556,8 @@ impl Peer for PeerService {
             ));
         }
         self.admit_snapshot(&snapshot.snapshot).await?;
-        let response = self
-            .consensus
-            .raft
-            .install_full_snapshot(vote, snapshot)
-            .await
-            .map_err(stopped)?;
+        let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
+        let response = self.call_raft(response).await?;
         Ok(Response::new(peer::SnapshotReply {
             vote: Some(vote_to_pb(&response.vote)),
         }))

@@ -17,6 +17,7 @@ use openraft::{Config as RaftConfig, Raft, RaftMetrics, SnapshotPolicy};
 use seams::Tasks;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
+use tokio_util::sync::CancellationToken;
 
 use super::connections::Connections;
 use super::contact::Contact;
@@ -104,6 +105,8 @@ pub struct Consensus {
     pub(super) resigning: Arc<AtomicBool>,
     /// The latest term whose leader will not answer its calls; see `failover`.
     pub(super) abandoned_term: watch::Sender<u64>,
+    /// Cancelled just before Raft is shut down; see `control`.
+    pub(super) stopping: CancellationToken,
     /// Set once a peer has sent a Raft message for this member's ID before it was admitted.
     pub(crate) addressed: Arc<AtomicBool>,
 }
@@ -166,6 +169,7 @@ impl Consensus {
             tie_break.clone(),
             election_timeout.clone(),
         );
+        let stopping = network.stopping.clone();
         let raft = Raft::new(
             parts.id,
             Arc::new(config),
@@ -207,6 +211,7 @@ impl Consensus {
             impaired: Arc::default(),
             resigning: Arc::default(),
             abandoned_term: watch::Sender::default(),
+            stopping,
             addressed: Arc::default(),
         };
         parts.tasks.core(
@@ -367,6 +372,9 @@ impl Consensus {
 
     /// Whether a command may go to this member's own Raft now.
     fn may_propose(&self) -> Result<(), Attempt> {
+        if self.stopping.is_cancelled() {
+            return Err(Attempt::Final(Error::Stopped));
+        }
         // The answer would come from wrong data. Somebody else is to lead.
         if *self.quarantined.borrow() {
             return Err(Attempt::Retry(Error::Quarantined));

@@ -223,8 +223,14 @@ impl Consensus {
         &self,
         read: impl FnOnce(&RaftState<TypeConfig>) -> T + Send + 'static,
     ) -> Result<T, Attempt> {
-        let read = self.raft.with_raft_state(read).await;
-        read.map_err(|_| Attempt::Final(Error::Stopped))
+        // `with_raft_state` logs an error whenever its caller has given up.
+        let (sender, result) = oneshot::channel();
+        let request = self.raft.external_request(move |state| {
+            let _ = sender.send(read(state));
+        });
+        // A request that is not delivered drops the sender.
+        let _ = self.unless_stopping(request).await;
+        result.await.map_err(|_| Attempt::Final(Error::Stopped))
     }
 
     /// The bug: a learner that asks takes the place of a voter.

@@ -15,6 +15,7 @@ mod outcasts;
 mod pre_vote;
 mod probes;
 mod range_stream;
+mod shutdown;
 mod slow_disks;
 mod stuck_apply;
 mod support;
