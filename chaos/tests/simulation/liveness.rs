@@ -274,6 +274,108 @@ fn simulation_a_wrong_mtu_everywhere_does_not_move_the_leader() {
     assert!(bed.write(1) < seconds(1));
 }
 
+/// Makes a write meet a fault of the first member, which must report it and be replaced within `bound`.
+#[track_caller]
+fn assert_replaced_within(bed: &mut Bed, fault: Fault, bound: Duration) {
+    fault.inject(bed, 0);
+    bed.spawn(1, async |member| {
+        put(&member, "key", vec![7; VALUE_BYTES]).await
+    });
+    let took = bed.until("a successor", bound, |bed| bed.leader() > Some(0));
+    println!("{fault:?}: replaced after {took:?}");
+    assert_impaired(bed, 0, fault);
+    bed.write(1);
+}
+
+/// Slows the first member's disk until that is reported, and repairs it.
+fn raise_false_alarm(bed: &mut Bed) {
+    Fault::Sync(4000).inject(bed, 0);
+    bed.spawn(1, async |member| put(&member, "key", "value").await);
+    bed.until("an alarm", seconds(30), |bed| bed.member(0).is_impaired());
+    Fault::Sync(1).inject(bed, 0);
+    bed.until("its end", seconds(30), |bed| !bed.member(0).is_impaired());
+    bed.idle(seconds(5));
+}
+
+#[test]
+fn simulation_false_alarms_do_not_hide_a_hung_leader() {
+    for (leader, bound) in [(0, FAILOVER_BOUND + seconds(2)), (1, seconds(2))] {
+        let mut bed = cluster(1, 3, |_| {});
+        for _ in 0..3 {
+            bed.move_leader(leader);
+            raise_false_alarm(&mut bed);
+        }
+        bed.move_leader(0);
+        assert_replaced_within(&mut bed, HUNG, bound);
+    }
+}
+
+#[test]
+fn simulation_a_hung_leader_is_replaced_by_peers_with_slow_disks() {
+    for (seed, millis) in seeds().flat_map(|seed| [(seed, 700), (seed, 2000)]) {
+        let mut bed = cluster(seed, 3, |_| {});
+        Fault::Sync(millis).inject_everywhere(&bed);
+        bed.write(0);
+        bed.idle(seconds(20));
+        // Two syncs for the symptom, six for the comparison, and five for the election.
+        let bound = seconds(1) + Duration::from_millis(millis * 13);
+        assert_replaced_within(&mut bed, HUNG, bound);
+    }
+}
+
+#[test]
+fn simulation_a_leader_is_compared_with_peers_that_run_no_self_tests() {
+    let start = || {
+        cluster(1, 3, |config| {
+            config.mutants.ignores_self_tests = config.name != "m0"
+        })
+    };
+    assert_replaced_within(&mut start(), HUNG, seconds(3));
+    assert_replaced_within(&mut start(), Fault::Outbound(DropsLarge), seconds(6));
+    for fault in [Fault::Sync(2000), HUNG] {
+        let mut bed = start();
+        fault.inject_everywhere(&bed);
+        observe(&mut bed, 0..1, 1, seconds(20));
+        assert_eq!(bed.logged("member is impaired"), 0, "{fault:?}");
+    }
+}
+
+#[test]
+fn simulation_self_tests_back_off_while_all_disks_are_slow() {
+    let mut bed = cluster(1, 3, |_| {});
+    Fault::Sync(400).inject_everywhere(&bed);
+    observe(&mut bed, 0..3, 1, seconds(10));
+    let before = bed.logged("running a self-test");
+    observe(&mut bed, 0..3, 1, seconds(30));
+    assert_eq!(bed.logged("running a self-test") - before, 3, "one each");
+    bed.idle(seconds(20));
+    let before = bed.logged("running a self-test");
+    bed.idle(seconds(70));
+    assert_eq!(bed.logged("running a self-test"), before, "without writes");
+
+    (1..3).for_each(|at| Fault::Sync(1).inject(&bed, at));
+    assert_replaced_within(&mut bed, Fault::Sync(400), seconds(3));
+}
+
+#[test]
+fn simulation_an_impairment_outlasts_the_death_of_a_peer() {
+    for is_silent in [false, true] {
+        let (mut bed, fault) = (cluster(1, 3, |_| {}), Fault::Sync(150));
+        fault.inject(&bed, 2);
+        observe(&mut bed, 0..1, 1, seconds(3));
+        if is_silent {
+            bed.cut(&[1]);
+        }
+        bed.crash(1);
+        observe(&mut bed, 0..1, 1, seconds(20));
+        assert_impaired(&bed, 2, fault);
+        Fault::Sync(1).inject(&bed, 2);
+        bed.until("its recovery", seconds(20), |bed| {
+            !bed.member(2).is_impaired()
+        });
+    }
+}
+
 /// Kills the leader while all syncs take so long.
 fn fail_over_on_slow_disks(mut bed: Bed, millis: u64, restarts: bool) -> Service {
     Fault::Sync(millis).inject_everywhere(&bed);

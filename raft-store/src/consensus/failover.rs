@@ -12,6 +12,8 @@ use super::raft::Consensus;
 
 /// Heartbeat intervals without contact after which the leader is suspected to have failed.
 const MISSED_HEARTBEATS: u32 = 2;
+/// A commit waits for the sync under way and for its own. One more allows for disks that differ.
+const SYNCS_PER_COMMIT: u32 = 3;
 
 impl Consensus {
     /// Whether the leader is suspected. A write that is held back now can go to the successor; one that is sent
@@ -46,7 +48,7 @@ impl Consensus {
             loop {
                 sleep(self.until_failure()).await;
                 if !self.until_failure().is_zero() {
-                    if started.elapsed() >= self.election_timeout() / 2 {
+                    if started.elapsed() >= self.stall_threshold() {
                         self.note_stalled_call();
                     }
                     continue;
@@ -63,6 +65,14 @@ impl Consensus {
             () = failed => None,
             () = abandoned => None,
         }
+    }
+
+    /// The duration of a call or a commit that slow disks do not explain.
+    pub(crate) fn stall_threshold(&self) -> Duration {
+        let syncs = self.log.wal.timing().latest() * SYNCS_PER_COMMIT;
+        // A call must count as stalled before it times out.
+        let syncs = syncs.min(self.timings.request_timeout * 3 / 4);
+        syncs.max(self.election_timeout() / 2)
     }
 
     /// Notes a call that stalled or failed, unless the leader's silence explains it.

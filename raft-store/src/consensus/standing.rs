@@ -103,6 +103,11 @@ impl Consensus {
         })
     }
 
+    /// The last index that a member has acknowledged, if this one leads.
+    pub(crate) fn matched_by(&self, id: u64) -> Option<u64> {
+        self.view(|metrics| Some((*metrics.replication.as_ref()?.get(&id)?)?.index))
+    }
+
     /// Whether this member leads, and another one answered it within that time.
     pub(crate) fn has_heard(&self, id: u64, within: Duration) -> bool {
         let silence =

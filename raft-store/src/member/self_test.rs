@@ -2,21 +2,23 @@
 //!
 //! All measure at the same time, so a stall or an overload that they share slows both sides alike.
 
+use std::future::ready;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::Member;
 use super::impairment::Impairment;
 use crate::consensus::peers::Client;
 use crate::pb::peer::self_test::Kind;
-use crate::pb::peer::{DescribeRequest, Nothing, SelfTest, SelfTestResult};
+use crate::pb::peer::{DescribeRequest, HashQuery, Nothing, SelfTest, SelfTestResult};
 
 /// Syncs, or batches of applied entries, in one test.
-const REPETITIONS: usize = 5;
+const REPETITIONS: u32 = 5;
 /// More than a jumbo frame.
 static PADDING: [u8; 9216] = [0; 9216];
 /// More than an Ethernet frame.
@@ -25,7 +27,13 @@ const REPLY_PADDING: usize = 1536;
 const NETWORK_ROUND_TRIPS: u32 = 8;
 /// A peer that takes longer is no better choice.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-/// The limit of a comparison, beyond its minimum.
+/// A peer whose sync takes longer has failed.
+const SYNC_TIMEOUT: Duration = Duration::from_secs(10);
+/// A peer starts no further sync after this time.
+const SAMPLE_TIME: Duration = Duration::from_millis(500);
+/// The least duration that is assumed for one step on a peer that runs no tests.
+const ESTIMATE_MIN: Duration = Duration::from_millis(250);
+/// The limit of a comparison for each of its equal steps, beyond its grace.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(10);
 const WAIT_STEP: Duration = Duration::from_millis(10);
 
@@ -55,50 +63,88 @@ impl Resource {
             Self::Network => 16,
         }
     }
+
+    /// Into how many steps of about the same duration a test divides.
+    fn equal_steps(self) -> u32 {
+        match self {
+            Self::Disk => REPETITIONS,
+            Self::Apply | Self::Network => 1,
+        }
+    }
+}
+
+/// The time that a test may take, however fast the peers are.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) struct Grace {
+    pub(super) total: Duration,
+    /// Without any progress; at most `total`.
+    pub(super) step: Duration,
 }
 
 pub(super) enum Verdict {
     Passed,
     /// These peers, a majority of the voters, were much faster.
     SlowerThan(Vec<u64>),
-    /// Neither this member nor a majority of others finished.
+    /// This member is slow, and too few peers finished for a comparison.
     Unknown,
 }
 
 impl Member {
-    /// Runs a test here and, unless it is quick, on the other voters. Up to `minimum` always passes.
-    pub(super) async fn compare_with_peers(
-        &self,
-        resource: Resource,
-        minimum: Duration,
-    ) -> Verdict {
+    /// Runs a test here and, unless it is quick, on the other voters.
+    pub(super) async fn compare_with_peers(&self, resource: Resource, grace: Grace) -> Verdict {
+        tracing::debug!(?resource, "running a self-test");
         let kind = match resource {
             Resource::Disk => Kind::Disk(Nothing {}),
             Resource::Apply => Kind::Apply(self.committed_index()),
             Resource::Network => Kind::Network(Nothing {}),
         };
-        let distance = self.distance_allowance(&kind);
+        let (started, distance) = (Instant::now(), self.distance_allowance(&kind));
+        let steps = watch::Sender::new(());
+        let limit = grace.total + distance + COMPARISON_TIMEOUT * resource.equal_steps();
         let peers = async {
-            sleep(minimum / 4).await;
-            let Some(results) = self.test_peers(&kind).await else {
-                sleep(minimum + PEER_TIMEOUT).await;
+            let head_start = grace.step / 4;
+            sleep(head_start).await;
+            let majority = self.other_voters().1;
+            let Some(results) = first_successes(majority, self.test_peers(&kind)).await else {
+                sleep(grace.step + PEER_TIMEOUT).await;
                 return Verdict::Unknown;
             };
-            let slowest = results
-                .iter()
-                .map(|(_, took)| *took)
-                .max()
-                .unwrap_or_default();
-            wait_while_running((slowest * resource.tolerance()).max(minimum * 3 / 4) + distance)
-                .await;
+            let slowest = results.iter().map(|(_, took)| *took).max();
+            let allowed = slowest.unwrap_or_default() * resource.tolerance();
+            let total = allowed.max(grace.total - head_start) + distance;
+            let step = (allowed / resource.equal_steps()).max(grace.step - head_start) + distance;
+            tokio::select! {
+                biased;
+                () = wait_while_running(total) => {}
+                () = wait_for_stall(steps.subscribe(), step) => {}
+            }
             Verdict::SlowerThan(results.into_iter().map(|(id, _)| id).collect())
         };
         tokio::select! {
             biased;
-            Some(()) = self.run_test(&kind, self.id()) => Verdict::Passed,
-            verdict = peers => verdict,
-            () = sleep(minimum + distance + COMPARISON_TIMEOUT) => Verdict::Unknown,
+            Some(()) = self.run_test(&kind, self.id(), &steps) => {}
+            verdict = peers => return verdict,
+            () = sleep(limit) => return Verdict::Unknown,
         }
+        // A slow member also wins the race against a dead peer, which is no sign of recovery.
+        let took = started.elapsed().saturating_sub(distance);
+        let needs_proof = took > grace.total && self.0.impairments.has(resource.impairment());
+        match !needs_proof
+            || self
+                .has_peer_as_slow(&kind, took / resource.tolerance())
+                .await
+        {
+            true => Verdict::Passed,
+            false => Verdict::Unknown,
+        }
+    }
+
+    /// Whether another voter takes at least so long, or there is none to compare with.
+    async fn has_peer_as_slow(&self, kind: &Kind, least: Duration) -> bool {
+        let tests = self.test_peers(kind);
+        let is_slow =
+            |result: Option<(u64, Duration)>| ready(result.is_some_and(|(_, took)| took >= least));
+        tests.is_empty() || tests.any(is_slow).await
     }
 
     /// Runs a test for a peer.
@@ -113,26 +159,47 @@ impl Member {
             _ if self.is_quarantined() || Resource::ALL.iter().any(is_impaired) => return None,
             _ => Bytes::new(),
         };
-        let (started, distance) = (Instant::now(), self.distance_allowance(&kind));
-        let run = async {
-            self.run_test(&kind, test.sender).await?;
-            let took = started.elapsed().saturating_sub(distance);
-            // A successor must sync its vote, and an idle disk can hang unnoticed.
-            if matches!(kind, Kind::Apply(_) | Kind::Network(_)) {
-                self.0.wal.next_sync().await;
-            }
-            took.as_micros().try_into().ok()
+        let took = match kind {
+            Kind::Disk(_) => timeout(SYNC_TIMEOUT, self.time_syncs()).await.ok()?,
+            _ => self.time_test(&kind, test.sender).await?,
         };
-        let micros = timeout(PEER_TIMEOUT + distance, run).await.ok()??;
+        // A successor must sync its vote, and an idle disk can hang unnoticed.
+        if matches!(kind, Kind::Apply(_) | Kind::Network(_)) {
+            timeout(SYNC_TIMEOUT, self.0.wal.next_sync()).await.ok()?;
+        }
+        let micros = took.as_micros().try_into().ok()?;
         Some(SelfTestResult { micros, padding })
     }
 
-    /// `None` if the test fails. The caller brings the deadline.
-    async fn run_test(&self, kind: &Kind, sender: u64) -> Option<()> {
+    /// The duration of the disk test, extrapolated if the disk is slow.
+    async fn time_syncs(&self) -> Duration {
+        let started = Instant::now();
+        for done in 1..=REPETITIONS {
+            self.0.wal.next_sync().await;
+            if started.elapsed() >= SAMPLE_TIME {
+                // The first sync may have been under way.
+                return (started.elapsed() / done).max(self.0.wal.timing().latest()) * REPETITIONS;
+            }
+        }
+        started.elapsed()
+    }
+
+    async fn time_test(&self, kind: &Kind, sender: u64) -> Option<Duration> {
+        let (started, distance) = (Instant::now(), self.distance_allowance(kind));
+        let steps = watch::Sender::new(());
+        timeout(PEER_TIMEOUT + distance, self.run_test(kind, sender, &steps))
+            .await
+            .ok()??;
+        Some(started.elapsed().saturating_sub(distance))
+    }
+
+    /// Signals each sync or batch on `steps`; `None` if the test fails. The caller brings the deadline.
+    async fn run_test(&self, kind: &Kind, sender: u64, steps: &watch::Sender<()>) -> Option<()> {
         match kind {
             Kind::Disk(_) => {
                 for _ in 0..REPETITIONS {
                     self.0.wal.next_sync().await;
+                    steps.send_replace(());
                 }
             }
             // A member that works off a backlog passes.
@@ -143,6 +210,7 @@ impl Member {
                         break;
                     }
                     applied.changed().await.ok()?;
+                    steps.send_replace(());
                 }
             }
             Kind::Network(_) => {
@@ -175,21 +243,52 @@ impl Member {
         (reply.self_test.is_some() || reply.member_id == id).then_some(())
     }
 
-    /// The times of the first other voters that form a majority.
-    async fn test_peers(&self, kind: &Kind) -> Option<Vec<(u64, Duration)>> {
-        let (others, majority) = self.other_voters();
-        let call = |id| async move {
-            let mut client = self.open_channel(id)?;
-            let reply = client
-                .describe(self.test_request(kind.clone()))
-                .await
-                .ok()?;
-            Some((
-                id,
-                Duration::from_micros(reply.into_inner().self_test?.micros),
-            ))
-        };
-        first_successes(majority, others.into_iter().map(call).collect()).await
+    /// The times of the other voters, as they finish.
+    fn test_peers(
+        &self,
+        kind: &Kind,
+    ) -> FuturesUnordered<impl Future<Output = Option<(u64, Duration)>>> {
+        let limit = PEER_TIMEOUT + SYNC_TIMEOUT + self.distance_allowance(kind);
+        let call =
+            |id| async move { Some((id, timeout(limit, self.test_peer(id, kind)).await.ok()??)) };
+        self.other_voters().0.into_iter().map(call).collect()
+    }
+
+    async fn test_peer(&self, id: u64, kind: &Kind) -> Option<Duration> {
+        let mut client = self.open_channel(id)?;
+        let reply = client.describe(self.test_request(kind.clone())).await;
+        let reply = reply.ok()?.into_inner();
+        let is_earlier_release = reply.member_id == id && reply.wall_millis.is_none();
+        if is_earlier_release && !reply.paused && !reply.quarantined {
+            return self.estimate_peer(id, client, kind).await;
+        }
+        Some(Duration::from_micros(reply.self_test?.micros))
+    }
+
+    /// Observes the progress of a peer whose release runs no tests. The estimate is high, so that only a member that
+    /// hangs or nearly does loses against it.
+    async fn estimate_peer(&self, id: u64, mut client: Client, kind: &Kind) -> Option<Duration> {
+        let started = Instant::now();
+        match kind {
+            // It acknowledges only what it has synced.
+            Kind::Disk(_) => {
+                let last = self.0.wal.last()?.index;
+                while self.consensus().matched_by(id)? < last {
+                    sleep(WAIT_STEP).await;
+                }
+                // It may have had nothing to sync, so it is assumed to be no faster than this disk was.
+                let sync = started.elapsed().max(self.0.wal.timing().latest());
+                return Some(sync.max(ESTIMATE_MIN) * REPETITIONS);
+            }
+            // It has a hash only for a revision that it has applied.
+            Kind::Apply(_) => {
+                let revision = self.0.mvcc.revision() + 1;
+                client.hash(HashQuery { revision }).await.ok()?;
+            }
+            // Its links cannot be tested from here. If they share the fault, one election is wasted.
+            _ => self.consensus().is_leader().then_some(())?,
+        }
+        Some(started.elapsed().max(ESTIMATE_MIN))
     }
 
     /// A new connection might not work: a TLS handshake needs large packets.
@@ -246,6 +345,17 @@ async fn first_successes<T>(
         results.extend(calls.next().await?);
     }
     Some(results)
+}
+
+/// Resolves once a test has made no step for `span`.
+async fn wait_for_stall(mut steps: watch::Receiver<()>, span: Duration) {
+    loop {
+        tokio::select! {
+            biased;
+            Ok(()) = steps.changed() => {}
+            () = wait_while_running(span) => return,
+        }
+    }
 }
 
 /// Sleeps in short steps, so that time in which the process gets no CPU does not count against its test.

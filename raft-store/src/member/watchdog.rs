@@ -11,7 +11,8 @@ use tokio::time::{Instant, sleep};
 
 use super::Member;
 use super::impairment::Impairment;
-use super::self_test::{Resource, Verdict};
+use super::self_test::{Grace, Resource, Verdict};
+use crate::position::LogPosition;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause after a test is this multiple of its duration, within bounds: tests add to the load on what is slow.
@@ -20,6 +21,10 @@ const PAUSE_MIN: Duration = Duration::from_secs(1);
 const PAUSE_MAX: Duration = Duration::from_secs(5);
 /// Each false alarm quadruples the time that a test may take, up to this limit.
 const TEST_TIME_MAX: Duration = Duration::from_secs(30);
+/// A test that makes no progress gets at most this many election timeouts, whatever the false alarms.
+const STALL_TIMEOUTS_MAX: u32 = 4;
+/// The pause before slow disks are compared again, since the peers' may have recovered.
+const SLOW_DISKS_PAUSE: Backoff = Backoff::new(Duration::from_secs(15), Duration::from_secs(120));
 const FALSE_ALARM_MEMORY: Duration = Duration::from_secs(600);
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -30,7 +35,10 @@ pub(super) async fn run(member: Member) {
 }
 
 async fn watch(member: &Member, resource: Resource) {
-    let (mut backlog, mut alarms) = (Backlog::default(), Alarms::default());
+    let (mut backlog, mut slow_disks) = (Backlog::default(), None::<SlowDisks>);
+    let (mut as_leader, mut as_follower) = (Alarms::default(), Alarms::default());
+    // An impairment counts for the role in which it began.
+    let mut is_leader = false;
     let (mut term, mut next_test) = (member.term(), Instant::now());
     loop {
         sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
@@ -38,13 +46,29 @@ async fn watch(member: &Member, resource: Resource) {
         if member.term() != term {
             (term, next_test, backlog) = (member.term(), now, Backlog::default());
         }
-        let is_suspect = has_symptom(member, resource, &mut backlog)
-            || member.0.impairments.has(resource.impairment());
-        if !is_suspect || now < next_test {
+        let is_impaired = member.0.impairments.has(resource.impairment());
+        if !has_symptom(member, resource, &mut backlog) && !is_impaired {
+            slow_disks = None;
             continue;
         }
-        let minimum = alarms.test_time(member.config().timings.election_max, now);
-        let verdict = member.compare_with_peers(resource, minimum).await;
+        let is_explained = slow_disks
+            .as_ref()
+            .is_some_and(|known| known.explains(member, now));
+        if is_explained || now < next_test {
+            continue;
+        }
+        if !is_impaired {
+            is_leader = member.consensus().is_leader();
+        }
+        let alarms = if is_leader {
+            &mut as_leader
+        } else {
+            &mut as_follower
+        };
+        let grace = alarms.grace(member.config().timings.election_max, now);
+        let verdict = member.compare_with_peers(resource, grace).await;
+        let has_disk_passed = resource == Resource::Disk && matches!(verdict, Verdict::Passed);
+        slow_disks = has_disk_passed.then(|| SlowDisks::new(member, slow_disks));
         next_test = Instant::now() + (now.elapsed() * PAUSE_FACTOR).clamp(PAUSE_MIN, PAUSE_MAX);
         match verdict {
             Verdict::Passed => {
@@ -91,7 +115,7 @@ fn has_symptom(member: &Member, resource: Resource, backlog: &mut Backlog) -> bo
                 true => backlog.age(committed, last, now),
                 false => backlog.age(last, consensus.contact.leader_commit(), now),
             };
-            age >= timeout / 2 || consensus.contact.has_stalled_calls()
+            age >= consensus.stall_threshold() || consensus.contact.has_stalled_calls()
         }
     }
 }
@@ -125,6 +149,34 @@ async fn resign(member: &Member, resource: Resource, healthy: &[u64]) {
         .consensus()
         .resign(&successors, resource == Resource::Disk)
         .await;
+}
+
+/// A disk test that passed although syncs are slow: the peers' disks are no better.
+#[derive(Clone, Copy)]
+struct SlowDisks {
+    tested: Instant,
+    pause: Duration,
+    sync: Duration,
+    last_entry: Option<LogPosition>,
+}
+
+impl SlowDisks {
+    fn new(member: &Member, previous: Option<Self>) -> Self {
+        Self {
+            tested: Instant::now(),
+            pause: SLOW_DISKS_PAUSE.after(previous.map_or(Duration::ZERO, |known| known.pause)),
+            sync: member.0.wal.timing().latest(),
+            last_entry: member.0.wal.last(),
+        }
+    }
+
+    /// Whether the result still stands. The tests' own slow syncs are no reason for another test.
+    fn explains(&self, member: &Member, now: Instant) -> bool {
+        let timing = member.0.wal.timing();
+        let sync = timing.busy_for().unwrap_or_default().max(timing.latest());
+        let is_due = now - self.tested >= self.pause && member.0.wal.last() != self.last_entry;
+        sync <= self.sync * 2 && !is_due
+    }
 }
 
 /// Samples how long one log index takes to catch up with another.
@@ -171,8 +223,10 @@ impl Alarms {
     }
 
     /// The time that the next test may take in any case.
-    fn test_time(&self, least: Duration, now: Instant) -> Duration {
-        Backoff::new(least, TEST_TIME_MAX).nth(self.recent(now) * 2)
+    fn grace(&self, least: Duration, now: Instant) -> Grace {
+        let total = Backoff::new(least, TEST_TIME_MAX).nth(self.recent(now) * 2);
+        let step = total.min(least * STALL_TIMEOUTS_MAX);
+        Grace { total, step }
     }
 }
 
@@ -207,8 +261,9 @@ mod tests {
         for (failures, seconds) in [(0, 1), (2, 1), (1, 4), (1, 16), (1, 30)] {
             (0..failures).for_each(|_| alarms.failed());
             alarms.passed(now);
-            assert_eq!(alarms.test_time(SECOND, now), SECOND * seconds);
+            let (total, step) = (SECOND * seconds, SECOND * seconds.min(4));
+            assert_eq!(alarms.grace(SECOND, now), Grace { total, step });
         }
-        assert_eq!(alarms.test_time(SECOND, now + FALSE_ALARM_MEMORY), SECOND);
+        assert_eq!(alarms.grace(SECOND, now + FALSE_ALARM_MEMORY).total, SECOND);
     }
 }
