@@ -436,6 +436,21 @@ fn simulation_a_snapshot_passes_a_slow_link() {
 }
 
 #[test]
+fn simulation_a_snapshot_does_not_acknowledge_unsynced_entries() {
+    let mut bed = cluster(1, 3, |config| {
+        config.limits.checkpoint_log_bytes = 1 << 10;
+        config.limits.log_entries_kept = 1;
+    });
+    HUNG.inject(&bed, 2);
+    bed.fill(20, 100);
+    bed.idle(seconds(15));
+    assert!(bed.logged("sending a snapshot") > 0);
+    bed.restart(2);
+    bed.wait_until_serving(2);
+    bed.write(2);
+}
+
+#[test]
 fn simulation_mutants_are_caught_impaired_leader_stays() {
     for fault in [Fault::Outbound(DropsLarge), Fault::Inbound(Rejects)] {
         let mut bed = cluster(1, 3, |config| config.mutants.impaired_leader_stays = true);

@@ -558,6 +558,16 @@ impl Peer for PeerService {
         self.admit_snapshot(&snapshot.snapshot).await?;
         let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
         let response = self.call_raft(response).await?;
+        // openraft acknowledges a snapshot that the log already covers at once, although that log may not be synced.
+        // Its reply to an empty append waits for the sync.
+        let barrier = AppendEntriesRequest {
+            vote,
+            prev_log_id: None,
+            entries: Vec::new(),
+            leader_commit: None,
+        };
+        self.call_raft(self.consensus.raft.append_entries(barrier))
+            .await?;
         Ok(Response::new(peer::SnapshotReply {
             vote: Some(vote_to_pb(&response.vote)),
         }))

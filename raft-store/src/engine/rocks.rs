@@ -387,10 +387,7 @@ mod tests {
             batch
         };
         let stop_at = |files| {
-            let triggers = [
-                ("level0_file_num_compaction_trigger", "16"),
-                ("level0_stop_writes_trigger", files),
-            ];
+            let triggers = [("level0_stop_writes_trigger", files)];
             let family = engine.family(Space::Kv).unwrap();
             engine.db.set_options_cf(family, &triggers).unwrap();
         };
