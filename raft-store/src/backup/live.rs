@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use seams::Seams;
 
 use crate::backup::boundary::{MemberFormat, Start, States, WAL_DIR};
@@ -208,7 +209,7 @@ impl Stopped for Directories {
             committed: wal.committed(),
             applied: mvcc.applied(),
             revision: mvcc.revision(),
-            membership: mvcc.membership().map(|(_, membership)| membership),
+            membership: committed_membership(&wal, &mvcc, dir)?,
         })
     }
 
@@ -226,6 +227,25 @@ impl Stopped for Directories {
         replay(&wal, &mvcc, dir)?;
         Ok(Box::new(LiveSource::open(&mvcc, header)?))
     }
+}
+
+/// After a crash, the database may lack membership changes that only the log has.
+fn committed_membership(wal: &Wal, mvcc: &Mvcc, dir: &Path) -> Result<Option<Bytes>> {
+    let mut newest = mvcc.membership().map(|(_, membership)| membership);
+    let mut next = mvcc.applied().map_or(0, |applied| applied.index + 1);
+    let end = wal.committed().map_or(0, |committed| committed.index + 1);
+    while next < end {
+        let records = wal
+            .read(next, end, REPLAY_BYTES)
+            .map_err(BackupError::io("read the Raft log of", dir))?;
+        next = records.last().map_or(end, |last| last.position.index + 1);
+        for record in records {
+            if let (_, Entry::Membership(membership)) = entry(record, dir)? {
+                newest = Some(membership);
+            }
+        }
+    }
+    Ok(newest)
 }
 
 /// Applies the rest of a log to a state.

@@ -57,7 +57,7 @@ pub struct Standing {
     pub applied: Option<LogPosition>,
     /// The revision of the applied state on disk; entries after `applied` add to it.
     pub revision: i64,
-    /// The membership in the applied state, encoded.
+    /// The newest membership that is known to be committed, encoded.
     pub membership: Option<Bytes>,
 }
 
@@ -419,7 +419,7 @@ fn check_related(first: &Identity, other: &Identity, dir: &Path) -> Result<()> {
     )))
 }
 
-/// The cluster's members as the applied state knows them, or else the founders.
+/// The cluster's members as last committed, or else the founders.
 pub(super) fn known_members(
     candidate: &Candidate,
     format: &dyn MemberFormat,

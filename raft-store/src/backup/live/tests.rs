@@ -268,7 +268,7 @@ fn stopped_member(here: &Directories, home: &TempDir, flushed: usize) -> (PathBu
     RealDisk.create_dir_all(&dir.join("db")).unwrap();
     let records = entries.iter().map(|(position, entry)| {
         let (kind, payload) = match entry {
-            Entry::Blank => (0, bytes::Bytes::new()),
+            Entry::Blank => (0, Bytes::new()),
             Entry::Command(bytes) => (1, bytes.clone()),
             Entry::Membership(bytes) => (2, bytes.clone()),
         };
@@ -363,6 +363,33 @@ fn a_stopped_member_is_recovered_with_what_only_its_log_holds() {
         // The new directory can be looked at like any other.
         recover::plan(&[dir], &here.seams, &TextFormat, &here).unwrap();
     }
+}
+
+#[test]
+fn a_membership_that_only_the_log_holds_is_recovered() {
+    let (home, here) = (tempfile::tempdir().unwrap(), directories(false));
+    let (dir, _) = stopped_member(&here, &home, 120);
+    let moved = MemberInfo {
+        id: 1,
+        name: "m1".to_owned(),
+        peer_urls: vec!["https://moved:2380".to_owned()],
+    };
+    let position = at(work().len());
+    let payload = TextFormat.encode_membership(std::slice::from_ref(&moved));
+    tokio::runtime::Runtime::new().unwrap().block_on(async {
+        let (tasks, path) = (here.seams.tasks(), dir.join(WAL_DIR));
+        let (wal, _) = Wal::open(&path, &here.seams, &tasks, WalConfig::default()).unwrap();
+        let record = LogRecord {
+            position,
+            kind: 2,
+            payload,
+        };
+        wal.append(vec![record], Box::new(|synced| synced.unwrap()));
+        wal.save_committed(position);
+        tasks.shutdown().await;
+    });
+    let plan = recover::plan(&[dir], &here.seams, &TextFormat, &here).unwrap();
+    assert_eq!(plan.survivor, moved);
 }
 
 #[test]
