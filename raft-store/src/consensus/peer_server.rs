@@ -197,12 +197,18 @@ impl PeerService {
 
     /// Stops this member rather than let a snapshot replace writes that the cluster has lost. Raft must not get that
     /// snapshot: it would drop the log before the state machine could object.
-    async fn admit_snapshot(&self, snapshot: &SnapshotDir) -> Result<(), Status> {
+    async fn admit_snapshot(&self, vote: &Vote, snapshot: &SnapshotDir) -> Result<(), Status> {
+        // Raft rejects a deposed leader's snapshot, so that one replaces nothing.
+        if self.consensus.log.is_outvoted(vote) {
+            return Ok(());
+        }
         let divergence = self.consensus.state_machine.divergence(snapshot).await;
         match divergence.map_err(io_status)? {
             None => Ok(()),
             // This member's data is known to be corrupt.
-            Some(Divergence::Data(_)) if self.local.check_data().is_err() => Ok(()),
+            Some(Divergence::Data(_)) if self.local.check_data() == Err(Error::Quarantined) => {
+                Ok(())
+            }
             Some(Divergence::Term(entry) | Divergence::Data(entry)) => {
                 self.local.lost_commit(entry);
                 Err(Status::data_loss(format!(
@@ -555,7 +561,7 @@ impl Peer for PeerService {
                 "a snapshot of a later term than its sender's",
             ));
         }
-        self.admit_snapshot(&snapshot.snapshot).await?;
+        self.admit_snapshot(&vote, &snapshot.snapshot).await?;
         let response = self.consensus.raft.install_full_snapshot(vote, snapshot);
         let response = self.call_raft(response).await?;
         // openraft acknowledges a snapshot that the log already covers at once, although that log may not be synced.

@@ -60,9 +60,9 @@ impl Member {
     pub(super) fn stop_for_lost_commit(&self, entry: u64) {
         self.stop_for_directory(format!(
             "the cluster has lost acknowledged writes from log entry {entry} or before: its leader \
-             was elected by a member whose disk was rolled back. Keep a copy of {}, which still has \
-             them. Then remove this member with `trireme member remove {:x}`, empty the directory \
-             and start it with --join",
+             was elected by a member whose disk was rolled back (or, rarely, its data or this \
+             member's is corrupt). Keep a copy of {}, which still has the writes. Then remove this \
+             member with `trireme member remove {:x}`, empty the directory and start it with --join",
             self.config().data_dir.display(),
             self.id()
         ));

@@ -9,9 +9,13 @@
 use std::fs;
 use std::path::Path;
 
+use futures::{TryStreamExt, stream};
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member, StartError};
 use raft_store::pb::etcdserverpb::CompactionRequest;
+use raft_store::pb::peer::peer_client::PeerClient;
+use raft_store::pb::peer::{SnapshotChunk, SnapshotFetch};
+use tonic::transport::Endpoint;
 
 use crate::support::{Cluster, eventually, get, put};
 
@@ -279,4 +283,41 @@ async fn a_snapshot_does_not_replace_the_writes_that_a_rollback_has_voted_away()
     })
     .await;
     assert_writes_are_kept(&mut cluster, revision).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_snapshot_with_other_data_stops_a_member_unless_its_sender_is_deposed() {
+    let connect = async |cluster: &Cluster| {
+        let endpoint = Endpoint::from_shared(cluster.peer_url(0)).unwrap();
+        PeerClient::new(endpoint.connect().await.unwrap())
+    };
+    let (mut ours, theirs) = (Cluster::start(1).await, Cluster::start(1).await);
+    put(theirs.member(0), "key", "theirs").await.unwrap();
+    let mut sender = connect(&theirs).await;
+    let fetched = sender.fetch_snapshot(SnapshotFetch::default()).await;
+    let mut chunks: Vec<SnapshotChunk> = fetched.unwrap().into_inner().try_collect().await.unwrap();
+    while ours.member(0).term() <= theirs.member(0).term() {
+        ours.stop(0).await;
+        ours.restart(0).await;
+        ours.leader().await;
+    }
+    let member = ours.member(0);
+    put(member, "key", "ours").await.unwrap();
+
+    let mut receiver = connect(&ours).await;
+    let reply = receiver.send_snapshot(stream::iter(chunks.clone())).await;
+    assert_eq!(
+        reply.unwrap().into_inner().vote.unwrap().term,
+        member.term()
+    );
+    assert_eq!(get(member, "key").await.unwrap().unwrap(), "ours");
+
+    let offer = chunks[0].offer.as_mut().unwrap();
+    offer.vote.as_mut().unwrap().term = member.term() + 1;
+    receiver
+        .send_snapshot(stream::iter(chunks))
+        .await
+        .unwrap_err();
+    let why = stopped(member).await;
+    assert!(why.contains("has lost acknowledged writes"), "{why}");
 }
