@@ -386,9 +386,9 @@ pub(crate) async fn inject_lasting(
     time: Duration,
 ) -> Result<()> {
     let bound = observers.1.map(|monitor| monitor.requirements().bound);
-    let least = bound.unwrap_or_default() + liveness::DEFAULT_BOUND;
     for (turn, fault) in faults.iter().enumerate() {
         sleep(liveness::CALM / if turn == 0 { 5 } else { 1 }).await;
+        let least = liveness::outlasting(bound.unwrap_or_default(), *fault == Fault::SlowSyncAll);
         let lasts = least.max(time / u32::try_from(faults.len())?);
         let until = |_: &mut Dice| Instant::now() + lasts;
         fault.inject(cluster, dice, observers, until).await?;

@@ -21,5 +21,12 @@ use std::time::Duration;
 
 /// The bound of Trireme's writes and reads. A failover takes about a second; the rest is for a busy machine.
 pub const DEFAULT_BOUND: Duration = Duration::from_secs(5);
+/// While all members are slow, the bounds are this many times as long.
+const SLOWDOWN_FACTOR: u32 = 4;
 /// The time without faults before a lasting one, in which the previous target catches up and ceases to be impaired.
 pub(crate) const CALM: Duration = Duration::from_secs(10);
+
+/// The least duration of a lasting fault: an outage that ends only with its repair must exceed this bound.
+pub(crate) fn outlasting(bound: Duration, is_slowdown: bool) -> Duration {
+    bound * if is_slowdown { SLOWDOWN_FACTOR } else { 1 } + DEFAULT_BOUND
+}

@@ -6,7 +6,7 @@ use super::cluster::Plan;
 use super::nemesis::{self, Fault, Strike, Target};
 use super::workloads;
 use crate::dice::Dice;
-use crate::liveness::{CALM, DEFAULT_BOUND, Service};
+use crate::liveness::{CALM, Service, outlasting};
 
 /// The beginning of every scenario's name.
 pub const PREFIX: &str = "kubernetes-";
@@ -128,16 +128,21 @@ impl Scenario {
     /// One strike of each fault in turn, for its share of `length`, but for longer than all bounds of liveness.
     pub fn lasting_schedule(&self, seed: u64, length: Duration, bound: Duration) -> Vec<Strike> {
         let share = length / u32::try_from(self.faults.len().max(1)).unwrap_or(u32::MAX);
-        let lasts = share.max(Service::Schedule.bound(bound) + DEFAULT_BOUND);
-        let mut dice = Dice::new(seed);
-        let strike = |(&fault, number): (&Fault, u32)| Strike {
-            fault,
-            target: fault.targets()[0],
-            at: CALM + (lasts + CALM) * number,
-            lasts,
-            seed: dice.bits(),
+        let bound = Service::Schedule.bound(bound);
+        let (mut dice, mut end) = (Dice::new(seed), Duration::ZERO);
+        let strike = |&fault: &Fault| {
+            let at = end + CALM;
+            let lasts = share.max(outlasting(bound, fault == Fault::SlowSyncAll));
+            end = at + lasts;
+            Strike {
+                fault,
+                target: fault.targets()[0],
+                at,
+                lasts,
+                seed: dice.bits(),
+            }
         };
-        self.faults.iter().zip(0..).map(strike).collect()
+        self.faults.iter().map(strike).collect()
     }
 
     /// The workloads that can run on this cluster, and whose checkers can reach a verdict under these faults.
@@ -215,7 +220,8 @@ mod tests {
         let strikes = scenario.lasting_schedule(1, Duration::from_secs(1), bound);
         assert_eq!(strikes.len(), scenario.faults.len());
         for two in strikes.windows(2) {
-            assert!(two[0].lasts > Duration::from_secs(45));
+            let is_slowdown = two[0].fault == Fault::SlowSyncAll;
+            assert!(two[0].lasts.as_secs() > if is_slowdown { 180 } else { 45 });
             assert!(two[0].at + two[0].lasts < two[1].at);
         }
     }

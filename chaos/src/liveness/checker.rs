@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::SLOWDOWN_FACTOR;
 use super::event::{Event, Impact, PROCESS, Requirements, Role, Service};
 use super::health::Health;
 use crate::checkers::Report;
 use crate::history::{Process, Record};
 
-/// While all members are slow, the bounds are this many times as long.
-const SLOWDOWN_FACTOR: u32 = 4;
 /// A busy machine stalls processes that no fault names. So unless the faults stay on, one needless election of each
 /// role within this time is only counted.
 const TOLERATED_ELECTION_INTERVAL: Duration = Duration::from_secs(60);
@@ -66,7 +65,7 @@ struct Checker {
     started_at: Duration,
     /// The time of the last strike against members, or of the start.
     struck_at: Duration,
-    /// The time with a healthy majority: in all, and since `struck_at`.
+    /// The time with a healthy majority: in all, and the part since `struck_at` that counts against the bound.
     checked: Duration,
     checked_since_strike: Duration,
     /// The time and the index of the current record.
@@ -157,7 +156,7 @@ impl Checker {
         }
         if self.health.has_majority() {
             self.checked += elapsed;
-            self.checked_since_strike += elapsed;
+            self.checked_since_strike += elapsed / factor;
         }
         self.health.advance(now);
         self.now = now;
@@ -175,7 +174,7 @@ impl Checker {
     fn repair(&mut self, fault: &str) {
         let bound = self.requirements.bound;
         if self.requirements.has_lasting_faults && self.checked_since_strike <= bound {
-            let reason = format!("{fault} did not leave a healthy majority for over {bound:?}");
+            let reason = format!("{fault} did not leave a healthy majority for a whole bound");
             self.report.unknown(reason);
         }
         self.health.repair(fault);

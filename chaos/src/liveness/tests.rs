@@ -209,6 +209,13 @@ fn missing_evidence_is_unknown() {
     let lasting = || script_with(|all| all.has_lasting_faults = true);
     for (script, reason) in [
         (malformed, "malformed"),
+        (
+            lasting()
+                .strike("kill", Impact::Slowdown)
+                .serve(20, "")
+                .heal(),
+            "did not leave",
+        ),
         (script().serve(1, "bcS"), "a was not seen to write"),
         (
             script_with(|all| all.services.push(Service::Read)),
