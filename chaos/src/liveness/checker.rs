@@ -163,9 +163,11 @@ impl Checker {
     }
 
     fn strike(&mut self, fault: String, impact: Impact) {
-        // Each fault may need a failover of its own.
-        if self.health.affects_members(&impact) {
+        // Each further member may need a failover of its own.
+        if self.health.affects_healthy_members(&impact) {
             self.close_gaps(|_| true);
+        }
+        if self.health.affects_members(&impact) {
             (self.struck_at, self.checked_since_strike) = (self.now, Duration::ZERO);
         }
         self.health.strike(fault, impact);

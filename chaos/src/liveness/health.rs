@@ -67,6 +67,14 @@ impl Health {
         !matches!(impact, Impact::Hosts(hosts) if hosts.iter().all(|host| self.nodes.contains(host)))
     }
 
+    pub(super) fn affects_healthy_members(&self, impact: &Impact) -> bool {
+        let Impact::Hosts(hosts) = impact else {
+            return true;
+        };
+        self.members()
+            .any(|one| hosts.contains(one) && !self.is_impaired(one))
+    }
+
     pub(super) fn active_faults(&self) -> Vec<&str> {
         self.faults.keys().map(String::as_str).collect()
     }

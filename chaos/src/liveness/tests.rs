@@ -130,9 +130,14 @@ fn scheduling_may_also_wait_for_a_lease() {
 }
 
 #[test]
-fn only_a_strike_against_members_restarts_the_bound() {
+fn only_a_strike_against_a_healthy_member_restarts_the_bound() {
     let down = || script().kill("a").serve(4, "");
-    down().strike("pause", hosts("a")).serve(4, "").finds(&[]);
+    script().serve(4, "").kill("a").serve(4, "").finds(&[]);
+    down()
+        .strike("pause", hosts("a"))
+        .serve(4, "")
+        .finds(&[OUTAGE; 2]);
+    down().heal().kill("a").serve(4, "").finds(&[OUTAGE; 2]);
     down()
         .strike("cut", hosts("n"))
         .serve(4, "")
