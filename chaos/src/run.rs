@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use crate::cluster::{Cluster, OldMembers, Plan};
 use crate::dice::Dice;
 use crate::evidence::{RunInfo, Trouble};
-use crate::faults::{self, Fault};
+use crate::faults::{self, Fault, GRAY_FAULTS};
 use crate::history::Recorder;
 use crate::liveness::{Monitor, Requirements, Role, Service};
 use crate::plants::Plant;
@@ -190,8 +190,10 @@ async fn inject(
 /// Acknowledged writes that a run must have: a tenth of what an unhurt one makes.
 fn writes_min(scenario: &Scenario, time: Duration) -> i64 {
     let per_second = match scenario.workload {
-        // Each write then takes most of a second.
-        _ if scenario.faults == [Fault::SlowSyncAll] => 1,
+        // Clients then spend most of their time waiting for a slow member.
+        _ if scenario.is_lasting || scenario.faults.iter().any(|one| GRAY_FAULTS.contains(one)) => {
+            1
+        }
         Workload::Lease => 1,
         _ => i64::from(CALLS_PER_SECOND) / 20,
     };
