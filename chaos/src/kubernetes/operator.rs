@@ -65,6 +65,8 @@ pub(super) struct Session<'a> {
     endpoints: &'a Endpoints,
     recorder: &'a Recorder,
     dir: &'a Path,
+    /// Whether it is known that no fault strikes.
+    is_calm: bool,
     /// Holds the commands' kubeconfigs, so that credentials stay out of the evidence.
     private: TempDir,
 }
@@ -75,12 +77,14 @@ impl<'a> Session<'a> {
         endpoints: &'a Endpoints,
         recorder: &'a Recorder,
         dir: &'a Path,
+        has_faults: bool,
     ) -> Result<Session<'a>> {
         Ok(Session {
             user,
             endpoints,
             recorder,
             dir,
+            is_calm: !has_faults && !endpoints.is_foreign,
             private: tempfile::tempdir()?,
         })
     }

@@ -152,7 +152,8 @@ async fn exercise(
 ) -> Result<()> {
     info.system = target.create_namespace().await?;
     info.required.servers = target.endpoints.urls.len();
-    let session = Session::new(&settings.user, &target.endpoints, recorder, dir)?;
+    let has_faults = !info.required.faults.is_empty();
+    let session = Session::new(&settings.user, &target.endpoints, recorder, dir, has_faults)?;
     session.apply_manifests().await?;
     let work = async {
         session.check_before().await?;
@@ -172,7 +173,6 @@ async fn exercise(
             None => None,
         };
         let stop = CancellationToken::new();
-        let has_faults = !info.required.faults.is_empty();
         let faults = async {
             let injected = target.inject(settings).await;
             recorder.nemesis("end", Value::Null);

@@ -116,7 +116,8 @@ impl Session<'_> {
 
     async fn attempt(&self, command: &str, phase: Phase, turn: usize) -> Result<Attempt> {
         // Under faults, a slow server may be about to fail the command's requests. Otherwise it is only busy.
-        let probe_timeout = Duration::from_secs(if phase == Phase::During { 1 } else { 10 });
+        let is_under_faults = phase == Phase::During && !self.is_calm;
+        let probe_timeout = Duration::from_secs(if is_under_faults { 1 } else { 10 });
         let is_available = |server| self.endpoints.is_available(server, probe_timeout);
         let urls = &self.endpoints.urls;
         let mut server = turn % urls.len();
