@@ -201,6 +201,16 @@ impl Outcome {
         self.must(holds, "no violation")
     }
 
+    /// Fails unless every checker reached a verdict, and found no other kind of violation than this one.
+    #[track_caller]
+    pub(crate) fn must_be_valid_except(self, anomaly: &str) -> Outcome {
+        let passes = |report: &Report| {
+            report.unknown.is_none() && report.anomalies.iter().all(|one| one.kind == anomaly)
+        };
+        let holds = matches!(self.code, Some(0 | 1)) && self.reports.iter().all(passes);
+        self.must(holds, &format!("no violation but {anomaly}"))
+    }
+
     /// Fails unless `report.html` in the directory of `--out` has this text.
     #[track_caller]
     pub(crate) fn must_report(self, text: &str) -> Outcome {

@@ -1,15 +1,16 @@
 //! The liveness checker on real processes, under faults that stay on.
 
-use chaos::checkers::Verdict::{Invalid, Valid};
+use chaos::checkers::Verdict::Invalid;
 
 use crate::harness::{kubernetes, run, trireme};
 
+/// A busy machine stalls healthy leaders too, so needless elections are left to the simulation.
 #[test]
 fn cluster_serves_while_the_disk_of_its_leader_hangs() {
     run("set-lasting-hung-disk", 1, 1)
         .with(&["--liveness-bound", "12"])
-        .must_be_valid()
-        .must_say("liveness", Valid, "")
+        .outcome()
+        .must_be_valid_except("needless-election")
         .must_count("liveness", "elections");
 }
 
