@@ -59,8 +59,7 @@ pub struct RemoteConfig {
     pub probe_interval: Duration,
     /// A probe without an answer for this long ends the connection.
     pub probe_timeout: Duration,
-    /// How long a watch looks for an endpoint that serves it before it fails. With zero, a watch fails as soon
-    /// as its stream breaks, for readers that must check whether the store's data was replaced meanwhile.
+    /// How long a watch looks for an endpoint that serves it before it fails.
     pub watch_patience: Duration,
 }
 
@@ -85,6 +84,7 @@ impl RemoteConfig {
 #[derive(Clone)]
 pub struct RemoteStore {
     inner: Arc<Inner>,
+    resumes_watches: bool,
 }
 
 struct Inner {
@@ -118,7 +118,16 @@ impl RemoteStore {
         };
         Ok(RemoteStore {
             inner: Arc::new(inner),
+            resumes_watches: true,
         })
+    }
+
+    /// The same store, but a watch fails as soon as its stream breaks. This is for readers that must check whether
+    /// the store's data was replaced before they resume.
+    #[must_use]
+    pub fn without_watch_resumption(mut self) -> RemoteStore {
+        self.resumes_watches = false;
+        self
     }
 
     /// The same store, but only through the endpoint with this index (modulo their number).
@@ -132,6 +141,7 @@ impl RemoteStore {
         };
         RemoteStore {
             inner: Arc::new(inner),
+            resumes_watches: self.resumes_watches,
         }
     }
 

@@ -200,7 +200,7 @@ impl RemoteWatch {
         }
         let refused = matches!(&failure, Failure::Refused(status)
             if !matches!(status.code(), Code::Unavailable | Code::Cancelled | Code::Unknown | Code::Internal));
-        if refused || self.store.inner.config.watch_patience.is_zero() {
+        if refused || !self.store.resumes_watches {
             return Err(failure.into_error());
         }
         if let Some((_, ask_at)) = &mut self.wanted {

@@ -84,8 +84,6 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
 fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<RemoteStore> {
     let endpoints = config.etcd_servers.iter().map(Url::to_string);
     let mut remote = RemoteConfig::new(endpoints);
-    // The watch cache reconnects by itself, after checking that the store still has the same data.
-    remote.watch_patience = std::time::Duration::ZERO;
     if let Some(ca) = &config.etcd_cafile {
         let identity = config
             .etcd_certfile
@@ -105,7 +103,8 @@ fn remote(config: &ApiServerConfig, seams: &Seams, tasks: &Tasks) -> Result<Remo
         );
         remote.tls = Some(tls);
     }
-    Ok(RemoteStore::new(remote, seams, tasks)?)
+    // The watch cache reconnects by itself, after checking that the store still has the same data.
+    Ok(RemoteStore::new(remote, seams, tasks)?.without_watch_resumption())
 }
 
 /// A running API server; its tasks end before those of its store.

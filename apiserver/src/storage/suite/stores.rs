@@ -67,12 +67,8 @@ impl Stores {
 
 pub(super) fn remote(endpoints: impl IntoIterator<Item = String>) -> Arc<dyn Store> {
     let seams = Seams::real();
-    let config = RemoteConfig {
-        watch_patience: Duration::ZERO,
-        ..RemoteConfig::new(endpoints)
-    };
-    let store = RemoteStore::new(config, &seams, &seams.tasks());
-    Arc::new(store.unwrap())
+    let store = RemoteStore::new(RemoteConfig::new(endpoints), &seams, &seams.tasks());
+    Arc::new(store.unwrap().without_watch_resumption())
 }
 
 /// A cluster whose members can be cut off.
