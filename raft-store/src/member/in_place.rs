@@ -7,13 +7,14 @@
 
 mod journal;
 
+use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use seams::{Disk, Seams};
 use thiserror::Error;
 
-use self::journal::{Journal, STAGING_DIR};
+use self::journal::{Join, Journal, STAGING_DIR};
 use super::config::{Config, RecordConfig, Start};
 use super::identity::{IDENTITY_FILE, Identity, Retired};
 use super::start::LOCK_FILE;
@@ -45,7 +46,7 @@ pub enum InPlaceError {
 
 /// A data directory that is about to be restored.
 pub struct InPlace {
-    /// The peer URLs of the other members.
+    /// The peer URLs of the other members, and of those that an earlier restore named.
     pub peer_urls: Vec<String>,
     own: MemberInfo,
     cluster_id: u64,
@@ -85,20 +86,16 @@ impl InPlace {
                 "its member has left the cluster. Restore on a current master",
             ));
         }
-        let peer_urls = match record::peer_urls(disk, kept, identity.cluster_id) {
-            Some(urls) => urls,
-            // It has not run since the last restore.
-            None if !identity.has_log => lineage
-                .superseded
-                .last()
-                .map(|old| old.peer_urls.clone())
-                .unwrap_or_default(),
-            None => {
-                return Err(refused(
-                    "the member record, which names the other members, is missing. Start the member once",
-                ));
-            }
-        };
+        let current = record::peer_urls(disk, kept, identity.cluster_id);
+        // A member without a log has not run since it was restored.
+        if current.is_none() && identity.has_log {
+            return Err(refused(
+                "the member record, which names the other members, is missing. Start the member once",
+            ));
+        }
+        // Followers of an earlier restore may join at any moment, also after the record was read.
+        let earlier = lineage.superseded.iter().map(|old| old.peer_urls.clone());
+        let peer_urls: BTreeSet<String> = earlier.chain(current).flatten().collect();
         Ok(Self {
             peer_urls: peer_urls
                 .into_iter()
@@ -201,21 +198,23 @@ pub fn complete_if_stopped(disk: &dyn Disk, dir: &Path) -> Result<bool, StartErr
     Ok(true)
 }
 
-/// Carries out a committed restore. A follower's configuration then joins the restored cluster.
-pub(super) fn before_start(mut config: Config, disk: &dyn Disk) -> Result<Config, StartError> {
+/// Carries out a committed restore. A follower's configuration then joins the restored cluster. Returns the IDs of the
+/// clusters that it must not join.
+pub(super) fn before_start(config: &mut Config, disk: &dyn Disk) -> Result<Vec<u64>, StartError> {
     let dir = &config.data_dir;
     if Journal::load(disk, dir)?.is_none() {
-        return Ok(config);
+        return Ok(Vec::new());
     }
     if !complete_if_stopped(disk, dir)? {
         let message = format!("{} is in use by another process", dir.display());
         return Err(StartError::InUse(message));
     }
-    if let Some(peers) = Journal::load(disk, dir)?.and_then(|journal| journal.join) {
-        let learner = matches!(config.start, Start::Join { learner: true, .. });
-        config.start = Start::Join { peers, learner };
-    }
-    Ok(config)
+    let Some(join) = Journal::load(disk, dir)?.and_then(|journal| journal.join) else {
+        return Ok(Vec::new());
+    };
+    let (peers, learner) = (join.peers, join.learner);
+    config.start = Start::Join { peers, learner };
+    Ok(join.former_clusters)
 }
 
 /// Ends the journal of a follower that has its new identity.
@@ -232,27 +231,10 @@ pub(super) fn follow(member: &Member, peer: &DescribeReply) -> Option<String> {
     if !(member.0.lineage).must_follow(member.cluster_id(), &config.advertise_peer, peer) {
         return None;
     }
-    let mut urls: Vec<String> = peer
-        .members
-        .iter()
-        .flat_map(|one| one.peer_ur_ls.clone())
-        .collect();
-    if urls.is_empty() {
-        // The peer has just joined and knows no members yet. A restore lists its own member first.
-        urls.extend(
-            peer.lineage
-                .as_ref()?
-                .superseded
-                .last()?
-                .peer_urls
-                .first()
-                .cloned(),
-        );
-    }
     let (disk, dir) = (&*seams.disk, &config.data_dir);
     let record = || match Journal::load(disk, dir)? {
         Some(_) => Ok(()),
-        None => Journal::new(seams, Some(urls)).save(disk, dir),
+        None => Journal::new(seams, Some(plan_join(member, peer))).save(disk, dir),
     };
     let next = match blocking::in_place(record) {
         Ok(()) => "this member restarts, sets its data aside and joins".to_owned(),
@@ -262,6 +244,27 @@ pub(super) fn follow(member: &Member, peer: &DescribeReply) -> Option<String> {
         "the cluster was restored in place, as cluster {:x}: {next}",
         peer.cluster_id
     ))
+}
+
+fn plan_join(member: &Member, peer: &DescribeReply) -> Join {
+    let config = member.config();
+    // The restored members may be lost before this one has joined, and the restore be repeated on a former peer.
+    let superseded = peer.lineage.iter().flat_map(|lineage| &lineage.superseded);
+    let former = superseded.rev().flat_map(|old| &old.peer_urls);
+    let restored = peer.members.iter().flat_map(|one| &one.peer_ur_ls);
+    let mut seen: BTreeSet<&String> = config.advertise_peer.iter().collect();
+    let peers = restored.chain(former).filter(|url| seen.insert(*url));
+    // The settings do not show a promotion.
+    let membership = member.consensus().membership();
+    let learner = match membership.get_node(&member.id()) {
+        Some(node) => !node.promote && membership.voter_ids().all(|id| id != member.id()),
+        None => matches!(config.start, Start::Join { learner: true, .. }),
+    };
+    Join {
+        peers: peers.cloned().collect(),
+        former_clusters: [&member.0.lineage.ancestors[..], &[member.cluster_id()]].concat(),
+        learner,
+    }
 }
 
 /// `None` if another process holds the lock.

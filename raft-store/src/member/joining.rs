@@ -20,9 +20,10 @@ const JOIN_PATIENCE: Duration = Duration::from_secs(60);
 /// Between two rounds of questions.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// The identity and the lineage of a member that has none yet.
+/// The identity and the lineage of a member that has none yet. It joins none of its `former_clusters`.
 pub(super) async fn new_identity(
     config: &Config,
+    former_clusters: &[u64],
     rng: &dyn Rng,
     dial: &Dial,
 ) -> Result<(Identity, Lineage), StartError> {
@@ -41,7 +42,7 @@ pub(super) async fn new_identity(
                 name: config.name.clone(),
                 again: false,
             };
-            join(config, peers, add, dial).await
+            join(config, former_clusters, peers, add, dial).await
         }
     }
 }
@@ -49,6 +50,7 @@ pub(super) async fn new_identity(
 /// Asks a running cluster to add this member, and learns its identity from the answer.
 async fn join(
     config: &Config,
+    former_clusters: &[u64],
     peers: &[String],
     add: MemberChange,
     dial: &Dial,
@@ -57,7 +59,7 @@ async fn join(
     let asking = timeout(JOIN_PATIENCE, async {
         loop {
             for url in peers {
-                match ask_to_join(config, url, &add, dial).await {
+                match ask_to_join(config, former_clusters, url, &add, dial).await {
                     Ok(joined) => return Ok(joined),
                     Err(Refusal::Final(reason)) => return Err(StartError::Cluster(reason)),
                     Err(Refusal::Passing(reason)) => last = format!("{url}: {reason}"),
@@ -83,6 +85,7 @@ enum Refusal {
 /// carried out although its answer was lost is found again.
 async fn ask_to_join(
     config: &Config,
+    former_clusters: &[u64],
     url: &str,
     add: &MemberChange,
     dial: &Dial,
@@ -92,6 +95,9 @@ async fn ask_to_join(
     let mut client = anyone.client_of_urls(None, &[url.to_owned()]);
     let described = client.describe(DescribeRequest::default()).await;
     let described = described.map_err(passing)?.into_inner();
+    if former_clusters.contains(&described.cluster_id) {
+        return Err(Refusal::Passing("it has not followed the restore".into()));
+    }
     let identity = |member_id| Identity {
         format: super::identity::FORMAT,
         cluster_id: described.cluster_id,

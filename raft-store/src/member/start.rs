@@ -113,13 +113,13 @@ impl Member {
 }
 
 async fn start(
-    config: Config,
+    mut config: Config,
     options: Options,
     seams: Seams,
     tasks: Tasks,
     log_tasks: Tasks,
 ) -> Result<Member, StartError> {
-    let config = super::in_place::before_start(config, seams.disk.as_ref())?;
+    let former_clusters = super::in_place::before_start(&mut config, seams.disk.as_ref())?;
     let open_engine = options.open_engine(&config);
     let (record, placement) = (options.record.clone(), options.placement.clone());
     let data_dir = config.data_dir.clone();
@@ -157,7 +157,7 @@ async fn start(
         }
         None => {
             let (mut identity, lineage) =
-                joining::new_identity(&config, seams.rng.as_ref(), &dial).await?;
+                joining::new_identity(&config, &former_clusters, seams.rng.as_ref(), &dial).await?;
             if seams::Mutant::WipedMasterServesEmpty.is_planted()
                 && matches!(config.start, Start::New { .. })
                 && record.files.iter().any(|path| disk.exists(path))

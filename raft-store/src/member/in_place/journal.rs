@@ -34,12 +34,23 @@ pub(super) struct Journal {
     pub(super) aside: String,
     /// Whether the old member is there. The member files in the data directory are then the new ones.
     pub(super) is_set_aside: bool,
-    /// The peer URLs to join; `None` if the new member is staged here.
-    pub(super) join: Option<Vec<String>>,
+    /// `None` if the new member is staged here.
+    pub(super) join: Option<Join>,
+}
+
+/// How a follower joins the restored cluster.
+#[derive(Debug, Serialize, Deserialize)]
+pub(super) struct Join {
+    /// The peer URLs to ask.
+    pub(super) peers: Vec<String>,
+    /// The IDs of its former clusters, whose members may still run at those URLs.
+    pub(super) former_clusters: Vec<u64>,
+    /// Whether it was a read replica.
+    pub(super) learner: bool,
 }
 
 impl Journal {
-    pub(super) fn new(seams: &Seams, join: Option<Vec<String>>) -> Journal {
+    pub(super) fn new(seams: &Seams, join: Option<Join>) -> Journal {
         let millis = lineage::micros(seams.clock.wall()) / 1000;
         Journal {
             format: FORMAT,
@@ -192,6 +203,21 @@ mod tests {
             );
             assert!(Journal::load(disk, dir).unwrap().is_none());
         }
+    }
+
+    #[test]
+    fn a_followers_journal_of_format_1_sets_its_data_aside_once() {
+        let (disk, dir) = (&seams::RealDisk, tempfile::tempdir().unwrap());
+        let dir = dir.path();
+        let stored = r#"{"format":1,"aside":"before-restore-1","is_set_aside":false,
+            "join":{"peers":["https://a:2380"],"former_clusters":[7],"learner":false}}"#;
+        fs::write(dir.join(FILE), stored).unwrap();
+        for text in ["old", "new"] {
+            fill(dir, text);
+            let mut journal = Journal::load(disk, dir).unwrap().unwrap();
+            journal.apply(disk, dir).unwrap();
+        }
+        assert!(holds(dir, "new") && holds(&dir.join("before-restore-1"), "old"));
     }
 
     #[test]
