@@ -1,9 +1,10 @@
 //! The garbage collector: what nobody owns any more goes, and what is deleted in the foreground or
 //! lets go of its dependents gets its way.
 //!
-//! - [`graph`]: who depends on whom, by [`identity`]; [`watch`]: what fills it
+//! - [`graph`]: who depends on whom, by [`identity`]; [`watch`]: what fills it; [`definitions`]: deleted kinds
 //! - [`plan`]: what to do about one object; [`remote`]: how that is done
 
+mod definitions;
 mod graph;
 mod identity;
 mod plan;
@@ -208,6 +209,7 @@ impl GarbageCollector {
         Remote {
             client: self.client.clone(),
             catalog: self.catalog(),
+            shared: self.shared.clone(),
         }
     }
 

@@ -63,6 +63,20 @@ struct Node {
 }
 
 impl Node {
+    fn virtual_owner(identity: Identity, dependents: HashSet<Uid>) -> Self {
+        Self {
+            identity,
+            owners: Box::default(),
+            dependents: Some(Box::new(dependents)),
+            is_virtual: true,
+            being_deleted: false,
+            deleting_dependents: false,
+            foreground: false,
+            orphan: false,
+            looks: 0,
+        }
+    }
+
     fn dependents(&self) -> impl Iterator<Item = &Uid> {
         self.dependents.iter().flat_map(|set| set.iter())
     }
@@ -131,11 +145,6 @@ impl Graph {
     /// A live read has found that an owner does not exist.
     pub(crate) fn note_absent(&mut self, identity: Identity) {
         self.absent.add(identity);
-    }
-
-    /// An object that [`Self::gone`] removed may still exist: its dependents must ask the server.
-    pub(crate) fn note_unknown(&mut self, identity: &Identity) {
-        self.absent.entries.remove(identity);
     }
 
     /// The objects that may need work: those that wait for their dependents or lack an owner, and those
@@ -207,11 +216,33 @@ impl Graph {
         dependents.map(|node| node.identity.clone()).collect()
     }
 
-    /// The objects of a kind that watches have shown.
-    pub(crate) fn seen_of_kind(&self, kind: &Arc<Kind>) -> Vec<Identity> {
+    /// A kind is not watched any more, though its objects may exist. Owners become virtual and keep their dependents,
+    /// which a later deletion must find to collect or orphan them.
+    pub(crate) fn unwatch(&mut self, kind: &Arc<Kind>) -> Vec<Wake> {
         let nodes = self.nodes.values().filter(|node| !node.is_virtual);
         let nodes = nodes.filter(|node| Arc::ptr_eq(&node.identity.kind, kind));
-        nodes.map(|node| node.identity.clone()).collect()
+        let seen: Vec<Identity> = nodes.map(|node| node.identity.clone()).collect();
+        let mut wakes = Vec::new();
+        for identity in seen {
+            let node = self.nodes.get_mut(&identity.uid);
+            let dependents = node.and_then(|node| node.dependents.take());
+            self.remove(&identity, &mut wakes);
+            if let Some(dependents) = dependents {
+                self.nodes.insert(
+                    identity.uid.clone(),
+                    Node::virtual_owner(identity, *dependents),
+                );
+            }
+        }
+        wakes.extend(self.verify_virtual(kind));
+        wakes
+    }
+
+    /// Wakes the virtual owners of a kind, in any version.
+    pub(crate) fn verify_virtual(&self, kind: &Kind) -> Vec<Wake> {
+        let nodes = self.nodes.iter().filter(|(_, node)| node.is_virtual);
+        let nodes = nodes.filter(|(_, node)| node.identity.kind.group_kind() == kind.group_kind());
+        nodes.map(|(uid, _)| Wake::Delete(uid.clone())).collect()
     }
 
     /// A watch has shown an object.
@@ -361,17 +392,7 @@ impl Graph {
         let mut is_doubtful = false;
         for owner in owners {
             let Some(node) = self.nodes.get_mut(&owner.uid) else {
-                let node = Node {
-                    identity: owner.identity(&namespace),
-                    owners: Box::default(),
-                    dependents: Some(Box::new(HashSet::from([uid.clone()]))),
-                    is_virtual: true,
-                    being_deleted: false,
-                    deleting_dependents: false,
-                    foreground: false,
-                    orphan: false,
-                    looks: 0,
-                };
+                let node = Node::virtual_owner(owner.identity(&namespace), [uid.clone()].into());
                 self.nodes.insert(owner.uid.clone(), node);
                 wakes.push(Wake::Delete(owner.uid.clone()));
                 if seams::Mutant::CollectorTrustsCache.is_planted() {

@@ -18,6 +18,15 @@ impl Kind {
             api_version: api_version.into(),
         }
     }
+
+    /// What all versions of a kind share.
+    pub(crate) fn group_kind(&self) -> (&str, &str) {
+        let group = self
+            .api_version
+            .split_once('/')
+            .map_or("", |(group, _)| group);
+        (group, &self.kind)
+    }
 }
 
 /// A uid; those of API servers are UUIDs and take 16 bytes.

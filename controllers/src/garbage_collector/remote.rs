@@ -11,6 +11,7 @@ use serde_json::Value;
 
 use super::identity::Identity;
 use super::plan::Policy;
+use super::watch::Shared;
 use crate::catalog::Catalog;
 use crate::controller::Error;
 
@@ -33,6 +34,7 @@ pub(super) enum Found {
 pub(super) struct Remote {
     pub(super) client: kube::Client,
     pub(super) catalog: Arc<Catalog>,
+    pub(super) shared: Shared,
 }
 
 impl Remote {
@@ -59,20 +61,33 @@ impl Remote {
     /// Looks at an object.
     pub(super) async fn get(&self, identity: &Identity) -> Result<Found, Error> {
         let path = match self.path(identity) {
-            None => return Ok(Found::Unknown),
+            None => return self.get_unserved(identity).await,
             Some(Err(found)) => return Ok(found),
             Some(Ok(path)) => path,
         };
         let request = Request::new(path).get_metadata(&identity.name, &GetParams::default());
         let response = self.send(request).await;
         if response.as_ref().is_err_and(is_not_served) {
-            return Ok(Found::Unknown);
+            return self.get_unserved(identity).await;
         }
         Ok(match errors::if_found(response)? {
             Some(live) if live.uid.as_deref() == Some(&*identity.uid.to_string()) => {
                 Found::Live(Box::new(live))
             }
             _ => Found::Absent,
+        })
+    }
+
+    /// An object whose kind is not served is absent only if its definition was seen deleted, and is still gone.
+    async fn get_unserved(&self, identity: &Identity) -> Result<Found, Error> {
+        let Some(name) = self.shared.definitions().deleted_name(&identity.kind) else {
+            return Ok(Found::Unknown);
+        };
+        let definitions = Request::new("/apis/apiextensions.k8s.io/v1/customresourcedefinitions");
+        let request = definitions.get_metadata(&name, &GetParams::default());
+        Ok(match errors::if_found(self.send(request).await)? {
+            Some(_) => Found::Unknown,
+            None => Found::Absent,
         })
     }
 

@@ -1,6 +1,6 @@
 //! What fills the graph: an informer of every resource, as far as metadata goes.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use client::{Informer, Informers, Queue, Subscription, View};
@@ -10,6 +10,7 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use seams::lock;
 
 use super::Task;
+use super::definitions::Definitions;
 use super::graph::{Graph, Seen, Wake};
 use super::identity::{Identity, Kind, Owner, Uid};
 use super::plan::{FOREGROUND, ORPHAN};
@@ -30,8 +31,7 @@ const IGNORED: [(&str, &str); 2] = [("", "events"), ("events.k8s.io", "events")]
 pub(super) struct Shared {
     graph: Arc<Mutex<Graph>>,
     queue: Queue<Task>,
-    /// The CustomResourceDefinitions that were seen to be deleted, while their resources are still watched.
-    deleted_definitions: Arc<Mutex<HashSet<String>>>,
+    definitions: Arc<Mutex<Definitions>>,
 }
 
 impl Shared {
@@ -39,12 +39,16 @@ impl Shared {
         Self {
             graph: Arc::default(),
             queue: queue.clone(),
-            deleted_definitions: Arc::default(),
+            definitions: Arc::default(),
         }
     }
 
     pub(super) fn graph(&self) -> MutexGuard<'_, Graph> {
         lock(&self.graph)
+    }
+
+    pub(super) fn definitions(&self) -> MutexGuard<'_, Definitions> {
+        lock(&self.definitions)
     }
 
     /// Wakes whom a change concerns.
@@ -64,16 +68,23 @@ impl Shared {
         }
     }
 
+    fn definition_changed(&self, name: &str, exists: bool) {
+        if exists {
+            self.definitions().seen(name);
+            return;
+        }
+        let unserved = self.definitions().deleted(name);
+        if let Some(kind) = unserved {
+            let wakes = self.graph().verify_virtual(&kind);
+            self.wake(wakes);
+        }
+    }
+
     fn changed(&self, kind: &Arc<Kind>, old: Option<&ObjectMeta>, new: Option<&ObjectMeta>) {
-        if (&*kind.kind, &*kind.api_version)
-            == ("CustomResourceDefinition", "apiextensions.k8s.io/v1")
-            && let Some(name) = new.or(old).and_then(|meta| meta.name.clone())
+        if kind.group_kind() == ("apiextensions.k8s.io", "CustomResourceDefinition")
+            && let Some(name) = new.or(old).and_then(|meta| meta.name.as_deref())
         {
-            let mut deleted = lock(&self.deleted_definitions);
-            match new.is_none_or(|new| new.deletion_timestamp.is_some()) {
-                true => deleted.insert(name),
-                false => deleted.remove(&name),
-            };
+            self.definition_changed(name, new.is_some());
         }
         let wakes = match (old, new) {
             (Some(old), Some(new)) if is_same(old, new) => return,
@@ -172,20 +183,16 @@ impl Watches {
             .keys()
             .filter(|key| !wanted.contains_key(key) && !is_stale(&group_version(&key.0, &key.1)));
         for key in gone.cloned().collect::<Vec<_>>() {
-            let is_moved = wanted
-                .keys()
-                .any(|(group, _, name)| (group, name) == (&key.0, &key.2));
-            let is_deleted =
-                lock(&self.shared.deleted_definitions).contains(&definition_name(&key));
-            self.forget(&key, is_deleted && !is_moved);
+            self.forget(&key);
         }
         wanted.retain(|key, _| !self.by_resource.contains_key(key));
         for (key, resource) in wanted {
+            self.shared
+                .definitions()
+                .set_unserved(&definition_name(&key), None);
             let watch = self.watch(resource);
             self.by_resource.insert(key, watch);
         }
-        let watched: HashSet<String> = self.by_resource.keys().map(definition_name).collect();
-        lock(&self.shared.deleted_definitions).retain(|name| watched.contains(name));
         self.shared.graph().shrink();
     }
 
@@ -243,26 +250,18 @@ impl Watches {
         })
     }
 
-    /// Stops watching a resource. Its objects count as gone only if its definition `is_deleted`. A resource also leaves
-    /// discovery when its version changes, or its definition is unreadable or not served, or its APIService is removed.
-    fn forget(&mut self, key: &(String, String, String), is_deleted: bool) {
+    /// Stops watching a resource. That proves nothing about its objects.
+    fn forget(&mut self, key: &(String, String, String)) {
         let Some(watch) = self.by_resource.remove(key) else {
             return;
         };
         if let Some(informer) = &watch.stop {
             self.informers.stop(informer);
         }
-        let mut graph = self.shared.graph();
-        let gone = graph.seen_of_kind(&watch.kind);
-        let wakes = gone
-            .iter()
-            .flat_map(|identity| graph.gone(identity))
-            .collect();
-        if !is_deleted {
-            gone.iter()
-                .for_each(|identity| graph.note_unknown(identity));
-        }
-        drop(graph);
+        self.shared
+            .definitions()
+            .set_unserved(&definition_name(key), Some(watch.kind.clone()));
+        let wakes = self.shared.graph().unwatch(&watch.kind);
         self.shared.wake(wakes);
     }
 }

@@ -120,6 +120,21 @@ fn owners_that_nobody_has_seen_are_verified() {
 }
 
 #[test]
+fn an_owner_that_is_watched_again_has_its_dependents() {
+    let mut story = Story::default();
+    story
+        .see("Db a/d d", &[])
+        .see("Db a/e e", &[])
+        .see("Pod a/p p", &["Db/d d"]);
+    let owner = story.identity("Db a/d d");
+    story.wakes = story.graph.unwatch(&owner.kind);
+    story.woke(&["d"]).is("d", true, "Db a/d d");
+    assert!(!story.graph.is_absent(&owner));
+    assert!(story.graph.item(&Uid::new("e")).is_none());
+    story.see("Db a/d d", &[]).gone("Db a/d d").woke(&["p"]);
+}
+
+#[test]
 fn an_absent_owner_takes_its_dependents_along() {
     let mut story = Story::default();
     story
