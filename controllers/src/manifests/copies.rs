@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use super::files::EMPTY;
 use super::inventory::{NAME, NAMESPACE};
 
 /// The label of the records.
@@ -25,6 +26,9 @@ pub(super) struct Record {
     pub(super) origin: String,
     /// Checksums by file name.
     pub(super) files: BTreeMap<String, String>,
+    /// The files that have, or have had, contents.
+    #[serde(default)]
+    pub(super) filled: BTreeSet<String>,
     /// By `Item::key`.
     pub(super) objects: BTreeSet<String>,
 }
@@ -38,6 +42,12 @@ impl Record {
     /// Reads a ConfigMap.
     pub(super) fn read(object: &Value) -> serde_json::Result<Record> {
         serde_json::from_str(object["data"]["copy"].as_str().unwrap_or_default())
+    }
+
+    /// The files that have lost all contents, as after a failed `COMMAND > FILE`, a full disk or a power cut.
+    pub(super) fn truncated(&self) -> impl Iterator<Item = &String> {
+        let is_empty = |file: &&String| self.files.get(*file).is_some_and(|sum| sum == EMPTY);
+        self.filled.iter().filter(is_empty)
     }
 
     /// The ConfigMap.
@@ -60,7 +70,7 @@ pub fn status_paths() -> [String; 2] {
     ]
 }
 
-/// The files that differ between masters, and the leader's errors. The arguments are the responses of
+/// The files that differ between masters or are truncated, and the leader's errors. The arguments are the responses of
 /// [`status_paths`], with null for a 404.
 pub fn warnings(inventory: &Value, records: &Value) -> Vec<String> {
     let (mut warnings, mut readable) = (Vec::new(), Vec::new());
@@ -83,6 +93,14 @@ pub fn warnings(inventory: &Value, records: &Value) -> Vec<String> {
     if more > 0 {
         warnings.push(format!("{more} more files differ between masters"));
     }
+    for record in &readable {
+        warnings.extend(record.truncated().take(FILES_SHOWN).map(|file| {
+            format!(
+                "{file} has become empty on {}; removals there wait until you restore or remove the file",
+                record.master
+            )
+        }));
+    }
     let errors = inventory["data"]["errors"].as_str().unwrap_or_default();
     warnings.extend(errors.lines().map(str::to_string));
     warnings
@@ -97,6 +115,7 @@ fn difference(file: &str, records: &[Record]) -> Option<String> {
             .push(&record.master);
     }
     let versions = masters.iter().map(|(checksum, masters)| match checksum {
+        Some(checksum) if checksum.as_str() == EMPTY => format!("empty on {}", masters.join(", ")),
         Some(checksum) => format!("checksum {checksum} on {}", masters.join(", ")),
         None => format!("missing or unreadable on {}", masters.join(", ")),
     });

@@ -21,6 +21,8 @@ use super::inventory::Item;
 const FILE_MAX: u64 = 16 << 20;
 /// For this long, an empty file is taken to have been truncated by a writer.
 const TRUNCATED_GRACE: Duration = Duration::from_secs(5);
+/// In place of the checksum of a file of length 0.
+pub(super) const EMPTY: &str = "empty";
 /// The fields of an exported object that describe its old instance. An apply that has them is rejected.
 const SERVER_FIELDS: [&str; 6] = [
     "creationTimestamp",
@@ -167,6 +169,9 @@ pub(super) fn read(dir: &Path) -> Directory {
 
 /// The first four digits of `sha256sum`. More would let readers of ConfigMaps confirm guesses of a Secret in the file.
 fn checksum(bytes: &[u8]) -> String {
+    if bytes.is_empty() {
+        return EMPTY.into();
+    }
     let hash = digest(&SHA256, bytes);
     format!("{:02x}{:02x}", hash.as_ref()[0], hash.as_ref()[1])
 }

@@ -117,6 +117,10 @@ impl<'a> Reader<'a> {
         let (objects, master) = (Objects::new(self.client), &self.copy.master);
         let name = Record::name(&master.member);
         let old = objects.record(&name).await?;
+        let filled = directory
+            .checksums
+            .iter()
+            .filter(|(_, sum)| sum.as_str() != files::EMPTY);
         let mut new = Record {
             id: format!("{:08x}", self.seams.rng.next_u64() >> 32),
             master: master.name.clone(),
@@ -125,6 +129,7 @@ impl<'a> Reader<'a> {
                 .map(|one| self.origin(one))
                 .unwrap_or_default(),
             files: directory.checksums.clone(),
+            filled: filled.map(|(file, _)| file.clone()).collect(),
             objects: directory.keys(),
         };
         let mut is_pending = false;
@@ -136,8 +141,14 @@ impl<'a> Reader<'a> {
             if identity.is_none() {
                 new.origin.clone_from(&old.origin);
             }
-            let has_removal =
-                directory.is_complete && identity.is_some() && !old.objects.is_subset(&new.objects);
+            let may_exist =
+                |file: &&String| !directory.is_complete || directory.checksums.contains_key(*file);
+            new.filled
+                .extend(old.filled.iter().filter(may_exist).cloned());
+            let has_removal = directory.is_complete
+                && identity.is_some()
+                && new.truncated().next().is_none()
+                && !old.objects.is_subset(&new.objects);
             is_pending = has_removal && !self.is_at_rest(unchanged).await;
             if is_pending || !has_removal {
                 new.objects.extend(old.objects.iter().cloned());

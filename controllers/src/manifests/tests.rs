@@ -232,6 +232,30 @@ async fn a_mistake_in_a_file_deletes_nothing() {
 }
 
 #[tokio::test]
+async fn a_truncated_file_deletes_nothing() {
+    let (fixture, mut term) = Fixture::start(&["a"]).await;
+    for file in ["a/orders.yaml", "a/placeholder.yaml"] {
+        let empty = fs::File::create(fixture.path(file)).unwrap();
+        empty.set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    fixture.lead(fixture.copy("a"), &mut term).await;
+    fixture.fail_over_to("a").await;
+    assert!(fixture.has_orders().await);
+    let warnings = fixture.warnings().await.concat();
+    assert!(
+        warnings.contains("orders.yaml has become empty on a"),
+        "{warnings}"
+    );
+
+    fixture.remove_file("a").await;
+    fixture.fail_over_to("a").await;
+    assert!(
+        !fixture.has_orders().await,
+        "the placeholder was always empty"
+    );
+}
+
+#[tokio::test]
 async fn a_directory_that_is_replaced_under_a_running_master_is_pruned() {
     let (fixture, mut term) = Fixture::start(&["a"]).await;
     let copy = fixture.copy("a");
