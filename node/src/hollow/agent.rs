@@ -111,6 +111,8 @@ struct Known {
     address: Option<IpAddr>,
     /// The version that its last write made: what is older is not looked at.
     written: u64,
+    /// The version that the informer had last.
+    seen: u64,
     failures: u32,
 }
 

@@ -38,10 +38,15 @@ struct Written {
 /// Runs until the sender is dropped.
 pub(super) async fn run(ctx: Context, mut reports: watch::Receiver<Option<Report>>) {
     let mut backoff = Backoff::new(MIN_RETRY, MAX_RETRY);
-    let mut written = None;
+    let (mut written, mut seen) = (None, 0);
     loop {
         let report = reports.borrow_and_update().clone();
         if let Some(report) = report {
+            // Only a restore lowers a version, and it undoes the last write too.
+            if report.stored.version() < seen {
+                written = None;
+            }
+            seen = report.stored.version();
             let result = timeout(REQUEST_TIMEOUT, write(&ctx, &report, &mut written)).await;
             let error = match result {
                 Ok(Err(error)) if !errors::is_not_found(&error) => Some(errors::message(&error)),

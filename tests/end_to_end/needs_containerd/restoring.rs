@@ -44,6 +44,11 @@ fn soak_pods_keep_running_through_a_restore() {
             kubectl.prints(&["get", "serviceaccounts"], "default");
             kubectl.apply(&pod("kept", "exec sleep 3600").to_string());
             kubectl.shows(&["pod", "kept"], READY, "True");
+            // The backup has the status from before the container's restart.
+            kubectl.apply(&pod("restarted", "until [ -e /end ]; do sleep 1; done").to_string());
+            kubectl.apply(&pod("deleted", "exec sleep 3600").to_string());
+            kubectl.shows(&["pod", "restarted"], READY, "True");
+            kubectl.shows(&["pod", "deleted"], READY, "True");
             let container = "{.status.containerStatuses[0]['containerID','restartCount']}";
             let before = kubectl.path(&["pod", "kept"], container);
             let backup = dir.join("monday.backup").display().to_string();
@@ -75,6 +80,10 @@ fn soak_pods_keep_running_through_a_restore() {
             );
             assert_eq!(kubectl.path(&["pod", "kept"], container), before);
 
+            let restarts = "{.status.containerStatuses[0].restartCount}";
+            kubectl.succeeds(&["exec", "restarted", "--", "touch", "/end"]);
+            kubectl.shows(&["pod", "restarted"], restarts, "1");
+            kubectl.must(&["delete", "pod", "deleted", "--grace-period=1"]);
             must(&[
                 "backup",
                 "restore",
@@ -92,6 +101,8 @@ fn soak_pods_keep_running_through_a_restore() {
             );
             kubectl.apply(&pod("last", "echo again; exec sleep 3600").to_string());
             kubectl.prints(&["logs", "last"], "again");
+            kubectl.shows(&["pod", "restarted"], restarts, "1");
+            kubectl.prints(&["exec", "deleted", "--", "echo", "back"], "back");
             kubectl.prints(&["exec", "kept", "--", "echo", "alive"], "alive");
             assert_eq!(kubectl.path(&["pod", "kept"], container), before);
             // While `nsenter` is still there to reap the agent: a zombie would keep the holder from exiting.

@@ -39,6 +39,7 @@ impl Shared {
                     told: None,
                     address,
                     written: 0,
+                    seen: 0,
                     failures: 0,
                 };
                 if let Some(former) = known.insert(key.clone(), one) {
@@ -111,6 +112,11 @@ impl Shared {
             .flatten();
         let mut known = self.known();
         let known = known.get_mut(key)?;
+        // Only a restore lowers a version, and it undoes the last write too.
+        if pod.version() < known.seen {
+            known.written = 0;
+        }
+        known.seen = pod.version();
         // What this process has written itself is on its way.
         if known.uid != pod.uid() || pod.version() < known.written {
             return None;
