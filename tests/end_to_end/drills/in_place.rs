@@ -1,7 +1,11 @@
 //! `backup restore --in-place`, as `docs/backups.md` describes it.
 
+use std::fs::File;
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+
 use super::{Host, Site, drill};
-use crate::support::{text, until};
+use crate::support::{eventually, text, until};
 
 const RESTORE: &str = "trireme backup restore --in-place --yes";
 
@@ -76,6 +80,49 @@ fn soak_running_masters_and_one_that_was_off_follow_a_restore_in_place_and_back(
         m1.sh("ls /var/lib/trireme/store/before-restore-*/identity.json");
         m1.restart();
         until("the cluster is healthy", || m1.succeeds("trireme status"));
+    });
+}
+
+#[test]
+#[ignore = "restores a master and a read replica twice"]
+fn soak_a_read_replica_that_joins_during_the_next_restore_in_place_follows_both() {
+    drill(|site: &Site| {
+        let (master, replica) = (
+            &site.cluster(1, "--vip 10.0.0.100")[0],
+            &site.host("replica"),
+        );
+        until("the virtual IP is served", || {
+            master.kubectl().succeeds(&["get", "secrets"])
+        });
+        replica.join_master(master, "--read-replica");
+        replica.start();
+        replica.wait_ready();
+        create(master, "early");
+        master.sh("trireme backup save own.backup");
+        replica.kill();
+        master.sh(&format!("{RESTORE} own.backup"));
+
+        // The command has read the membership by the time it opens the secret.
+        master.sh("mkfifo secret");
+        std::thread::scope(|scope| {
+            scope.spawn(|| master.sh(&format!("{RESTORE} own.backup --secret-file secret")));
+            let mut options = File::options();
+            options.write(true).custom_flags(nix::libc::O_NONBLOCK);
+            let mut pipe = eventually("the command opens the secret", || {
+                options.open(master.path("secret")).ok()
+            });
+            replica.start();
+            replica.wait_ready();
+            pipe.write_all(master.sh("trireme backup secret").as_bytes())
+                .unwrap();
+        });
+        replica.wait_ready();
+        serve(&[master], "early");
+        let aside = replica.sh("ls -d /var/lib/trireme/store/before-restore-*");
+        assert_eq!(aside.lines().count(), 2);
+        // It is no voter, so the master has a quorum alone.
+        replica.kill();
+        create(master, "alone");
     });
 }
 

@@ -3,6 +3,7 @@
 use std::io::ErrorKind;
 use std::net::TcpListener;
 
+use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::restore::assert_untouched;
@@ -143,7 +144,10 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
             assert_untouched(&new);
         };
         refuses("", "still answers at 10.0.0.1:6443");
-        old.stop();
+        old.signal(Signal::SIGSTOP);
+        refuses("", "10.0.0.1:6443 accepts connections");
+        old.kill();
+        new.sh("touch /var/lib/disk");
         refuses("", "backup-target: cannot write");
         refuses("--unset backup-targte", "no such setting");
         refuses("--set vip=10.9.9.9", "vip: ");
@@ -164,7 +168,8 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
                 .contains("backup-target")
         );
 
-        // In place, the current authorities stay.
+        // In place, the current authorities stay, and the backup counts as this cluster's without a common key.
+        old.sh("trireme backup secret --rotate");
         let authorities = old.sh("cat /etc/trireme/pki/api-ca.crt");
         old.sh(&format!(
             "trireme backup restore --in-place --yes {}/first.backup",

@@ -2,9 +2,10 @@
 //!
 //! - `input`: the backup; `values`: the encryption of its values.
 //! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
-//! - `trial` and `in_place`: the flags of those names.
+//! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
 
 mod authorities;
+mod followers;
 mod in_place;
 mod inherited;
 mod input;
@@ -67,7 +68,7 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     master.check(&Start::Found)?;
     let original = Original::new(&shared, master.ports.api, arguments.force);
     original.check().await?;
-    let revived = authorities::warning(&input, &shared);
+    let revived = authorities::warning(&input, &shared, arguments).await;
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
     let mut source = Mapped::new(&mut *input.source, |entry| {

@@ -85,9 +85,10 @@ fn soak_a_rotation_replaces_the_secret_and_is_followed_by_a_backup() {
         };
         assert!(m1.fails(&restore(&file, &old)).contains("wrong"));
         let early = format!("{target} --at {early}");
-        m1.sh(&restore(&early, &old));
+        let warns = |restore: String| m1.sh(&format!("{restore} 2>&1")).contains("revives");
+        assert!(warns(restore(&early, &old)));
         for source in [&file, &target, &early] {
-            m1.sh(&restore(source, &new));
+            assert_eq!(warns(restore(source, &new)), *source == file);
             assert_eq!(m1.sh("cat /etc/trireme/pki/api-ca.crt"), authority);
             assert_eq!(m1.sh("trireme backup secret"), new);
         }

@@ -1,25 +1,39 @@
-//! Warns that a backup file brings back the authorities of its time.
+//! Warns that a backup brings back the authorities of its time.
 //!
 //! A file cannot know of a later rotation. Newer backups beside it or in its cluster's target can prove one; without
 //! proof the warning is conditional.
 
 use std::path::{Path, PathBuf};
 
+use anyhow::{Context, Result};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
+use services::archive::list;
 
 use super::input::{Input, Origin};
+use crate::cli::RestoreArguments;
+use crate::commands::backup::archive;
 
 /// Bounds the search in each directory.
 const ENTRIES_MAX: usize = 1000;
 
-/// `None` for a target, which supplies its newest authorities, and for authorities that the operator passed.
-pub(super) fn warning(input: &Input, shared: &Shared) -> Option<String> {
-    let (Origin::File(file), Some(secret)) = (&input.origin, &input.secret.read) else {
-        return None;
-    };
+/// `None` for the newest authorities of a target, and for those that the operator passed.
+pub(super) async fn warning(
+    input: &Input,
+    shared: &Shared,
+    arguments: &RestoreArguments,
+) -> Option<String> {
+    let secret = input.secret.read.as_ref()?;
     let remedy = "`trireme certs rotate` and `trireme certs retire` replace them";
+    let Origin::File(file) = &input.origin else {
+        let millis = input.source.header().taken_at_ms;
+        let is_newest = has_newest(arguments, millis, secret).await.unwrap_or(false);
+        return (!is_newest).then(|| format!(
+            "the authorities are the last ones in this folder of the target. If they were rotated later, this \
+             restore revives retired credentials; {remedy}"
+        ));
+    };
     Some(match later_backup(file, shared, secret) {
         Some(later) => format!(
             "this backup is older than a rotation of the authorities, as {} shows. It revives retired \
@@ -32,6 +46,35 @@ pub(super) fn warning(input: &Input, shared: &Shared) -> Option<String> {
             input.point()
         ),
     })
+}
+
+/// Whether a point of the target comes with its newest keys: it is in the last folder, or a later secret opened it.
+async fn has_newest(
+    arguments: &RestoreArguments,
+    point_millis: i64,
+    secret: &Secret,
+) -> Result<bool> {
+    let location = archive::location(arguments.file.as_deref().context("no target is given")?)?;
+    let target = archive::open(
+        &location,
+        &arguments.archive.s3,
+        archive::from_environment(),
+    )?;
+    let folders = list(&target).await?;
+    // A folder that is passed by itself hides its successors.
+    if folders
+        .iter()
+        .any(|folder| folder.location == target.to_string())
+    {
+        return Ok(false);
+    }
+    let starts = Vec::from_iter(folders.iter().filter_map(|folder| folder.backups.first()));
+    let begun = starts.partition_point(|start| start.time.as_millisecond() <= point_millis);
+    let (earlier, later) = starts.split_at(begun);
+    Ok(later.is_empty()
+        || earlier
+            .last()
+            .is_some_and(|own| own.secret_id != secret.id()))
 }
 
 fn later_backup(file: &Path, shared: &Shared, secret: &Secret) -> Option<PathBuf> {

@@ -1,22 +1,22 @@
-//! `trireme backup restore --in-place`: checks the backup against this master, commits it and reports who followed.
+//! `trireme backup restore --in-place`: checks the backup against this master, commits it and waits for its `followers`.
 //!
 //! The swap of the data and the other members' part are in [`raft_store::member::in_place`].
 
 use std::os::unix::fs::MetadataExt;
-use std::time::Duration;
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use deploy::backup::{Secret, WithoutFormerMasters};
-use deploy::config::values::Url;
+use deploy::keys::keyring::Keyring;
+use deploy::keys::ring::Kind;
 use deploy::master::{CONFIG_FILE, Shared};
 use deploy::pki::rotation::overlap;
-use futures::future::join_all;
 use raft_store::member::in_place::{self, InPlace};
 use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Store, release};
-use seams::{Backoff, Net, RealNet, Seams};
-use tokio::time::{Instant, sleep, timeout};
+use seams::Seams;
 
+use super::followers::Followers;
 use super::input::{Input, Mapped, Origin};
 use super::values::Values;
 use crate::base::client::Client;
@@ -25,11 +25,6 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{MACHINE_DIR, RestoreArguments};
 use crate::commands::backup::{directories, progress};
 use crate::roles::store;
-
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// For this master to drain and restart, and for the others to join.
-const FOLLOW_TIMEOUT: Duration = Duration::from_secs(120);
-const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
 
 pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let (seams, master) = (Seams::real(), ThisMaster::open(&arguments.machine.dir)?);
@@ -47,9 +42,10 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         _ => {
             let now = Shared::read(&master.dir)?;
             restore.descends_from(input.source.header().cluster_id)
-                && then
-                    .as_ref()
-                    .is_none_or(|then| have_common_keys(then, &now))
+                && match &then {
+                    Some(then) => have_common_keys(then, &now, &master.dir)?,
+                    None => true,
+                }
         }
     };
     ensure!(
@@ -57,13 +53,17 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         "this is a backup of another cluster, as far as its ID and keys show. Nothing was changed. --trial shows \
          what it holds, and --force replaces this cluster's objects with it"
     );
-    let running = running_peers(&restore.peer_urls).await;
-    say(&plan(&input.point(), &restore.peer_urls, &running));
+    let client = Client::new(&master.connection())?.impatient()?;
+    let followers = Followers::find(&restore.peer_urls, &client).await;
+    say(&plan(
+        &input.point(),
+        &restore.peer_urls,
+        &followers.running,
+    ));
     if !arguments.yes {
         confirm("restore")?;
     }
 
-    let client = Client::new(&master.connection())?.impatient()?;
     // A stopped master does not say. The clock is above every revision anyway, unless it is wrong.
     let header = client
         .store
@@ -115,7 +115,9 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
         );
         return Ok(());
     }
-    wait_for_members(&client, restored.identity.cluster_id, &running).await?;
+    followers
+        .wait(&master, &client, restored.identity.cluster_id)
+        .await?;
     say("This master and all members that were running have the restored data.");
     Ok(())
 }
@@ -126,7 +128,7 @@ fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
         !config.learner,
         "this is a read replica: restore on a master that votes"
     );
-    let owner = |path: &std::path::Path| path.metadata().map(|file| file.uid());
+    let owner = |path: &Path| path.metadata().map(|file| file.uid());
     if let (Ok(owner), Ok(user)) = (
         owner(&config.data_dir.join("db")),
         owner("/proc/self".as_ref()),
@@ -145,22 +147,18 @@ fn open(master: &ThisMaster, seams: &Seams) -> Result<InPlace> {
 }
 
 /// A cluster that is founded again with the same name and address has the same ID, but other keys.
-fn have_common_keys(then: &Shared, now: &Shared) -> bool {
+fn have_common_keys(then: &Shared, now: &Shared, dir: &Path) -> Result<bool> {
     const SECRET: &str = "pki/backup.secret";
-    then.files.get(SECRET) == now.files.get(SECRET)
-        || overlap(then.api_authorities(), now.api_authorities())
-}
-
-async fn running_peers(urls: &[String]) -> Vec<String> {
-    let probes = urls.iter().map(async |url| {
-        let address = url.parse::<Url>().ok()?.authority();
-        timeout(PROBE_TIMEOUT, RealNet.connect(&address))
-            .await
-            .ok()?
-            .ok()?;
-        Some(url.clone())
-    });
-    join_all(probes).await.into_iter().flatten().collect()
+    let secret = then.files.get(SECRET);
+    if secret == now.files.get(SECRET) || overlap(then.api_authorities(), now.api_authorities()) {
+        return Ok(true);
+    }
+    // Without a rotation, the kept secrets are those of clusters before a reset.
+    let ring = Keyring::load(&dir.join("pki"), Kind::BackupSecret)?.installed;
+    Ok(match secret.and_then(|text| Secret::parse(text)) {
+        Some(secret) => ring.is_some() && Secret::kept(dir)?.contains(&secret),
+        None => false,
+    })
 }
 
 fn plan(point: &str, peers: &[String], running: &[String]) -> String {
@@ -220,33 +218,5 @@ impl Conversion {
                  restores such objects as they are"
             ),
         }
-    }
-}
-
-/// Waits until this master serves the new cluster, and the members at these peer URLs have started in it.
-async fn wait_for_members(client: &Client, cluster_id: u64, peers: &[String]) -> Result<()> {
-    let (deadline, mut backoff) = (Instant::now() + FOLLOW_TIMEOUT, BACKOFF);
-    loop {
-        let list = client.store.members(true).await.ok();
-        let list = list.filter(|list| {
-            list.header
-                .as_ref()
-                .is_some_and(|header| header.cluster_id == cluster_id)
-        });
-        let mut missing = vec!["this master".to_string()];
-        if let Some(list) = list {
-            let started = || list.members.iter().filter(|member| !member.name.is_empty());
-            missing = peers.to_vec();
-            missing.retain(|url| !started().any(|member| member.peer_ur_ls.contains(url)));
-        }
-        if missing.is_empty() {
-            return Ok(());
-        }
-        ensure!(
-            Instant::now() < deadline,
-            "the restore is committed, but these have not followed yet: {}. See their logs and `trireme status`",
-            missing.join(", ")
-        );
-        sleep(backoff.next_exact()).await;
     }
 }

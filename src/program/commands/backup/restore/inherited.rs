@@ -49,18 +49,11 @@ pub(super) async fn check(shared: &Shared, master: &Master, is_forced: bool) -> 
         problems.extend(problem.map(|why| format!("vip: {why}")));
     }
     if let Some(dir) = path("backup-target") {
-        let problem = unwritable(dir);
-        problems.extend(problem.map(|why| format!("backup-target: {why}; mount or create it")));
+        problems.extend(target_problem(dir).map(|why| format!("backup-target: {why}")));
     }
-    // The server creates the log's directory.
-    let audit_dir = path("audit-log-path")
-        .filter(|log| !log.exists())
-        .and_then(|log| log.ancestors().find(|dir| dir.exists()));
-    problems.extend(
-        audit_dir
-            .and_then(unwritable)
-            .map(|why| format!("audit-log-path: {why}")),
-    );
+    if let Some(log) = path("audit-log-path").filter(|log| !log.exists()) {
+        problems.extend(unwritable(log).map(|why| format!("audit-log-path: {why}")));
+    }
     ensure!(
         problems.is_empty(),
         "settings of the backup do not fit this machine:\n  {}\nNothing was changed. Replace each with \
@@ -141,7 +134,29 @@ async fn vip_problem(vip: IpAddr, interface: Option<&str>, is_forced: bool) -> O
     }
 }
 
-fn unwritable(dir: &Path) -> Option<String> {
+fn target_problem(dir: &Path) -> Option<String> {
+    let hazard = match archive::check_durable(dir) {
+        Ok(hazard) => hazard,
+        Err(error) => return Some(error.to_string()),
+    };
+    if let Some(problem) = unwritable(dir) {
+        return Some(problem);
+    }
+    let missing = (!dir.exists()).then(|| {
+        format!(
+            "{} does not exist. The master creates it: mount its disk first, if it has one",
+            dir.display()
+        )
+    });
+    if let Some(warning) = hazard.or(missing) {
+        complain(&format!("warning: backup-target: {warning}"));
+    }
+    None
+}
+
+/// Checks the part of the path that exists, since the master creates the rest.
+fn unwritable(path: &Path) -> Option<String> {
+    let dir = path.ancestors().find(|dir| dir.exists())?;
     let error = tempfile::tempfile_in(dir).err()?;
     Some(format!(
         "cannot write to the directory {} ({})",

@@ -14,7 +14,7 @@ use deploy::master::{Ports, Shared};
 use deploy::pki::rotation::is_issued_by;
 use futures::future::join_all;
 use raft_store::pb::mvccpb::KeyValue;
-use seams::{RealNet, lock};
+use seams::{Net, RealNet, lock};
 use serde_json::Value;
 use tokio::time::timeout;
 
@@ -29,6 +29,8 @@ pub(super) struct Original {
     authorities: Vec<u8>,
     /// The addresses of its API as `HOST:PORT`, and whether each was probed.
     addresses: Mutex<BTreeMap<String, bool>>,
+    /// The stable address. A load balancer there accepts connections also without a master behind it.
+    stable: Option<String>,
     is_forced: bool,
 }
 
@@ -45,6 +47,7 @@ impl Original {
         Original {
             authorities: shared.api_authorities().to_vec(),
             addresses: Mutex::new(addresses.collect()),
+            stable: shared.control_plane.as_deref().and_then(authority),
             is_forced,
         }
     }
@@ -80,10 +83,10 @@ impl Original {
     }
 
     async fn probe(&self, address: &str) -> Option<String> {
-        let der = timeout(PROBE_TIMEOUT, shown::certificate(address, &RealNet))
-            .await
-            .ok()?
-            .ok()?;
+        let Ok(shown) = timeout(PROBE_TIMEOUT, shown::certificate(address, &RealNet)).await else {
+            return self.probe_silent(address).await;
+        };
+        let der = shown.ok()?;
         let pem = format!(
             "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
             STANDARD.encode(der)
@@ -94,6 +97,17 @@ impl Original {
                 "a server with other authorities answers at the original's address {address}. If that is the \
                  original after a rotation, this backup also revives retired credentials"
             ),
+        })
+    }
+
+    /// A master that hangs or is overloaded completes no handshake, but its kernel accepts connections.
+    async fn probe_silent(&self, address: &str) -> Option<String> {
+        if self.stable.as_deref() == Some(address) {
+            return None;
+        }
+        let connected = timeout(PROBE_TIMEOUT, RealNet.connect(address)).await;
+        matches!(connected, Ok(Ok(_))).then(|| {
+            format!("the original's address {address} accepts connections but does not respond: its master may only be slow")
         })
     }
 }
