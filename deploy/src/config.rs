@@ -16,10 +16,12 @@ mod placement;
 mod store;
 mod trial;
 mod units;
+mod upgraded;
 mod upstream;
 pub mod values;
 mod vip;
 
+use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
@@ -45,6 +47,7 @@ pub use placement::REGION_LABEL;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
 pub use units::BareNumber;
 pub(crate) use units::migrate;
+pub use upgraded::{UNITS_NOTE, review_upgraded};
 pub use upstream::{
     ApiOptions, CommonOptions, ComponentOptions, GoDuration, StandaloneStoreConfig,
 };
@@ -198,8 +201,17 @@ pub fn load<S: Settings>(sources: &Sources) -> Result<S, ConfigError> {
 /// # Errors
 /// If a source cannot be read, or has an unknown name or an invalid value.
 pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
+    let (merged, implausible) = merge::<S>(sources)?;
+    match implausible.into_iter().next() {
+        Some(error) if upgraded::unchecked_file(sources).is_none() => Err(error),
+        _ => Ok(merged),
+    }
+}
+
+/// The given settings, and an error for each one that is an implausible bare number.
+fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), ConfigError> {
     let keys = keys::<S>();
-    let mut merged = Mapping::new();
+    let (mut merged, mut origins) = (Mapping::new(), BTreeMap::new());
     for layer in [
         file_layer::<S>(sources)?,
         environment_layer::<S>(sources, &keys)?,
@@ -214,9 +226,20 @@ pub fn given<S: Settings>(sources: &Sources) -> Result<Mapping, ConfigError> {
             }
             check_alone::<S>(key, &entry)?;
             merged.insert(key.into(), entry.value);
+            origins.insert(key.to_string(), entry.origin);
         }
     }
-    Ok(merged)
+    let mode = merged.get(units::COMPACTION_MODE).and_then(Value::as_str);
+    origins.retain(|key, _| !units::counts_revisions(key, mode));
+    let implausible = Vec::from_iter(origins.into_iter().filter_map(|(key, origin)| {
+        let message = units::check(&key, merged.get(key.as_str())?).err()?;
+        Some(ConfigError::Value {
+            key,
+            origin,
+            message,
+        })
+    }));
+    Ok((merged, implausible))
 }
 
 /// The names of all settings of a role.
@@ -366,14 +389,14 @@ fn canonical<S: Settings>(key: &str) -> &str {
 fn check_alone<S: Settings>(key: &str, entry: &Entry) -> Result<(), ConfigError> {
     let mut alone = Mapping::new();
     alone.insert(key.into(), entry.value.clone());
-    serde_yaml_ng::from_value::<S>(Value::Mapping(alone))
-        .map_err(|error| error.to_string())
-        .and_then(|_| units::check(key, &entry.value))
-        .map_err(|message| ConfigError::Value {
+    match serde_yaml_ng::from_value::<S>(Value::Mapping(alone)) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(ConfigError::Value {
             key: key.to_string(),
             origin: entry.origin.clone(),
-            message,
-        })
+            message: error.to_string(),
+        }),
+    }
 }
 
 /// The known name that a misspelt one most likely means.

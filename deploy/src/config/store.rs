@@ -240,7 +240,6 @@ impl StoreConfig {
                 Ok((count > 0).then_some(AutoCompaction::Revision(count)))
             }
             CompactionMode::Periodic => {
-                super::BareNumber::AtMost(366 * 24, "hours", "1h or 7d").check(retention)?;
                 let span = match retention.parse::<u64>() {
                     Ok(hours) => Span::from_millis(hours.saturating_mul(3_600_000)),
                     Err(_) => retention.parse()?,

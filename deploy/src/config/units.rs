@@ -3,10 +3,14 @@
 //! A bare number has a default unit, as in etcd. It is accepted only where it is plausible for its setting; 0 and
 //! values with a unit always pass. Syntax and ranges are checked elsewhere.
 
+use std::collections::BTreeMap;
+
 use serde_yaml_ng::Value;
 
 use self::BareNumber::{AtMost, Bytes, Millis};
 
+pub(super) const COMPACTION_MODE: &str = "auto-compaction-mode";
+const COMPACTION_RETENTION: &str = "auto-compaction-retention";
 const SECOND: u32 = 1_000;
 const MINUTE: u32 = 60 * SECOND;
 const MIB: u32 = 1 << 20;
@@ -38,9 +42,10 @@ fn rule(key: &str) -> Option<BareNumber> {
         "authentication-token-webhook-cache-ttl"
         | "authorization-webhook-cache-authorized-ttl"
         | "authorization-webhook-cache-unauthorized-ttl"
-        | "max-container-restart-period"
-        | "corrupt-check-time" => Millis(SECOND, "1m"),
-        "etcd-compaction-interval" | "node-status-report-frequency" => Millis(5 * SECOND, "5m"),
+        | "max-container-restart-period" => Millis(SECOND, "1m"),
+        "corrupt-check-time" | "etcd-compaction-interval" | "node-status-report-frequency" => {
+            Millis(5 * SECOND, "5m")
+        }
         "backup-interval" => Millis(MINUTE, "12h"),
         "backup-history" => Millis(MINUTE, "7d"),
         "cluster-signing-duration" => Millis(10 * MINUTE, "365d"),
@@ -51,6 +56,7 @@ fn rule(key: &str) -> Option<BareNumber> {
         "memory-limit" => Bytes(32 * MIB, "4GiB"),
         "audit-log-maxsize" => AtMost(1_000_000, "megabytes", "100"),
         "audit-log-maxage" => AtMost(36_500, "days", "30"),
+        COMPACTION_RETENTION => AtMost(90 * 24, "hours", "1h or 7d"),
         _ => return None,
     })
 }
@@ -118,23 +124,34 @@ fn check_text(key: &str, text: &str) -> Result<(), String> {
         })
 }
 
-/// Rewrites a value from an earlier release's backup or join bundle, so that it is accepted and has the same effect.
-pub(crate) fn migrate(key: &str, value: &mut serde_json::Value) {
-    let text = value
-        .as_str()
-        .map_or_else(|| value.to_string(), |text| text.trim().into());
-    *value = match rule(key).filter(|rule| rule.check(&text).is_err()) {
-        Some(Millis(..)) => format!("{text}ms").into(),
-        Some(Bytes(..)) => format!("{text}B").into(),
-        Some(AtMost(most, ..)) => most.into(),
-        None => return,
-    };
+/// Whether a setting is no duration under this `auto-compaction-mode`.
+pub(super) fn counts_revisions(key: &str, mode: Option<&str>) -> bool {
+    key == COMPACTION_RETENTION && mode.map(str::trim) == Some("revision")
+}
+
+/// Rewrites the settings of an earlier release's backup or join bundle, so that they are accepted and have the same
+/// effect.
+pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
+    let mode = settings.get(COMPACTION_MODE).cloned().unwrap_or_default();
+    for (key, value) in settings {
+        let text = value
+            .as_str()
+            .map_or_else(|| value.to_string(), |text| text.trim().into());
+        let rule = rule(key).filter(|_| !counts_revisions(key, mode.as_str()));
+        *value = match rule.filter(|rule| rule.check(&text).is_err()) {
+            Some(Millis(..)) => format!("{text}ms").into(),
+            Some(Bytes(..)) => format!("{text}B").into(),
+            Some(AtMost(..)) if key == COMPACTION_RETENTION => format!("{text}h").into(),
+            Some(AtMost(most, ..)) => most.into(),
+            None => continue,
+        };
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::*;
-    use super::{migrate, rule};
+    use super::rule;
     use crate::master::{Master, Ports, Shared, Start};
 
     fn read<S: Settings>(setting: &str) -> Result<(), String> {
@@ -177,7 +194,8 @@ mod tests {
     fn only_implausible_bare_numbers_are_rejected() {
         let wrong = "backup-interval=3600 backup-interval=86400 backup-history=7 backup-history=2592000 \
             memory-limit=4096 memory-limit=0.5 cluster-signing-duration=31536000 shutdown-timeout=30 \
-            etcd-compaction-interval=300 reserve-bytes=256 event-ttl=60 audit-log-maxsize=104857600";
+            etcd-compaction-interval=300 reserve-bytes=256 event-ttl=60 audit-log-maxsize=104857600 \
+            auto-compaction-retention=3600 corrupt-check-time=1800";
         for setting in wrong.split(' ') {
             assert!(
                 read::<ServerConfig>(setting)
@@ -220,11 +238,26 @@ mod tests {
         };
         let mut shared = Shared::default();
         shared.settings.insert("backup-history".into(), 7.into());
+        shared
+            .settings
+            .insert("auto-compaction-retention".into(), "10000".into());
         master.create(&shared, Start::Restored).unwrap();
         let settings = crate::master::settings(&master.dir).unwrap();
         assert_eq!(settings.backup.backup_history.to_string(), "7ms");
-        let mut plausible = "100".into();
-        migrate("heartbeat-interval", &mut plausible);
-        assert_eq!(plausible, "100");
+        assert_eq!(settings.store.auto_compaction_retention, "10000h");
+    }
+
+    #[test]
+    fn a_number_of_revisions_needs_no_unit() {
+        let flags = [
+            ("auto-compaction-retention", "10000"),
+            ("auto-compaction-mode", "revision"),
+        ];
+        given::<ServerConfig>(&Sources::of_flags(&flags)).unwrap();
+        let mut inherited = BTreeMap::from(
+            flags.map(|(key, value)| (key.to_string(), serde_json::Value::from(value))),
+        );
+        migrate(&mut inherited);
+        assert_eq!(inherited["auto-compaction-retention"], "10000");
     }
 }

@@ -15,7 +15,7 @@ use super::{
     failed, gone, unwritable,
 };
 use crate::config::values::{InitialMember, Url};
-use crate::config::{ApiConfig, ControllersConfig, StoreConfig, differing};
+use crate::config::{ApiConfig, ControllersConfig, StoreConfig, UNITS_NOTE, differing};
 use crate::files;
 use crate::join::bundle::Bundle;
 use crate::pki::Authority;
@@ -225,7 +225,8 @@ impl Master {
             settings.insert(key.as_str().into(), given_value(key, value)?.into());
         }
         let text = serde_yaml_ng::to_string(&settings).map_err(unwritable)?;
-        let text = format!("# Written by `trireme init` or `trireme join`, once.\n{text}");
+        let text =
+            format!("# Written by `trireme init` or `trireme join`, once.\n{UNITS_NOTE}\n{text}");
         let path = self.config_file();
         files::create(&path, text.as_bytes(), files::PUBLIC).map_err(failed("create", &path))?;
         super::settings(&self.dir)?;

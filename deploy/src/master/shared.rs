@@ -209,8 +209,8 @@ impl Shared {
     /// The settings of a master whose files are in `dir`.
     pub(super) fn settings_in(&self, dir: &Path) -> Result<BTreeMap<String, Value>, MasterError> {
         let mut settings = self.settings.clone();
+        config::migrate(&mut settings);
         for (key, value) in &mut settings {
-            config::migrate(key, value);
             if let Some(name) = value.as_str().filter(|_| names_file(key)) {
                 *value = Value::String(below(dir, name)?.display().to_string());
             }

@@ -11,7 +11,7 @@ use serde_yaml_ng::Mapping;
 use super::create::UNFINISHED;
 use super::shared::names_file;
 use super::{ENCRYPTION_FILE, Master, MasterError, Shared, Start, failed, unwritable};
-use crate::config::{self, Sources, StoreConfig};
+use crate::config::{self, Sources, StoreConfig, UNITS_NOTE};
 use crate::files;
 use crate::join::bundle::Bundle;
 use crate::pki::{AUTHORITY_LIFE, Authority, Pair, Request, Usage};
@@ -44,7 +44,7 @@ impl Master {
         self.check(&start)?;
         let settings = self.witness_settings(&bundle.shared, start.clone())?;
         let text = serde_yaml_ng::to_string(&settings).map_err(unwritable)?;
-        let text = format!("{HEADER}\n{text}");
+        let text = format!("{HEADER}\n{UNITS_NOTE}\n{text}");
         self.all_or_nothing(&start, |created| {
             self.certify_witness(&bundle.shared)?;
             files::replace(&path, text.as_bytes(), files::PUBLIC)

@@ -295,7 +295,8 @@ async fn become_node(
     )?;
     // As JSON has them, texts are YAML whatever is in them.
     let mut settings = format!(
-        "# Written by `trireme join`.\nhostname-override: {}\nkubeconfig: {}\n",
+        "# Written by `trireme join`.\n{}\nhostname-override: {}\nkubeconfig: {}\n",
+        deploy::config::UNITS_NOTE,
         json!(name),
         json!(way)
     );

@@ -20,7 +20,7 @@ use node::hollow::{self, Agent, Behaviour, Voices};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::base::run;
+use crate::base::{run, telemetry};
 use crate::cli::NodeArguments;
 use crate::roles::process::{self, Process};
 
@@ -29,14 +29,16 @@ const KUBELET: &str = "kubelet";
 
 /// Runs what the settings name until the process is told to stop.
 pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
-    let config: NodeConfig = config::load(&Sources {
+    let sources = Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
-    })?;
+    };
+    let config: NodeConfig = config::load(&sources)?;
     let hollow = hollow_config(&config)?;
     let real = agent::config(&config)?;
     process::run_async(&config.process, KUBELET, async |process: &Process| {
+        telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
         if let Some(node) = config.announce_as.clone() {

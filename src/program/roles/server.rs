@@ -32,17 +32,19 @@ use crate::roles::trial;
 
 /// Runs a master until it is told to stop.
 pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
-    let mut config: ServerConfig = config::load(&Sources {
+    let sources = Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
-    })?;
+    };
+    let mut config: ServerConfig = config::load(&sources)?;
     let settings = telemetry::Settings::for_store(&config.store);
     let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
     let workers = config.store.worker_threads;
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
+        telemetry::notices(config::review_upgraded::<ServerConfig>(&sources));
         // A master serves everything else without it.
         if let Err(error) = front_proxy::complete(&mut config.api) {
             let error = format!("{:#}", anyhow::Error::from(error));

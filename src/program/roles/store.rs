@@ -22,11 +22,12 @@ use crate::roles::restart::{self, Restart};
 
 /// Runs a member until it is told to stop.
 pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
-    let config: StandaloneStoreConfig = config::load(&Sources {
+    let sources = Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
-    })?;
+    };
+    let config: StandaloneStoreConfig = config::load(&sources)?;
     let (notices, config) = (config.notices(), config.store);
     let settings = telemetry::Settings::for_store(&config);
     let restart = Restart::new(&config.data_dir);
@@ -34,6 +35,7 @@ pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
         runtimes::for_store(config.worker_threads)?,
         &settings,
         async {
+            telemetry::notices(config::review_upgraded::<StandaloneStoreConfig>(&sources));
             telemetry::notices(notices);
             serve(&config, arguments.config.as_deref())
                 .await
