@@ -1,5 +1,7 @@
 //! Files that are there whole or not at all.
 
+pub mod tree;
+
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};

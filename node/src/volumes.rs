@@ -18,7 +18,7 @@ mod payload;
 mod plan;
 mod projection;
 mod requests;
-mod root;
+pub(crate) mod root;
 mod set_up;
 mod state;
 mod subpath;

@@ -1,6 +1,6 @@
 //! Removes what a stopped agent left on its machine: pods, volumes, network configuration and state.
 //!
-//! Images and the data of PersistentVolumes stay, and so do the operator's files in `root_dir`.
+//! Images and the data of PersistentVolumes stay, and so do the operator's files in `root_dir` and `run_dir`.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use seams::Tasks;
 use crate::config::Config;
 use crate::files::if_exists;
 use crate::runtime::{CriRuntime, Runtime};
-use crate::volumes::cleanup;
+use crate::volumes::{cleanup, root};
 use crate::{dns, logs, network, proxy};
 
 /// The agent's own directories in `root_dir`, apart from those of pods.
@@ -51,7 +51,7 @@ pub async fn remove_state(config: &Config, tasks: &Tasks) -> io::Result<()> {
         for name in STATE_DIRS {
             cleanup::remove(&config.root_dir.join(name))?;
         }
-        cleanup::remove(&config.run_dir)
+        root::release_run_dir(&config.run_dir)
     };
     tasks.blocking(remove).await
 }

@@ -53,7 +53,7 @@ fn remove_directory(parent: &OwnedFd, name: &Path) -> io::Result<()> {
     if_exists(unlinkat(parent, name, AtFlags::REMOVEDIR).map_err(Into::into)).map(drop)
 }
 
-fn detach(mount_point: &Path) -> io::Result<()> {
+pub(super) fn detach(mount_point: &Path) -> io::Result<()> {
     // A bind mount is a peer of its source. Unless it is made private first, detaching its
     // submounts would also unmount their originals on the host.
     let private = MountPropagationFlags::PRIVATE | MountPropagationFlags::REC;

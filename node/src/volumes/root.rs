@@ -1,14 +1,26 @@
-//! Preparation of the agent's directories at start-up.
+//! Preparation of the agent's directories at start-up, and the release of `run_dir` at a reset.
 
 use std::io;
 use std::path::Path;
 
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 use rustix::fs::{AtFlags, CWD, StatxFlags, statx};
 use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 
-use super::{directory, handles};
+use super::{cleanup, directory, handles};
 use crate::config::Config;
 use crate::files::{self, POD_DIR_MODE};
+
+/// What the agent keeps in `run_dir`, up to the first dot of each name.
+const RUN_ENTRIES: [&str; 7] = [
+    "configmaps",
+    "dns-addresses",
+    "dns-zone",
+    "ipam",
+    "secrets",
+    "service-links",
+    "volumes",
+];
 
 /// Creates the directories, makes `root_dir` a shared mount, as mount propagation requires, and
 /// puts `run_dir` on a tmpfs. Blocks. Idempotent.
@@ -21,6 +33,33 @@ pub(crate) fn prepare_root(config: &Config) -> io::Result<()> {
         .and_then(|()| make_shared(&config.root_dir))
         .map_err(located(&config.root_dir))?;
     make_volatile(&config.run_dir).map_err(located(&config.run_dir))
+}
+
+/// Removes the agent's state from `run_dir`, then its tmpfs and the directory if they are empty. The tmpfs may be
+/// shared, or cover the operator's files. Blocks. Idempotent.
+pub(crate) fn release_run_dir(path: &Path) -> io::Result<()> {
+    let Some(path) = files::if_exists(path.canonicalize())? else {
+        return Ok(());
+    };
+    let is_empty = || io::Result::Ok(path.read_dir()?.next().is_none());
+    if statfs(&path)?.filesystem_type() == TMPFS_MAGIC {
+        for entry in path.read_dir()? {
+            let entry = entry?.path();
+            if RUN_ENTRIES
+                .iter()
+                .any(|own| entry.file_prefix().is_some_and(|name| name == *own))
+            {
+                cleanup::remove(&entry)?;
+            }
+        }
+        if is_empty()? && handles::is_mount_point(&path)? {
+            cleanup::detach(&path)?;
+        }
+    }
+    if is_empty()? && !handles::is_mount_point(&path)? {
+        rustix::fs::rmdir(&path)?;
+    }
+    Ok(())
 }
 
 fn make_shared(path: &Path) -> io::Result<()> {
@@ -46,8 +85,6 @@ fn is_shared(mountinfo: &str, id: u64) -> bool {
 }
 
 fn make_volatile(path: &Path) -> io::Result<()> {
-    use nix::sys::statfs::{TMPFS_MAGIC, statfs};
-
     files::create_dirs(path, 0o755)?;
     if statfs(path)?.filesystem_type() != TMPFS_MAGIC {
         directory::mount_tmpfs(path, "mode=700")?;

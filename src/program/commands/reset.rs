@@ -14,9 +14,10 @@ use std::fs;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf, absolute};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use deploy::backup::Secret;
 use deploy::config::{self, NodeConfig, Sources, StoreConfig};
+use deploy::files::tree;
 use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
 use node::agent::reset;
 use seams::Seams;
@@ -29,7 +30,7 @@ use member::Member;
 const NODE_FILE: &str = "node.yaml";
 
 /// The files and directories that `init`, `join` and the roles write, in the order of deletion.
-const FILES: [&str; 13] = [
+const FILES: [&str; 16] = [
     "trireme-server.service",
     "trireme-node.service",
     "trireme-store.service",
@@ -37,6 +38,9 @@ const FILES: [&str; 13] = [
     "node.kubeconfig",
     "node.pem",
     "node.generation",
+    "node.checked",
+    "server.checked",
+    "store.checked",
     "files",
     "pki",
     "unfinished",
@@ -123,7 +127,7 @@ impl Plan {
         }
         if let Some(mut store) = store {
             store.data_dir = arguments.data_dir.clone().unwrap_or(store.data_dir);
-            plan.member = Member::find(&dir, &store)?;
+            plan.member = Member::find(&dir, &store, arguments.data_dir.is_some())?;
             plan.files.extend(
                 member::records(&store)
                     .into_iter()
@@ -158,6 +162,10 @@ impl Plan {
                 .iter()
                 .filter(|name| has(name) && (is_master || name.contains("node")));
             plan.files.extend(ours.map(|name| dir.join(name)));
+        }
+        let data = plan.member.iter().flat_map(|member| &member.files);
+        for path in plan.files.iter().chain(data) {
+            plan.unless_forced(ensure_no_mounts(path))?;
         }
         plan.secret_file = secret::find(&dir, &plan.files);
         Ok(plan)
@@ -258,16 +266,18 @@ fn entries(dir: &Path) -> Result<Vec<PathBuf>> {
     Ok(paths)
 }
 
-/// Deletes a file or a tree. It does not follow links.
+fn ensure_no_mounts(path: &Path) -> Result<()> {
+    let mounts = tree::mounts(path).with_context(|| format!("cannot read {}", path.display()))?;
+    ensure!(
+        mounts.is_empty(),
+        "a reset deletes nothing on another file system: unmount {}",
+        list(&mounts)
+    );
+    Ok(())
+}
+
 fn delete(path: &Path) -> Result<()> {
-    let deleted = fs::symlink_metadata(path).and_then(|metadata| match metadata.is_dir() {
-        true => fs::remove_dir_all(path),
-        false => fs::remove_file(path),
-    });
-    match deleted {
-        Err(error) if error.kind() == ErrorKind::NotFound => Ok(()),
-        deleted => deleted.with_context(|| format!("cannot delete {}", path.display())),
-    }
+    tree::remove(path).with_context(|| format!("cannot delete {}", path.display()))
 }
 
 fn list(paths: &[PathBuf]) -> String {

@@ -62,6 +62,37 @@ fn only_our_files_are_deleted_and_only_with_consent() {
 }
 
 #[test]
+fn mounts_and_the_operators_files_outlast_repeated_resets() {
+    drill(|site: &Site| {
+        let host = site.host("m1");
+        host.sh("trireme init --address 10.0.0.1; mkdir disk; touch disk/a");
+        host.sh("mkdir -p /var/lib/trireme/store/wal; cd /var/lib/trireme/store; touch LOCK before-restore-test.backup");
+        let points = ["/var/lib/trireme/store/wal/disk", "/etc/trireme/pki/disk"];
+        for point in points {
+            host.sh(&format!("mkdir {point}; mount --bind disk {point}"));
+            assert_refused(&host, "--yes", &format!("unmount {point}"));
+        }
+        host.sh("trireme reset --yes --force; test -e disk/a");
+        host.sh(&format!("umount {}; trireme reset --yes", points.join(" ")));
+        assert!(host.sh("trireme reset").contains("nothing to reset"));
+        assert_eq!(
+            host.sh(FILES),
+            "/var/lib/trireme/store/before-restore-test.backup\n"
+        );
+
+        // A node mounts a tmpfs on its run-dir, which covers what was there.
+        host.sh(
+            "mkdir -p /var/mine/volumes; touch /var/mine/volumes/a; mount -t tmpfs tmpfs /var/mine",
+        );
+        host.sh("cd /var/mine; mkdir secrets; touch dns-zone.v1.json");
+        let node = "{kubeconfig: /etc/trireme/node.kubeconfig, hostname-override: n1, \
+            container-runtime-endpoint: /var/absent.sock, run-dir: /var/mine}";
+        host.sh(&format!("echo '{node}' >/etc/trireme/node.yaml; touch /etc/trireme/node.kubeconfig; trireme reset --yes"));
+        assert_eq!(host.sh("find /var/mine -type f"), "/var/mine/volumes/a\n");
+    });
+}
+
+#[test]
 #[ignore = "long"]
 fn soak_a_cluster_is_taken_apart_and_set_up_again() {
     drill(|site: &Site| {

@@ -51,6 +51,8 @@ pub(super) struct Member {
     /// The master's directory.
     dir: PathBuf,
     data_dir: PathBuf,
+    /// The store's entries in it, when the plan was made.
+    pub(super) files: Vec<PathBuf>,
     cluster: Cluster,
 }
 
@@ -70,11 +72,13 @@ enum Cluster {
 }
 
 impl Member {
-    /// The member in the data directory, unless that is empty.
-    pub(super) fn find(dir: &Path, store: &StoreConfig) -> Result<Option<Member>> {
+    /// The member in the data directory, if there is one. `is_named` tells that `--data-dir` chose the directory.
+    pub(super) fn find(dir: &Path, store: &StoreConfig, is_named: bool) -> Result<Option<Member>> {
         let data_dir = store.data_dir.clone();
         let data = data_files(&data_dir)?;
-        if data.is_empty() {
+        let files = Vec::from_iter(data.iter().filter(|path| is_store_file(path)).cloned());
+        // An earlier reset may have left the operator's own files.
+        if data.is_empty() || (files.is_empty() && !is_named) {
             return Ok(None);
         }
         // A wrong --data-dir must not cost anything else.
@@ -91,6 +95,7 @@ impl Member {
         Ok(Some(Member {
             dir: dir.to_path_buf(),
             data_dir,
+            files,
             cluster: Cluster::Unknown,
         }))
     }
@@ -283,7 +288,11 @@ fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client> {
 fn is_store_file(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
     let name = name.trim_end_matches(".tmp").trim_end_matches(".part");
-    STORE_FILES.contains(&name) || STORE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+    let mut times = STORE_PREFIXES
+        .iter()
+        .filter_map(|prefix| name.strip_prefix(prefix));
+    STORE_FILES.contains(&name)
+        || times.any(|time| time.trim_end_matches(".backup").parse::<u64>().is_ok())
 }
 
 fn data_files(data_dir: &Path) -> Result<Vec<PathBuf>> {
