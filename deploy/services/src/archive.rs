@@ -6,6 +6,7 @@
 //!   `keys` (the master's keys), `previous` (replaced secrets).
 //! - On a master: `service` runs `journal` (timestamps of revisions), `archiver` (segments), `scheduler` and
 //!   `snapshot` (backups and their test restores) under `policy` (the schedule); `report` is their status.
+//!   `handover` covers the change to a new secret.
 //! - Deletion: `retention` decides, by the ages of `clock`; `prune` applies it.
 //! - For commands: `listing` (what a target holds), `replay` and `overlay` (a backup plus segments),
 //!   `history` (the changes of chosen keys).
@@ -18,6 +19,7 @@ mod clock;
 mod disk;
 mod error;
 mod eviction;
+mod handover;
 mod history;
 mod http;
 mod journal;
@@ -51,7 +53,7 @@ pub use replay::{Point, Replayed, replay};
 pub use report::Report;
 pub use retention::Retention;
 pub use service::Service;
-pub use snapshot::{is_sealed, unseal};
+pub use snapshot::{is_sealed, sealed_with, unseal};
 pub use target::{S3Options, Target};
 pub use timeline::Record;
 

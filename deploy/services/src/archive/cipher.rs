@@ -17,7 +17,7 @@ use super::{ArchiveError, Result};
 
 pub(super) const MAGIC: &[u8; 8] = b"TRIRSEAL";
 const FORMAT: u32 = 1;
-const ID: std::ops::Range<usize> = 12..28;
+pub(super) const ID: std::ops::Range<usize> = 12..28;
 const HEAD_BYTES: usize = 44;
 const FRAME_BYTES: usize = 1 << 20;
 

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime};
 use super::cipher::Cipher;
 use super::segment::{self, KEYS_PERIOD};
 use super::timeline::segment_name;
-use super::{ArchiveError, Listing, Record, Result};
+use super::{ArchiveError, Listing, Result};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::keys::encryption;
 use deploy::master::Shared;
@@ -78,7 +78,6 @@ impl KeyFiles {
 /// The keys at the end of the archive, if that lies after `revision`. Unreadable segments become warnings.
 pub(super) async fn newest(
     listing: &Listing,
-    base: &Record,
     cipher: &Cipher,
     revision: i64,
     warnings: &mut Vec<String>,
@@ -90,7 +89,7 @@ pub(super) async fn newest(
             .get(&name, segment::BYTES_MAX)
             .await
             .and_then(|bytes| {
-                let decoded = segment::decode(*number, &bytes, &base.timeline, cipher);
+                let decoded = segment::decode(*number, &bytes, listing.name(), cipher);
                 decoded.map_err(|reason| folder.damaged(&name, reason))
             });
         match decoded.map(|(header, mut body)| (header.last, body.keys.pop())) {

@@ -77,6 +77,14 @@ pub async fn list(target: &Target) -> Result<Vec<Listing>> {
 }
 
 impl Listing {
+    /// The timeline's original name. Without a backup, that is taken to be its folder's.
+    pub(super) fn name(&self) -> &str {
+        let folder = self.location.rsplit('/').next().unwrap_or_default();
+        self.backups
+            .last()
+            .map_or(folder, |record| record.timeline.as_str())
+    }
+
     async fn read(timeline: Timeline) -> Result<Self> {
         let backups = timeline.read_backups().await?;
         let broken: Vec<String> = backups.broken.iter().map(ToString::to_string).collect();

@@ -9,7 +9,7 @@ use super::cipher::Cipher;
 use super::service::Context;
 use super::snapshot::download;
 use super::timeline::timeline_name;
-use super::{ArchiveError, Listing, Record, Result, keys};
+use super::{ArchiveError, Listing, Result, keys};
 
 const FOLDER: &str = "previous";
 const BYTES_MAX: usize = 1 << 10;
@@ -45,37 +45,68 @@ pub(super) async fn publish(context: &Context) -> Result<()> {
 pub(super) struct Replaced<'a> {
     pub(super) listing: &'a Listing,
     pub(super) secret: Secret,
-    pub(super) successor: &'a Listing,
-    /// The successor's newest backup.
-    newest: &'a Record,
+    /// A timeline of the given secret. It may have no backup yet.
+    successor: &'a Listing,
 }
 
-/// The earlier timelines that `secret` opens.
+/// The earlier timelines that `secret` opens, directly or through one another: a master that joined later does not
+/// know all earlier secrets, and a restored cluster shares one with its original.
 pub(super) async fn find<'a>(all: &'a [Listing], secret: &Secret) -> Result<Vec<Replaced<'a>>> {
-    let (cipher, mut found) = (Cipher::new(secret), Vec::new());
-    let (own, others): (Vec<_>, Vec<_>) = all
+    let (own, mut closed): (Vec<&Listing>, Vec<&Listing>) = all
         .iter()
-        .filter_map(|listing| Some((listing, listing.backups.last()?)))
-        .partition(|(_, record)| record.secret_id == cipher.secret_id);
-    for (successor, newest) in own {
-        let folder = successor.timeline.root.child(FOLDER);
-        for &(listing, record) in &others {
-            let sealed = match folder.get(&record.timeline, BYTES_MAX).await {
-                Err(ArchiveError::Missing(_)) => continue,
-                sealed => sealed?,
+        .partition(|listing| listing.backups.is_empty() || is_sealed_with(listing, secret));
+    let mut pending = Vec::from_iter(own.into_iter().map(|one| (one, secret.clone(), one)));
+    let mut found = Vec::new();
+    while let Some((holder, known, successor)) = pending.pop() {
+        for listing in std::mem::take(&mut closed) {
+            let Some(secret) = secret_of(listing, holder, &known).await? else {
+                closed.push(listing);
+                continue;
             };
-            // Damage must not stop the restore of later points. That of an earlier one asks for its own secret.
-            let opened = cipher.open(record.timeline.as_bytes(), &sealed).ok();
-            let secret = opened.and_then(|text| Secret::parse(&text));
-            found.extend(secret.map(|secret| Replaced {
+            pending.push((listing, secret.clone(), successor));
+            found.push(Replaced {
                 listing,
                 secret,
                 successor,
-                newest,
-            }));
+            });
         }
     }
     Ok(found)
+}
+
+/// Whether `later` is the same cluster's timeline under a newer secret. The two overlap.
+pub(super) fn continues(later: &Listing, earlier: &Listing, replaced: &[Replaced<'_>]) -> bool {
+    let successor = |listing: &Listing| {
+        let found = replaced
+            .iter()
+            .find(|one| one.listing.location == listing.location);
+        found.map(|one| one.successor.location.as_str())
+    };
+    let start = |listing: &Listing| listing.backups.first().map(|one| (one.revision, one.time));
+    let [cluster, other] = [later, earlier].map(|listing| listing.name().split('-').next());
+    cluster == other
+        && start(later) > start(earlier)
+        && successor(earlier) == successor(later).or(Some(later.location.as_str()))
+}
+
+fn is_sealed_with(listing: &Listing, secret: &Secret) -> bool {
+    let newest = listing.backups.last();
+    newest.is_some_and(|record| record.secret_id == secret.id())
+}
+
+/// The secret of a timeline, if it is `known` or is published in `holder`, which that one opens.
+async fn secret_of(listing: &Listing, holder: &Listing, known: &Secret) -> Result<Option<Secret>> {
+    if is_sealed_with(listing, known) {
+        return Ok(Some(known.clone()));
+    }
+    let (folder, name) = (holder.timeline.root.child(FOLDER), listing.name());
+    let sealed = match folder.get(name, BYTES_MAX).await {
+        // Damage must not stop the restore of later points. That of an earlier one asks for its own secret.
+        Err(ArchiveError::Missing(_) | ArchiveError::Damaged { .. }) => return Ok(None),
+        sealed => sealed?,
+    };
+    let opened = Cipher::new(known).open(name.as_bytes(), &sealed).ok();
+    Ok(opened.and_then(|text| Secret::parse(&text)))
 }
 
 impl Replaced<'_> {
@@ -88,16 +119,22 @@ impl Replaced<'_> {
         warnings: &mut Vec<String>,
     ) -> Result<SealedKeys> {
         const ACTION: &str = "open the keys";
-        let (cipher, record) = (Cipher::new(secret), self.newest);
+        let (cipher, record) = (Cipher::new(secret), self.successor.backups.last());
         let folder = &self.successor.timeline.backups;
-        let mut newest =
-            keys::newest(self.successor, record, &cipher, record.revision, warnings).await?;
-        if newest.is_none() {
+        let after = record.map_or(0, |record| record.revision);
+        let mut newest = keys::newest(self.successor, &cipher, after, warnings).await?;
+        if let (None, Some(record)) = (&newest, record) {
             let file = scratch.join("newest");
             download(folder, record, &cipher, &file).await?;
             newest = SealedKeys::of_file(&file).map_err(ArchiveError::failed(ACTION))?;
         }
-        let newest = newest.ok_or_else(|| folder.damaged(&record.file, "it holds no keys"))?;
+        let newest = newest.ok_or_else(|| ArchiveError::Failed {
+            action: ACTION,
+            reason: format!(
+                "{} holds none: pass the previous backup secret",
+                self.successor.location
+            ),
+        })?;
         let then = then
             .open(&self.secret)
             .map_err(ArchiveError::failed(ACTION))?;

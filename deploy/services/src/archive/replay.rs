@@ -146,7 +146,7 @@ async fn replay_timeline(
     state.run(listing, record, &cipher, progress).await?;
     let reached = state.reached;
     let mut warnings = listing.broken_backups.clone();
-    let newest = keys::newest(listing, record, &cipher, reached.revision, &mut warnings).await?;
+    let newest = keys::newest(listing, &cipher, reached.revision, &mut warnings).await?;
     let keys = match (state.keys, newest) {
         (Some(then), Some(newest)) => Some(keys::combine(&then, &newest, secret)?),
         (then, _) => then,
@@ -196,10 +196,12 @@ fn select_timeline<'a>(
     let choices: String = all.iter().copied().map(describe).collect();
     if all.len() > 1 {
         all.retain(|listing| holds(listing));
-        // Masters change to a new secret one by one, so a timeline may overlap its successor.
-        for earlier in replaced.iter().filter(|one| holds(one.successor)) {
-            all.retain(|listing| listing.location != earlier.listing.location);
-        }
+        let holders = all.clone();
+        all.retain(|earlier| {
+            !holders
+                .iter()
+                .any(|later| previous::continues(later, earlier, replaced))
+        });
     }
     Err(ArchiveError::NoSuchPoint(match all.pop() {
         Some(listing) if all.is_empty() => return Ok(listing),

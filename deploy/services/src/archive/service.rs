@@ -32,7 +32,7 @@ use super::policy::Policy;
 use super::report::Status;
 use super::space::{self, Usage};
 use super::timeline::{Backups, Timeline, timeline_name};
-use super::{ArchiveError, Result, S3Options, Target, disk, scheduler};
+use super::{ArchiveError, Result, S3Options, Target, disk, handover, scheduler};
 
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
 const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
@@ -52,6 +52,7 @@ pub struct Service {
 }
 
 /// The inputs of the service.
+#[derive(Clone)]
 pub(super) struct Setup {
     pub(super) member: Member,
     pub(super) target: Target,
@@ -197,7 +198,13 @@ async fn run(setup: Arc<Setup>, tasks: Tasks) {
             "the backup secret was replaced; backups continue in a new folder"
         );
         setup.status.forget_timeline();
-        secret = next;
+        let replaced = std::mem::replace(&mut secret, next.clone());
+        if !setup.policy.history.is_zero() {
+            tasks.spawn(
+                "archive handover",
+                handover::run(setup.clone(), replaced, next, tasks.child()),
+            );
+        }
     }
 }
 
@@ -216,31 +223,14 @@ async fn next_secret(setup: &Setup, current: &Secret) -> Secret {
 }
 
 async fn run_timeline(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
-    let opening = async {
-        let mut backoff = START_RETRY_DELAY;
-        loop {
-            match Context::open(&setup, &secret, &tasks).await {
-                Ok(context) => return Arc::new(context),
-                // A member without a leader says so itself.
-                Err(_) if setup.member.leader().is_none() => {}
-                Err(error) => setup.status.scheduled(Some(&error)),
-            }
-            sleep(backoff.next_exact()).await;
-        }
-    };
+    let opening = Context::open_with_retries(&setup, &secret, &tasks);
     let Some(context) = tasks.token().run_until_cancelled(opening).await else {
         return;
     };
     if !context.policy.history.is_zero() {
         let journal = context.journal();
         context.status.set_journal(Some(journal.clone()));
-        let archiver = Archiver::new(context.clone(), journal.clone());
-        tasks.spawn("archiver", archiver.run());
-        let following = async move { journal.follow().await };
-        tasks.spawn(
-            "journal",
-            tasks.token().run_until_cancelled_owned(following),
-        );
+        context.spawn_archiver(journal);
     }
     // A backup that panics must not stop the archive.
     let scheduling = tasks.supervise("backup scheduler", move |run| {
@@ -252,6 +242,23 @@ async fn run_timeline(setup: Arc<Setup>, secret: Secret, tasks: Tasks) {
 }
 
 impl Context {
+    pub(super) async fn open_with_retries(
+        setup: &Setup,
+        secret: &Secret,
+        tasks: &Tasks,
+    ) -> Arc<Self> {
+        let mut backoff = START_RETRY_DELAY;
+        loop {
+            match Self::open(setup, secret, tasks).await {
+                Ok(context) => return Arc::new(context),
+                // A member without a leader says so itself.
+                Err(_) if setup.member.leader().is_none() => {}
+                Err(error) => setup.status.scheduled(Some(&error)),
+            }
+            sleep(backoff.next_exact()).await;
+        }
+    }
+
     pub(super) async fn open(setup: &Setup, secret: &Secret, tasks: &Tasks) -> Result<Self> {
         const ACTION: &str = "read the archive's ID from the store";
         let member = &setup.member;
@@ -294,9 +301,22 @@ impl Context {
     /// A journal that starts at the current revision.
     pub(super) fn journal(&self) -> Arc<Journal> {
         let keys = |dir: &PathBuf| KeyFiles::new(dir, &self.secret);
-        let journal = Journal::new(self.member.mvcc(), self.master_dir.as_ref().map(keys));
+        self.journal_with(self.master_dir.as_ref().map(keys))
+    }
+
+    pub(super) fn journal_with(&self, keys: Option<KeyFiles>) -> Arc<Journal> {
+        let journal = Journal::new(self.member.mvcc(), keys);
         journal.mark();
         Arc::new(journal)
+    }
+
+    /// Archives until the tasks are cancelled.
+    pub(super) fn spawn_archiver(self: &Arc<Self>, journal: Arc<Journal>) {
+        let archiver = Archiver::new(self.clone(), journal.clone());
+        self.tasks.spawn("archiver", archiver.run());
+        let following = async move { journal.follow().await };
+        let following = self.tasks.token().run_until_cancelled_owned(following);
+        self.tasks.spawn("journal", following);
     }
 
     /// Lists the backups, and sets the timeline's clock by the newest.

@@ -271,6 +271,14 @@ pub fn is_sealed(path: &Path) -> bool {
     read.is_ok() && magic == *cipher::MAGIC
 }
 
+/// The ID of the secret of such a file; `None` for any other, and for an unreadable one.
+pub fn sealed_with(path: &Path) -> Option<String> {
+    let mut head = [0; cipher::ID.end];
+    File::open(path).ok()?.read_exact(&mut head).ok()?;
+    let id = String::from_utf8_lossy(&head[cipher::ID]).into_owned();
+    head.starts_with(cipher::MAGIC).then_some(id)
+}
+
 /// Decrypts such a file to an ordinary backup file.
 ///
 /// # Errors

@@ -3,16 +3,33 @@
 use super::*;
 
 impl Cluster {
-    /// The same master after a restart with these settings.
-    async fn reopened(&self, secret: &Secret, policy: Policy) -> Arc<Context> {
-        let setup = Setup {
+    fn setup(&self, secret: &Secret, policy: Policy) -> Setup {
+        Setup {
             member: self.member.clone(),
             target: self.target.clone(),
             secret: secret.clone(),
             master_dir: self.context.master_dir.clone(),
             policy,
             status: self.context.status.clone(),
-        };
+        }
+    }
+
+    /// Starts the timeline of a new secret, on a master that has kept only the one before it.
+    async fn replace_secret(&self, old: &Secret, new: &Secret) -> Arc<Context> {
+        let dir = self.dir.path().join("master");
+        let kept = old.keep(&dir).unwrap();
+        fs::write(Secret::path(&dir), new.to_string()).unwrap();
+        let context = self.reopened(new, self.context.policy).await;
+        previous::publish(&context).await.unwrap();
+        fs::remove_file(kept).unwrap();
+        let mut archiver = Archiver::new(context.clone(), context.journal());
+        archiver.append(Duration::ZERO).await.unwrap();
+        context
+    }
+
+    /// The same master after a restart with these settings.
+    async fn reopened(&self, secret: &Secret, policy: Policy) -> Arc<Context> {
+        let setup = self.setup(secret, policy);
         Arc::new(
             Context::open(&setup, secret, &self.context.tasks)
                 .await
@@ -95,6 +112,32 @@ async fn a_new_secret_opens_earlier_points_and_the_previous_one_does_not_reveal_
     let keys = state.unwrap().shared.unwrap().open(&old).unwrap();
     assert!(!keys.files.contains_key("pki/backup.secret"));
     assert_ne!(keys.files["pki/ca.key"], b"rotated");
+}
+
+#[tokio::test]
+async fn the_newest_secret_restores_every_point_across_replacements() {
+    let cluster = Cluster::start().await;
+    let [first, second, third] = ["1", "2", "3"].map(secret);
+    let context = cluster.replace_secret(&first, &second).await;
+    let between = cluster.put("/before-the-first-backup", "").await;
+    let overlap = cluster.put("/in-both-timelines", "").await;
+    snapshot::take(&context).await.unwrap();
+    cluster.put("/later", "").await;
+    let setup = Arc::new(cluster.setup(&first, context.policy));
+    let handover = handover::run(setup, first, second.clone(), context.tasks.child());
+    tokio::time::timeout(Duration::from_secs(60), handover)
+        .await
+        .unwrap();
+
+    // This timeline has no backup yet.
+    cluster.replace_secret(&second, &third).await;
+    for revision in [between, overlap] {
+        let state = restore(&cluster.target, Point::Revision(revision), &third)
+            .await
+            .unwrap();
+        assert_eq!(state.keys, cluster.keys_at(revision));
+        assert!(!third.is_replaced_in(&state.shared.unwrap().open(&third).unwrap()));
+    }
 }
 
 #[tokio::test]
