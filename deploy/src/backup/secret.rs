@@ -84,13 +84,18 @@ impl Secret {
         dir.join("backup-secrets")
     }
 
+    /// The file of the former secret with this ID.
+    pub fn kept_path(dir: &Path, id: &str) -> PathBuf {
+        Secret::kept_dir(dir).join(format!("{id}.secret"))
+    }
+
     /// Copies the secret durably to [`Secret::kept_dir`], and returns the copy's path.
     ///
     /// # Errors
     /// If it cannot be written.
     pub fn keep(&self, dir: &Path) -> Result<PathBuf, BackupError> {
         let kept = Secret::kept_dir(dir);
-        let path = kept.join(format!("{}.secret", self.id()));
+        let path = Secret::kept_path(dir, &self.id());
         files::private_dir(&kept)
             .and_then(|()| File::open(dir)?.sync_all())
             .and_then(|()| files::replace(&path, format!("{self}\n").as_bytes(), files::SECRET))

@@ -1,6 +1,7 @@
 //! `trireme backup`: [`save`], [`restore`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
 
 mod archive;
+mod kept_secret;
 mod object;
 pub(crate) mod restore;
 pub(crate) mod save;
@@ -46,7 +47,8 @@ pub(crate) fn directories(seams: &Seams) -> Directories {
 
 /// Runs the command.
 pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
-    let _copy = download_for_restore(&mut arguments.action).await?;
+    let _copy = download_input(&mut arguments.action).await?;
+    kept_secret::use_by_default(&mut arguments.action).await;
     let seams = Seams::real();
     match arguments.action {
         BackupCommand::Secret {
@@ -104,16 +106,19 @@ pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
     }
 }
 
-/// Points a restore of a single S3 object at a local copy, which lasts as long as the result.
-async fn download_for_restore(command: &mut BackupCommand) -> Result<Option<LocalFile>> {
-    let BackupCommand::Restore(arguments) = command else {
+/// Points a command that reads a single S3 object at a local copy, which lasts as long as the result.
+async fn download_input(command: &mut BackupCommand) -> Result<Option<LocalFile>> {
+    let (file, at, s3) = match command {
+        BackupCommand::Restore(restore) => {
+            (&mut restore.file, restore.archive.at, &restore.archive.s3)
+        }
+        BackupCommand::Get(get) => (&mut get.from, get.at, &get.s3),
+        _ => return Ok(None),
+    };
+    let (Some(file), None) = (file, at) else {
         return Ok(None);
     };
-    let (file, archive) = (&mut arguments.file, &arguments.archive);
-    let (Some(file), None) = (file, archive.at) else {
-        return Ok(None);
-    };
-    let copy = object::fetch(file, &archive.s3).await?;
+    let copy = object::fetch(file, s3).await?;
     Ok(copy.inspect(|copy| file.clone_from(&copy.path)))
 }
 

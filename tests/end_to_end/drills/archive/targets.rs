@@ -33,7 +33,7 @@ fn only_a_lasting_backup_is_good_and_a_reset_keeps_it_readable() {
         master.sh("touch /var/lib/trireme/store/monday.backup; trireme reset --yes");
         assert_eq!(master.sh("ls -A /var/lib/trireme/store"), "monday.backup\n");
         master.sh("rm /var/lib/trireme/store/monday.backup");
-        master.sh("trireme backup restore disk/backups --secret-file /etc/trireme/backup-secrets/* --address 10.0.0.1");
+        master.sh("trireme backup restore disk/backups --address 10.0.0.1");
     });
 }
 
@@ -49,7 +49,7 @@ fn soak_a_rotation_replaces_the_secret_and_is_followed_by_a_backup() {
             status(m1)["revision"].clone(),
             m1.sh("trireme backup secret"),
         );
-        m1.sh("trireme member remove m3");
+        m1.sh("trireme backup save early.backup; trireme member remove m3");
         let join = m1.sh("trireme token create --master");
         let has_backup = |output: &str| output.lines().last().unwrap().starts_with("A backup with");
         assert!(has_backup(&m2.sh("trireme certs rotate --backup-secret")));
@@ -57,6 +57,11 @@ fn soak_a_rotation_replaces_the_secret_and_is_followed_by_a_backup() {
         assert_ne!(new, old);
         assert_eq!(m2.sh("trireme backup secret"), new);
         assert_eq!(m2.sh("cat /etc/trireme/backup-secrets/*"), old);
+        let read = m1.sh("trireme backup get namespace default --from early.backup 2>&1");
+        assert!(
+            read.contains("using the secret in /etc/trireme/backup-secrets"),
+            "{read}"
+        );
         removed.fails(&format!(
             "grep -r {} /etc/trireme /var/lib/trireme {target}",
             new.trim()
