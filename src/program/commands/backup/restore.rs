@@ -18,7 +18,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use deploy::backup::{KeyCheck, WithoutFormerMasters};
-use deploy::master::{Master, Shared, Start};
+use deploy::master::{Master, MasterError, Shared, Start};
 use deploy::systemd::Unit;
 use raft_store::backup::boundary::MemberInfo;
 use raft_store::backup::import::EtcdReport;
@@ -65,7 +65,11 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
         "the backup holds no keys: pass --authorities with a copy of a former master's pki directory",
     )?;
     let master = init::master(&arguments.machine)?;
-    master.check(&Start::Found)?;
+    master.check(&Start::Found).inspect_err(|error| {
+        if matches!(error, MasterError::Exists(_)) {
+            complain("note: --in-place rewinds this master's cluster without a reset, and --trial makes a copy");
+        }
+    })?;
     let original = Original::new(&shared, master.ports.api, arguments.force);
     original.check().await?;
     let revived = authorities::warning(&input, &shared, arguments).await;
