@@ -1,6 +1,7 @@
 //! `trireme backup`: [`save`], [`restore`], [`archive`], [`undo`], and the commands that inspect a file or print the secret.
 
 mod archive;
+mod input;
 mod kept_secret;
 mod object;
 pub(crate) mod restore;

@@ -1,6 +1,6 @@
 //! `trireme backup restore`: a snapshot becomes a store member's data directory or, with keys, a whole master.
 //!
-//! - `input`: the backup; `values`: the encryption of its values.
+//! - `values`: the encryption of the backup's values.
 //! - Checks before a new master: `original` (it must be down), `inherited` (its settings), `authorities` (their age).
 //! - `trial` and `in_place`: the flags of those names; `followers`: the other members of a restore in place.
 
@@ -8,7 +8,6 @@ mod authorities;
 mod followers;
 mod in_place;
 mod inherited;
-mod input;
 mod original;
 mod trial;
 mod values;
@@ -27,8 +26,8 @@ use raft_store::backup::successor::{FirstRevision, Successor};
 use raft_store::backup::{BackupError, Source};
 use seams::Seams;
 
-use self::input::{Input, Mapped};
 use self::original::Original;
+use super::input::{Input, Mapped};
 use super::{directories, progress};
 use crate::base::output::{complain, say};
 use crate::base::run;

@@ -11,9 +11,9 @@ use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
 use services::archive::list;
 
-use super::input::{Input, Origin};
 use crate::cli::RestoreArguments;
 use crate::commands::backup::archive;
+use crate::commands::backup::input::{Input, Origin};
 
 /// Bounds the search in each directory.
 const ENTRIES_MAX: usize = 1000;

@@ -17,12 +17,12 @@ use raft_store::{Store, release};
 use seams::Seams;
 
 use super::followers::Followers;
-use super::input::{Input, Mapped, Origin};
 use super::values::Values;
 use crate::base::client::Client;
 use crate::base::output::{complain, confirm, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{MACHINE_DIR, RestoreArguments};
+use crate::commands::backup::input::{Input, Mapped, Origin};
 use crate::commands::backup::{directories, progress};
 use crate::roles::store;
 

@@ -12,12 +12,12 @@ use raft_store::pb::mvccpb::KeyValue;
 use seams::{Net, RealNet};
 use serde_json::Value;
 
-use super::input::{Input, Mapped};
 use super::values::Values;
 use super::{create_master, inherited, merge_kubeconfig, open_keys, warn_of_missing_keys};
 use crate::base::output::say;
 use crate::base::run;
 use crate::cli::RestoreArguments;
+use crate::commands::backup::input::{Input, Mapped};
 use crate::commands::init;
 
 /// The prefixes of the objects that lead to the original, trust its authorities or let machines join it.

@@ -11,11 +11,11 @@ use serde_json::Value;
 
 use super::kinds::{DEFINITION, Id, Kind, Kinds};
 use super::manifest::remove;
-use super::source::Origin;
+use super::source::Reader;
 use super::{history, text};
 use crate::base::output::{chain, complain, say, table};
 use crate::cli::{GetArguments, ObjectFormat};
-use crate::commands::backup::object;
+use crate::commands::backup::input::Selection;
 
 /// Runs the command. Objects that are missing or unreadable make it fail after the others are printed.
 pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
@@ -27,20 +27,17 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
     );
     let selector = LabelSelector::parse(arguments.selector.as_deref().unwrap_or_default());
     let selector = selector.map_err(|why| anyhow!("invalid selector: {why}"))?;
-    let from = arguments.from.as_deref();
-    let download = match from.filter(|_| arguments.at.is_none()) {
-        Some(from) => object::fetch(from, &arguments.s3).await?,
-        None => None,
-    };
-    let origin = Origin {
-        path: download.as_ref().map(|copy| &*copy.path).or(from),
-        at: arguments.at,
+    let reader = Reader {
+        selection: Selection {
+            path: arguments.from.as_deref(),
+            at: arguments.at,
+            dir: &arguments.dir,
+            s3: &arguments.s3,
+        },
         secret_file: arguments.secret_file.as_deref(),
         encryption_file: arguments.encryption_provider_config.as_deref(),
-        dir: &arguments.dir,
-        s3: &arguments.s3,
     };
-    let backup = origin.read(key_filter(&requests)?).await?;
+    let backup = reader.read(key_filter(&requests)?).await?;
     let (snapshot, mut queries) = (&backup.snapshot, Vec::new());
     for (word, name) in requests {
         for kind in snapshot.kinds.expand(word)? {
@@ -72,7 +69,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
             if kind.resource.is_namespaced {
                 error += &format!(" in namespace {}", arguments.namespace);
             }
-            error += &format!(" at {}", backup.point());
+            error += &format!(" at {}", backup.point);
             // Each search reads the whole archive.
             if errors.is_empty() {
                 error += &history::advice(&backup, kind, key).await;
@@ -104,7 +101,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
         complain(&format!(
             "No resources found{} at {}.",
             place.unwrap_or_default(),
-            backup.point()
+            backup.point
         ));
     }
     Ok(())

@@ -6,7 +6,7 @@ use super::kinds::{DEFINITION, Kinds, NAMESPACE, VOLUME};
 use super::live::Live;
 use super::observe::Scope;
 use super::plan::{self, Action, Facts};
-use super::source::Origin;
+use super::source::Reader;
 use super::summary::is_terminating;
 use super::{apply, history, report};
 use crate::base::access::{self, Cluster};
@@ -14,6 +14,7 @@ use crate::base::output::{complain, confirm, say};
 use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
 use crate::cli::RestoreArguments;
+use crate::commands::backup::input::Selection;
 
 /// Its UID identifies a cluster, also after a whole restore or a migration.
 const SYSTEM_NAMESPACE: &str = "kube-system";
@@ -23,13 +24,10 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let flags = &arguments.undo;
     let namespace = flags.namespace.as_deref().context("pass --namespace")?;
     let cluster = cluster(arguments).await?;
-    let origin = Origin {
-        path: arguments.file.as_deref(),
-        at: arguments.archive.at,
+    let reader = Reader {
+        selection: Selection::of(arguments),
         secret_file: arguments.secret_file.as_deref(),
         encryption_file: flags.encryption_provider_config.as_deref(),
-        dir: &arguments.machine.dir,
-        s3: &arguments.archive.s3,
     };
     let kinds = Kinds::built_in();
     let shared = [
@@ -41,7 +39,7 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
         key.rsplit('/').nth(1) == Some(namespace)
             || shared.iter().any(|kind| key.starts_with(&kind.prefix))
     };
-    let (backup, live) = (origin.read(is_wanted).await?, Live(cluster.client()?));
+    let (backup, live) = (reader.read(is_wanted).await?, Live(cluster.client()?));
     let scope = Scope {
         backup: &backup,
         live: &live,
@@ -59,7 +57,7 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let steps = plan::plan(&facts, flags.overwrite);
     say(&format!(
         "Plan for namespace {namespace} as of {}, into {}:\n\n{}\n",
-        backup.point(),
+        backup.point,
         cluster.server(),
         report::describe(&facts, &steps)
     ));
@@ -145,10 +143,7 @@ async fn check_namespace(scope: &Scope<'_>) -> Result<()> {
             "did not exist"
         };
         let advice = history::advice(backup, &kind, &key).await;
-        bail!(
-            "namespace {namespace} {state} at {}{advice}",
-            backup.point()
-        );
+        bail!("namespace {namespace} {state} at {}{advice}", backup.point);
     }
     let now = scope.current(NAMESPACE, namespace).await?;
     ensure!(

@@ -1,34 +1,28 @@
-//! Opens a backup file, or a target at a point, with this master's target, secret and keys as defaults.
+//! Reads objects from a backup's [`Input`], with this master's secret and encryption keys as defaults.
 
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, ensure};
+use anyhow::{Context, Result, anyhow};
 use apiserver::encryption::Encryption;
-use deploy::backup::{SealedKeys, Secret};
+use deploy::backup::Secret;
 use deploy::master::Shared;
 use jiff::Timestamp;
-use raft_store::backup::{Source, saved};
 use seams::{Seams, Tasks};
-use services::archive::{self, Point, Target};
+use services::archive::Target;
+use tokio_util::sync::DropGuard;
 
 use super::snapshot::{Keys, Snapshot};
 use crate::base::output::{chain, complain};
 use crate::base::this_master::ThisMaster;
-use crate::cli::S3Arguments;
-use crate::commands::backup::archive::{
-    from_environment, location, open, own_target, replay, scratch,
-};
-use crate::commands::backup::progress;
+use crate::commands::backup::archive::scratch;
+use crate::commands::backup::input::{Input, Origin, Selection};
 
-/// Where a backup is, as the flags say.
-pub(super) struct Origin<'a> {
-    pub(super) path: Option<&'a Path>,
-    pub(super) at: Option<Point>,
+/// A backup and the means to decrypt it, as the flags say.
+pub(super) struct Reader<'a> {
+    pub(super) selection: Selection<'a>,
     pub(super) secret_file: Option<&'a Path>,
     pub(super) encryption_file: Option<&'a Path>,
-    pub(super) dir: &'a Path,
-    pub(super) s3: &'a S3Arguments,
 }
 
 pub(super) struct Backup {
@@ -36,93 +30,64 @@ pub(super) struct Backup {
     pub(super) revision: i64,
     /// A file does not always record it.
     pub(super) time: Option<Timestamp>,
+    /// The revision and the time, for messages.
+    pub(super) point: String,
     /// Absent for a file.
     pub(super) archive: Option<(Target, Secret)>,
-    /// Owns the connections to KMS plugins.
-    _tasks: Tasks,
+    /// Ends the connections to KMS plugins.
+    _plugins: DropGuard,
 }
 
-impl Backup {
-    /// The point that was read, for messages.
-    pub(super) fn point(&self) -> String {
-        match self.time {
-            Some(time) => format!("revision {} ({time:.3})", self.revision),
-            None => format!("revision {}", self.revision),
-        }
-    }
-}
-
-impl Origin<'_> {
+impl Reader<'_> {
     /// Reads the objects whose keys are wanted.
     pub(super) async fn read(&self, is_wanted: impl Fn(&str) -> bool) -> Result<Backup> {
+        let secret_file = self
+            .secret_file
+            .map(PathBuf::from)
+            .or_else(|| self.own_secret_file());
+        let mut input = Input::read(self.selection, secret_file).await?;
         let seams = Seams::real();
-        // Read once, since it may be a pipe.
-        let given = self.secret_file.map(Secret::read).transpose()?;
-        let secret = || given.clone().map_or_else(|| self.own_secret(), Ok);
-        let (mut source, sealed, archive, scratch) = match self.path {
-            Some(file) if file.is_file() => {
-                ensure!(
-                    self.at.is_none(),
-                    "{} holds one point in time: remove --at, or pass a backup target",
-                    file.display()
-                );
-                let scratch = scratch()?;
-                let (source, sealed) = open_file(file, secret, scratch.path(), &seams)?;
-                (source, sealed, None, scratch)
-            }
-            path => {
-                let target = match path {
-                    Some(path) => open(&location(path)?, self.s3, from_environment())?,
-                    None => own_target(self.dir, self.s3)?,
-                };
-                let (secret, point) = (secret()?, self.at.unwrap_or(Point::Latest));
-                let (replayed, scratch) = replay(&target, point, &secret).await?;
-                (
-                    replayed.source,
-                    replayed.keys,
-                    Some((target, secret)),
-                    scratch,
-                )
-            }
-        };
-        let (tasks, header) = (seams.tasks(), source.header());
-        let shared = sealed.map(|sealed| anyhow::Ok(sealed.open(&secret()?)?));
-        let keys = self.keys(shared, &seams, &tasks)?;
+        let tasks = seams.tasks();
+        let plugins = tasks.token().drop_guard();
+        let keys = self.keys(&mut input, &seams, &tasks)?;
         let values =
-            tempfile::tempfile_in(scratch.path()).context("cannot create a temporary file")?;
-        let snapshot = Snapshot::read(&mut *source, is_wanted, keys, values).await?;
+            tempfile::tempfile_in(scratch()?.path()).context("cannot create a temporary file")?;
+        let snapshot = Snapshot::read(&mut *input.source, is_wanted, keys, values).await?;
         for why in &snapshot.unreadable_definitions {
             complain(&format!("warning: {why}"));
         }
-        let time = Timestamp::from_millisecond(header.taken_at_ms).ok();
         Ok(Backup {
             snapshot,
-            revision: header.revision,
-            time: time.filter(|_| header.taken_at_ms > 0),
-            archive,
-            _tasks: tasks,
+            revision: input.source.header().revision,
+            time: input.time(),
+            point: input.point(),
+            archive: match (input.origin, input.secret.read) {
+                (Origin::Target { target, .. }, Some(secret)) => Some((target, secret)),
+                _ => None,
+            },
+            _plugins: plugins,
         })
     }
 
-    fn own_secret(&self) -> Result<Secret> {
-        let master = ThisMaster::find_in(self.dir)?;
-        let master =
-            master.context("pass --secret-file with the output of `trireme backup secret`")?;
-        let file = master.config.backup.backup_secret_file;
-        Ok(Secret::read(
-            &file.unwrap_or_else(|| Secret::path(self.dir)),
-        )?)
+    /// A backup must be readable on a master whose settings are not.
+    fn own_secret_file(&self) -> Option<PathBuf> {
+        let dir = self.selection.dir;
+        let master = ThisMaster::find_in(dir).transpose()?.ok();
+        let configured = master.and_then(|master| master.config.backup.backup_secret_file);
+        Some(configured.unwrap_or_else(|| Secret::path(dir)))
     }
 
     /// Without the secret, the objects of a file that are not encrypted stay readable.
-    fn keys(&self, shared: Option<Result<Shared>>, seams: &Seams, tasks: &Tasks) -> Result<Keys> {
+    fn keys(&self, input: &mut Input, seams: &Seams, tasks: &Tasks) -> Result<Keys> {
         let (mut keys, mut texts) = (Keys::default(), Vec::new());
-        texts.extend(self.encryption_file.map(read).transpose()?);
-        match shared {
-            Some(Ok(shared)) => texts.extend(shared.encryption().map(Vec::from)),
-            Some(Err(error)) if self.secret_file.is_some() => return Err(error),
-            Some(Err(error)) => keys.missing = Some(chain(&error)),
-            None => {}
+        if let Some(path) = self.encryption_file {
+            texts.push(fs::read(path).with_context(|| format!("cannot read {}", path.display()))?);
+        }
+        match input.open_keys() {
+            Ok(Some(shared)) => texts.extend(shared.encryption().map(Vec::from)),
+            Ok(None) => {}
+            Err(error) if self.secret_file.is_some() => return Err(error),
+            Err(error) => keys.missing = Some(chain(&error)),
         }
         if texts.is_empty() {
             match self.own_encryption() {
@@ -139,28 +104,10 @@ impl Origin<'_> {
     }
 
     fn own_encryption(&self) -> Result<Option<Vec<u8>>> {
-        if ThisMaster::find_in(self.dir)?.is_none() {
+        let dir = self.selection.dir;
+        if ThisMaster::find_in(dir)?.is_none() {
             return Ok(None);
         }
-        Ok(Shared::read(self.dir)?.encryption().map(Vec::from))
+        Ok(Shared::read(dir)?.encryption().map(Vec::from))
     }
-}
-
-fn read(path: &Path) -> Result<Vec<u8>> {
-    fs::read(path).with_context(|| format!("cannot read {}", path.display()))
-}
-
-fn open_file(
-    file: &Path,
-    secret: impl Fn() -> Result<Secret>,
-    scratch: &Path,
-    seams: &Seams,
-) -> Result<(Box<dyn Source>, Option<SealedKeys>)> {
-    let mut plain = file.to_path_buf();
-    if archive::is_sealed(file) {
-        plain = scratch.join("backup");
-        archive::unseal(file, &secret()?, &plain)?;
-    }
-    let (_, source) = saved::open(&*seams.disk, &plain, &mut progress())?;
-    Ok((source, SealedKeys::of_file(&plain)?))
 }

@@ -1,22 +1,23 @@
-//! The input of a restore: a backup file, a point in a target, or the data that a restore in place set aside.
+//! The input of `backup restore` and `backup get`: a backup file, a point in a target, or the data that a restore in place set aside.
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
+use jiff::Timestamp;
 use raft_store::backup::boundary::IDENTITY_FILE;
 use raft_store::backup::recover::{self, Stopped};
 use raft_store::backup::saved::{self, Format};
 use raft_store::backup::{BackupError, Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
 use seams::Seams;
-use services::archive::{Point, Target, is_sealed, unseal};
+use services::archive::{Point, Position, Target, is_sealed, unseal};
 use tempfile::TempDir;
 
+use super::{archive, directories, progress, restore};
 use crate::base::output::say;
-use crate::cli::RestoreArguments;
-use crate::commands::backup::{archive, directories, progress};
+use crate::cli::{RestoreArguments, S3Arguments};
 
 pub(super) struct Input {
     pub(super) source: Box<dyn Source>,
@@ -30,8 +31,34 @@ pub(super) struct Input {
 
 pub(super) enum Origin {
     File(PathBuf),
-    Target,
+    Target {
+        target: Target,
+        /// The backup that the replay started from.
+        base: String,
+        reached: Position,
+    },
     DataDir(PathBuf),
+}
+
+/// The flags that select a backup.
+#[derive(Clone, Copy)]
+pub(super) struct Selection<'a> {
+    /// Without it, the target of the master in `dir`.
+    pub(super) path: Option<&'a Path>,
+    pub(super) at: Option<Point>,
+    pub(super) dir: &'a Path,
+    pub(super) s3: &'a S3Arguments,
+}
+
+impl<'a> Selection<'a> {
+    pub(super) fn of(arguments: &'a RestoreArguments) -> Self {
+        Selection {
+            path: arguments.file.as_deref(),
+            at: arguments.archive.at,
+            dir: &arguments.machine.dir,
+            s3: &arguments.archive.s3,
+        }
+    }
 }
 
 /// The backup secret. It is read when needed and only once, since it may come from a pipe.
@@ -41,6 +68,10 @@ pub(super) struct SecretFile {
 }
 
 impl SecretFile {
+    fn new(path: Option<PathBuf>) -> Self {
+        SecretFile { path, read: None }
+    }
+
     fn get(&mut self) -> Result<&Secret> {
         let secret = match self.read.take() {
             Some(secret) => secret,
@@ -54,25 +85,44 @@ impl SecretFile {
 }
 
 impl Input {
+    /// The input of a whole restore. It prints the point that it read from a target.
     pub(super) async fn open(
         arguments: &RestoreArguments,
         secret_file: Option<PathBuf>,
     ) -> Result<Input> {
-        let secret = SecretFile {
-            path: secret_file,
-            read: None,
-        };
-        let (at, s3) = (arguments.archive.at, &arguments.archive.s3);
-        let target = match &arguments.file {
-            None => archive::own_target(&arguments.machine.dir, s3)?,
-            Some(dir) if arguments.in_place && dir.join(IDENTITY_FILE).exists() => {
-                ensure!(
-                    at.is_none(),
-                    "{} is a data directory, and --at needs a backup target",
-                    dir.display()
-                );
-                return Input::of_data_dir(dir, secret);
-            }
+        let selection = Selection::of(arguments);
+        if let Some(dir) = selection.path
+            && arguments.in_place
+            && dir.join(IDENTITY_FILE).exists()
+        {
+            ensure!(
+                selection.at.is_none(),
+                "{} is a data directory, and --at needs a backup target",
+                dir.display()
+            );
+            return Input::of_data_dir(dir, SecretFile::new(secret_file));
+        }
+        let input = Input::read(selection, secret_file).await?;
+        if let Origin::Target { base, reached, .. } = &input.origin {
+            say(&format!("read {reached} from {base} and the archive"));
+        }
+        Ok(input)
+    }
+
+    /// A file, or a point in a target. Nothing is written to stdout.
+    pub(super) async fn read(
+        selection: Selection<'_>,
+        secret_file: Option<PathBuf>,
+    ) -> Result<Input> {
+        let Selection { path, at, dir, s3 } = selection;
+        let secret = SecretFile::new(secret_file);
+        let target = match path {
+            None => archive::own_target(dir, s3)?,
+            Some(file) if at.is_some() && file.is_file() => bail!(
+                "{} is not a backup target and holds one point in time: remove --at, or pass a directory or \
+                 s3://BUCKET/PREFIX",
+                file.display()
+            ),
             Some(path)
                 if at.is_some() || path.is_dir() || path.to_string_lossy().contains("://") =>
             {
@@ -80,7 +130,7 @@ impl Input {
             }
             Some(file) => return Input::of_file(file, secret),
         };
-        Input::of_target(&target, at.unwrap_or(Point::Latest), secret).await
+        Input::of_target(target, at.unwrap_or(Point::Latest), secret).await
     }
 
     /// The keys and settings, if the backup has any.
@@ -91,15 +141,17 @@ impl Input {
         }
     }
 
-    async fn of_target(target: &Target, point: Point, mut secret: SecretFile) -> Result<Input> {
-        let (replayed, scratch) = archive::replay(target, point, secret.get()?).await?;
-        let (reached, backup) = (replayed.reached, &replayed.backup);
-        say(&format!("read {reached} from {backup} and the archive"));
+    async fn of_target(target: Target, point: Point, mut secret: SecretFile) -> Result<Input> {
+        let (replayed, scratch) = archive::replay(&target, point, secret.get()?).await?;
         Ok(Input {
             source: replayed.source,
             fingerprint: replayed.fingerprint,
             keys: replayed.keys,
-            origin: Origin::Target,
+            origin: Origin::Target {
+                target,
+                base: replayed.backup,
+                reached: replayed.reached,
+            },
             secret,
             _scratch: Some(scratch),
         })
@@ -114,7 +166,7 @@ impl Input {
         }
         let (summary, source) = saved::open(&seams::RealDisk, &plain, &mut progress())?;
         if let Format::Etcd(report) = &summary.format {
-            super::warn(report);
+            restore::warn(report);
         }
         Ok(Input {
             source,
@@ -147,14 +199,20 @@ impl Input {
         })
     }
 
+    /// The time of the state, which a file does not always record.
+    pub(super) fn time(&self) -> Option<Timestamp> {
+        let millis = self.source.header().taken_at_ms;
+        Timestamp::from_millisecond(millis)
+            .ok()
+            .filter(|_| millis > 0)
+    }
+
     /// The revision and, if it is known, the time of the state.
     pub(super) fn point(&self) -> String {
-        let header = self.source.header();
-        match jiff::Timestamp::from_millisecond(header.taken_at_ms) {
-            Ok(time) if header.taken_at_ms > 0 => {
-                format!("revision {} ({time:.0})", header.revision)
-            }
-            _ => format!("revision {}", header.revision),
+        let revision = self.source.header().revision;
+        match self.time() {
+            Some(time) => Position { revision, time }.to_string(),
+            None => format!("revision {revision}"),
         }
     }
 }
