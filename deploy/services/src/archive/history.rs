@@ -34,27 +34,30 @@ pub async fn history(
 ) -> Result<bool> {
     let all = list(target).await?;
     let replaced = previous::find(&all, secret).await?;
-    let (mut has_start, mut is_complete) = (false, true);
+    // Timelines may overlap or leave a gap, so the position carries over from one to the next.
+    let (mut reached, mut is_complete) = (after, true);
     for listing in &all {
+        if listing.end.is_some_and(|end| end.revision <= reached) {
+            continue;
+        }
         let earlier = replaced
             .iter()
             .find(|one| one.listing.location == listing.location);
         let cipher = Cipher::new(earlier.map_or(secret, |one| &one.secret));
-        let base = listing.backups.iter().rfind(|one| one.revision <= after);
+        let base = listing.backups.iter().rfind(|one| one.revision <= reached);
+        let first = base.map_or(0, |base| base.segment);
         let base = base.or(listing.backups.first());
         let Some(base) = base.filter(|base| cipher.check_id(&base.secret_id).is_ok()) else {
             continue;
         };
-        has_start |= base.revision <= after;
         let folder = &listing.timeline.segments;
         let get = |number| async move {
             let name = segment_name(number);
             (number, folder.get(&name, segment::BYTES_MAX).await)
         };
         let numbers = listing.numbers.iter().copied();
-        let numbers = futures::stream::iter(numbers.filter(|number| *number >= base.segment));
+        let numbers = futures::stream::iter(numbers.filter(|number| *number >= first));
         let mut segments = numbers.map(get).buffered(PREFETCH);
-        let mut reached = after.max(base.revision);
         while let Some((number, bytes)) = segments.next().await {
             let decoded = match bytes {
                 Ok(bytes) => segment::decode(number, &bytes, &base.timeline, &cipher).ok(),
@@ -84,5 +87,5 @@ pub async fn history(
             reached = reached.max(header.last);
         }
     }
-    Ok(has_start && is_complete)
+    Ok(is_complete)
 }

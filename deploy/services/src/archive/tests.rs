@@ -28,6 +28,7 @@ use super::service::{Context, Setup};
 use super::timeline::segment_name;
 use super::*;
 
+mod changes;
 mod formats;
 mod upkeep;
 

@@ -28,7 +28,7 @@ impl Cluster {
     }
 
     /// The same master after a restart with these settings.
-    async fn reopened(&self, secret: &Secret, policy: Policy) -> Arc<Context> {
+    pub(super) async fn reopened(&self, secret: &Secret, policy: Policy) -> Arc<Context> {
         let setup = self.setup(secret, policy);
         Arc::new(
             Context::open(&setup, secret, &self.context.tasks)

@@ -46,7 +46,8 @@ pub(super) async fn advice(backup: &Backup, kind: &Kind, key: &str) -> String {
         } else if !is_deleted && change.entry.create_revision == revision {
             events.push_back(format!("\n  created at {time:.3}"));
         }
-        was_deleted = is_deleted;
+        // A whole restore brings an object back without a write.
+        was_deleted = is_deleted && !change.is_deletion;
         if events.len() > EVENTS_MAX {
             events.pop_front();
         }
