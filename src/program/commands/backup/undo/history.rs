@@ -1,15 +1,15 @@
 //! What the archive knows beyond the chosen point: when an object existed, and how Jobs and pods ended.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use anyhow::Result;
 use serde_json::Value;
 use services::archive::{self, Change};
 
-use super::kinds::Kind;
+use super::kinds::{Kind, NAMESPACE};
 use super::source::Backup;
-use super::summary::{is_finished, is_terminating};
+use super::summary::{condition, is_finished, is_terminating};
 use crate::base::progress::Progress;
 
 /// Creations and deletions that are shown, the newest.
@@ -25,6 +25,40 @@ pub(super) enum Outcome {
     Interrupted(Value),
     /// It finished, with this status.
     Finished(Value),
+}
+
+/// Follows a running Job or pod through its later versions.
+pub(super) struct Task {
+    /// The last one before its deletion.
+    status: Value,
+    pub(super) outcome: Outcome,
+}
+
+impl Task {
+    pub(super) fn new(status: Value) -> Task {
+        Task {
+            status,
+            outcome: Outcome::Unknown,
+        }
+    }
+
+    /// Takes the next version, or `None` for a deletion. A restored copy that finishes counts too.
+    pub(super) fn observe(&mut self, object: Option<&Value>, is_namespace_terminating: bool) {
+        // A deletion ends a pod. That of a namespace removes the pods first, which can fail their Job.
+        let is_killed = |object: &Value| {
+            let has = |name: &str| condition(&object["status"], name).is_some();
+            is_terminating(object)
+                || (is_namespace_terminating && (has("FailureTarget") || has("Failed")))
+        };
+        match (&self.outcome, object.filter(|object| !is_killed(object))) {
+            (Outcome::Unknown | Outcome::Interrupted(_), Some(object)) if is_finished(object) => {
+                self.outcome = Outcome::Finished(object["status"].clone());
+            }
+            (Outcome::Unknown, Some(object)) => self.status = object["status"].clone(),
+            (Outcome::Unknown, None) => self.outcome = Outcome::Interrupted(self.status.take()),
+            _ => {}
+        }
+    }
 }
 
 /// Advice on the point at which a missing object can be found, to append to an error.
@@ -66,39 +100,41 @@ pub(super) async fn advice(backup: &Backup, kind: &Kind, key: &str) -> String {
     }
 }
 
-/// The known outcomes of running objects, which are given by key with their kind and status.
+/// The known outcomes of a namespace's running objects, which are given by key.
 pub(super) async fn outcomes(
     backup: &Backup,
-    running: BTreeMap<String, (Arc<Kind>, Value)>,
+    namespace: &str,
+    mut running: BTreeMap<String, (Arc<Kind>, Task)>,
 ) -> Result<BTreeMap<String, Outcome>> {
-    let (mut outcomes, mut statuses) = (BTreeMap::new(), BTreeMap::new());
     let Some((target, secret)) = backup.archive.as_ref().filter(|_| !running.is_empty()) else {
-        return Ok(outcomes);
+        return Ok(BTreeMap::new());
     };
+    let namespaces = backup.snapshot.kinds.find(NAMESPACE)?;
+    let keys = running
+        .keys()
+        .cloned()
+        .chain([namespaces.key("", namespace)]);
+    let keys = BTreeSet::from_iter(keys.map(String::into_bytes));
+    let (mut is_namespace_terminating, mut is_readable) = (false, true);
     let visit = async |change: Change| {
         let key = String::from_utf8_lossy(&change.entry.key).into_owned();
-        let Some((kind, first)) = running.get(&key).filter(|_| !outcomes.contains_key(&key)) else {
-            return;
-        };
-        let outcome = match decode(backup, kind, &key, &change).await {
-            None if !change.is_deletion => Outcome::Unknown,
-            // A deletion ends a pod too, so only the states before it count.
-            Some(mut object) if !is_terminating(&object) => {
-                if !is_finished(&object) {
-                    statuses.insert(key, object["status"].take());
-                    return;
-                }
-                Outcome::Finished(object["status"].take())
-            }
-            _ => Outcome::Interrupted(statuses.remove(&key).unwrap_or_else(|| first.clone())),
-        };
-        outcomes.insert(key, outcome);
+        let kind = running.get(&key).map_or(&namespaces, |(kind, _)| kind);
+        let object = decode(backup, kind, &key, &change).await;
+        is_readable &= object.is_some() || change.is_deletion;
+        match running.get_mut(&key) {
+            Some((_, task)) => task.observe(object.as_ref(), is_namespace_terminating),
+            None => is_namespace_terminating = object.as_ref().is_some_and(is_terminating),
+        }
     };
-    let is_wanted = |key: &[u8]| str::from_utf8(key).is_ok_and(|key| running.contains_key(key));
-    if !archive::history(target, secret, backup.revision, is_wanted, visit).await? {
-        outcomes.retain(|_, outcome| matches!(outcome, Outcome::Finished(_)));
+    let is_wanted = |key: &[u8]| keys.contains(key);
+    let is_complete = archive::history(target, secret, backup.revision, is_wanted, visit).await?;
+    if !(is_complete && is_readable) {
+        running.retain(|_, (_, task)| matches!(task.outcome, Outcome::Finished(_)));
     }
-    Ok(outcomes)
+    Ok(running
+        .into_iter()
+        .map(|(key, (_, task))| (key, task.outcome))
+        .collect())
 }
 
 async fn decode(backup: &Backup, kind: &Kind, key: &str, change: &Change) -> Option<Value> {

@@ -248,11 +248,11 @@ impl Scope<'_> {
                 let kind = self.backup.snapshot.kinds.find(&id.kind)?;
                 let key = kind.key(self.namespace, &id.name);
                 let status = self.stored(&kind, &id.name).await?["status"].take();
-                running.insert(key.clone(), (kind, status));
+                running.insert(key.clone(), (kind, history::Task::new(status)));
                 objects.push((key, object));
             }
         }
-        let mut outcomes = history::outcomes(self.backup, running).await?;
+        let mut outcomes = history::outcomes(self.backup, self.namespace, running).await?;
         for (key, object) in objects {
             object.outcome = outcomes.remove(&key).unwrap_or_default();
         }

@@ -8,7 +8,7 @@ use raft_store::backup::{Header, Lease, Source};
 use raft_store::pb::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use super::history::Outcome;
+use super::history::{Outcome, Task};
 use super::kinds::{CLAIM, Id, Kinds};
 use super::observe::Route;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step, plan};
@@ -319,6 +319,33 @@ fn jobs_and_pods_are_created_so_that_they_cannot_run_twice() {
     assert_eq!(
         pod["spec"],
         json!({"schedulingGates": [{"name": manifest::GATE}]})
+    );
+}
+
+#[test]
+fn a_job_runs_again_only_if_a_deletion_ended_it_and_no_copy_has_finished() {
+    let [failing, failed, complete] = &["FailureTarget", "Failed", "Complete"]
+        .map(|name| json!({"status": {"conditions": [{"type": name, "status": "True"}]}}));
+    let (running, copy) = (&json!({"status": {"succeeded": 1}}), &json!({}));
+    let interrupted = Outcome::Interrupted(running["status"].clone());
+    let finished = |job: &Value| Outcome::Finished(job["status"].clone());
+    let outcome = |versions: &[Option<&Value>], is_namespace_terminating: bool| {
+        let mut task = Task::new(Value::Null);
+        task.observe(Some(running), false);
+        for version in versions {
+            task.observe(*version, is_namespace_terminating);
+        }
+        task.outcome
+    };
+    let failure = [Some(failing), Some(failed), None];
+    assert_eq!(outcome(&[], false), Outcome::Unknown);
+    assert_eq!(outcome(&failure, false), finished(failed));
+    assert_eq!(outcome(&failure, true), interrupted);
+    assert_eq!(outcome(&[Some(complete), None], true), finished(complete));
+    assert_eq!(outcome(&[None, Some(copy)], false), interrupted);
+    assert_eq!(
+        outcome(&[None, Some(complete), None], false),
+        finished(complete)
     );
 }
 
