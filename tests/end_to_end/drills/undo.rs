@@ -109,6 +109,12 @@ fn a_deleted_namespace_is_restored_into_the_running_cluster() {
             "Restored 1 of 1 objects",
         );
         assert_eq!(get(shop, "secret/password")["data"]["value"], "b2xk");
+        // The applier still manages the overwritten fields, so it changes them without a conflict.
+        let manifests = include_str!("undo/shop.yaml").replace("web:1", "web:2");
+        let manifests = manifests
+            .replace("b2xk", "bmV3")
+            .replace("registry", "mirror");
+        shop.feed(APPLY, &manifests.replace("30080", "30001"));
 
         objects_are_read_without_a_cluster(master, time);
     });

@@ -226,8 +226,7 @@ impl Writer<'_> {
                     "another client created it meanwhile, with other contents".into(),
                 ));
             }
-            let body = manifest::replacement(&id.kind, &self.stored, &object, edit);
-            return Ok(live.write(Method::PUT, &self.path, &body).await?);
+            return self.overwrite(&object).await;
         }
         if self.route.restores_status {
             self.write_status(&object).await?;
@@ -236,6 +235,14 @@ impl Writer<'_> {
             self.wait_for_quota().await?;
         }
         Ok(object)
+    }
+
+    async fn overwrite(&self, object: &Value) -> Result<Value, Failure> {
+        let (Step { id, edit, .. }, live) = (self.step, self.scope.live);
+        let body = manifest::replacement(&id.kind, &self.stored, object, edit);
+        live.write(Method::PUT, &self.path, &body).await?;
+        let patch = manifest::field_managers(&self.stored, object);
+        Ok(live.write(Method::PATCH, &self.path, &patch).await?)
     }
 
     /// Returns `None` if the object exists.

@@ -149,7 +149,8 @@ pub(super) fn completion(
             owners.push(reference);
         }
     }
-    let mut metadata = json!({"uid": live["metadata"]["uid"]});
+    let mut patch = field_managers(stored, live);
+    let metadata = &mut patch["metadata"];
     if owners != items(&live["metadata"]["ownerReferences"]) {
         metadata["resourceVersion"] = live["metadata"]["resourceVersion"].clone();
         metadata["ownerReferences"] = owners.into();
@@ -157,7 +158,13 @@ pub(super) fn completion(
     if !awaits_owner {
         metadata["labels"] = json!({PENDING: null});
     }
-    // A create makes its client the manager of every field, which would conflict with the next server-side apply.
+    patch
+}
+
+/// The merge patch that returns the fields to their former managers. A write makes its client the manager of what it
+/// changes, which would conflict with the next server-side apply.
+pub(super) fn field_managers(stored: &Value, live: &Value) -> Value {
+    let mut metadata = json!({"uid": live["metadata"]["uid"]});
     if let Some(managers) = stored["metadata"].get("managedFields") {
         metadata["managedFields"] = managers.clone();
     }
