@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use anyhow::{Context, anyhow};
 use client::errors;
 use http::header::CONTENT_TYPE;
 use http::{Method, Request};
@@ -10,6 +11,8 @@ use seams::Backoff;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::{escape, items, text};
+
 /// Requests in flight, and so whole objects in memory.
 pub(super) const CONCURRENCY: usize = 8;
 pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(4));
@@ -17,12 +20,40 @@ pub(super) const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Dura
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(40);
 /// Covers the failover of a master.
 const FAILOVER_DEADLINE: Duration = Duration::from_secs(15);
+/// As kubectl's.
+const PAGE_SIZE: usize = 500;
 
 pub(super) struct Live(pub(super) kube::Client);
 
 impl Live {
     pub(super) async fn get(&self, path: &str) -> Result<Option<Value>> {
         errors::if_found(self.send(Method::GET, path, Vec::new()).await)
+    }
+
+    /// The same, with an error for users.
+    pub(super) async fn read(&self, path: &str) -> anyhow::Result<Option<Value>> {
+        let found = self.get(path).await;
+        found.map_err(|error| anyhow!("cannot get {path} from the cluster: {}", message(&error)))
+    }
+
+    /// Visits the objects of a collection, one page at a time.
+    pub(super) async fn list(
+        &self,
+        path: &str,
+        mut visit: impl FnMut(&Value),
+    ) -> anyhow::Result<()> {
+        let mut token = String::new();
+        loop {
+            let page = self
+                .read(&format!("{path}?limit={PAGE_SIZE}&continue={token}"))
+                .await?;
+            let page = page.with_context(|| format!("the cluster does not serve {path}"))?;
+            items(&page["items"]).iter().for_each(&mut visit);
+            token = escape(text(&page["metadata"]["continue"]));
+            if token.is_empty() {
+                return Ok(());
+            }
+        }
     }
 
     /// A POST, a PUT or a merge patch. Callers tolerate that it is repeated after a lost response.

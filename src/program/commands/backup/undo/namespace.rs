@@ -1,6 +1,7 @@
 //! `trireme backup restore --namespace`: the checks, the plan, the confirmation and the result.
 
 use anyhow::{Context, Result, bail, ensure};
+use serde_json::Value;
 
 use super::kinds::{DEFINITION, Kinds, NAMESPACE, VOLUME};
 use super::live::Live;
@@ -8,7 +9,7 @@ use super::observe::Scope;
 use super::plan::{self, Action, Facts};
 use super::source::Reader;
 use super::summary::is_terminating;
-use super::{apply, history, report};
+use super::{apply, history, report, text, volumes};
 use crate::base::access::{self, Cluster};
 use crate::base::output::{complain, confirm, say};
 use crate::base::progress::Progress;
@@ -24,6 +25,8 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let flags = &arguments.undo;
     let namespace = flags.namespace.as_deref().context("pass --namespace")?;
     let cluster = cluster(arguments).await?;
+    let live = Live(cluster.client()?);
+    warn_of_volumes_at_risk(&live, namespace).await?;
     let reader = Reader {
         selection: Selection::of(arguments),
         secret_file: arguments.secret_file.as_deref(),
@@ -39,7 +42,7 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
         key.rsplit('/').nth(1) == Some(namespace)
             || shared.iter().any(|kind| key.starts_with(&kind.prefix))
     };
-    let (backup, live) = (reader.read(is_wanted).await?, Live(cluster.client()?));
+    let backup = reader.read(is_wanted).await?;
     let scope = Scope {
         backup: &backup,
         live: &live,
@@ -68,6 +71,11 @@ pub(crate) async fn run(arguments: &RestoreArguments) -> Result<()> {
     );
     if !flags.overwrite && count(|action| *action == Action::Keep) > 0 {
         say("To replace objects that differ, add --overwrite.");
+    }
+    if arguments.archive.at.is_none() && backup.archive.is_some() {
+        say(
+            "This is the latest point in the archive. To undo a mistake, pass a time before it with --at.",
+        );
     }
     if flags.dry_run {
         say("Dry run: nothing was changed.");
@@ -110,6 +118,31 @@ async fn cluster(arguments: &RestoreArguments) -> Result<Cluster> {
         return master.cluster().await;
     }
     Cluster::open(&access::kubeconfig(file)?, context).await
+}
+
+/// This comes before the backup is read, since the volumes last only as long as their pods.
+async fn warn_of_volumes_at_risk(live: &Live, namespace: &str) -> Result<()> {
+    let now = live
+        .read(&format!("/api/v1/namespaces/{namespace}"))
+        .await?;
+    if !now.as_ref().is_some_and(is_terminating) {
+        return Ok(());
+    }
+    let mut names = Vec::new();
+    let add = |volume: &Value| {
+        if volumes::is_at_risk(volume, namespace) {
+            names.push(text(&volume["metadata"]["name"]).to_string());
+        }
+    };
+    live.list("/api/v1/persistentvolumes", add).await?;
+    if !names.is_empty() {
+        complain(&format!(
+            "warning: the deletion of namespace {namespace} is about to erase volumes, and no backup holds their \
+             contents. To keep them, run this now:\n  {}",
+            volumes::retain_command(&names.join(" "))
+        ));
+    }
+    Ok(())
 }
 
 async fn check_cluster(scope: &Scope<'_>, server: &str) -> Result<()> {

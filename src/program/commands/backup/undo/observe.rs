@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Result, bail};
 use apiserver::storage::keys::ROOT;
 use futures::{StreamExt, TryStreamExt};
 use serde_json::Value;
@@ -14,10 +14,8 @@ use super::plan::{Facts, Object};
 use super::source::Backup;
 use super::summary::{self, Detail, Summary, is_terminating};
 use super::volumes::Volume;
-use super::{escape, history, items, text};
+use super::{history, items, text};
 use crate::base::output::chain;
-
-const PAGE_SIZE: usize = 500;
 
 /// One namespace, in a backup and in the cluster.
 pub(super) struct Scope<'a> {
@@ -99,22 +97,24 @@ impl Scope<'_> {
         self.add_other_owners(&mut facts).await?;
         self.add_outcomes(&mut facts).await?;
         if facts.objects.keys().any(|id| id.kind == "service") {
-            facts.addresses = self.addresses().await?;
+            let add = |service: &Value| facts.addresses.extend(summary::addresses(service));
+            self.live.list("/api/v1/services", add).await?;
         }
         Ok((facts, routes))
     }
 
     /// An object as the cluster has it now.
     pub(super) async fn current(&self, kind: &str, name: &str) -> Result<Option<Value>> {
-        self.get(
-            &self
-                .backup
-                .snapshot
-                .kinds
-                .find(kind)?
-                .path(self.namespace, name),
-        )
-        .await
+        self.live
+            .read(
+                &self
+                    .backup
+                    .snapshot
+                    .kinds
+                    .find(kind)?
+                    .path(self.namespace, name),
+            )
+            .await
     }
 
     /// An object as the backup has it.
@@ -123,16 +123,6 @@ impl Scope<'_> {
             .snapshot
             .get(kind, &kind.key(self.namespace, name))
             .await
-    }
-
-    async fn get(&self, path: &str) -> Result<Option<Value>> {
-        let found = self.live.get(path).await;
-        found.map_err(|error| {
-            anyhow!(
-                "cannot get {path} from the cluster: {}",
-                live::message(&error)
-            )
-        })
     }
 
     async fn object(
@@ -230,7 +220,7 @@ impl Scope<'_> {
                     Arc::make_mut(&mut kind).resource.version = text(&served["name"]).into();
                 }
             }
-            let owner = self.get(&kind.path(self.namespace, &id.name)).await?;
+            let owner = self.live.read(&kind.path(self.namespace, &id.name)).await?;
             if let Some(owner) = owner.filter(|owner| !is_terminating(owner)) {
                 facts
                     .other_owners
@@ -257,22 +247,5 @@ impl Scope<'_> {
             object.outcome = outcomes.remove(&key).unwrap_or_default();
         }
         Ok(())
-    }
-
-    async fn addresses(&self) -> Result<BTreeSet<String>> {
-        let (mut addresses, mut token) = (BTreeSet::new(), String::new());
-        loop {
-            let page = self
-                .get(&format!(
-                    "/api/v1/services?limit={PAGE_SIZE}&continue={token}"
-                ))
-                .await?;
-            let page = page.context("the cluster serves no Services")?;
-            addresses.extend(items(&page["items"]).iter().flat_map(summary::addresses));
-            token = escape(text(&page["metadata"]["continue"]));
-            if token.is_empty() {
-                return Ok(addresses);
-            }
-        }
     }
 }

@@ -6,7 +6,7 @@ use super::history::Outcome;
 use super::manifest::GATE;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step};
 use super::summary::Detail;
-use super::volumes::Volume;
+use super::volumes::{Volume, retain_command};
 use crate::base::output::table;
 
 /// The steps that matter to a reader, a count of the others, and the state of the volumes.
@@ -95,6 +95,14 @@ fn volume(step: &Step, object: &Object) -> Option<Vec<String>> {
         .now
         .as_ref()
         .is_some_and(|now| now.detail == object.then.detail);
+    let row = |contents: String| Some(vec![step.id.name.clone(), volume.clone(), contents]);
+    let is_terminating = object.now.as_ref().is_some_and(|now| now.is_terminating);
+    if is_bound && is_terminating && object.volume == Some(Volume::Gone) {
+        return row(format!(
+            "AT RISK: erased with the claim, unless you first run {}",
+            retain_command(volume)
+        ));
+    }
     let state = object.volume.as_ref().filter(|_| !is_bound)?;
     let contents = match state {
         Volume::Retained => "retained".into(),
@@ -112,9 +120,5 @@ fn volume(step: &Step, object: &Object) -> Option<Vec<String>> {
         (_, true) => "; not reconnected",
         (_, false) => "",
     };
-    Some(vec![
-        step.id.name.clone(),
-        volume.clone(),
-        contents + result,
-    ])
+    row(contents + result)
 }

@@ -14,7 +14,7 @@ use super::observe::Route;
 use super::plan::{Action, Edit, Facts, Object, Skip, Step, plan};
 use super::snapshot::{Keys, Snapshot};
 use super::summary::{PENDING, Summary};
-use super::volumes::Volume;
+use super::volumes::{Volume, is_at_risk};
 use super::{apply, get, manifest, namespace, report};
 use crate::base::output::chain;
 use crate::cli::Cli;
@@ -274,6 +274,32 @@ fn a_claim_gets_only_a_volume_that_is_its_own_or_free() {
         assert_eq!(body["spec"]["volumeName"] == "v", is_reconnected, "{said}");
         let text = report::describe(&facts, &plan(&facts, false));
         assert!(text.contains(said), "{text}");
+    }
+}
+
+#[test]
+fn a_volume_is_at_risk_while_its_claim_is_being_deleted() {
+    let name = "persistentvolumeclaim/data";
+    for (policy, wanted) in [("Delete", true), ("Retain", false)] {
+        let reference = json!({"namespace": "shop", "name": "data", "uid": "old"});
+        let volume = json!({
+            "spec": {"persistentVolumeReclaimPolicy": policy, "claimRef": reference}, "status": {"phase": "Bound"},
+        });
+        assert_eq!(
+            ["shop", "other"].map(|namespace| is_at_risk(&volume, namespace)),
+            [wanted, false]
+        );
+        let mut claim = json!({"spec": {"volumeName": "v"}});
+        let mut facts = deleted([(name, claim.clone())]);
+        facts.object(name).volume = Some(Volume::of("shop", "data", &volume, Some(&volume)));
+        let warns = |facts: &Facts| {
+            report::describe(facts, &plan(facts, false)).contains("kubectl patch pv v ")
+        };
+        facts.exists(name, "old", claim.clone());
+        assert!(!warns(&facts));
+        claim["metadata"]["deletionTimestamp"] = "2027-01-01T00:00:00Z".into();
+        facts.exists(name, "old", claim);
+        assert_eq!(warns(&facts), wanted);
     }
 }
 
