@@ -97,12 +97,19 @@ fn settings(options: &Run, name: &str) -> Result<Settings> {
         Some(kubeconfig) => existing_cluster(options, kubeconfig.clone(), named)?,
         None => own_cluster(options, &scenario, named)?,
     };
+    let mut length = Duration::from_secs(options.seconds);
+    if scenario.is_lasting
+        && let Subject::Own { strikes, .. } = &subject
+        && let Some(last) = strikes.last()
+    {
+        length = last.at + last.lasts;
+    }
     Ok(Settings {
         liveness_bound: options.liveness_bound(),
         has_lasting_faults: scenario.is_lasting,
         scenario: scenario.name,
         seed: options.seed,
-        length: Duration::from_secs(options.seconds),
+        length,
         workloads,
         rate: options.load.rate.unwrap_or(DEFAULT_RATE).into(),
         subject,
