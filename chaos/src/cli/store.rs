@@ -11,6 +11,7 @@ use super::verdict::{self, Summary};
 use super::{output, programs};
 use crate::checkers::Verdict;
 use crate::cluster::{Disks, OldMembers, Plan, System};
+use crate::faults::Fault;
 use crate::run::Settings;
 use crate::scenarios::{self, Scenario};
 use crate::{plants, sandbox};
@@ -52,6 +53,11 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
 async fn run_one(options: &Run, name: &str, system: &System) -> Result<Verdict> {
     let scenario = scenarios::find(name)
         .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
+    let needs_peer = |fault: &Fault| matches!(fault, Fault::MtuBlackHole | Fault::SlowLink);
+    ensure!(
+        options.members > 1 || !scenario.faults.iter().any(needs_peer),
+        "{name} needs two members or more"
+    );
     let summary = Summary {
         scenario: name.to_owned(),
         seed: options.seed,

@@ -112,6 +112,7 @@ fn bad_input_fails_before_anything_starts() {
             &["--scenario", "set-none", "--check", "true"],
             "need a kubernetes-*",
         ),
+        (&["--scenario", "set-gray", "--members", "1"], "two members"),
         (&["--manifests", "/nonexistent"], "/nonexistent"),
     ] {
         let outcome = kubernetes(5, 1).with(arguments).outcome();
