@@ -83,7 +83,6 @@ fn writes(doc: &Doc, schema: &'static Type) {
         kind: "Pod",
         subresource: "",
         reset: None,
-        writable: None,
         now: "2026-03-01T11:00:00Z",
         versions: None,
     };

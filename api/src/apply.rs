@@ -62,8 +62,6 @@ pub struct FieldManager<'a> {
     pub subresource: &'a str,
     /// Fields that this endpoint resets, which nobody comes to own through it.
     pub reset: Option<&'a Set>,
-    /// If this endpoint resets all but a few fields, their paths. `*` is any list item.
-    pub writable: Option<&'a [&'a [&'a str]]>,
     /// The time of the write, as metav1.Time.
     pub now: &'a str,
     /// The versions of a custom kind; none for built-in kinds.
@@ -386,9 +384,6 @@ impl FieldManager<'_> {
     fn drop_reset(&self, fields: &mut Set) {
         if let Some(reset) = self.reset {
             fields.subtract_with_below(reset);
-        }
-        if let Some(writable) = self.writable {
-            fields.retain_along(writable);
         }
     }
 

@@ -89,11 +89,6 @@ pub trait Strategy: Send + Sync {
         &[]
     }
 
-    /// If a subresource resets all but a few fields, their paths. `*` is any list item.
-    fn writable_fields(&self, _subresource: &str) -> Option<&'static [&'static [&'static str]]> {
-        None
-    }
-
     /// Deletion of this kind leaves it a time to end. Given the seconds that the client asks for, the
     /// seconds that it gets: 0 deletes at once. None: the kind knows no graceful deletion.
     fn grace_seconds(&self, _object: &Doc, _asked: Option<i64>) -> Option<i64> {

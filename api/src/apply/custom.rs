@@ -193,7 +193,6 @@ mod tests {
             kind: "Foo",
             subresource: "",
             reset: None,
-            writable: None,
             now: "2026-01-01T00:00:00Z",
             versions: Some(&foo),
         };

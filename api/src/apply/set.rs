@@ -427,22 +427,6 @@ impl Set {
         }
     }
 
-    /// Keeps what is on the way to one of some paths, or below it. `*` matches any step.
-    pub(super) fn retain_along(&mut self, paths: &[&[&str]]) {
-        if paths.iter().any(|path| path.is_empty()) {
-            return;
-        }
-        self.0.retain_mut(|entry| {
-            let matches = |first: &str| {
-                first == "*" || matches!(&entry.step, Step::Field(name) if name == first)
-            };
-            let matching = paths.iter().filter(|path| matches(path[0]));
-            let rests: Vec<&[&str]> = matching.map(|path| &path[1..]).collect();
-            entry.below.retain_along(&rests);
-            !rests.is_empty() && !entry.is_void()
-        });
-    }
-
     /// Removes paths of fields.
     pub(super) fn drop_fields(&mut self, paths: &[&[&str]]) {
         for path in paths {

@@ -44,7 +44,6 @@ impl Story {
             kind: self.kind,
             subresource: self.subresource,
             reset: None,
-            writable: None,
             now: self.now,
             versions: None,
         })

@@ -152,7 +152,6 @@ proptest! {
             kind: "Foo",
             subresource: "",
             reset: None,
-            writable: None,
             now: "2026-01-01T00:00:00Z",
             versions: None,
         };

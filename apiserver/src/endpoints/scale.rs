@@ -221,7 +221,6 @@ impl Change for Rescale {
             kind: KIND,
             subresource: "scale",
             reset: None,
-            writable: None,
             now: &call.now,
             versions: None,
         };

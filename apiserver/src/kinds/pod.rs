@@ -117,20 +117,9 @@ impl Strategy for Pod {
                 &["metadata", "deletionTimestamp"],
                 &["metadata", "ownerReferences"],
             ],
+            // Upstream declares filters for these, but its endpoints do not use them.
+            "ephemeralcontainers" | "resize" => &[],
             _ => &[&["status"]],
-        }
-    }
-
-    fn writable_fields(&self, subresource: &str) -> Option<&'static [&'static [&'static str]]> {
-        match subresource {
-            "ephemeralcontainers" => Some(&[&["spec", "ephemeralContainers"]]),
-            "resize" => Some(&[
-                &["spec", "containers", "*", "resources"],
-                &["spec", "containers", "*", "resizePolicy"],
-                &["spec", "initContainers", "*", "resources"],
-                &["spec", "initContainers", "*", "resizePolicy"],
-            ]),
-            _ => None,
         }
     }
 

@@ -232,7 +232,6 @@ impl Call<'_> {
             kind: self.row.resource().kind,
             subresource,
             reset: (!reset.is_empty()).then_some(&reset),
-            writable: self.row.strategy.writable_fields(subresource),
             now: &self.now,
             versions: versions.as_ref().map(|versions| versions as _),
         })

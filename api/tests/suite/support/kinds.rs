@@ -41,7 +41,6 @@ pub(crate) fn with_fields(kind: &Kind, version: &str, work: impl FnOnce(&FieldMa
             kind: kind.kind,
             subresource: "",
             reset: None,
-            writable: None,
             now: "2026-01-01T00:00:00Z",
             versions: None,
         });

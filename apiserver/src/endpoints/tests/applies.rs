@@ -212,29 +212,8 @@ async fn another_version_neither_adds_its_defaults_nor_prunes_applied_fields() {
 }
 
 #[tokio::test]
-async fn subresources_own_only_what_they_can_change() {
+async fn a_status_write_of_a_crd_owns_no_metadata() {
     let server = server_with_apps().await;
-    let account = r#"{"metadata":{"name":"a"}}"#;
-    server
-        .create("/api/v1/namespaces/default/serviceaccounts", account)
-        .await
-        .ok();
-    let pod = Target::new(&server, "v1", "Pod", "a");
-    let spec = |image, cpu| json!({"serviceAccountName": "a", "containers": [{"name": "c", "image": image, "resources": {"requests": {"cpu": cpu}}}]});
-    pod.apply("one", spec("i", "1")).await;
-    let body = json!({"spec": spec("other", "2")});
-    let object = pod
-        .send(
-            &myself(),
-            "/ephemeralcontainers?fieldManager=two",
-            body.clone(),
-        )
-        .await;
-    assert_eq!(owned_by(&object, "two"), Value::Null);
-    let conflict = pod.send(&myself(), "/resize?fieldManager=two", body).await;
-    let want = r#"Apply failed with 1 conflict: conflict with "one": .spec.containers[name="c"].resources.requests.cpu"#;
-    assert_eq!(conflict["message"], want);
-
     let path = format!("{CRDS}/apps.a.b/status?fieldManager=labeler");
     let definition = server
         .ask("PATCH", &path, r#"{"metadata":{"labels":{"a":"b"}}}"#)
