@@ -106,6 +106,26 @@ struct Observation {
     wrote: bool,
 }
 
+impl Observation {
+    /// The earlier value of a JSON pointer into `after`. List items may have moved, so they are found by their keys.
+    fn before_at(&self, path: &str) -> &Value {
+        let (mut old, mut new) = (&self.before, &self.after);
+        for step in path.split('/').skip(1) {
+            (old, new) = match (old.as_array(), step.parse::<usize>()) {
+                (Some(items), Ok(at)) => {
+                    let item = &new[at];
+                    let is_same = |one: &&Value| {
+                        one["name"] == item["name"] && one["protocol"] == item["protocol"]
+                    };
+                    (items.iter().find(is_same).unwrap_or(&Value::Null), item)
+                }
+                _ => (&old[step], &new[step]),
+            };
+        }
+        old
+    }
+}
+
 fn compare(write: &Write, ours: &Observation, theirs: &Observation) -> Result<Verdict, String> {
     let is_apply = matches!(write.verb, Verb::Apply | Verb::ForceApply);
     if is_apply && ours.code < 300 && theirs.code == 422 && theirs.message.contains(r#": "null""#) {
@@ -119,10 +139,8 @@ fn compare(write: &Write, ours: &Observation, theirs: &Observation) -> Result<Ve
     }
     let found = differences("", &ours.after, &theirs.after);
     let keeps_emptied = |(path, mine, its): &(String, &Value, &Value)| {
-        let was_filled = ours
-            .before
-            .pointer(path)
-            .is_some_and(|old| old != *mine && !old.is_null());
+        let old = ours.before_at(path);
+        let was_filled = old != *mine && !old.is_null();
         !path.starts_with("/metadata") && was_filled && **mine == json!({}) && its.is_null()
     };
     if is_apply && found.iter().any(keeps_emptied) {
@@ -183,7 +201,12 @@ fn normalized(mut object: Value) -> Value {
     {
         let id = ["manager", "operation", "apiVersion", "subresource"]
             .map(|key| entry[key].as_str().unwrap_or_default());
-        metadata["managedFields"][id.join(" ")] = entry["fieldsV1"].clone();
+        // After a write to `scale`, a manager can have a second entry.
+        let mut id = id.join(" ");
+        while !metadata["managedFields"][&id].is_null() {
+            id.push('+');
+        }
+        metadata["managedFields"][id] = entry["fieldsV1"].clone();
     }
     object
 }

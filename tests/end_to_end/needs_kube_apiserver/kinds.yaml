@@ -145,7 +145,8 @@ kinds:
         minReplicas: *number
         maxReplicas!: 3
         metrics: [{type!: Resource, resource!: {name!: {$one: [cpu, memory]}, target!: {type!: Utilization, averageUtilization!: *number}}}]
-        behavior: {scaleUp: {stabilizationWindowSeconds: *number}}
+        # Never empty: defaults would fill it, and hide that it is an emptied object, which 1.34 drops.
+        behavior: {scaleUp!: {stabilizationWindowSeconds!: *number}}
       status: {desiredReplicas: *number}
     autoscaling/v1:
       spec!: {scaleTargetRef!: *target, minReplicas: *number, maxReplicas!: 3, targetCPUUtilizationPercentage: *number}
