@@ -11,7 +11,7 @@
 //!   `reach`: what the log says of peers that do not answer.
 //! - `connections`: kept open to every peer; `round_trips`: their latency; `tie_break`: avoids split votes;
 //!   `probing`: a follower's position; `acknowledged`: what it holds; `failover`: calls to a silent leader.
-//! - `election_timeout`: fixed, or derived from the round trips.
+//! - `election_timeout`: fixed, or derived from the round trips; `closed_ports`: peers that refuse connections.
 //! - [`snapshot`]: checkpoints as directories, and their resumable transfer.
 //! - [`raft`]: the handle that the member uses: propose, read barrier; `control`: what else it is told;
 //!   `standing`: what it says of itself; `leading`: who leads; `recovery`: when it has caught up after a start;
@@ -24,6 +24,7 @@
 mod acknowledged;
 pub(crate) mod appends;
 mod arrival;
+mod closed_ports;
 mod compression;
 mod connections;
 mod contact;

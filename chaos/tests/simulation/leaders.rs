@@ -8,6 +8,7 @@ use raft_store::member::Member;
 use tokio::time::{Instant, sleep};
 
 use crate::bed::{self, Bed, Call};
+use crate::links::LinkFault;
 use crate::wan::Wan;
 
 const HANDED_OVER: &str = "transferred leadership to a preferred voter";
@@ -251,4 +252,22 @@ fn simulation_followers_learn_of_dead_voters_and_learners_within_two_seconds() {
     bed.until("the learner to be heard again", seconds(10), |bed| {
         (1..5).all(|at| hint(bed, at) == ["m0"])
     });
+}
+
+#[test]
+fn simulation_long_round_trips_do_not_delay_the_hint_about_a_closed_port() {
+    let mut bed = Bed::builder(1, Wan::metro()).faulty_links().start();
+    settle_at(&mut bed, 0);
+    bed.set_wan(Wan::new([2, 900, 900]));
+    bed.until("long round trips", seconds(60), |bed| {
+        bed.member(0).round_trip() > Duration::from_millis(800)
+    });
+    bed.set_wan(Wan::metro());
+    bed.idle(seconds(4));
+    let is_named = |bed: &Bed| bed.member(1).silent_watch().borrow().contains("m2");
+    assert!(!is_named(&bed));
+
+    bed.crash(2);
+    bed.links().set(0, 2, LinkFault::Rejects);
+    bed.until("the hint", Duration::from_millis(1500), |bed| is_named(bed));
 }

@@ -113,6 +113,7 @@ impl Connections {
     pub(crate) fn retain(&self, is_member: impl Fn(u64) -> bool) {
         lock(&self.open).retain(|id, _| is_member(*id));
         self.peers.reported.retain(&is_member);
+        self.peers.closed_ports.retain(&is_member);
         self.peers.round_trips.retain(is_member);
     }
 }

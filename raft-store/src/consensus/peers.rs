@@ -19,6 +19,7 @@ use tonic::service::interceptor::InterceptedService;
 use tonic::transport::{Channel, Endpoint};
 
 use super::appends::{self, Leading};
+use super::closed_ports::ClosedPorts;
 use super::compression;
 use super::rollback::Reported;
 use super::round_trips::RoundTrips;
@@ -82,6 +83,7 @@ pub struct Peers {
     /// Where is counted, on behalf of which member.
     metrics: Option<(Arc<Metrics>, u64)>,
     pub(crate) round_trips: RoundTrips,
+    pub(crate) closed_ports: ClosedPorts,
     /// This member's own region.
     pub(super) region: Option<Arc<str>>,
     pub(super) throttle: Throttle,
@@ -98,6 +100,7 @@ impl Peers {
             runtime: Handle::try_current().ok(),
             metrics: None,
             round_trips: RoundTrips::default(),
+            closed_ports: ClosedPorts::default(),
             region: None,
             throttle: Throttle::new(None),
             log_holds: LogHolds::default(),
@@ -158,11 +161,13 @@ impl Peers {
     }
 
     fn dial(&self, target: Option<u64>) -> Dial {
-        match (&self.metrics, target) {
-            (Some((metrics, local)), Some(target)) => {
-                traffic::counted(self.dial.clone(), metrics, *local, target)
-            }
-            _ => self.dial.clone(),
+        let Some(target) = target else {
+            return self.dial.clone();
+        };
+        let dial = self.closed_ports.observe(target, self.dial.clone());
+        match &self.metrics {
+            Some((metrics, local)) => traffic::counted(dial, metrics, *local, target),
+            None => dial,
         }
     }
 

@@ -45,13 +45,29 @@ pub(super) async fn run(member: Member) {
 
 async fn publish(member: &Member) {
     let consensus = member.consensus();
-    sleep(FIRST_SILENCE + member.round_trip() * 2).await;
+    sleep(FIRST_SILENCE).await;
+    consensus.contact.note_silent(exited(member));
+    sleep(member.round_trip() * 2).await;
     loop {
         // Long enough for a lost heartbeat to be sent again.
         let patience = SILENCE.max(consensus.timings.heartbeat.max(member.round_trip()) * 3);
         let mut names = member.silent(patience);
+        names.extend(exited(member));
         names.extend(member.stalled_peers());
         consensus.contact.note_silent(names);
         sleep(member.seams().clock.until_tick(POLL_INTERVAL)).await;
     }
+}
+
+/// The silent members whose ports are closed. They get no allowance for round trips, which stay long for minutes after
+/// stalls or congestion.
+fn exited(member: &Member) -> Vec<String> {
+    let consensus = member.consensus();
+    let mut names = consensus.silent(SILENCE.max(consensus.timings.heartbeat * 3));
+    names.retain(|name| {
+        let membership = consensus.membership();
+        let mut namesakes = membership.nodes().filter(|(_, node)| node.name == *name);
+        namesakes.all(|(id, _)| consensus.peers.closed_ports.contains(*id))
+    });
+    names
 }
