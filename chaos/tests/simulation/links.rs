@@ -26,6 +26,8 @@ pub enum LinkFault {
     DropsLarge,
     /// Connections that the sender dials fail. Those that it accepts work.
     Rejects,
+    /// As `Rejects`, but open connections stay.
+    RejectsNew,
 }
 
 /// The sending and the receiving host.
@@ -97,7 +99,7 @@ pub struct FaultyNet {
 impl Net for FaultyNet {
     async fn connect(&self, address: &str) -> io::Result<BoxedStream> {
         let (links, out) = (self.links.clone(), (self.at, host_of(address)));
-        if links.has(out, LinkFault::Rejects) {
+        if links.has(out, LinkFault::Rejects) || links.has(out, LinkFault::RejectsNew) {
             return Err(io::ErrorKind::ConnectionRefused.into());
         }
         let (from_peer, to_peer) = split(self.inner.connect(address).await?);

@@ -156,6 +156,19 @@ fn simulation_a_leader_with_a_bad_disk_or_clock_hands_over() {
     assert_leader_is_replaced(&faults, UNDISTURBED_BOUND, 1);
 }
 
+/// A clock outside the validity of the certificates fails every TLS handshake.
+#[test]
+fn simulation_a_leader_with_a_wrong_clock_hands_over_without_new_connections() {
+    let (mut bed, fault) = (cluster(1, 3, |_| {}), Fault::Clock(-7200));
+    Fault::Outbound(LinkFault::RejectsNew).inject(&bed, 0);
+    // Its spare connections expire meanwhile.
+    bed.idle(seconds(65));
+    assert_eq!(bed.leader(), Some(0));
+    fault.inject(&bed, 0);
+    observe(&mut bed, 1..3, VALUE_BYTES, seconds(8)).assert_within(fault, UNDISTURBED_BOUND, 1);
+    assert_impaired(&bed, 0, fault);
+}
+
 #[test]
 fn simulation_a_leader_that_cannot_replicate_is_replaced() {
     assert_leader_is_replaced(&[Fault::Outbound(DropsLarge)], FAILOVER_BOUND, 1);

@@ -11,6 +11,7 @@ use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::Member;
+use super::impairment::Impairment;
 use crate::consensus::control::ConfChange;
 use crate::consensus::types::{Membership, Node, decode_membership, members_of};
 use crate::error::{Error, Result};
@@ -519,7 +520,12 @@ impl Member {
         let (membership, peers) = (self.membership(), &self.consensus().peers);
         let limit = peers.round_trips.deadline(PROBE_TIMEOUT);
         let asked = ids.iter().filter(|id| **id != self.id()).map(|id| async {
-            let mut client = peers.client(*id, membership.get_node(id)?);
+            let node = membership.get_node(id)?;
+            let mut client = match self.0.impairments.has(Impairment::Clock) {
+                // Outside the validity of the certificates, only open connections work.
+                true => self.consensus().connections.client(*id, node),
+                false => peers.client(*id, node),
+            };
             let answer = timeout(limit, client.describe(DescribeRequest::default())).await;
             let there = answer.ok()?.ok()?.into_inner();
             // The address may have passed to another member, even of another cluster.

@@ -25,6 +25,8 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The result of probing one peer.
 enum Probe {
     Connected(u64, Option<Placement>, Option<Offset>),
+    /// Only the open connection works, as when a clock is outside the validity of the certificates.
+    CannotDial(u64, Option<Offset>),
     /// Another cluster responds at its address; the text is for `status`.
     Split(String),
     Failed,
@@ -55,6 +57,9 @@ pub(super) async fn run(member: Member) {
             match probe {
                 Probe::Connected(id, placement, offset) => {
                     replies.insert(id, placement);
+                    offsets.extend(offset.filter(|_| voters.contains(&id)));
+                }
+                Probe::CannotDial(id, offset) => {
                     offsets.extend(offset.filter(|_| voters.contains(&id)));
                 }
                 Probe::Split(text) => splits.push(text),
@@ -100,7 +105,7 @@ async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_le
             member.0.leader_placement.record(id, &reply);
             match reply.paused || !may_lead || connections.renew_spare(id, node).await {
                 true => Probe::Connected(id, reply.placement, offset),
-                false => Probe::Failed,
+                false => Probe::CannotDial(id, offset),
             }
         }
         Some(reply) if reply.cluster_id != member.cluster_id() => {
