@@ -4,7 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use futures::future::join_all;
+use futures::StreamExt;
+use futures::stream::FuturesUnordered;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -32,7 +33,7 @@ enum Probe {
     Failed,
 }
 
-/// Runs until it is dropped.
+/// Runs until it is dropped or the member stops.
 pub(super) async fn run(member: Member) {
     let consensus = member.consensus();
     let mut connected = BTreeSet::new();
@@ -50,7 +51,9 @@ pub(super) async fn run(member: Member) {
             let may_lead = voters.contains(&member.id());
             probe(&member, *id, node, connected.contains(id), may_lead)
         });
-        let probes = join_all(probes).await;
+        let Some(probes) = until_stopped(&member, probes.collect()).await else {
+            return;
+        };
         let (count, mut splits) = (probes.len(), Vec::new());
         let (mut replies, mut offsets) = (BTreeMap::new(), Vec::new());
         for probe in probes {
@@ -66,6 +69,7 @@ pub(super) async fn run(member: Member) {
                 Probe::Failed => {}
             }
         }
+        splits.sort();
         lock(&member.0.splits).at_members = splits;
         connected = replies.keys().copied().collect();
         member.0.impairments.retain_peers(&connected);
@@ -80,6 +84,19 @@ pub(super) async fn run(member: Member) {
             () = change => sleep(CHANGE_DELAY).await,
         }
     }
+}
+
+/// The results of all probes; `None` as soon as one has stopped the member.
+///
+/// That probe has written to the disk, so this thread is no longer a worker. The runtime may shut down without waiting
+/// for it, and a timer would then panic.
+pub(super) async fn until_stopped<F: Future>(
+    member: &Member,
+    probes: FuturesUnordered<F>,
+) -> Option<Vec<F::Output>> {
+    let tasks = member.tasks();
+    let results: Vec<_> = probes.take_until(tasks.cancelled()).collect().await;
+    (!tasks.is_cancelled()).then_some(results)
 }
 
 async fn probe(member: &Member, id: u64, node: &Node, is_connected: bool, may_lead: bool) -> Probe {

@@ -8,7 +8,6 @@ use std::path::Path;
 use std::time::Duration;
 
 use futures::StreamExt;
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use seams::lock;
 use tokio::time::sleep;
@@ -57,7 +56,7 @@ pub(super) async fn check_at_start(member: &Member) -> Result<(), StartError> {
 }
 
 /// Reports former peers that still serve the old cluster: they run an older release, or cannot reach this member.
-/// Runs until it is dropped.
+/// Runs until it is dropped or the member stops.
 pub(super) async fn watch_former_peers(member: Member) {
     let (peers, lineage) = (&member.consensus().peers, &member.0.lineage);
     while !lineage.former_peers.is_empty() {
@@ -72,7 +71,11 @@ pub(super) async fn watch_former_peers(member: Member) {
             let serves = reply.leader != 0 && lineage.has_replaced(member.cluster_id(), &reply);
             serves.then(|| member.found_other_cluster(urls, &reply))
         });
-        let found: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+        let Some(found) = monitor::until_stopped(&member, probes.collect()).await else {
+            return;
+        };
+        let mut found: Vec<String> = found.into_iter().flatten().collect();
+        found.sort();
         let known = std::mem::replace(&mut lock(&member.0.splits).at_former_peers, found.clone());
         for text in found.iter().filter(|text| !known.contains(text)) {
             tracing::error!("{text}");
