@@ -60,8 +60,12 @@ pub(crate) fn measure(systems: &[System], options: &Options, results: &mut Resul
                 let [gap, latency] = recovery.map_or([f64::INFINITY; 2], |recovery| {
                     [recovery.gap, recovery.latency].map(|span| span.as_secs_f64() * 1e3)
                 });
+                let shown = match gap.is_finite() {
+                    true => format!("{gap:.0} ms"),
+                    false => "no recovery".to_string(),
+                };
                 eprintln!(
-                    "  {} {}: {gap:.0} ms; all {writes} acknowledged writes were found",
+                    "  {} {}: {shown}; all {writes} acknowledged writes were found",
                     system.name, row.name
                 );
                 results.add(system.name, row.name, "write gap", "ms", gap);
