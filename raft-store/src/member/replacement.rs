@@ -121,6 +121,10 @@ impl Member {
         }
         let (urls, other) = (urls.join(","), reply.cluster_id);
         match lineage.has_replaced(own, reply) {
+            true if lineage.superseded.iter().any(|old| old.cluster_id == other) => format!(
+                "split cluster: the member at {urls} has not followed the restore in place yet. If \
+                 this lasts, check that it can reach this member, or stop it"
+            ),
             true => format!(
                 "split cluster: the member at {urls} still runs in cluster {other:x}, which this \
                  one ({own:x}) has replaced: stop that member"

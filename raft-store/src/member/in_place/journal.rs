@@ -149,20 +149,24 @@ fn move_all<'a>(
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use seams::RealDisk;
 
     use super::*;
 
     fn fill(dir: &Path, text: &str) {
-        fs::create_dir_all(dir).unwrap();
+        RealDisk.create_dir_all(dir).unwrap();
         for name in MEMBER_FILES {
-            fs::write(dir.join(name), text).unwrap();
+            RealDisk
+                .write_atomic(&dir.join(name), text.as_bytes())
+                .unwrap();
         }
     }
 
     fn holds(dir: &Path, text: &str) -> bool {
-        let read = |name| fs::read_to_string(dir.join(name)).unwrap();
-        MEMBER_FILES.into_iter().all(|name| read(name) == text)
+        let read = |name| RealDisk.read(&dir.join(name)).unwrap();
+        MEMBER_FILES
+            .into_iter()
+            .all(|name| read(name) == text.as_bytes())
     }
 
     #[test]
@@ -179,7 +183,7 @@ mod tests {
             let (aside, staged) = (dir.join(&journal.aside), dir.join(STAGING_DIR));
             fill(dir, "old");
             fill(&staged, "new");
-            fs::create_dir(&aside).unwrap();
+            disk.create_dir_all(&aside).unwrap();
             let (left, arrived) = if is_set_aside {
                 (count, done)
             } else {
@@ -207,11 +211,12 @@ mod tests {
 
     #[test]
     fn a_followers_journal_of_format_1_sets_its_data_aside_once() {
-        let (disk, dir) = (&seams::RealDisk, tempfile::tempdir().unwrap());
+        let (disk, dir) = (&RealDisk, tempfile::tempdir().unwrap());
         let dir = dir.path();
         let stored = r#"{"format":1,"aside":"before-restore-1","is_set_aside":false,
             "join":{"peers":["https://a:2380"],"former_clusters":[7],"learner":false}}"#;
-        fs::write(dir.join(FILE), stored).unwrap();
+        disk.write_atomic(&dir.join(FILE), stored.as_bytes())
+            .unwrap();
         for text in ["old", "new"] {
             fill(dir, text);
             let mut journal = Journal::load(disk, dir).unwrap().unwrap();
