@@ -219,10 +219,10 @@ impl Cache {
                 is_filled &= !matches!(error, Error::Compacted { .. });
                 if error == Error::Quarantined || is_filled && error == Error::FutureRevision {
                     self.invalidate();
-                    is_filled = false;
                 }
                 is_reconnect = true;
             }
+            is_filled &= !self.is_invalid.load(Ordering::Relaxed);
             if started.elapsed() > RETRY_MAX {
                 pause = RETRY_MIN;
             }
@@ -387,7 +387,7 @@ impl Cache {
         Ok(())
     }
 
-    /// Follows the store from where the cache is, until the stream ends.
+    /// Follows the store from where the cache is, until the stream ends or the cache turns out to be invalid.
     async fn resume(&self, is_reconnect: bool) -> Result<(), Error> {
         // At start, a member without a leader fails here a few times, which must not cost a scan.
         let was_serving = is_reconnect && self.applied() > 0;
@@ -407,8 +407,13 @@ impl Cache {
         };
         let mut stream = self.store.watch(request).await?;
         // After the watch is open, so that a later replacement ends it.
-        if was_serving && !self.matches_store(position).await? {
-            return Err(Error::Quarantined);
+        let is_same = match was_serving {
+            true => self.matches_store(position).await?,
+            false => self.newest_matches_store(position).await?,
+        };
+        if !is_same {
+            self.invalidate();
+            return Ok(());
         }
         let mut unused = Instant::now() + UNUSED;
         // When watchers are to be woken that were woken a moment ago.

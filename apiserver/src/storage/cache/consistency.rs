@@ -9,13 +9,8 @@ impl Cache {
     /// Whether the store had exactly the cached keys, with their revisions, at the revision that the cache is at. Only
     /// the task that feeds the cache may call this.
     pub(super) async fn matches_store(&self, revision: u64) -> Result<bool, Error> {
-        let request = RangeRequest {
-            revision: i64::try_from(revision).unwrap_or(i64::MAX),
-            keys_only: true,
-            ..RangeRequest::default()
-        };
         let (mut stored, mut are_cached) = (0, true);
-        self.scan(request, |pair| {
+        self.scan(keys_at(revision), |pair| {
             if let Some((source, key)) = self.source_for(&pair.key) {
                 // The tree also has the placeholders of unreadable objects.
                 let cached = source
@@ -32,5 +27,40 @@ impl Cache {
             .map(|one| one.tree().len())
             .sum();
         Ok(are_cached && cached == stored)
+    }
+
+    /// As [`Self::matches_store`], for the most recently written object alone. After a fill, this detects another
+    /// history without a second scan.
+    pub(super) async fn newest_matches_store(&self, revision: u64) -> Result<bool, Error> {
+        let Some((written, key)) = self.newest() else {
+            return Ok(true);
+        };
+        let request = RangeRequest {
+            key: key.into(),
+            ..keys_at(revision)
+        };
+        let found = self.store.range(request).await?.kvs;
+        Ok(found
+            .first()
+            .is_some_and(|pair| pair.mod_revision.unsigned_abs() == written))
+    }
+
+    /// The revision and the key of the most recently written object.
+    fn newest(&self) -> Option<(u64, String)> {
+        let sources = self.sources.load();
+        let of_each = sources.values().filter_map(|source| {
+            let tree = source.collection.tree();
+            let (key, object) = tree.iter().max_by_key(|(_, object)| object.revision)?;
+            Some((object.revision, format!("{}{key}", source.prefix)))
+        });
+        of_each.max()
+    }
+}
+
+fn keys_at(revision: u64) -> RangeRequest {
+    RangeRequest {
+        revision: i64::try_from(revision).unwrap_or(i64::MAX),
+        keys_only: true,
+        ..RangeRequest::default()
     }
 }
