@@ -98,11 +98,11 @@ async fn device_status_needs_the_permission_of_its_driver_and_node() {
         user.extra.insert(NODE_NAME.into(), vec![node.into()]);
         let answer = patch(&server, &user, json!({"devices": devices})).await;
         let denial = r#"verb="[arbitrary-node:patch]" permission: resourceclaims.resource.k8s.io "a.test" is forbidden"#;
-        let found = (answer.code == 200, answer.refusal().1.contains(denial));
-        assert_eq!(
-            found,
-            (is_allowed, !is_allowed),
-            "{node} {devices}: {}",
+        let want = if is_allowed { 200 } else { 422 };
+        assert_eq!(answer.code, want, "{node} {devices}: {}", answer.doc);
+        assert!(
+            is_allowed || answer.refusal().1.contains(denial),
+            "{}",
             answer.doc
         );
     }

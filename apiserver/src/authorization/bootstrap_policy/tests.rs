@@ -100,12 +100,22 @@ fn the_table_is_upstreams_needs_rbac_fixtures() {
     assert!(all.is_empty(), "missing: {all:?}");
 }
 
-/// An object without the table's one deliberate difference: our controllers may patch what they may update.
+/// An object without the table's deliberate differences: our controllers may patch what they may update, and two
+/// read from the API what upstream's read from an informer.
 fn comparable(name: &str, json: &str) -> serde_json::Value {
     let mut object: serde_json::Value = serde_json::from_str(json).unwrap();
-    let rules = object
+    let read = |verb: &str, resource: &str| serde_json::json!({"apiGroups": [""], "resources": [resource], "verbs": [verb]});
+    let added = match name {
+        "system:controller:legacy-service-account-token-cleaner" => Some(read("list", "pods")),
+        "system:controller:resourcequota-controller" => Some(read("get", "resourcequotas")),
+        _ => None,
+    };
+    let mut rules = object
         .get_mut("rules")
         .and_then(|rules| rules.as_array_mut());
+    if let (Some(rules), Some(added)) = (&mut rules, added) {
+        rules.retain(|rule| *rule != added);
+    }
     for rule in rules.into_iter().flatten() {
         let verbs = rule["verbs"].as_array_mut().unwrap();
         if name.contains("controller") && verbs.contains(&"update".into()) {
