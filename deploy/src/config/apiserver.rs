@@ -153,13 +153,19 @@ pub struct ApiConfig {
     /// Where it is recorded; `-` means standard output. Default: nowhere.
     pub audit_log_path: Option<PathBuf>,
     /// The size in megabytes at which the audit log is put aside; 0 means 100. Default: 0.
-    #[serde(with = "text")]
+    #[serde(
+        serialize_with = "text::serialize",
+        deserialize_with = "super::values::mebibytes"
+    )]
     pub audit_log_maxsize: u64,
     /// How many old audit logs are kept; 0 means all. Default: 0.
     #[serde(with = "text")]
     pub audit_log_maxbackup: usize,
     /// How many days old audit logs are kept; 0 means forever. Default: 0.
-    #[serde(with = "text")]
+    #[serde(
+        serialize_with = "text::serialize",
+        deserialize_with = "super::values::days"
+    )]
     pub audit_log_maxage: u64,
     /// The server that audit events are sent to, as a kubeconfig. Default: none.
     pub audit_webhook_config_file: Option<PathBuf>,

@@ -29,15 +29,15 @@ pub enum BareNumber {
 /// A test fails for a duration or size that is missing here.
 fn rule(key: &str) -> Option<BareNumber> {
     Some(match key {
-        "heartbeat-interval" => Millis(1, "150ms"),
-        "election-timeout" | "pod-start-after" | "pod-ready-after" | "pod-stop-after" => {
-            Millis(1, "1s")
-        }
-        "watch-progress-notify-interval" | "leader-elect-retry-period" | "job-run-time" => {
-            Millis(100, "2s")
-        }
-        "max-staleness" | "shutdown-delay-duration" => Millis(200, "30s"),
-        "shutdown-timeout" | "leader-elect-renew-deadline" => Millis(500, "10s"),
+        "pod-start-after" | "pod-ready-after" | "pod-stop-after" => Millis(1, "1s"),
+        "heartbeat-interval" => Millis(10, "150ms"),
+        "election-timeout" => Millis(50, "1s"),
+        "leader-elect-retry-period" | "job-run-time" => Millis(100, "2s"),
+        "max-staleness"
+        | "shutdown-delay-duration"
+        | "shutdown-timeout"
+        | "leader-elect-renew-deadline" => Millis(500, "10s"),
+        "watch-progress-notify-interval" => Millis(SECOND, "5s"),
         "leader-elect-lease-duration" | "node-lease-duration" => Millis(SECOND, "40s"),
         "authentication-token-webhook-cache-ttl"
         | "authorization-webhook-cache-authorized-ttl"
@@ -195,7 +195,8 @@ mod tests {
         let wrong = "backup-interval=3600 backup-interval=86400 backup-history=7 backup-history=2592000 \
             memory-limit=4096 memory-limit=0.5 cluster-signing-duration=31536000 shutdown-timeout=30 \
             etcd-compaction-interval=300 reserve-bytes=256 event-ttl=60 audit-log-maxsize=104857600 \
-            auto-compaction-retention=3600 corrupt-check-time=1800";
+            auto-compaction-retention=3600 corrupt-check-time=1800 max-staleness=300 heartbeat-interval=1 \
+            watch-progress-notify-interval=600 audit-log-maxage=1h audit-log-maxsize=1kB";
         for setting in wrong.split(' ') {
             assert!(
                 read::<ServerConfig>(setting)
@@ -245,6 +246,17 @@ mod tests {
         let settings = crate::master::settings(&master.dir).unwrap();
         assert_eq!(settings.backup.backup_history.to_string(), "7ms");
         assert_eq!(settings.store.auto_compaction_retention, "10000h");
+    }
+
+    #[test]
+    fn the_audit_logs_limits_take_units() {
+        for text in [
+            "{audit-log-maxage: 30d, audit-log-maxsize: 1GiB}",
+            "{audit-log-maxage: 30, audit-log-maxsize: 1024}",
+        ] {
+            let api: ApiConfig = serde_yaml_ng::from_str(text).unwrap();
+            assert_eq!((api.audit_log_maxage, api.audit_log_maxsize), (30, 1024));
+        }
     }
 
     #[test]

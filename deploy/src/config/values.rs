@@ -411,6 +411,43 @@ pub mod small_number {
     }
 }
 
+/// Reads a number of days, or a [`Span`] of whole days.
+pub(super) fn days<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    let millis = |span: Span| span.0.as_millis() as u64;
+    count(from, DAY.1, millis, "days, such as 30 or 30d")
+}
+
+/// Reads a number of MiB, or a [`ByteSize`] of whole MiB.
+pub(super) fn mebibytes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+    count(
+        from,
+        1 << 20,
+        |size: ByteSize| size.0,
+        "MiB, such as 100 or 100MiB",
+    )
+}
+
+fn count<'de, D: serde::Deserializer<'de>, T: FromStr>(
+    from: D,
+    unit: u64,
+    amount: impl Fn(T) -> u64,
+    wanted: &str,
+) -> Result<u64, D::Error> {
+    let text: String = text::deserialize(from)?;
+    let whole = text
+        .parse::<T>()
+        .ok()
+        .map(amount)
+        .filter(|amount| *amount > 0 && amount.is_multiple_of(unit));
+    let count = text
+        .parse::<u64>()
+        .ok()
+        .or(whole.map(|amount| amount / unit));
+    count.ok_or_else(|| {
+        serde::de::Error::custom(format!("`{text}` is not a whole number of {wanted}"))
+    })
+}
+
 /// Several values, for `#[serde(with = …)]`: a sequence, or one text with commas between them.
 pub mod texts {
     use super::{Deserialize, FromStr, Scalar, Serialize, fmt};
