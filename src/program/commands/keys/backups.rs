@@ -23,9 +23,10 @@ const POLL_DELAY: Backoff = Backoff::new(Duration::from_millis(200), Duration::f
 /// Replaces the backup secret on all masters.
 pub(crate) async fn replace_secret(dir: &Path, timeout: Duration) -> Result<()> {
     let mut session = Session::open(dir, Kind::BackupSecret).await?;
-    // Said first, since the masters finish a rotation whose command was interrupted.
-    say(
-        "Later backups will need the new secret: store the output of `trireme backup secret` again afterwards.",
+    // First, since the masters finish a rotation whose command was interrupted. On standard error, since the output
+    // may be redirected to a file in the belief that it is the secret.
+    complain(
+        "note: this does not print the new secret, which later backups need: run `trireme backup secret` afterwards and store its output",
     );
     session
         .rotate("replacing the backup secret", &session.ring(), timeout)
