@@ -148,9 +148,20 @@ pub(super) fn location(target: &Path) -> Result<BackupLocation> {
     }
 }
 
+/// The S3 service of the command's variables or, without any, of this machine's master.
 pub(super) fn from_environment() -> S3Options {
+    let environment = run::environment();
+    // A target must be readable on a master whose settings are not.
+    if environment
+        .iter()
+        .all(|(name, _)| !name.starts_with("AWS_"))
+        && let Ok(Some(master)) = ThisMaster::find()
+        && let Ok(variables) = deploy::master::environment(&master.dir)
+    {
+        return S3Options::of_master(&master.config.backup, variables);
+    }
     S3Options {
-        environment: run::environment(),
+        environment,
         ..S3Options::default()
     }
 }

@@ -88,6 +88,10 @@ fn soak_a_master_is_restored_from_s3() {
             "trireme backup save {saved}; trireme backup verify {saved} --secret-file backup.secret"
         ));
         master.sh(&format!("trireme backup restore {saved} --data-dir copy"));
+        master.sh(&format!(
+            "trireme backup get configmap large-0 -o name --from {saved}"
+        ));
+        assert_eq!(list(&master, TARGET).len(), 1);
         let missing = master.fails(&format!("trireme backup status {saved}.typo"));
         assert!(missing.contains("there is no object"), "{missing}");
         // A file with the target's name would hide the target from a restore.
