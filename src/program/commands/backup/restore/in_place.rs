@@ -56,6 +56,7 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let client = Client::new(&master.connection())?.impatient()?;
     let followers = Followers::find(&restore.peer_urls, &client).await;
     say(&plan(
+        &master,
         &input.point(),
         &restore.peer_urls,
         &followers.running,
@@ -161,9 +162,13 @@ fn have_common_keys(then: &Shared, now: &Shared, dir: &Path) -> Result<bool> {
     })
 }
 
-fn plan(point: &str, peers: &[String], running: &[String]) -> String {
+fn plan(master: &ThisMaster, point: &str, peers: &[String], running: &[String]) -> String {
     let mut lines = vec![
-        "A restore in place will:".to_string(),
+        format!(
+            "A restore in place on the master {} in {} will:",
+            master.config.store.name,
+            master.dir.display()
+        ),
         format!(
             "  replace ALL OBJECTS of this cluster with those of {point}; pods created since then stop"
         ),
