@@ -116,6 +116,8 @@ struct Inner {
     segment_bytes: u64,
     /// Bytes written to the log since the last checkpoint.
     log_bytes: Arc<AtomicU64>,
+    /// The index that a checkpoint must reach. Raft ignores a request while it builds one, so requests are repeated.
+    checkpoint_wanted: AtomicU64,
     hub: WatchHub,
     lessor: Lessor,
     metrics: Arc<Metrics>,

@@ -326,6 +326,7 @@ async fn start(
         recovered,
         leader,
         quarantined,
+        checkpoint_wanted: AtomicU64::new(0),
         failure_kind: OnceLock::new(),
         disk_short: AtomicBool::new(false),
         paused: AtomicBool::new(false),

@@ -256,10 +256,14 @@ impl Member {
     /// Keeps the log within its bounds.
     async fn checkpoint_when_due(&self) {
         let pending = self.0.log_bytes.load(Ordering::Relaxed);
-        if pending < self.0.config.limits.checkpoint_log_bytes {
+        let wanted = &self.0.checkpoint_wanted;
+        let covered = self.consensus().checkpointed().map_or(0, |at| at.index);
+        if pending >= self.0.config.limits.checkpoint_log_bytes {
+            self.0.log_bytes.store(0, Ordering::Relaxed);
+            wanted.store(self.applied_index(), Ordering::Relaxed);
+        } else if covered >= wanted.load(Ordering::Relaxed) {
             return;
         }
-        self.0.log_bytes.store(0, Ordering::Relaxed);
         tracing::debug!(pending, "creating a checkpoint");
         self.consensus().checkpoint().await;
     }
