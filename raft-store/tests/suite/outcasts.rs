@@ -15,7 +15,9 @@ use raft_store::member::{FailureKind, Member, StartError};
 use raft_store::pb::etcdserverpb::CompactionRequest;
 use raft_store::pb::peer::peer_client::PeerClient;
 use raft_store::pb::peer::{SnapshotChunk, SnapshotFetch};
+use tonic::service::Interceptor;
 use tonic::transport::Endpoint;
+use tonic::{Request, Status};
 
 use crate::support::{Cluster, eventually, get, put};
 
@@ -285,11 +287,31 @@ async fn a_snapshot_does_not_replace_the_writes_that_a_rollback_has_voted_away()
     assert_writes_are_kept(&mut cluster, revision).await;
 }
 
+/// Addresses peer calls to a member.
+struct To(Member);
+
+impl Interceptor for To {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        for (key, id) in [
+            ("trireme-cluster", self.0.cluster_id()),
+            ("trireme-to", self.0.id()),
+        ] {
+            request
+                .metadata_mut()
+                .insert(key, format!("{id:x}").parse().unwrap());
+        }
+        Ok(request)
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_snapshot_with_other_data_stops_a_member_unless_its_sender_is_deposed() {
     let connect = async |cluster: &Cluster| {
         let endpoint = Endpoint::from_shared(cluster.peer_url(0)).unwrap();
-        PeerClient::new(endpoint.connect().await.unwrap())
+        PeerClient::with_interceptor(
+            endpoint.connect().await.unwrap(),
+            To(cluster.member(0).clone()),
+        )
     };
     let (mut ours, theirs) = (Cluster::start(1).await, Cluster::start(1).await);
     put(theirs.member(0), "key", "theirs").await.unwrap();

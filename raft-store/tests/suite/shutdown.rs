@@ -10,7 +10,7 @@ use tracing_subscriber::Layer;
 use tracing_subscriber::filter::LevelFilter;
 use tracing_subscriber::layer::{Context, SubscriberExt};
 
-use crate::support::{Cluster, get, put};
+use crate::support::{Cluster, eventually, get, put};
 
 #[derive(Clone, Default)]
 struct Events(Arc<Mutex<Vec<String>>>);
@@ -36,6 +36,18 @@ async fn members_that_stop_under_load_log_no_error() {
     let layer = errors.clone().with_filter(LevelFilter::ERROR);
     let _guard = tracing::subscriber::set_default(tracing_subscriber::registry().with(layer));
     let mut cluster = Cluster::start(3).await;
+    // openraft logs an error for a membership change that meets a change of the leader.
+    for (_, member) in cluster.running() {
+        eventually("all members to publish their URLs", || async {
+            let members = member.members(true).await.ok()?;
+            members
+                .iter()
+                .all(|one| !one.client_ur_ls.is_empty())
+                .then_some(())
+        })
+        .await;
+    }
+    lock(&errors.0).clear();
     let leader = cluster.leader().await;
     let clients = join_all(cluster.running().map(|(_, member)| load(member.clone())));
     let stops = async {
