@@ -148,17 +148,17 @@ pub(super) fn location(target: &Path) -> Result<BackupLocation> {
     }
 }
 
-/// The S3 service of the command's variables or, without any, of this machine's master.
+/// The S3 service of the command's variables or, if they name no identity or endpoint, of this machine's master.
 pub(super) fn from_environment() -> S3Options {
     let environment = run::environment();
+    let is_set = |prefix: &str| environment.iter().any(|(name, _)| name.starts_with(prefix));
     // A target must be readable on a master whose settings are not.
-    if environment
-        .iter()
-        .all(|(name, _)| !name.starts_with("AWS_"))
+    if !is_set("AWS_ACCESS_KEY_ID")
+        && !is_set("AWS_ENDPOINT")
         && let Ok(Some(master)) = ThisMaster::find()
         && let Ok(variables) = deploy::master::environment(&master.dir)
     {
-        return S3Options::of_master(&master.config.backup, variables);
+        return S3Options::of_master(&master.config.backup, [variables, environment].concat());
     }
     S3Options {
         environment,

@@ -91,7 +91,11 @@ fn soak_a_master_is_restored_from_s3() {
         master.sh(&format!(
             "trireme backup get configmap large-0 -o name --from {saved}"
         ));
-        assert_eq!(list(&master, TARGET).len(), 1);
+        // The credentials and the CA are the master's.
+        let listed = master.sh(&format!(
+            "AWS_METADATA_ENDPOINT=http://127.0.0.1:1 trireme backup list {TARGET} --s3-endpoint {ENDPOINT}"
+        ));
+        assert!(listed.contains("any point from"), "{listed}");
         let missing = master.fails(&format!("trireme backup status {saved}.typo"));
         assert!(missing.contains("there is no object"), "{missing}");
         // A file with the target's name would hide the target from a restore.
