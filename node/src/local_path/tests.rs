@@ -103,8 +103,11 @@ async fn a_node_announces_itself_retries_failures_and_answers() {
     assert!(!directory.exists());
 
     let other = User::new("system:node:other", &["system:nodes"]);
-    let path = "/api/v1/persistentvolumes/pvc-1";
-    assert_eq!(node.server.ask_as(&other, "GET", path, "").await.code, 403);
+    let other = client::transport::transport(node.server.service(other));
+    let volumes = Api::<PersistentVolume>::all(kube::Client::new(other, "default"));
+    assert!(errors::is_forbidden(
+        &volumes.get("pvc-1").await.unwrap_err()
+    ));
 }
 
 fn released_volume(directory: &Path) -> serde_json::Value {
