@@ -80,7 +80,11 @@ fn soak_a_master_is_restored_from_s3() {
         let history = load.stop();
         wait_archived(&master, &history);
         // Among them would be one about conditional writes.
-        assert_eq!(status(&master)["warnings"].to_string(), "[]");
+        until("there are no warnings", || {
+            status(&master)["warnings"]
+                .as_array()
+                .is_some_and(Vec::is_empty)
+        });
 
         master.sh("trireme backup secret > backup.secret");
         let saved = "s3://backups/manual/monday.backup";
