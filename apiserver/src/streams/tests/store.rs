@@ -52,7 +52,9 @@ impl WatchStream for Silence {
 #[async_trait]
 impl Store for Still {
     async fn range(&self, request: RangeRequest) -> Result<RangeResponse> {
-        let within = |pair: &&KeyValue| pair.key >= request.key && pair.key < request.range_end;
+        let within = |pair: &&KeyValue| {
+            pair.key == request.key || pair.key > request.key && pair.key < request.range_end
+        };
         let kvs: Vec<KeyValue> = self.pairs.iter().filter(within).cloned().collect();
         Ok(RangeResponse {
             count: kvs.len() as i64,
