@@ -354,7 +354,8 @@ impl Consensus {
             }
         };
         let mut answers = match proposed.await {
-            Ok(answers) => answers,
+            // The stream ends early if Raft stops.
+            Ok(answers) => answers.fuse(),
             Err(why) => return (0..count).map(|_| Err(why.clone())).collect(),
         };
         let mut outcomes = Vec::with_capacity(count);
