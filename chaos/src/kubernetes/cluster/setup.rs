@@ -31,12 +31,13 @@ impl Cluster {
         self.set_up_member(founder, init).await?;
         self.refresh_credentials()?;
         self.wait_member(founder).await?;
-        if self.plan.old_release().is_none() {
-            return tokio::try_join!(self.join_members(), self.join_nodes()).map(drop);
-        }
         self.join_members().await?;
-        let masters = self.masters().into_iter().skip(self.plan.old_masters);
-        try_join_all(masters.map(|master| self.switch_release(master, &self.plan.binary))).await?;
+        if self.plan.old_release().is_some() {
+            let masters = self.masters().into_iter().skip(self.plan.old_masters);
+            try_join_all(masters.map(|master| self.switch_release(master, &self.plan.binary)))
+                .await?;
+        }
+        // A node learns of later masters only at its next poll, which is a minute away.
         self.join_nodes().await
     }
 
