@@ -8,6 +8,7 @@
 use std::convert::Infallible;
 use std::future::Future;
 use std::io;
+use std::io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -136,6 +137,11 @@ async fn serve(
     let stream: BoxedStream = match security {
         Security::Tls(tls) => match tls.accept_revocable(stream).await {
             Ok(stream) => stream,
+            // Port probes and cancelled self-tests hang up. A client that rejects a certificate sends an alert.
+            Err(error) if matches!(error.kind(), UnexpectedEof | ConnectionReset | BrokenPipe) => {
+                tracing::debug!(%peer, %error, "connection closed during the TLS handshake");
+                return;
+            }
             Err(error) => {
                 tracing::warn!(%peer, %error, "TLS handshake failed");
                 return;
