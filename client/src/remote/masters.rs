@@ -68,13 +68,21 @@ fn virtual_url(endpoints: &Value) -> Option<String> {
 
 /// A client that knows only a load balancer stays with it, since it may have no route to the masters. One that knows
 /// the virtual IP reaches their subnet; it keeps that address too, which outlasts every master.
+///
+/// Masters leave the Endpoints while they restart. If half or more are missing, they are kept: otherwise the client
+/// could be left with a minority, and never find the others once that fails.
 fn next_servers(known: &[String], live: Vec<String>, virtual_url: Option<String>) -> Vec<String> {
     let kept = virtual_url.filter(|url| known.contains(url) && !live.contains(url));
-    let live: Vec<String> = kept.into_iter().chain(live).collect();
-    match known.iter().any(|url| live.contains(url)) {
-        true => live,
-        false => known.to_vec(),
+    let mut servers: Vec<String> = kept.into_iter().chain(live).collect();
+    let mut missing = known.to_vec();
+    missing.retain(|url| !servers.contains(url));
+    if missing.len() == known.len() {
+        return missing;
     }
+    if servers.len() * 2 <= known.len() {
+        servers.extend(missing);
+    }
+    servers
 }
 
 /// Keeps transports at the masters that there are, until the tasks end; the receiver is told of changes.
@@ -151,6 +159,20 @@ mod tests {
         assert_eq!(turned(&["a", "b"], &["b", "c"]), ["b", "c"]);
         assert_eq!(turned(&["balancer"], &["a", "b"]), ["balancer"]);
         assert_eq!(turned(&["a"], &[]), ["a"]);
+    }
+
+    #[test]
+    fn a_client_is_not_left_with_a_minority() {
+        let list = |names: &str| names.chars().map(String::from).collect::<Vec<_>>();
+        for (known, live, wanted) in [
+            ("abc", "b", "bac"),
+            ("abc", "ab", "ab"),
+            ("ab", "a", "ab"),
+            ("abcde", "af", "afbcde"),
+            ("abcde", "abf", "abf"),
+        ] {
+            assert_eq!(next_servers(&list(known), list(live), None), list(wanted));
+        }
     }
 
     #[tokio::test]
