@@ -2,15 +2,23 @@
 
 use std::io::{self, IsTerminal, Write};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
 
 use crate::base::progress;
 
 /// A line on stdout, at once. Nobody may be reading any more (`trireme … | head`).
 pub(crate) fn say(line: &str) {
+    let _ = print_data(line);
+}
+
+/// Like [`say`], for output that users save: any write error but a closed pipe is returned.
+pub(crate) fn print_data(line: &str) -> Result<()> {
     let _paused = progress::pause();
     let mut out = io::stdout().lock();
-    let _ = writeln!(out, "{line}").and_then(|()| out.flush());
+    match writeln!(out, "{line}").and_then(|()| out.flush()) {
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(()),
+        written => written.context("cannot write to standard output"),
+    }
 }
 
 /// A line on stderr.

@@ -24,7 +24,7 @@ use serde_json::json;
 
 use self::archive::PlainFile;
 use self::object::LocalFile;
-use crate::base::output::say;
+use crate::base::output::{print_data, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{BackupArguments, BackupCommand, Format};
 
@@ -58,8 +58,7 @@ pub(crate) async fn run(mut arguments: BackupArguments) -> Result<()> {
             wait,
         } => super::keys::backups::replace_secret(&dir, wait.timeout.0).await,
         BackupCommand::Secret { dir, .. } => {
-            say(&Secret::ensure(&ThisMaster::open(&dir)?.dir)?.to_string());
-            Ok(())
+            print_data(&Secret::ensure(&ThisMaster::open(&dir)?.dir)?.to_string())
         }
         BackupCommand::Save {
             file,

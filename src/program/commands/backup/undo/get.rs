@@ -13,7 +13,7 @@ use super::kinds::{DEFINITION, Id, Kind, Kinds};
 use super::manifest::remove;
 use super::source::Reader;
 use super::{history, text};
-use crate::base::output::{chain, complain, say, table};
+use crate::base::output::{chain, complain, print_data, table};
 use crate::cli::{GetArguments, ObjectFormat};
 use crate::commands::backup::input::Selection;
 
@@ -92,7 +92,7 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
             }
         }
     }
-    printer.finish();
+    printer.finish()?;
     ensure!(errors.is_empty(), "{}", errors.join("\nerror: "));
     if printer.count == 0 {
         let is_confined =
@@ -180,31 +180,31 @@ impl Printer<'_> {
         match self.arguments.output {
             ObjectFormat::Table | ObjectFormat::Wide => self.add_row(kind, &object)?,
             ObjectFormat::Name => {
-                say(&Id::new(&kind.name, text(&object["metadata"]["name"])).to_string())
+                print_data(&Id::new(&kind.name, text(&object["metadata"]["name"])).to_string())?
             }
             ObjectFormat::Json if self.is_list => {
                 // The line that closes an item depends on whether another follows.
-                say(if is_first {
+                print_data(if is_first {
                     "{\n  \"apiVersion\": \"v1\",\n  \"kind\": \"List\",\n  \"items\": ["
                 } else {
                     "    },"
-                });
+                })?;
                 let item = format!("{object:#}");
-                say(&format!(
+                print_data(&format!(
                     "    {}",
                     item.trim_end_matches("\n}").replace('\n', "\n    ")
-                ));
+                ))?;
             }
-            ObjectFormat::Json => say(&format!("{object:#}")),
+            ObjectFormat::Json => print_data(&format!("{object:#}"))?,
             ObjectFormat::Yaml => {
                 if self.is_list {
                     object = Value::Array(vec![object]);
                     if is_first {
-                        say("apiVersion: v1\nkind: List\nitems:");
+                        print_data("apiVersion: v1\nkind: List\nitems:")?;
                     }
                 }
                 let lines = yaml::write(document(&object)?.root());
-                say(lines.strip_suffix('\n').unwrap_or(&lines));
+                print_data(lines.strip_suffix('\n').unwrap_or(&lines))?;
             }
         }
         Ok(())
@@ -244,24 +244,25 @@ impl Printer<'_> {
         Ok(())
     }
 
-    fn finish(&self) {
+    fn finish(&self) -> Result<()> {
         match (self.arguments.output, self.is_list, self.count) {
             (ObjectFormat::Json, true, 0) => {
-                say(r#"{"apiVersion": "v1", "kind": "List", "items": []}"#)
+                print_data(r#"{"apiVersion": "v1", "kind": "List", "items": []}"#)?
             }
-            (ObjectFormat::Json, true, _) => say("    }\n  ]\n}"),
-            (ObjectFormat::Yaml, true, 0) => say("apiVersion: v1\nkind: List\nitems: []"),
+            (ObjectFormat::Json, true, _) => print_data("    }\n  ]\n}")?,
+            (ObjectFormat::Yaml, true, 0) => print_data("apiVersion: v1\nkind: List\nitems: []")?,
             _ => {}
         }
         for (index, Rows { head, rows, .. }) in self.tables.iter().enumerate() {
             if index > 0 {
-                say("");
+                print_data("")?;
             }
-            say(&table(
+            print_data(&table(
                 &Vec::from_iter(head.iter().map(String::as_str)),
                 rows,
-            ));
+            ))?;
         }
+        Ok(())
     }
 }
 
