@@ -127,6 +127,26 @@ fn soak_a_read_replica_that_joins_during_the_next_restore_in_place_follows_both(
 }
 
 #[test]
+#[ignore = "restores two masters"]
+fn soak_a_promoted_read_replica_stays_a_voter_after_a_restore_in_place() {
+    drill(|site: &Site| {
+        let (master, replica) = (&site.cluster(1, "")[0], &site.host("replica"));
+        replica.join_master(master, "--read-replica");
+        replica.start();
+        replica.wait_ready();
+        until("the replica is promoted", || {
+            master.succeeds("trireme member promote replica")
+        });
+        create(master, "early");
+        master.sh("trireme backup save own.backup");
+        create(master, "late");
+        master.sh(&format!("{RESTORE} own.backup"));
+        master.wait_voters(2);
+        serve(&[master], "early");
+    });
+}
+
+#[test]
 #[ignore = "restores two masters and a witness three times"]
 fn soak_an_old_quorum_and_a_rival_restore_in_place_end_in_one_cluster() {
     drill(|site: &Site| {

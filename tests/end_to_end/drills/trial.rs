@@ -147,7 +147,23 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
         old.signal(Signal::SIGSTOP);
         refuses("", "10.0.0.1:6443 accepts connections");
         old.kill();
-        new.sh("touch /var/lib/disk");
+        old.sh("mv /var/lib/trireme/store /var/lib/trireme/kept");
+        let data_only = format!(
+            "trireme backup restore {}/first.backup",
+            site.dir().display()
+        );
+        let refusal = old.fails(&data_only);
+        assert!(
+            refusal.contains("still answers at 10.0.0.3:6443"),
+            "{refusal}"
+        );
+        old.sh(&format!("{data_only} --data-dir extracted"));
+        old.sh("mv -T /var/lib/trireme/kept /var/lib/trireme/store");
+
+        refuses("", "warning: backup-target: /var/lib/disk does not exist");
+        new.sh("echo 'LABEL=backups /var/lib/disk ext4 defaults 0 2' >/etc/fstab");
+        refuses("", "is not mounted");
+        new.sh("rm /etc/fstab; touch /var/lib/disk");
         refuses("", "backup-target: cannot write");
         refuses("--unset backup-targte", "no such setting");
         refuses("--set vip=10.9.9.9", "vip: ");

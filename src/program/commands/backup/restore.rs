@@ -17,7 +17,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use deploy::backup::{KeyCheck, WithoutFormerMasters};
-use deploy::master::{Master, MasterError, Shared, Start};
+use deploy::master::{Master, MasterError, Ports, Shared, Start};
 use deploy::systemd::Unit;
 use raft_store::backup::boundary::MemberInfo;
 use raft_store::backup::import::EtcdReport;
@@ -27,10 +27,11 @@ use raft_store::backup::{BackupError, Source};
 use seams::Seams;
 
 use self::original::Original;
-use super::input::{Input, Mapped};
+use super::input::Input;
 use super::{directories, progress};
 use crate::base::output::{complain, say};
 use crate::base::run;
+use crate::base::this_master::ThisMaster;
 use crate::cli::{DEFAULT_MEMBER, MACHINE_DIR, MachineArguments, NewCluster, RestoreArguments};
 use crate::commands::init;
 
@@ -51,10 +52,47 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     }
     let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
     let target = target(name, &machine.data_dir, cluster)?;
-    member(&mut *input.source, input.fingerprint, &target, cluster)?;
+    match owner_of_data(machine) {
+        Some(master) => replace_data(&mut input, &master, &target, &arguments)?,
+        None => member(&mut *input.source, input.fingerprint, &target, cluster)?,
+    }
     if input.keys.is_some() {
         complain("note: the backup's keys were not restored; --address restores a whole master");
     }
+    Ok(())
+}
+
+/// The master on this machine, if `--data-dir` is its data directory.
+fn owner_of_data(machine: &MachineArguments) -> Option<ThisMaster> {
+    let master = ThisMaster::find_in(&machine.dir).unwrap_or_else(|error| {
+        complain(&format!(
+            "warning: {error}. If the data is for that master, stop all other masters before you start it"
+        ));
+        None
+    })?;
+    let resolve = |path: &Path| {
+        let path = std::path::absolute(path).ok()?;
+        Some(path.canonicalize().unwrap_or(path))
+    };
+    (resolve(&master.config.store.data_dir)? == resolve(&machine.data_dir)?).then_some(master)
+}
+
+/// Writes the data of an existing master. It keeps the original's credentials, so the original must be down.
+fn replace_data(
+    input: &mut Input,
+    master: &ThisMaster,
+    target: &Target,
+    arguments: &RestoreArguments,
+) -> Result<()> {
+    let own_url = master.config.api.advertise_api_urls.first();
+    let api_port = own_url.map_or(Ports::default().api, |url| url.port);
+    let original = Original::new(&Shared::read(&master.dir)?, api_port, arguments.force);
+    let mut source = original.observing(&mut *input.source);
+    let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
+    let (restored, first) = write(&mut source, input.fingerprint, target, cluster)?;
+    wait(original.check()).inspect_err(|error| undo(&target.data_dir, existed, error))?;
+    tell(target, &restored);
+    explain_revision(first, cluster.bump_revision.is_none());
     Ok(())
 }
 
@@ -71,13 +109,10 @@ async fn replace_original(mut input: Input, arguments: &RestoreArguments) -> Res
     })?;
     let original = Original::new(&shared, master.ports.api, arguments.force);
     original.check().await?;
-    let revived = authorities::warning(&input, &shared, arguments).await;
+    let revived = authorities::warning(&input, &shared).await;
     inherited::unset(&mut shared, &arguments.unset)?;
     inherited::check(&shared, &master, arguments.force).await?;
-    let mut source = Mapped::new(&mut *input.source, |entry| {
-        original.observe(&entry);
-        Ok(Some(entry))
-    });
+    let mut source = original.observing(&mut *input.source);
     // The other masters' addresses are in the data, which can be read only once.
     let accept = |missing: Option<&str>| {
         wait(original.check())?;

@@ -5,30 +5,29 @@
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use deploy::backup::{SealedKeys, Secret};
 use deploy::master::Shared;
 use deploy::pki::rotation::is_rotated;
-use services::archive::list;
+use services::archive::{Target, list};
 
-use crate::cli::RestoreArguments;
-use crate::commands::backup::archive;
 use crate::commands::backup::input::{Input, Origin};
 
 /// Bounds the search in each directory.
 const ENTRIES_MAX: usize = 1000;
 
 /// `None` for the newest authorities of a target, and for those that the operator passed.
-pub(super) async fn warning(
-    input: &Input,
-    shared: &Shared,
-    arguments: &RestoreArguments,
-) -> Option<String> {
+pub(super) async fn warning(input: &Input, shared: &Shared) -> Option<String> {
     let secret = input.secret.read.as_ref()?;
     let remedy = "`trireme certs rotate` and `trireme certs retire` replace them";
     let Origin::File(file) = &input.origin else {
         let millis = input.source.header().taken_at_ms;
-        let is_newest = has_newest(arguments, millis, secret).await.unwrap_or(false);
+        let is_newest = match &input.origin {
+            Origin::Target { target, .. } => {
+                has_newest(target, millis, secret).await.unwrap_or(false)
+            }
+            _ => false,
+        };
         return (!is_newest).then(|| format!(
             "the authorities are the last ones in this folder of the target. If they were rotated later, this \
              restore revives retired credentials; {remedy}"
@@ -49,18 +48,8 @@ pub(super) async fn warning(
 }
 
 /// Whether a point of the target comes with its newest keys: it is in the last folder, or a later secret opened it.
-async fn has_newest(
-    arguments: &RestoreArguments,
-    point_millis: i64,
-    secret: &Secret,
-) -> Result<bool> {
-    let location = archive::location(arguments.file.as_deref().context("no target is given")?)?;
-    let target = archive::open(
-        &location,
-        &arguments.archive.s3,
-        archive::from_environment(),
-    )?;
-    let folders = list(&target).await?;
+async fn has_newest(target: &Target, point_millis: i64, secret: &Secret) -> Result<bool> {
+    let folders = list(target).await?;
     // A folder that is passed by itself hides its successors.
     if folders
         .iter()

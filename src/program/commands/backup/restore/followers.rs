@@ -7,9 +7,10 @@ use deploy::config::values::Url;
 use futures::future::join_all;
 use http::Request;
 use raft_store::pb::etcdserverpb::Member;
-use seams::{Backoff, Net, RealNet};
+use seams::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::original::accepts_connections;
 use crate::base::client::Client;
 use crate::base::this_master::ThisMaster;
 
@@ -29,8 +30,7 @@ impl Followers {
     pub(super) async fn find(peer_urls: &[String], client: &Client) -> Followers {
         let probes = peer_urls.iter().map(async |url| {
             let address = url.parse::<Url>().ok()?.authority();
-            let connected = timeout(PROBE_TIMEOUT, RealNet.connect(&address)).await;
-            matches!(connected, Ok(Ok(_))).then(|| url.clone())
+            accepts_connections(&address).await.then(|| url.clone())
         });
         let (running, list) = tokio::join!(join_all(probes), client.store.members(false));
         let members = list.map(|list| list.members).unwrap_or_default();

@@ -13,12 +13,14 @@ use deploy::config::values::Url;
 use deploy::master::{Ports, Shared};
 use deploy::pki::rotation::is_issued_by;
 use futures::future::join_all;
+use raft_store::backup::Source;
 use raft_store::pb::mvccpb::KeyValue;
 use seams::{Net, RealNet, lock};
 use serde_json::Value;
 use tokio::time::timeout;
 
 use crate::base::output::complain;
+use crate::commands::backup::input::Mapped;
 
 /// Enough for one lost SYN and a handshake between continents.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -52,8 +54,15 @@ impl Original {
         }
     }
 
-    /// Notes the address in an entry of the backup, if it has one.
-    pub(super) fn observe(&self, entry: &KeyValue) {
+    /// Notes the masters' addresses in a backup while it is read.
+    pub(super) fn observing<'a>(&'a self, source: &'a mut dyn Source) -> impl Source + 'a {
+        Mapped::new(source, |entry| {
+            self.observe(&entry);
+            Ok(Some(entry))
+        })
+    }
+
+    fn observe(&self, entry: &KeyValue) {
         let mut addresses = lock(&self.addresses);
         if let Some(address) = address_in(entry).filter(|_| addresses.len() < ADDRESSES_MAX) {
             addresses.entry(address).or_default();
@@ -105,11 +114,15 @@ impl Original {
         if self.stable.as_deref() == Some(address) {
             return None;
         }
-        let connected = timeout(PROBE_TIMEOUT, RealNet.connect(address)).await;
-        matches!(connected, Ok(Ok(_))).then(|| {
+        accepts_connections(address).await.then(|| {
             format!("the original's address {address} accepts connections but does not respond: its master may only be slow")
         })
     }
+}
+
+pub(super) async fn accepts_connections(address: &str) -> bool {
+    let connected = timeout(PROBE_TIMEOUT, RealNet.connect(address)).await;
+    matches!(connected, Ok(Ok(_)))
 }
 
 fn address_in(entry: &KeyValue) -> Option<String> {
