@@ -6,6 +6,7 @@ mod backup;
 mod console;
 mod control_plane;
 mod explain;
+mod groups;
 mod join;
 mod keys;
 mod node;
@@ -31,6 +32,7 @@ pub(crate) use backup::{
 pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 pub(crate) use explain::ExplainArguments;
+pub(crate) use groups::with_groups;
 pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
     ResetArguments, TokenArguments, TokenCommand,
@@ -43,13 +45,15 @@ pub(crate) use support_bundle::SupportBundleArguments;
 pub(crate) use undo::{GetArguments, ObjectFormat};
 pub(crate) use upgrade::{UpgradeArguments, UpgradeCommand};
 
+const HELP_WIDTH: usize = 100;
+
 /// A highly available, Kubernetes-compatible cluster in one binary.
 #[derive(Debug, Parser)]
 #[command(
     name = "trireme",
     version = crate::embedded::version(),
     propagate_version = true,
-    max_term_width = 100,
+    max_term_width = HELP_WIDTH,
     after_help = "\
 Examples:
   trireme dev                          a cluster of 3 masters on this machine
@@ -190,6 +194,8 @@ pub(crate) enum Command {
     /// Prints a link and runs until Ctrl-C or SIGTERM. The console acts with the credentials of the
     /// kubeconfig, for whoever has the link.
     Console(ConsoleArguments),
+    /// Print the version of this binary
+    Version,
     /// Write the manual pages
     #[command(after_help = "\
 Examples:

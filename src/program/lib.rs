@@ -21,7 +21,7 @@ mod roles;
 
 use std::process::ExitCode;
 
-use clap::{CommandFactory, Parser};
+use clap::{CommandFactory, FromArgMatches};
 
 use self::base::{exit, output, run};
 use self::cli::{Cli, Command};
@@ -37,7 +37,7 @@ pub use embedded::Embedded;
 pub fn main(embedded: Embedded) -> ExitCode {
     embedded::set(embedded);
     local::die_with_parent();
-    let done = match Cli::parse().command {
+    let done = match parse().command {
         Command::Store(arguments) => store::run(arguments),
         Command::Server(arguments) => server::run(arguments),
         Command::Apiserver(arguments) => apiserver::run(arguments),
@@ -64,6 +64,10 @@ pub fn main(embedded: Embedded) -> ExitCode {
         Command::Upgrade(arguments) => run::command(upgrade::run(arguments)),
         Command::Explain(arguments) => run::command(explain::run(arguments)),
         Command::Console(arguments) => run::command(console::run(arguments)),
+        Command::Version => {
+            output::say(Cli::command().render_version().trim_end());
+            Ok(())
+        }
         Command::Man { dir } => man::run(&dir),
         Command::SupportBundle(arguments) => run::command(support_bundle::run(arguments)),
         Command::Completion { shell } => {
@@ -82,4 +86,10 @@ pub fn main(embedded: Embedded) -> ExitCode {
             ExitCode::from(exit::code(&error))
         }
     }
+}
+
+/// Exits after printing help or a usage error.
+fn parse() -> Cli {
+    let matches = cli::with_groups(Cli::command()).get_matches();
+    Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }

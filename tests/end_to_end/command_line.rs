@@ -23,6 +23,7 @@ fn the_version_names_the_commit() {
         "{version}"
     );
     assert_eq!(version.lines().count(), 1);
+    assert_eq!(must(&["version"]), version);
     assert_eq!(
         must(&["store", "--version"]).split_once(' ').unwrap().1,
         version.split_once(' ').unwrap().1
