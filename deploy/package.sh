@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Packages a program and the trireme-chaos beside it as a .deb (for /usr) and a tarball (for /usr/local), with their
-# checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9. The same programs give the same bytes.
+# checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9, or 0 for only an
+# uncompressed .deb, which is quick. The same programs give the same bytes.
 set -euo pipefail
 
 if [ $# != 2 ]; then
@@ -33,11 +34,15 @@ work=$(mktemp -d "$out/work-XXXX")
 trap 'rm -rf "$work"' EXIT
 cd "$work"
 
-DESTDIR=$work/tar "$here/install.sh" "$program" /usr/local
-mv tar/usr/local "$folder"
-tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$folder" |
-    gzip "-$level" --no-name >"$folder.tar.gz"
-rm -r "$folder"
+packages=("$deb")
+if [ "$level" != 0 ]; then
+    DESTDIR=$work/tar "$here/install.sh" "$program" /usr/local
+    mv tar/usr/local "$folder"
+    tar --create --sort=name --owner=0 --group=0 --numeric-owner --mtime="@$SOURCE_DATE_EPOCH" "$folder" |
+        gzip "-$level" --no-name >"$folder.tar.gz"
+    rm -r "$folder"
+    packages+=("$folder.tar.gz")
+fi
 
 DESTDIR=$work/deb "$here/install.sh" "$program" /usr
 # Debian's zsh does not look in site-functions below /usr.
@@ -69,6 +74,6 @@ done
 (cd deb && find usr -type f -print0 | sort -z | xargs -0 md5sum >DEBIAN/md5sums)
 dpkg-deb --build --root-owner-group -Zgzip "-z$level" deb "$deb" >/dev/null
 
-sha256sum "$deb" "$folder.tar.gz" >SHA256SUMS
-mv "$deb" "$folder.tar.gz" SHA256SUMS "$out/"
-printf '%s\n' "$out/$deb" "$out/$folder.tar.gz" "$out/SHA256SUMS"
+sha256sum "${packages[@]}" >SHA256SUMS
+mv "${packages[@]}" SHA256SUMS "$out/"
+printf '%s\n' "${packages[@]/#/"$out/"}" "$out/SHA256SUMS"

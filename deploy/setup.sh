@@ -63,7 +63,7 @@ if [ "$level" != nodes ]; then
     want pkg-config "finds system libraries" has pkg-config
     want git "stamps the commit into the binary" has git
 fi
-if [ "$level" = package ] || [ "$level" = soak ]; then
+if [ "$level" = package ] || is_testing; then
     want dpkg-dev "finds the libraries that the package depends on" has dpkg-shlibdeps
 fi
 if [ "$level" = chaos ]; then
@@ -92,13 +92,14 @@ if is_testing; then
     want e2fsprogs "file systems for power cuts" has mkfs.ext4
     want openssl "creates keys as kubeadm has them" has openssl
     want procps "finds and measures processes" has ps
+    want systemd "the init system of the test bed's hosts" test -x /lib/systemd/systemd
+    want dbus "their system bus" test -e /lib/systemd/system/dbus.service
+    want python3 "serves a webhook in a pod" test -x /usr/bin/python3
 fi
 # The virtual machine runs this machine's /usr. It is an amd64 machine.
 needs_vm() { [ "$level" = soak ] && [ "$(dpkg --print-architecture 2>/dev/null)" = amd64 ]; }
 if needs_vm; then
-    want systemd "the init system of the virtual machine" test -x /lib/systemd/systemd
-    want dbus "its system bus" test -e /lib/systemd/system/dbus.service
-    want kmod "loads its kernel modules" has modprobe
+    want kmod "loads the kernel modules of the virtual machine" has modprobe
 fi
 
 # Debian starts a service as soon as its package is installed. The tests want etcd's binary only,
