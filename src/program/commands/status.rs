@@ -23,10 +23,13 @@ mod webhooks;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
+use ::client::remote::shown::member_certificate;
 use anyhow::{Context, Result, bail};
+use deploy::config::values::Url;
+use deploy::pki::Validity;
 use futures::future::{OptionFuture, join_all};
 use serde_json::{Map, Value};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::access::{self, Cluster};
 use crate::base::client::{self, Client};
@@ -233,8 +236,12 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
 
 /// The certificate that a member shows; none in plain text, or if it shows none.
 async fn shown(client: &Client, member: &members::Report) -> Option<Certificate> {
-    let net = &*client.seams.net;
-    let validity = certificates::shown(&member.endpoint, net).await.ok()?;
+    if !member.endpoint.starts_with("https://") || members::has_timed_out(member) {
+        return None;
+    }
+    let address = member.endpoint.parse::<Url>().ok()?.authority();
+    let der = timeout(PATIENCE, member_certificate(&address, &*client.seams.net)).await;
+    let validity = Validity::of_der(&der.ok()?.ok()?).ok()?;
     Some(Certificate {
         of: format!("member {}", member.endpoint),
         validity,

@@ -132,7 +132,7 @@ async fn peer_certificate(master: &Master, member: &Member) -> Result<Vec<u8>> {
         let address = url.parse::<Url>().map_err(anyhow::Error::msg)?.authority();
         failure = match timeout(
             HANDSHAKE_TIMEOUT,
-            shown::certificate(&address, &*master.seams.net),
+            shown::member_certificate(&address, &*master.seams.net),
         )
         .await
         {

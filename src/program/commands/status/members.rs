@@ -182,6 +182,11 @@ pub(super) fn has_leader(report: &Report) -> Option<bool> {
     Some(report.answer.as_ref().ok()?.leader != 0)
 }
 
+/// Whether a further request to the member would probably only wait as well.
+pub(super) fn has_timed_out(report: &Report) -> bool {
+    matches!(report.answer, Err(Error::Timeout))
+}
+
 /// How far the log of the leader goes, as it says itself.
 pub(super) fn leader_index(reports: &[Report]) -> Option<u64> {
     let answers = reports.iter().filter_map(|one| one.answer.as_ref().ok());
