@@ -1,5 +1,6 @@
 //! `trireme status`: how a cluster is, on one screen.
 //!
+//! - [`verdict`]: the first lines; [`quorum`]: whether the store has one; [`nodes`]: how many are ready
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives
@@ -16,8 +17,11 @@ mod leaders;
 mod manifests;
 mod masters;
 mod members;
+mod nodes;
+mod quorum;
 pub(crate) mod regions;
 mod trial;
+mod verdict;
 mod webhooks;
 
 use std::path::{Path, PathBuf};
@@ -38,6 +42,8 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::upgrade::survey::Survey;
 use certificates::Certificate;
+use quorum::Quorum;
+use verdict::Verdict;
 
 /// How long whoever is asked may take.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -73,6 +79,10 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
         report = ask(store.as_ref(), cluster.as_ref()).await?;
     }
     report.unopened = unopened;
+    if let Some(cluster) = &cluster {
+        let has_quorum = report.quorum().state == quorum::State::Held;
+        report.nodes = Some(nodes::ask(cluster, &report.masters, has_quorum).await);
+    }
     if let Some(dir) = &arguments.dir {
         report.certificates.extend(certificates::of_machine(dir)?);
     }
@@ -82,29 +92,17 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             if report.is_trial {
                 say(&format!("TRIAL: {}\n", crate::roles::trial::NOTICE));
             }
+            say(&format!("{}\n", report.verdict(&troubles).text()));
             say(&report.tables().join("\n\n"));
-            let warnings = report.masters.iter().flat_map(masters::warnings);
-            warnings.for_each(|warning| complain(&warning));
-            let warnings = report.backups.iter().flat_map(backups::warnings);
-            warnings.for_each(|warning| complain(&warning));
-            let layout = report.regions.iter().flat_map(regions::Report::warnings);
-            for problem in report
-                .webhooks
-                .iter()
-                .chain(&report.manifests)
-                .cloned()
-                .chain(layout)
-            {
-                complain(&format!("warning: {problem}"));
-            }
+            report.warnings().iter().for_each(|line| complain(line));
             troubles.iter().for_each(|trouble| complain(trouble));
         }
         Format::Json => say(&report.document(&troubles).to_string()),
     }
-    report.verdict(&troubles)
+    report.outcome(&troubles)
 }
 
-/// The document of `trireme status -o json`. It leaves no connection open, so it can be polled.
+/// The document of `trireme status -o json`, without the nodes. It leaves no connection open, so it can be polled.
 pub(crate) async fn document(store: Option<&Client>, cluster: &Cluster) -> Result<Value> {
     let scoped = store.map(Client::scoped).transpose()?;
     let report = ask(scoped.as_ref().map(|(store, _)| store), Some(cluster)).await?;
@@ -170,7 +168,9 @@ pub(crate) fn of_dir(dir: &Path) -> Option<(Connection, Option<PathBuf>)> {
 /// All that was found out.
 struct Report {
     is_trial: bool,
-    members: Vec<members::Report>,
+    members: members::Members,
+    /// `None` if they were not listed.
+    nodes: Option<nodes::Report>,
     regions: Option<regions::Report>,
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
@@ -190,8 +190,8 @@ struct Report {
 async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report> {
     let members = OptionFuture::from(store.map(async |client| {
         let members = members::ask(client).await?;
-        let shown = join_all(members.iter().map(|member| shown(client, member)));
-        let (shown, regions) = tokio::join!(shown, regions::ask(client, &members));
+        let shown = join_all(members.reports.iter().map(|member| shown(client, member)));
+        let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions))
     }));
     let (members, masters, leaders, webhooks, upgrade) = tokio::join!(
@@ -230,6 +230,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         webhooks: webhooks.unwrap_or_default(),
         upgrade: upgrade.and_then(Result::ok),
         unopened: None,
+        nodes: None,
         now: SystemTime::now(),
     })
 }
@@ -251,8 +252,12 @@ async fn shown(client: &Client, member: &members::Report) -> Option<Certificate>
 impl Report {
     /// A table for every kind of part that there is.
     fn tables(&self) -> Vec<String> {
-        let leader = members::leader_index(&self.members);
-        let members = self.members.iter().map(|one| members::row(one, leader));
+        let leader = members::leader_index(&self.members.reports);
+        let members = self
+            .members
+            .reports
+            .iter()
+            .map(|one| members::row(one, leader));
         let certificates = self.certificates.iter();
         let certificates = certificates.map(|one| certificates::row(one, self.now));
         let parts: [(&[&str], Vec<Vec<String>>); 5] = [
@@ -275,14 +280,16 @@ impl Report {
         let regions = self.regions.iter().flat_map(regions::Report::tables);
         there
             .map(|(head, rows)| table(head, rows))
+            .chain(self.nodes.iter().map(nodes::Report::table))
             .chain(regions)
             .collect()
     }
 
     fn document(&self, troubles: &[String]) -> Value {
-        let leader = members::leader_index(&self.members);
+        let leader = members::leader_index(&self.members.reports);
         let members = self
             .members
+            .reports
             .iter()
             .map(|one| members::document(one, leader));
         let certificates = self.certificates.iter();
@@ -290,6 +297,9 @@ impl Report {
         let topology = self.regions.as_ref().map(regions::Report::document);
         let parts = [
             ("members", members.collect()),
+            ("verdict", serde_json::json!(self.verdict(troubles))),
+            ("quorum", serde_json::json!(self.quorum())),
+            ("nodes", serde_json::json!(self.nodes)),
             ("trial", self.is_trial.into()),
             (
                 "apiServers",
@@ -313,9 +323,19 @@ impl Report {
         Value::Object(parts.collect::<Map<_, _>>())
     }
 
+    /// A line for every problem that leaves the control plane healthy.
+    fn warnings(&self) -> Vec<String> {
+        let mut lines = Vec::from_iter(self.masters.iter().flat_map(masters::warnings));
+        lines.extend(self.backups.iter().flat_map(backups::warnings));
+        let layout = self.regions.iter().flat_map(regions::Report::warnings);
+        let others = self.webhooks.iter().chain(&self.manifests).cloned();
+        lines.extend(others.chain(layout).map(|one| format!("warning: {one}")));
+        lines
+    }
+
     /// A line for everything that is not well.
     fn troubles(&self) -> Vec<String> {
-        let members = self.members.iter().flat_map(|member| {
+        let members = self.members.reports.iter().flat_map(|member| {
             let troubles = members::troubles(member).into_iter();
             troubles.map(|trouble| format!("{}: {trouble}", member.endpoint))
         });
@@ -331,7 +351,7 @@ impl Report {
 
     /// How many members and API servers are unhealthy.
     fn unwell(&self) -> (usize, usize) {
-        let members = self.members.iter();
+        let members = self.members.reports.iter();
         let masters = self.masters.iter();
         (
             members
@@ -343,7 +363,28 @@ impl Report {
         )
     }
 
-    fn verdict(&self, troubles: &[String]) -> Result<()> {
+    fn quorum(&self) -> Quorum {
+        let is_seen = |id| self.regions.as_ref().is_some_and(|views| views.is_up(id));
+        let by_api = self.masters.iter().filter_map(masters::reaches_store).max();
+        self.members.quorum(is_seen, by_api)
+    }
+
+    fn verdict(&self, troubles: &[String]) -> Verdict {
+        let is_api_ready = self.masters.iter().map(masters::is_ready).max();
+        Verdict::new(self.quorum(), is_api_ready, self.nodes.as_ref(), troubles)
+    }
+
+    /// The exit status. Its message repeats a missing quorum, since the verdict may have scrolled away.
+    fn outcome(&self, troubles: &[String]) -> Result<()> {
+        let quorum = self.quorum();
+        match self.check_components(troubles) {
+            checked if quorum.state == quorum::State::Held => checked,
+            Ok(()) => bail!("{}", quorum.summary),
+            Err(error) => bail!("{error}; {}", quorum.summary),
+        }
+    }
+
+    fn check_components(&self, troubles: &[String]) -> Result<()> {
         match self.unwell() {
             (0, 0) if troubles.is_empty() => Ok(()),
             (0, 0) => bail!("the cluster is unhealthy"),
@@ -351,7 +392,10 @@ impl Report {
                 "{unready} of {} API servers are unhealthy",
                 self.masters.len()
             ),
-            (unwell, _) => bail!("{unwell} of {} members are unhealthy", self.members.len()),
+            (unwell, _) => bail!(
+                "{unwell} of {} members are unhealthy",
+                self.members.reports.len()
+            ),
         }
     }
 }

@@ -127,7 +127,7 @@ fn a_replacement_waits_for_the_new_member_and_removes_the_old_one() {
     assert_eq!(list().lines().count(), 4);
     assert_eq!(list().matches("leader").count(), 1);
     let status = || must(&["status", "--data", cluster.data()]);
-    assert_eq!(status().lines().count(), 4);
+    assert_eq!(status().matches("http://").count(), 3);
 
     let peer = |master: u16| format!("http://127.0.0.1:{}", base + 10 * master + 1);
     let replace = ["member", "replace", "master-3", &peer(5), "--data"];
@@ -142,7 +142,7 @@ fn a_replacement_waits_for_the_new_member_and_removes_the_old_one() {
     members.run_plain("five", &home, base + 50, &["--join", &peer(1)]);
     assert!(replacing.ended().success());
     assert!(has("five", "") && !has("master-3", ""), "{}", list());
-    assert_eq!(status().lines().count(), 4);
+    assert_eq!(status().matches("http://").count(), 3);
     cluster.stop();
 }
 

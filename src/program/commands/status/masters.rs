@@ -155,6 +155,18 @@ pub(super) fn answers(report: &Report) -> bool {
     report.live.is_ok()
 }
 
+/// Whether the server passes `/readyz`, degraded or not.
+pub(super) fn is_ready(report: &Report) -> bool {
+    let checks = report.ready.as_ref();
+    checks.is_ok_and(|checks| checks.has_passed || checks.failing.is_empty())
+}
+
+/// Whether the server's store serves it, however slowly; `None` if it does not tell.
+pub(super) fn reaches_store(report: &Report) -> Option<bool> {
+    let checks = report.ready.as_ref().ok()?;
+    Some(checks.has_passed || !checks.failing.iter().any(|name| name.starts_with("etcd")))
+}
+
 pub(super) const HEAD: [&str; 4] = ["API SERVER", "URL", "LIVE", "READY"];
 
 pub(super) fn row(report: &Report) -> Vec<String> {

@@ -7,26 +7,61 @@ use raft_store::release::Release;
 use raft_store::{Error, Store};
 use serde_json::{Value, json};
 
+use super::quorum::{Contact, Quorum, Voter};
 use crate::base::client::Client;
 use crate::base::units::size;
 use crate::commands::upgrade::survey::release_text;
+
+/// The membership, and the reports of the members that have an endpoint.
+#[derive(Default)]
+pub(super) struct Members {
+    /// Empty if no member responds.
+    listed: Vec<Member>,
+    pub(super) reports: Vec<Report>,
+}
 
 /// What one member says of itself.
 pub(super) struct Report {
     pub(super) endpoint: String,
     answer: Result<StatusResponse, Error>,
     release: Option<Release>,
+    /// The membership by a linearizable read, which needs a quorum.
+    current: Option<Vec<Member>>,
     /// How its answer contradicts another member's.
     conflict: Option<String>,
 }
 
 /// Asks all members.
-pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
-    let listed = async { ask_each(client, &endpoints(client).await).await };
+pub(super) async fn ask(client: &Client) -> Result<Members> {
+    // Any member's view names whom to ask, so that an outage costs one timeout and not one for each step.
+    let presumed = async {
+        let listed = any_membership(client).await.unwrap_or_default();
+        let mut others = endpoints(&listed);
+        others.retain(|url| !client.endpoints().contains(url));
+        anyhow::Ok((listed, ask_each(client, &others).await?))
+    };
+    let ((presumed, others), mut asked) =
+        tokio::try_join!(presumed, ask_each(client, client.endpoints()))?;
+    asked.extend(others);
+    // That view may be outdated: a member that was just removed does not know it.
+    let own = asked.iter().find_map(cluster);
+    let mut peers = asked.iter().filter(|one| cluster(one) == own);
+    let listed = peers
+        .find_map(|one| one.current.clone())
+        .unwrap_or(presumed);
+    let mut urls = endpoints(&listed);
+    if urls.is_empty() {
+        urls = client.endpoints().to_vec();
+    }
+    let mut new = urls.clone();
+    new.retain(|url| asked.iter().all(|one| one.endpoint != *url));
+    asked.extend(ask_each(client, &new).await?);
+    let (mut reports, unlisted): (Vec<Report>, Vec<Report>) = asked
+        .into_iter()
+        .partition(|one| urls.contains(&one.endpoint));
+    reports.sort_by_key(|one| urls.iter().position(|url| *url == one.endpoint));
     // An endpoint that was named may be missing from the list, because it is in another cluster.
-    let named = ask_each(client, client.endpoints());
-    let (mut reports, named) = tokio::try_join!(listed, named)?;
-    for report in named {
+    for report in unlisted {
         let is_known = reports
             .iter()
             .any(|known| cluster(known) == cluster(&report));
@@ -35,19 +70,83 @@ pub(super) async fn ask(client: &Client) -> Result<Vec<Report>> {
         }
     }
     mark_conflicts(&mut reports);
-    Ok(reports)
+    Ok(Members { listed, reports })
+}
+
+impl Members {
+    /// `is_seen` tells by ID whether its peers reach a member. The API servers decide if no member responds.
+    pub(super) fn quorum(
+        &self,
+        is_seen: impl Fn(u64) -> bool,
+        api_reaches_store: Option<bool>,
+    ) -> Quorum {
+        if self.listed.is_empty() {
+            let stopped = self
+                .reports
+                .iter()
+                .filter(|one| contact(one) == Contact::Stopped);
+            let stopped = Vec::from_iter(stopped.map(|one| one.endpoint.as_str()));
+            return Quorum::of_api(api_reaches_store, &stopped);
+        }
+        let voter = |member: &Member| {
+            let by_id = |one: &&Report| {
+                one.answer
+                    .as_ref()
+                    .is_ok_and(|status| id(status) == member.id)
+            };
+            let by_url =
+                |one: &&Report| one.answer.is_err() && member.client_ur_ls.contains(&one.endpoint);
+            let report = self
+                .reports
+                .iter()
+                .find(by_id)
+                .or_else(|| self.reports.iter().find(by_url));
+            Voter {
+                name: match member.name.is_empty() {
+                    true => format!("{:016x}", member.id),
+                    false => member.name.clone(),
+                },
+                contact: match report.map_or(Contact::Silent, contact) {
+                    Contact::Silent if is_seen(member.id) => Contact::Indirect,
+                    contact => contact,
+                },
+            }
+        };
+        let mut voters =
+            Vec::from_iter(self.listed.iter().filter(|one| !one.is_learner).map(voter));
+        voters.sort_by(|a, b| a.name.cmp(&b.name));
+        Quorum::of_voters(
+            &voters,
+            self.reports.iter().any(|one| one.current.is_some()),
+        )
+    }
+}
+
+fn contact(report: &Report) -> Contact {
+    match &report.answer {
+        _ if report.current.is_some() => Contact::Serving,
+        Ok(status) if status.leader != 0 => Contact::Following,
+        Ok(_) => Contact::Leaderless,
+        // The store's client keeps only the text of a transport error.
+        Err(Error::Remote { message, .. }) if message.contains("Connection refused") => {
+            Contact::Stopped
+        }
+        Err(_) => Contact::Silent,
+    }
 }
 
 async fn ask_each(client: &Client, endpoints: &[String]) -> Result<Vec<Report>> {
     let asked = endpoints.iter().map(async |endpoint| {
         let store = client.of_one(endpoint)?.store;
-        let (answer, releases) = tokio::join!(store.status(), store.releases());
+        let (answer, releases, current) =
+            tokio::join!(store.status(), store.releases(), store.members(true));
         let own = answer.as_ref().ok().map(id);
         let mut releases = releases.into_iter().flatten();
         anyhow::Ok(Report {
             endpoint: endpoint.clone(),
             release: releases.find(|release| Some(release.member) == own),
             answer,
+            current: current.ok().map(|list| list.members),
             conflict: None,
         })
     });
@@ -79,30 +178,17 @@ fn cluster(report: &Report) -> Option<u64> {
     Some(report.answer.as_ref().ok()?.header.as_ref()?.cluster_id)
 }
 
-/// All members that the cluster knows of; without a quorum those that were named.
-async fn endpoints(client: &Client) -> Vec<String> {
-    // Any member's view will do while there is no leader. Both are asked at once, so that a cluster that
-    // answers nothing costs one wait.
-    let (current, any) = tokio::join!(current_members(client), client.store.members(false));
-    let members = current.or_else(|_| any.map(|list| list.members));
-    let members = members.unwrap_or_default();
-    let urls = members
-        .iter()
-        .filter_map(|member| member.client_ur_ls.first());
-    let urls: Vec<String> = urls.cloned().collect();
-    if urls.is_empty() {
-        client.endpoints().to_vec()
-    } else {
-        urls
-    }
+fn endpoints(members: &[Member]) -> Vec<String> {
+    let urls = members.iter().filter_map(|one| one.client_ur_ls.first());
+    urls.cloned().collect()
 }
 
-/// The members as of now, by whoever is the first to know: one that was just removed may not know it.
-async fn current_members(client: &Client) -> Result<Vec<Member>> {
+/// The membership in the view of the first member to respond, with or without a quorum.
+async fn any_membership(client: &Client) -> Result<Vec<Member>> {
     let asked = client.endpoints().iter().map(|endpoint| {
         Box::pin(async move {
             let one = client.of_one(endpoint)?;
-            anyhow::Ok(one.store.members(true).await?.members)
+            anyhow::Ok(one.store.members(false).await?.members)
         })
     });
     Ok(select_ok(asked).await?.0)
@@ -240,6 +326,7 @@ mod tests {
             endpoint: "https://a:1".into(),
             answer: Ok(status),
             release: None,
+            current: None,
             conflict: None,
         }
     }
@@ -253,6 +340,7 @@ mod tests {
             endpoint: "x".into(),
             answer: Err(Error::Timeout),
             release: None,
+            current: None,
             conflict: None,
         };
         assert_eq!(troubles(&down).len(), 1);

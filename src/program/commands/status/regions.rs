@@ -51,7 +51,7 @@ pub(crate) async fn warn(client: &Client) {
         return;
     };
     let members = members::ask(&client).await.unwrap_or_default();
-    for warning in ask(&client, &members)
+    for warning in ask(&client, &members.reports)
         .await
         .iter()
         .flat_map(Report::warnings)
@@ -185,6 +185,12 @@ impl Report {
         let witnesses = self.members.iter().filter(|one| one.placement.witness);
         let down = witnesses.filter(|witness| !witness.is_up);
         down.map(|witness| format!("{}: the witness is unreachable", witness.name))
+    }
+
+    /// Whether its peers are in contact with the member of this ID.
+    pub(super) fn is_up(&self, id: u64) -> bool {
+        let id = format!("{id:016x}");
+        self.members.iter().any(|one| one.id == id && one.is_up)
     }
 
     /// What one member reports of another.

@@ -41,7 +41,7 @@ pub(crate) fn unchecked(error: &anyhow::Error) -> String {
 
 async fn layout(own: &StoreConfig, client: &Client) -> Result<Vec<String>> {
     let client = client.impatient()?;
-    let reports = members::ask(&client).await?;
+    let reports = members::ask(&client).await?.reports;
     // Earlier releases report no layout.
     let Some(super::Report { mut members, .. }) = super::ask(&client, &reports).await else {
         return Ok(Vec::new());

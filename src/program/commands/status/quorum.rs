@@ -1,0 +1,226 @@
+//! Whether the store has a quorum, as far as this machine can tell, and the remedy if not. No IO.
+//!
+//! A voter that refuses connections is stopped. A silent one may be serving on the other side of a partition, so the
+//! quorum is only called lost if the silent voters are too few to form one.
+
+use serde::Serialize;
+
+/// What this machine observed of a voter.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Contact {
+    /// It served a linearizable read, which proves a quorum.
+    Serving,
+    /// It names a leader but served no read: it is slow, or has not noticed a loss yet.
+    Following,
+    Leaderless,
+    /// Only its peers reach it, as with a witness.
+    Indirect,
+    /// Its machine refuses the connection.
+    Stopped,
+    Silent,
+}
+
+#[derive(Debug)]
+pub(super) struct Voter {
+    pub(super) name: String,
+    pub(super) contact: Contact,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum State {
+    Held,
+    /// A majority runs, without a leader.
+    NoLeader,
+    /// No majority can be serving anywhere.
+    Lost,
+    /// Lost, or on the other side of a partition.
+    Unreachable,
+    /// Nothing responds.
+    Unknown,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Quorum {
+    pub(super) state: State,
+    /// The counts are `None` if no member responds.
+    voters: Option<usize>,
+    up: Option<usize>,
+    #[serde(skip)]
+    pub(super) summary: String,
+    #[serde(skip)]
+    pub(super) advice: Vec<String>,
+}
+
+const START: &str = "on a master: systemctl start trireme-server";
+const EFFECT: &str =
+    "Running pods keep running, but nothing can be changed or rescheduled without a quorum.";
+const RECOVER: &str = "Only if a majority is lost for good: stop the remaining members and run `trireme recover DATA_DIR` \
+                       (see \"Recovering from quorum loss\" in the manual).";
+
+impl Quorum {
+    /// `is_proven`: some member, perhaps a learner, served a linearizable read.
+    pub(super) fn of_voters(voters: &[Voter], is_proven: bool) -> Quorum {
+        use Contact::{Following, Indirect, Leaderless, Serving, Silent, Stopped};
+        let named = |contacts: &[Contact]| {
+            let matching = voters.iter().filter(|one| contacts.contains(&one.contact));
+            Vec::from_iter(matching.map(|one| one.name.as_str()))
+        };
+        let (all, majority) = (voters.len(), voters.len() / 2 + 1);
+        let up = all - named(&[Stopped, Silent]).len();
+        let count = format!("{up} of {all} voters up, {majority} needed");
+        let line = |label: &str, contact, remedy: &str| {
+            let names = named(&[contact]).join(", ");
+            (!names.is_empty()).then(|| format!("{label}: {names}. {remedy}"))
+        };
+        let mut advice = Vec::from_iter(line(
+            "Not running",
+            Stopped,
+            &format!("Start each ({START})."),
+        ));
+        advice.extend(line(
+            "Not responding",
+            Silent,
+            "Check the power, network and clock of each.",
+        ));
+
+        let (state, summary) = if is_proven || named(&[Serving, Following]).len() >= majority {
+            advice.extend(line(
+                "Cut off from the quorum",
+                Leaderless,
+                "Check the log and the peer port of each.",
+            ));
+            (State::Held, format!("the store has a quorum ({count})"))
+        } else if named(&[Indirect, Silent]).len() >= majority {
+            advice.push(format!(
+                "Either the quorum is lost, or this machine is cut off from it. Run `trireme status` on {} to tell which.",
+                named(&[Indirect, Silent]).join(" or ")
+            ));
+            advice.extend([EFFECT.into(), RECOVER.into()]);
+            (
+                State::Unreachable,
+                format!("no quorum is reachable from this machine ({count})"),
+            )
+        } else if up >= majority {
+            advice.push(
+                "An election takes seconds. If this lasts, check the peer port between the members, their disks and their logs."
+                    .into(),
+            );
+            (
+                State::NoLeader,
+                format!(
+                    "the store has no quorum: enough voters run, but without a leader ({count})"
+                ),
+            )
+        } else {
+            advice.extend([EFFECT.into(), RECOVER.into()]);
+            (
+                State::Lost,
+                format!("the store has lost its quorum ({count})"),
+            )
+        };
+        Quorum {
+            state,
+            voters: Some(all),
+            up: Some(up),
+            summary,
+            advice,
+        }
+    }
+
+    /// For when no member was asked or none responds. `reaches_store` is `None` if no API server responds either;
+    /// `stopped` are the store's endpoints that refuse connections.
+    pub(super) fn of_api(reaches_store: Option<bool>, stopped: &[&str]) -> Quorum {
+        let mut advice = Vec::new();
+        if !stopped.is_empty() {
+            advice.push(format!(
+                "Not running: {}. Start each ({START}).",
+                stopped.join(", ")
+            ));
+        }
+        let (state, summary) = match reaches_store {
+            Some(true) => (State::Held, "the API reaches a quorum of the store"),
+            Some(false) => {
+                advice.push(
+                    "The quorum is lost, or these servers are cut off from it. Start the masters that are down; \
+                     `trireme status` on a master names them."
+                        .into(),
+                );
+                advice.extend([EFFECT.into(), RECOVER.into()]);
+                (
+                    State::Unreachable,
+                    "no API server that responds reaches a quorum of the store",
+                )
+            }
+            None => {
+                advice.push(
+                    "The cause may be on this machine: see the errors below, and run `trireme status` on another master."
+                        .into(),
+                );
+                (
+                    State::Unknown,
+                    "no server could be queried, so it is unknown whether the store has a quorum",
+                )
+            }
+        };
+        Quorum {
+            state,
+            voters: None,
+            up: None,
+            summary: summary.into(),
+            advice,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Contact::*;
+    use super::*;
+
+    fn quorum(contacts: &[Contact]) -> Quorum {
+        let voters = contacts.iter().zip('a'..).map(|(&contact, name)| Voter {
+            name: name.to_string(),
+            contact,
+        });
+        Quorum::of_voters(&Vec::from_iter(voters), contacts.contains(&Serving))
+    }
+
+    #[test]
+    fn a_quorum_is_lost_only_if_no_majority_can_serve_elsewhere() {
+        let cases: [(&[Contact], State); 11] = [
+            (&[Serving, Silent, Indirect], State::Held),
+            (&[Following, Following, Stopped], State::Held),
+            (&[Leaderless, Stopped, Stopped], State::Lost),
+            (&[Following, Stopped, Stopped], State::Lost),
+            (&[Leaderless, Stopped, Silent], State::Lost),
+            (&[Leaderless, Silent], State::Lost),
+            (&[Leaderless, Silent, Silent], State::Unreachable),
+            (&[Leaderless, Silent, Indirect], State::Unreachable),
+            (
+                &[Leaderless, Leaderless, Silent, Silent, Silent],
+                State::Unreachable,
+            ),
+            (&[Leaderless, Leaderless, Stopped], State::NoLeader),
+            (&[Leaderless, Stopped, Indirect], State::NoLeader),
+        ];
+        for (contacts, state) in cases {
+            let quorum = quorum(contacts);
+            assert_eq!(quorum.state, state, "{contacts:?}");
+            let may_recover = matches!(state, State::Lost | State::Unreachable);
+            assert_eq!(
+                quorum.advice.concat().contains("trireme recover"),
+                may_recover,
+                "{contacts:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_member_outside_the_quorum_is_named() {
+        let advice = quorum(&[Serving, Leaderless, Serving]).advice;
+        assert!(
+            advice[0].starts_with("Cut off from the quorum: b."),
+            "{advice:?}"
+        );
+    }
+}

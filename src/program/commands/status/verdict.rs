@@ -1,0 +1,110 @@
+//! The first lines of the status: one word, its reasons and the remedy. No IO.
+
+use serde::Serialize;
+
+use super::nodes;
+use super::quorum::{self, Quorum};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(super) enum State {
+    Healthy,
+    /// The control plane is healthy, but not every node is known to be ready.
+    Warning,
+    /// The control plane serves, with a fault.
+    Degraded,
+    /// It does not serve this machine.
+    Unavailable,
+    Unknown,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Verdict {
+    state: State,
+    summary: String,
+    advice: Vec<String>,
+}
+
+impl Verdict {
+    /// `is_api_ready` and `nodes` are `None` if they were not queried.
+    pub(super) fn new(
+        quorum: Quorum,
+        is_api_ready: Option<bool>,
+        nodes: Option<&nodes::Report>,
+        troubles: &[String],
+    ) -> Verdict {
+        let state = match quorum.state {
+            quorum::State::Unknown => State::Unknown,
+            quorum::State::Lost | quorum::State::NoLeader | quorum::State::Unreachable => {
+                State::Unavailable
+            }
+            quorum::State::Held if is_api_ready == Some(false) => State::Unavailable,
+            quorum::State::Held if !troubles.is_empty() => State::Degraded,
+            quorum::State::Held if nodes.is_some_and(|nodes| !nodes.are_ready()) => State::Warning,
+            quorum::State::Held => State::Healthy,
+        };
+        let (mut parts, mut advice) = (vec![quorum.summary], quorum.advice);
+        if quorum.state == quorum::State::Held {
+            parts.extend(is_api_ready.map(|is_ready| match is_ready {
+                true => "the API is ready".to_string(),
+                false => "no API server that this machine knows is ready".to_string(),
+            }));
+            if let Some(nodes) = nodes {
+                let at = if state == State::Warning {
+                    0
+                } else {
+                    parts.len()
+                };
+                parts.insert(at, nodes.summary());
+            }
+            if advice.is_empty() {
+                advice.extend(
+                    troubles
+                        .first()
+                        .map(|first| format!("Fault 1 of {}: {first}", troubles.len())),
+                );
+            }
+            advice.extend(nodes.and_then(nodes::Report::advice));
+        }
+        Verdict {
+            state,
+            summary: parts.join("; "),
+            advice,
+        }
+    }
+
+    pub(super) fn text(&self) -> String {
+        let mut text = format!("{:?}: {}", self.state, self.summary);
+        text.extend(self.advice.iter().flat_map(|line| ["\n  ", line]));
+        text
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_worst_finding_decides() {
+        let unreadable = nodes::Report::Unreadable {
+            error: "forbidden".into(),
+        };
+        let fault = ["kube-scheduler: no leader".to_string()];
+        for (store, api, nodes, faults, state) in [
+            (Some(true), Some(true), None, 0, State::Healthy),
+            (Some(true), Some(true), Some(&unreadable), 0, State::Warning),
+            (
+                Some(true),
+                Some(true),
+                Some(&unreadable),
+                1,
+                State::Degraded,
+            ),
+            (Some(true), Some(false), None, 1, State::Unavailable),
+            (Some(false), Some(true), None, 0, State::Unavailable),
+            (None, Some(false), None, 1, State::Unknown),
+        ] {
+            let verdict = Verdict::new(Quorum::of_api(store, &[]), api, nodes, &fault[..faults]);
+            assert_eq!(verdict.state, state, "{}", verdict.text());
+        }
+    }
+}
