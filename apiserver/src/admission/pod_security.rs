@@ -1,9 +1,11 @@
 //! PodSecurity: what pods of a namespace may do to their node, as the namespace's labels say.
 //!
 //! - [`policy`]: the labels
+//! - [`config`]: the defaults and exemptions
 //! - [`checks`]: what each level forbids
 
 mod checks;
+mod config;
 mod policy;
 
 use std::collections::{BTreeMap, HashSet};
@@ -12,6 +14,7 @@ use api::doc::Doc;
 use api::status::{Qualified, Status};
 
 use self::checks::{Subject, Violations};
+pub use self::config::PodSecurityConfig;
 use self::policy::{Policy, Rule};
 use super::{Attempt, Operation, Plugin};
 use crate::error::Outcome;
@@ -47,10 +50,12 @@ pub(super) const TEMPLATES: [(&str, &str, &[&str]); 8] = [
 /// What audits say of the rule that was enforced, and of what their own rule forbids.
 const ENFORCED: &str = "pod-security.kubernetes.io/enforce-policy";
 const VIOLATIONS: &str = "pod-security.kubernetes.io/audit-violations";
+/// The audit annotation with the reason for an exemption.
+const EXEMPT: &str = "pod-security.kubernetes.io/exempt";
 /// Pods that are looked at when their namespace becomes stricter.
 const PODS_MAX: usize = 3000;
 
-pub(super) struct PodSecurity;
+pub(super) struct PodSecurity(pub(super) PodSecurityConfig);
 
 impl Plugin for PodSecurity {
     async fn validate(
@@ -65,10 +70,14 @@ impl Plugin for PodSecurity {
             return Ok(());
         };
         match attempt.resource() {
-            ("", "namespaces") if attempt.subresource().is_empty() => namespace(attempt, new, old),
-            ("", "pods") if !IGNORED.contains(&attempt.subresource()) => pod(attempt, new, old),
+            ("", "namespaces") if attempt.subresource().is_empty() => {
+                namespace(&self.0, attempt, new, old)
+            }
+            ("", "pods") if !IGNORED.contains(&attempt.subresource()) => {
+                pod(&self.0, attempt, new, old)
+            }
             _ if attempt.subresource().is_empty() => {
-                template(attempt, new);
+                template(&self.0, attempt, new);
                 Ok(())
             }
             _ => Ok(()),
@@ -76,11 +85,16 @@ impl Plugin for PodSecurity {
     }
 }
 
-fn namespace(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
-    let (policy, errors) = Policy::of(At::root(new));
+fn namespace(
+    config: &PodSecurityConfig,
+    attempt: &Attempt<'_>,
+    new: &Doc,
+    old: Option<&Doc>,
+) -> Outcome<()> {
+    let (policy, errors) = Policy::of(At::root(new), config.defaults);
     let (before, had) = match old {
         Some(old) => {
-            let (before, had) = Policy::of(At::root(old));
+            let (before, had) = Policy::of(At::root(old), config.defaults);
             (Some(before), had)
         }
         None => (None, Vec::new()),
@@ -92,12 +106,26 @@ fn namespace(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()>
         };
         return Err(Status::invalid(of, &attempt.name, &errors).into());
     }
-    let (Some(before), now) = (before, policy.enforce) else {
-        return Ok(());
-    };
-    let is_no_stricter = now.version == before.enforce.version && now.level <= before.enforce.level;
-    if !is_no_stricter && now.level != policy::Level::Privileged {
-        for warning in those_there(attempt, now) {
+    let now = policy.enforce;
+    if let Some(Policy {
+        enforce: before, ..
+    }) = before
+    {
+        let is_no_stricter = now.version == before.version && now.level <= before.level;
+        if is_no_stricter || now.level == policy::Level::Privileged {
+            return Ok(());
+        }
+    }
+    if config.exempts_namespace(&attempt.name) {
+        if !policy.is_privileged() && !policy.is_equivalent(&config.defaults) {
+            attempt.warn(format!(
+                "namespace {:?} is exempt from Pod Security, and the policy ({}) will be ignored",
+                attempt.name,
+                policy.labelled(At::root(new)).join(", ")
+            ));
+        }
+    } else if before.is_some() {
+        for warning in those_there(config, attempt, now) {
             attempt.warn(warning);
         }
     }
@@ -105,7 +133,7 @@ fn namespace(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()>
 }
 
 /// What pods that are there already would violate.
-fn those_there(attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
+fn those_there(config: &PodSecurityConfig, attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
     let mut owners = HashSet::new();
     // Of each owner's pods one comes first, the others after all of them.
     let mut pods: Vec<(bool, Doc)> = Vec::new();
@@ -116,6 +144,9 @@ fn those_there(attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
     };
     for object in objects {
         let doc = object.doc();
+        if config.exempts_runtime_class(At::root(&doc)) {
+            continue;
+        }
         let references = At::root(&doc).path(&["metadata", "ownerReferences"]);
         let owner = references.items().find(|at| at.get("controller").flag());
         let owner = owner.map(|at| at.get("uid").str().to_string());
@@ -164,8 +195,16 @@ fn those_there(attempt: &Attempt<'_>, rule: Rule) -> Vec<String> {
     warnings
 }
 
-fn pod(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
-    let policy = policy_of(attempt)?;
+fn pod(
+    config: &PodSecurityConfig,
+    attempt: &Attempt<'_>,
+    new: &Doc,
+    old: Option<&Doc>,
+) -> Outcome<()> {
+    if is_exempt_request(config, attempt) {
+        return Ok(());
+    }
+    let policy = policy_of(config, attempt)?;
     let enforced = || attempt.annotate(ENFORCED, policy.enforce.to_string());
     if policy.is_privileged() {
         enforced();
@@ -176,6 +215,9 @@ fn pod(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
         && attempt.operation == Operation::Update
         && !changes_images(at.get("spec"), At::root(old).get("spec"))
     {
+        return Ok(());
+    }
+    if is_exempt_pod(config, attempt, at) {
         return Ok(());
     }
     enforced();
@@ -197,13 +239,19 @@ fn pod(attempt: &Attempt<'_>, new: &Doc, old: Option<&Doc>) -> Outcome<()> {
 }
 
 /// Those who make pods are only told.
-fn template(attempt: &Attempt<'_>, new: &Doc) {
+fn template(config: &PodSecurityConfig, attempt: &Attempt<'_>, new: &Doc) {
     let mut known = TEMPLATES.iter();
     let Some((.., path)) = known.find(|known| (known.0, known.1) == attempt.resource()) else {
         return;
     };
+    if is_exempt_request(config, attempt) {
+        return;
+    }
     let template = At::root(new).path(path);
-    if let (true, Ok(policy)) = (template.is_set(), policy_of(attempt)) {
+    if let (true, Ok(policy)) = (template.is_set(), policy_of(config, attempt))
+        && policy.warn.level.max(policy.audit.level) != policy::Level::Privileged
+        && !is_exempt_pod(config, attempt, template)
+    {
         audit(attempt, policy.audit, template);
         warn(
             attempt,
@@ -211,6 +259,28 @@ fn template(attempt: &Attempt<'_>, new: &Doc) {
             &checks::evaluate(policy.warn, Subject::of(template)),
         );
     }
+}
+
+/// Whether the namespace or the user is exempt. The audit event gets the reason.
+fn is_exempt_request(config: &PodSecurityConfig, attempt: &Attempt<'_>) -> bool {
+    let reason = if config.exempts_namespace(attempt.namespace()) {
+        "namespace"
+    } else if config.exempts_user(&attempt.request.user.name) {
+        "user"
+    } else {
+        return false;
+    };
+    attempt.annotate(EXEMPT, reason);
+    true
+}
+
+/// The same for the runtime class of a pod or template.
+fn is_exempt_pod(config: &PodSecurityConfig, attempt: &Attempt<'_>, pod: At<'_>) -> bool {
+    let is_exempt = config.exempts_runtime_class(pod);
+    if is_exempt {
+        attempt.annotate(EXEMPT, "runtimeClass");
+    }
+    is_exempt
 }
 
 fn warn(attempt: &Attempt<'_>, rule: Rule, found: &Violations) {
@@ -232,12 +302,12 @@ fn would_violate(rule: Rule, found: &Violations) -> String {
     format!("would violate PodSecurity \"{rule}\": {}", found.details())
 }
 
-fn policy_of(attempt: &Attempt<'_>) -> Outcome<Policy> {
+fn policy_of(config: &PodSecurityConfig, attempt: &Attempt<'_>) -> Outcome<Policy> {
     let name = attempt.namespace();
     let found = attempt.objects().try_get("", "namespaces", "", name)?;
     let found =
         found.ok_or_else(|| Status::internal(format!("failed to lookup namespace {name:?}")))?;
-    Ok(Policy::of(At::root(found.kept_doc())).0)
+    Ok(Policy::of(At::root(found.kept_doc()), config.defaults).0)
 }
 
 /// Only other images or other containers make a pod another one.

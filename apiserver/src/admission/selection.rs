@@ -28,6 +28,8 @@ pub struct Selection {
     pub disabled: Vec<String>,
     /// Reject privileged containers (`allow-privileged=false`).
     pub rejects_privileged: bool,
+    /// The defaults and exemptions of PodSecurity.
+    pub pod_security: pod_security::PodSecurityConfig,
 }
 
 impl Selection {
@@ -53,7 +55,9 @@ impl Selection {
             on(Box::new(node_restriction::NodeRestriction)),
             on(Box::new(taint_nodes::TaintNodesByCondition)),
             off(Box::new(always_pull_images::AlwaysPullImages)),
-            on(Box::new(pod_security::PodSecurity)),
+            on(Box::new(pod_security::PodSecurity(
+                self.pod_security.clone(),
+            ))),
             off(Box::new(pod_node_selector::PodNodeSelector)),
             on(Box::new(priority::Priority)),
             on(Box::new(tolerations::DefaultTolerationSeconds)),

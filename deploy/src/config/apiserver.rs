@@ -146,7 +146,7 @@ pub struct ApiConfig {
     pub memory_limit: MemoryLimit,
     /// What is encrypted at rest, and how. Default: nothing.
     pub encryption_provider_config: Option<PathBuf>,
-    /// The credentials for admission webhooks. Default: none.
+    /// The PodSecurity configuration and the credentials for admission webhooks. Default: none.
     pub admission_control_config_file: Option<PathBuf>,
     /// What of requests is recorded. Default: nothing.
     pub audit_policy_file: Option<PathBuf>,

@@ -265,7 +265,7 @@ struct ApiFlags {
     /// EncryptionConfiguration file for encryption at rest [default: none]
     #[arg(long, value_name = "FILE", help_heading = "API")]
     encryption_provider_config: Option<String>,
-    /// AdmissionConfiguration file with the credentials for admission webhooks [default: none]
+    /// AdmissionConfiguration file for PodSecurity and the credentials of webhooks [default: none]
     #[arg(long, value_name = "FILE", help_heading = "API")]
     admission_control_config_file: Option<String>,
     /// Audit policy file [default: none]

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
-use apiserver::admission::WebhookCredentials;
+use apiserver::admission::ConfigFile;
 use apiserver::aggregation::ProxyCertificate;
 use apiserver::audit;
 use apiserver::authentication::jwt::PublicKey;
@@ -208,6 +208,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
     let advertised = config.advertise_api_urls.first();
     let address = advertised.unwrap_or(&config.listen_api_url).authority();
     let issuer = issuer(config, &address, seams)?;
+    let admission = admission(config, seams)?;
     Ok(Parts {
         name: name.to_string(),
         authentication: access::authentication(config, issuer.as_ref(), seams, tasks)?,
@@ -219,7 +220,7 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         },
         backends: backends(config, seams)?,
         proxy_certificate: proxy_certificate(config, seams)?,
-        webhook_credentials: webhook_credentials(config, seams)?,
+        webhook_credentials: admission.webhook_credentials,
         services: options::services(config)?,
         build: build(),
         settings: config::listed(config),
@@ -230,16 +231,16 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
         memory_limit: config.memory_limit.bytes(),
         audit: audit(config, seams)?,
         more_metrics: |out| metrics().write(out),
-        options: options::api(config),
+        options: options::api(config, admission.pod_security),
     })
 }
 
-/// The credentials for admission webhooks.
-fn webhook_credentials(config: &ApiConfig, seams: &Seams) -> Result<WebhookCredentials> {
+/// The configuration of the admission plugins.
+fn admission(config: &ApiConfig, seams: &Seams) -> Result<ConfigFile> {
     let Some(path) = &config.admission_control_config_file else {
-        return Ok(WebhookCredentials::default());
+        return Ok(ConfigFile::default());
     };
-    WebhookCredentials::load(path, &*seams.disk).map_err(|why| wrong(path, why))
+    ConfigFile::load(path, &*seams.disk).map_err(|why| wrong(path, why))
 }
 
 /// Who issues tokens of service accounts, if there is a key.

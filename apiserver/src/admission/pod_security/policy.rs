@@ -9,32 +9,44 @@ use crate::validation::At;
 const PREFIX: &str = "pod-security.kubernetes.io/";
 
 /// How strict it is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Level {
+    #[default]
     Privileged,
     Baseline,
     Restricted,
 }
 
 /// The version of Kubernetes whose rules count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) enum Version {
+    #[default]
     Latest,
     Minor(u32),
 }
 
 /// A level as of a version.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Rule {
     pub(super) level: Level,
     pub(super) version: Version,
 }
 
-impl Rule {
-    const NONE: Self = Self {
-        level: Level::Privileged,
-        version: Version::Latest,
-    };
+impl Level {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        match text {
+            "privileged" => Ok(Self::Privileged),
+            "baseline" => Ok(Self::Baseline),
+            "restricted" => Ok(Self::Restricted),
+            _ => Err("must be one of privileged, baseline, restricted"),
+        }
+    }
+}
+
+impl Version {
+    pub(super) fn parse(text: &str) -> Result<Self, &'static str> {
+        version(text).ok_or(r#"must be "latest" or "v1.x""#)
+    }
 }
 
 impl fmt::Display for Rule {
@@ -52,7 +64,7 @@ impl fmt::Display for Rule {
 }
 
 /// What holds in a namespace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Policy {
     pub(super) enforce: Rule,
     pub(super) audit: Rule,
@@ -61,14 +73,11 @@ pub(super) struct Policy {
 
 impl Policy {
     /// A namespace's policy, and what is wrong with its labels.
-    pub(super) fn of(namespace: At<'_>) -> (Self, Vec<FieldError>) {
-        let mut labels = Labels {
-            labels: namespace.path(&["metadata", "labels"]),
-            errors: Vec::new(),
-        };
-        let (enforce, has_enforced) = labels.rule("enforce", Level::Restricted);
-        let (audit, _) = labels.rule("audit", Level::Privileged);
-        let (mut warn, _) = labels.rule("warn", Level::Privileged);
+    pub(super) fn of(namespace: At<'_>, defaults: Self) -> (Self, Vec<FieldError>) {
+        let mut labels = Labels::of(namespace);
+        let (enforce, has_enforced) = labels.rule("enforce", defaults.enforce, Level::Restricted);
+        let (audit, _) = labels.rule("audit", defaults.audit, Level::Privileged);
+        let (mut warn, _) = labels.rule("warn", defaults.warn, Level::Privileged);
         // Nobody says what to warn of: of what is forbidden.
         let has = |suffix| labels.find("warn", suffix).is_some();
         if has_enforced && !has("") && enforce.level > warn.level {
@@ -85,10 +94,34 @@ impl Policy {
         (policy, labels.errors)
     }
 
+    /// Whether both have the same effect: the version of a privileged rule has none.
+    pub(super) fn is_equivalent(&self, other: &Self) -> bool {
+        self.restricting().eq(other.restricting())
+    }
+
+    /// The restricting rules that a namespace's labels set, as `MODE=RULE`.
+    pub(super) fn labelled(&self, namespace: At<'_>) -> Vec<String> {
+        let labels = Labels::of(namespace);
+        let has_label =
+            |mode: &str| labels.find(mode, "").is_some() || labels.find(mode, "-version").is_some();
+        let rules = self.restricting().filter(|(mode, _)| has_label(mode));
+        rules.map(|(mode, rule)| format!("{mode}={rule}")).collect()
+    }
+
+    fn restricting(&self) -> impl Iterator<Item = (&'static str, Rule)> {
+        let rules = [
+            ("enforce", self.enforce),
+            ("audit", self.audit),
+            ("warn", self.warn),
+        ];
+        rules
+            .into_iter()
+            .filter(|(_, rule)| rule.level != Level::Privileged)
+    }
+
     /// Everything is allowed without a word.
     pub(super) fn is_privileged(&self) -> bool {
-        let rules = [self.enforce, self.audit, self.warn];
-        rules.iter().all(|rule| rule.level == Level::Privileged)
+        self.restricting().next().is_none()
     }
 }
 
@@ -98,6 +131,13 @@ struct Labels<'d> {
 }
 
 impl<'d> Labels<'d> {
+    fn of(namespace: At<'d>) -> Self {
+        Self {
+            labels: namespace.path(&["metadata", "labels"]),
+            errors: Vec::new(),
+        }
+    }
+
     fn find(&self, mode: &str, suffix: &str) -> Option<At<'d>> {
         let rest = |key: &'d str| key.strip_prefix(PREFIX)?.strip_prefix(mode);
         self.labels
@@ -107,27 +147,17 @@ impl<'d> Labels<'d> {
 
     /// The rule of a mode, and whether its level is told; `failed` is the level of a label that cannot
     /// be read.
-    fn rule(&mut self, mode: &str, failed: Level) -> (Rule, bool) {
-        let mut rule = Rule::NONE;
+    fn rule(&mut self, mode: &str, default: Rule, failed: Level) -> (Rule, bool) {
+        let mut rule = default;
         let mut is_told = false;
         if let Some(label) = self.find(mode, "") {
-            let level = match label.str() {
-                "privileged" => Some(Level::Privileged),
-                "baseline" => Some(Level::Baseline),
-                "restricted" => Some(Level::Restricted),
-                _ => None,
-            };
-            is_told = level.is_some();
+            let level = Level::parse(label.str()).inspect_err(|why| self.complain(label, why));
+            is_told = level.is_ok();
             rule.level = level.unwrap_or(failed);
-            if !is_told {
-                self.complain(label, "must be one of privileged, baseline, restricted");
-            }
         }
         if let Some(label) = self.find(mode, "-version") {
-            match version(label.str()) {
-                Some(version) => rule.version = version,
-                None => self.complain(label, r#"must be "latest" or "v1.x""#),
-            }
+            let version = Version::parse(label.str()).inspect_err(|why| self.complain(label, why));
+            rule.version = version.unwrap_or(Version::Latest);
         }
         (rule, is_told)
     }

@@ -4,7 +4,7 @@ use http_body_util::{BodyExt, Empty};
 use seams::{Disk, RealDisk};
 use serde_json::json;
 
-use crate::admission::WebhookCredentials;
+use crate::admission::ConfigFile;
 use crate::admission::testing::*;
 use crate::audit;
 use crate::testing::Server;
@@ -160,10 +160,10 @@ async fn credentials_come_from_the_admission_configuration_file() {
         let plugins = json!([{"name": plugin, "configuration": inline}]);
         let file =
             json!({"apiVersion": version, "kind": "AdmissionConfiguration", "plugins": plugins});
-        WebhookCredentials::load(&write("admission", file), &RealDisk)
+        ConfigFile::load(&write("admission", file), &RealDisk).map(|file| file.webhook_credentials)
     };
-    let want = "the admission plugin \"PodSecurity\" cannot be configured";
-    assert_eq!(load("PodSecurity").err().unwrap(), want);
+    let want = "the admission plugin \"EventRateLimit\" cannot be configured";
+    assert_eq!(load("EventRateLimit").err().unwrap(), want);
     let credentials = load("ValidatingAdmissionWebhook").unwrap();
     let first = Server::start().await;
     let server = first

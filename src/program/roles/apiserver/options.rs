@@ -1,7 +1,7 @@
 //! The settings that follow kube-apiserver's flags, as the library takes them.
 
 use anyhow::{Result, anyhow};
-use apiserver::admission::Selection;
+use apiserver::admission::{PodSecurityConfig, Selection};
 use apiserver::allocation;
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::start::Options;
@@ -18,13 +18,14 @@ pub(crate) fn tls_policy(options: &CommonOptions) -> Policy {
     }
 }
 
-pub(super) fn api(config: &ApiConfig) -> Options {
+pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Options {
     let options = &config.options;
     Options {
         admission: Selection {
             enabled: options.enable_admission_plugins.clone(),
             disabled: options.disabled_admission_plugins(),
             rejects_privileged: !options.allow_privileged,
+            pod_security,
         },
         disabled_resources: options.disabled_resources(),
         event_ttl: options.event_ttl.0,
