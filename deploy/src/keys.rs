@@ -22,7 +22,6 @@ use std::path::{Path, PathBuf};
 use thiserror::Error;
 
 use crate::files;
-use crate::kubeconfig::KubeconfigError;
 use crate::master::MasterError;
 use crate::pki::PkiError;
 
@@ -54,10 +53,7 @@ pub enum KeyError {
     /// A certificate could not be issued.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The administrator's kubeconfig could not be updated.
-    #[error(transparent)]
-    Kubeconfig(#[from] KubeconfigError),
-    /// The same, for its certificate.
+    /// The master's files could not be used.
     #[error(transparent)]
     Master(#[from] MasterError),
 }

@@ -4,6 +4,7 @@
 //! - [`shared`]: the settings and files that are equal on all masters; `references`: paths inside those files.
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
 //! - `inherit`: the part of the shared settings that a restore or a trial keeps.
+//! - `kubeconfigs`: the API's URL, and the administrator's kubeconfig.
 //! - `names`: certificates that follow the settings.
 //! - `witness`: the directory of a witness.
 //! - `vip`: the virtual IP in the certificate and the kubeconfig.
@@ -12,6 +13,7 @@ pub mod address;
 mod authorities;
 mod create;
 mod inherit;
+mod kubeconfigs;
 mod names;
 mod references;
 pub mod shared;
@@ -21,19 +23,19 @@ mod witness;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use thiserror::Error;
 
 use crate::config::values::Url;
 use crate::config::{self, ConfigError, ServerConfig, Sources};
 use crate::files;
-use crate::kubeconfig::{self, Credentials, Entry, KubeconfigError};
+use crate::kubeconfig::{Credentials, Entry, KubeconfigError};
 use crate::pki::ledger::Ledger;
 use crate::pki::{API_NAMES, LEAF_LIFE, Pair, PkiError, Request, Usage};
 
 pub(crate) use authorities::alternative_names;
 pub use create::Start;
+pub(crate) use kubeconfigs::refresh_authorities;
+pub use kubeconfigs::{admin_entry, local_kubeconfig};
 pub use names::{follow_settings, set_address};
 pub use shared::Shared;
 pub use witness::{WITNESS_FILE, is_witness, witness_settings};
@@ -255,20 +257,9 @@ impl Master {
 /// # Errors
 /// If something cannot be renewed; what came before it is.
 pub fn renew(dir: &Path, now: SystemTime) -> Result<Vec<String>, MasterError> {
-    let (pki, path) = (dir.join("pki"), dir.join(KUBECONFIG));
-    let renewed = Ledger::open(&pki)?.renew(now)?;
-    if !path.exists() {
-        return Ok(renewed);
-    }
-    // Looked at every time: an earlier renewal may not have come this far.
-    let shown = std::fs::read_to_string(&path).map_err(failed("read", &path))?;
-    let certificate = Pair::at(&pki, ADMINISTRATOR).cert;
-    let certificate = std::fs::read(&certificate).map_err(failed("read", &certificate))?;
-    if !shown.contains(&STANDARD.encode(certificate))
-        && let Some(server) = kubeconfig::servers(&path, None)?.into_iter().next()
-    {
-        administrator(&pki, server.url)?.merge_into(&path)?;
-    }
+    let renewed = Ledger::open(&dir.join("pki"))?.renew(now)?;
+    // Every time: an earlier renewal may not have come this far.
+    kubeconfigs::refresh_certificate(dir)?;
     Ok(renewed)
 }
 
@@ -278,25 +269,27 @@ pub fn renew(dir: &Path, now: SystemTime) -> Result<Vec<String>, MasterError> {
 /// As [`renew`].
 pub fn renew_all(dir: &Path) -> Result<Vec<String>, MasterError> {
     let renewed = Ledger::open(&dir.join("pki"))?.reissue()?;
-    // Nothing is due now; this updates the admin kubeconfig.
-    renew(dir, SystemTime::now())?;
+    kubeconfigs::refresh_certificate(dir)?;
     Ok(renewed)
 }
 
 fn administrator(pki: &Path, server: String) -> Result<Entry, MasterError> {
     let pair = Pair::at(pki, ADMINISTRATOR);
     let read = |path: &Path| std::fs::read(path).map_err(failed("read", path));
-    // Merged into a kubeconfig, a trial must not replace the entry of its original.
-    let is_trial = |dir| settings(dir).is_ok_and(|config| config.trial);
     Ok(Entry {
-        name: match pki.parent().is_some_and(is_trial) {
-            true => "trireme-trial".into(),
-            false => "trireme".into(),
-        },
+        name: entry_name(pki.parent().unwrap_or(pki)).into(),
         server,
         authority: read(&pki.join("api-ca.crt"))?,
         user: Credentials::Certificate(read(&pair.cert)?, read(&pair.key)?),
     })
+}
+
+/// Merged into a kubeconfig, a trial must not replace the entry of its original.
+fn entry_name(dir: &Path) -> &'static str {
+    match settings(dir).is_ok_and(|config| config.trial) {
+        true => "trireme-trial",
+        false => "trireme",
+    }
 }
 
 /// The settings of the master in `dir`, as its unit starts it.

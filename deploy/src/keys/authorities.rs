@@ -4,7 +4,6 @@
 //! so every intermediate state after a crash is valid.
 
 use std::path::Path;
-use std::time::SystemTime;
 
 use super::keyring::{Held, KeyId, Material};
 use super::ring::Ring;
@@ -12,7 +11,7 @@ use super::{KeyError, names, read, write};
 use crate::config::ServerConfig;
 use crate::pki::ledger::Ledger;
 use crate::pki::{Pair, front_proxy, rotation};
-use crate::{files, kubeconfig, master};
+use crate::{files, master};
 
 /// The part with the certificate of the API's CA.
 pub const API_CERTIFICATE: &str = "api-ca.crt";
@@ -172,11 +171,7 @@ pub fn install(dir: &Path, ring: &Ring, held: &Held) -> Result<bool, KeyError> {
             changed |= rotation::reissue(&Pair::at(&pki, name), request, ca, is_administrator)?;
         }
     }
-    let path = dir.join(master::KUBECONFIG);
-    if path.exists() {
-        kubeconfig::set_authority(&path, bundle(ring, held, API_CERTIFICATE)?.as_bytes())?;
-        master::renew(dir, SystemTime::now())?;
-    }
+    master::refresh_authorities(dir, bundle(ring, held, API_CERTIFICATE)?.as_bytes());
     Ok(changed)
 }
 

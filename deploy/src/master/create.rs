@@ -230,6 +230,7 @@ impl Master {
         let path = self.config_file();
         files::create(&path, text.as_bytes(), files::PUBLIC).map_err(failed("create", &path))?;
         super::settings(&self.dir)?;
+        super::kubeconfigs::record(&self.dir, &self.api_url().to_string())?;
         let path = self.kubeconfig();
         let text = self.administrator()?.text();
         files::replace(&path, text.as_bytes(), files::SECRET).map_err(failed("write", &path))

@@ -7,19 +7,19 @@ use std::path::Path;
 
 use ipnet::IpNet;
 
-use super::{CONFIG_FILE, KUBECONFIG, LOOPBACK_NAMES, MasterError, address, failed, unwritable};
+use super::{CONFIG_FILE, LOOPBACK_NAMES, MasterError, address, failed, kubeconfigs, unwritable};
 use crate::config::values::Url;
 use crate::config::{self, ServerConfig, Sources};
+use crate::files;
 use crate::pki::API_NAMES;
 use crate::pki::ledger::Ledger;
-use crate::{files, kubeconfig};
 
 /// The names that the API's certificate last took from the settings, one a line. Its other names came from flags of
 /// `init` or `join`, and stay.
 const RECORD: &str = "api.names";
 
-/// Reissues the certificates whose names differ from the settings, and returns their names. The admin kubeconfig
-/// follows the master's address. A master whose certificates are not from `init` or `join` is left alone.
+/// Reissues the certificates whose names differ from the settings, and returns their names. The kubeconfigs
+/// follow the master's address. A master whose certificates are not from `init` or `join` is left alone.
 ///
 /// # Errors
 /// If a certificate cannot be reissued. The next call finishes the work.
@@ -38,7 +38,8 @@ pub fn follow_settings(config: &ServerConfig) -> Result<Vec<String>, MasterError
     };
     let own = own_names(config);
     let former = without(&peer.names, &own);
-    let server = follow_address(&dir.join(KUBECONFIG), &former, config)?;
+    kubeconfigs::migrate(dir, config)?;
+    let server = kubeconfigs::follow_address(dir, &former, config)?;
 
     let (record, derived) = (pki.join(RECORD), api_names(config));
     let recorded = match fs::read_to_string(&record) {
@@ -62,28 +63,6 @@ pub fn follow_settings(config: &ServerConfig) -> Result<Vec<String>, MasterError
             .map_err(failed("write", &record))?;
     }
     Ok(reissued)
-}
-
-/// Points the admin kubeconfig at this master if it names a former address. Returns the host that it names then.
-fn follow_address(
-    path: &Path,
-    former: &[String],
-    config: &ServerConfig,
-) -> Result<Option<String>, MasterError> {
-    if !path.exists() {
-        return Ok(None);
-    }
-    let first = kubeconfig::servers(path, None)?.into_iter().next();
-    let Some(server) = first.and_then(|server| server.url.parse::<Url>().ok()) else {
-        return Ok(None);
-    };
-    match config.api.advertise_api_urls.first() {
-        Some(own) if former.contains(&server.host) => {
-            kubeconfig::set_servers(path, &[own.to_string()])?;
-            Ok(Some(own.host.clone()))
-        }
-        _ => Ok(Some(server.host)),
-    }
 }
 
 fn advertised(config: &ServerConfig) -> impl Iterator<Item = &Url> {
@@ -240,8 +219,13 @@ mod tests {
             for certificate in ["api", "store", "peer"] {
                 assert!(has(&master, certificate, new) && !has(&master, certificate, old));
             }
-            let servers = kubeconfig::servers(&master.kubeconfig(), None).unwrap();
-            assert_eq!(servers[0].url, url);
+            for path in [
+                master.kubeconfig(),
+                kubeconfigs::local_kubeconfig(&master.dir),
+            ] {
+                let servers = crate::kubeconfig::servers(&path, None).unwrap();
+                assert_eq!(servers[0].url, url);
+            }
             old = new;
         }
         assert!(has(&master, "api", "10.0.0.10"));

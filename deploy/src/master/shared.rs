@@ -11,10 +11,10 @@ use std::path::{Component, Path, PathBuf, absolute};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
-use super::{ENCRYPTION_FILE, KUBECONFIG, MasterError, failed, references};
+use super::{ENCRYPTION_FILE, MasterError, failed, kubeconfigs, references};
 use crate::config::{self, ServerConfig};
+use crate::files;
 use crate::pki::API_NAMES;
-use crate::{files, kubeconfig};
 
 /// The shared files in a master's `pki` directory. One that is absent is left out.
 pub const PKI_FILES: &[&str] = &[
@@ -275,10 +275,9 @@ pub(crate) fn names_file(key: &str) -> bool {
         || (key != "runtime-config" && suffixes.iter().any(|suffix| key.ends_with(suffix)))
 }
 
-/// The server of the admin kubeconfig, unless that is the master itself.
+/// The API's URL, unless that is the master itself.
 fn control_plane(dir: &Path, own: &ServerConfig) -> Result<Option<String>, MasterError> {
-    let servers = kubeconfig::servers(&dir.join(KUBECONFIG), None)?;
-    let server = servers.into_iter().next().map(|server| server.url);
+    let server = Some(kubeconfigs::api_url(dir, own)?);
     let urls = &own.api.advertise_api_urls;
     Ok(server.filter(|server| urls.iter().all(|url| url.to_string() != *server)))
 }

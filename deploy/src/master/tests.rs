@@ -312,3 +312,27 @@ fn imported_authorities_are_checked_and_used() {
         assert!(error.contains(message), "{error}");
     }
 }
+
+#[test]
+fn the_api_url_of_an_earlier_release_outlives_its_admin_kubeconfig() {
+    let dir = tempfile::tempdir().unwrap();
+    let url = "https://balancer.example.com:443";
+    let master = Master {
+        control_plane: url.parse().ok(),
+        ..master(dir.path(), "a")
+    };
+    master.found().unwrap();
+    std::fs::remove_file(master.pki().join("local.kubeconfig")).unwrap();
+    let start = || follow_settings(&settings(&master.dir).unwrap()).unwrap();
+    let shared = || Shared::read(&master.dir).unwrap().control_plane.unwrap();
+    assert_eq!(shared(), url);
+    start();
+
+    std::fs::write(master.kubeconfig(), "[").unwrap();
+    start();
+    assert_eq!(shared(), url);
+    std::fs::remove_file(master.kubeconfig()).unwrap();
+    start();
+    assert_eq!(admin_entry(&master.dir).unwrap().server, url);
+    assert!(!master.kubeconfig().exists());
+}

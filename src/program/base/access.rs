@@ -118,7 +118,7 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
         config.exists().then_some(config)
     };
     let master = || {
-        let config = Path::new(crate::cli::MACHINE_DIR).join(deploy::master::KUBECONFIG);
+        let config = deploy::master::local_kubeconfig(Path::new(crate::cli::MACHINE_DIR));
         config.exists().then_some(config)
     };
     let found = named

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, anyhow};
 use deploy::config::ServerConfig;
 use deploy::config::values::Url;
-use deploy::master::{self, CONFIG_FILE, KUBECONFIG};
+use deploy::master::{self, CONFIG_FILE};
 
 use crate::base::access::Cluster;
 use crate::cli::{Connection, MACHINE_DIR};
@@ -61,9 +61,9 @@ impl ThisMaster {
         }
     }
 
-    /// The admin kubeconfig.
+    /// The master's own kubeconfig, with the administrator's credentials.
     pub(crate) fn kubeconfig(&self) -> PathBuf {
-        self.dir.join(KUBECONFIG)
+        master::local_kubeconfig(&self.dir)
     }
 
     /// The API, as the administrator.

@@ -169,7 +169,7 @@ pub(crate) struct TokenArguments {
     /// The directory of this master
     #[arg(long, global = true, value_name = "DIR", default_value = MACHINE_DIR)]
     pub(crate) dir: PathBuf,
-    /// The administrator's kubeconfig [default: DIR/admin.kubeconfig]
+    /// The administrator's kubeconfig [default: that of the master in DIR]
     #[arg(long, global = true, value_name = "FILE")]
     pub(crate) kubeconfig: Option<PathBuf>,
 }

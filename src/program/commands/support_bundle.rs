@@ -12,7 +12,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
-use deploy::master::KUBECONFIG;
+use deploy::master::local_kubeconfig;
 use flate2::Compression;
 use flate2::write::GzEncoder;
 use jiff::Timestamp;
@@ -63,7 +63,7 @@ pub(crate) async fn run(arguments: SupportBundleArguments) -> Result<()> {
     progress.step("reading the cluster");
     let beside = dir
         .iter()
-        .flat_map(|dir| [dir.join(KUBECONFIG), dir.join("kubeconfig")]);
+        .flat_map(|dir| [local_kubeconfig(dir), dir.join("kubeconfig")]);
     let named = arguments
         .kubeconfig
         .or_else(|| beside.into_iter().find(|path| path.exists()));

@@ -17,7 +17,7 @@ use deploy::join::objects::{self, Object};
 use deploy::kubeconfig::{Credentials, Entry};
 use deploy::master::address::PLACEHOLDER;
 use deploy::master::shared::LOCAL_SETTINGS;
-use deploy::master::{KUBECONFIG, Shared};
+use deploy::master::{Shared, local_kubeconfig};
 use jiff::Timestamp;
 use kube::api::{DeleteParams, ListParams};
 use kube::{Api, Client};
@@ -41,7 +41,7 @@ const UNREADABLE: &str = "cannot collect the settings and files that a new maste
 pub(crate) async fn run(arguments: TokenArguments) -> Result<()> {
     let dir = &arguments.dir;
     let kubeconfig = arguments.kubeconfig;
-    let kubeconfig = kubeconfig.unwrap_or_else(|| dir.join(KUBECONFIG));
+    let kubeconfig = kubeconfig.unwrap_or_else(|| local_kubeconfig(dir));
     let cluster = Cluster::open(std::slice::from_ref(&kubeconfig), None).await;
     let cluster = cluster.context("run this on a master, or pass --kubeconfig")?;
     let client = cluster.client()?;

@@ -9,7 +9,7 @@ use anyhow::Result;
 use deploy::backup::{Secret, secret_notice};
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::keys::local::Local;
-use deploy::master::KUBECONFIG;
+use deploy::master::local_kubeconfig;
 use deploy::pki::front_proxy;
 use raft_store::member::config as member;
 use services::archive;
@@ -84,7 +84,7 @@ fn ensure_secret(config: &ServerConfig) {
     let Some(dir) = pki.and_then(Path::parent) else {
         return;
     };
-    if !dir.join(KUBECONFIG).exists() || Secret::path(dir).exists() {
+    if !local_kubeconfig(dir).exists() || Secret::path(dir).exists() {
         return;
     }
     match secret_notice(dir) {

@@ -52,9 +52,13 @@ async fn rotate(session: &mut Session, timeout: Duration) -> Result<()> {
         .await?;
     say(&format!(
         "New certificates and tokens come from the new authorities; the previous ones are still trusted.\n\
-         Hand out {} again. `trireme certs status` lists who else needs new credentials.\n\
+         Hand out {} again (`trireme kubeconfig` writes it). `trireme certs status` lists who else needs new credentials.\n\
          Then end the trust in the previous authorities with `trireme certs retire`.",
-        session.master.kubeconfig().display()
+        session
+            .master
+            .dir
+            .join(deploy::master::KUBECONFIG)
+            .display()
     ));
     session.print_warnings();
     backups::wait_for_backup(session).await;

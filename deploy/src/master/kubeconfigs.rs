@@ -1,0 +1,149 @@
+//! A master's two kubeconfigs.
+//!
+//! `pki/local.kubeconfig` records the API's URL and names the administrator's files beside it; the master and the
+//! commands use it. `admin.kubeconfig` is a self-contained copy for the operator, who may edit, move or delete it. The
+//! URL is no setting, since the previous release rejects unknown settings.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::json;
+
+use super::{ADMINISTRATOR, KUBECONFIG, MasterError, administrator, entry_name, failed, settings};
+use crate::config::ServerConfig;
+use crate::config::values::Url;
+use crate::files;
+use crate::kubeconfig::{self, Entry};
+use crate::pki::Pair;
+
+const LOCAL: &str = "pki/local.kubeconfig";
+
+/// The kubeconfig for commands on the master in `dir`. A master from an earlier release has only `admin.kubeconfig`
+/// until it restarts.
+pub fn local_kubeconfig(dir: &Path) -> PathBuf {
+    match dir.join(LOCAL).try_exists() {
+        Ok(false) => dir.join(KUBECONFIG),
+        Ok(true) | Err(_) => dir.join(LOCAL),
+    }
+}
+
+/// The administrator's access to the cluster of the master in `dir`. It needs no running master.
+///
+/// # Errors
+/// If the master's files cannot be read, or the URL cannot be recorded.
+pub fn admin_entry(dir: &Path) -> Result<Entry, MasterError> {
+    let config = settings(dir)?;
+    migrate(dir, &config)?;
+    administrator(&dir.join("pki"), api_url(dir, &config)?)
+}
+
+/// The recorded URL of the API; without a record, the virtual IP or the master itself.
+pub(super) fn api_url(dir: &Path, config: &ServerConfig) -> Result<String, MasterError> {
+    let path = local_kubeconfig(dir);
+    if path.try_exists().map_err(failed("read", &path))?
+        && let Some(url) = server(&path)?
+    {
+        return Ok(url);
+    }
+    let advertised = config.api.advertise_api_urls.first();
+    let mut url = advertised.unwrap_or(&config.api.listen_api_url).clone();
+    if let Some(vip) = config.vip.vip {
+        url.host = vip.to_string();
+    }
+    Ok(url.to_string())
+}
+
+/// Writes the local kubeconfig.
+pub(super) fn record(dir: &Path, url: &str) -> Result<(), MasterError> {
+    let (name, pair) = (entry_name(dir), Pair::at(Path::new(""), ADMINISTRATOR));
+    let file = json!({
+        "apiVersion": "v1",
+        "kind": "Config",
+        "clusters": [{"name": name, "cluster": {"server": url, "certificate-authority": "api-ca.crt"}}],
+        "users": [{"name": name, "user": {"client-certificate": pair.cert, "client-key": pair.key}}],
+        "contexts": [{"name": name, "context": {"cluster": name, "user": name}}],
+        "current-context": name,
+    });
+    let path = dir.join(LOCAL);
+    files::replace(&path, format!("{file:#}\n").as_bytes(), files::PUBLIC)
+        .map_err(failed("write", &path))
+}
+
+/// Gives a master from an earlier release its local kubeconfig.
+pub(super) fn migrate(dir: &Path, config: &ServerConfig) -> Result<(), MasterError> {
+    let has_administrator = Pair::at(&dir.join("pki"), ADMINISTRATOR).cert.exists();
+    match has_administrator && local_kubeconfig(dir) != dir.join(LOCAL) {
+        true => record(dir, &api_url(dir, config)?),
+        false => Ok(()),
+    }
+}
+
+/// Points each kubeconfig that names a former address at this master. Returns the host of the API's URL.
+pub(super) fn follow_address(
+    dir: &Path,
+    former: &[String],
+    config: &ServerConfig,
+) -> Result<Option<String>, MasterError> {
+    let host = |url: &str| url.parse::<Url>().ok().map(|url| url.host);
+    let is_former = |url: &str| host(url).is_some_and(|host| former.contains(&host));
+    if let Some(own) = config.api.advertise_api_urls.first() {
+        if is_former(&api_url(dir, config)?) {
+            record(dir, &own.to_string())?;
+        }
+        warn_if_failed(update_copy(dir, |path, url| match is_former(&url) {
+            true => Ok(kubeconfig::set_servers(path, &[own.to_string()])?),
+            false => Ok(()),
+        }));
+    }
+    Ok(host(&api_url(dir, config)?).filter(|_| local_kubeconfig(dir).exists()))
+}
+
+/// Puts the administrator's current certificate into `admin.kubeconfig`.
+pub(super) fn refresh_certificate(dir: &Path) -> Result<(), MasterError> {
+    update_copy(dir, |path, url| {
+        let pki = dir.join("pki");
+        let text = fs::read_to_string(path).map_err(failed("read", path))?;
+        let certificate = Pair::at(&pki, ADMINISTRATOR).cert;
+        let certificate = fs::read(&certificate).map_err(failed("read", &certificate))?;
+        if !text.contains(&STANDARD.encode(certificate)) {
+            administrator(&pki, url)?.merge_into(path)?;
+        }
+        Ok(())
+    })
+}
+
+/// Puts the authorities of a rotation, and the administrator's current certificate, into `admin.kubeconfig`.
+pub(crate) fn refresh_authorities(dir: &Path, bundle: &[u8]) {
+    let updated = update_copy(dir, |path, _| Ok(kubeconfig::set_authority(path, bundle)?));
+    warn_if_failed(updated.and_then(|()| refresh_certificate(dir)));
+}
+
+/// Calls `update` with `admin.kubeconfig` and its server, if the file exists.
+fn update_copy(
+    dir: &Path,
+    update: impl FnOnce(&Path, String) -> Result<(), MasterError>,
+) -> Result<(), MasterError> {
+    let path = dir.join(KUBECONFIG);
+    if !path.exists() {
+        return Ok(());
+    }
+    server(&path)?.map_or(Ok(()), |url| update(&path, url))
+}
+
+/// The operator's copy must not hold up a rotation or a change of address.
+fn warn_if_failed(updated: Result<(), MasterError>) {
+    if let Err(error) = updated {
+        let error = seams::error_chain(&error);
+        tracing::warn!(
+            error,
+            "cannot update {KUBECONFIG}; `trireme kubeconfig` writes it anew"
+        );
+    }
+}
+
+fn server(path: &Path) -> Result<Option<String>, MasterError> {
+    let servers = kubeconfig::servers(path, None)?;
+    Ok(servers.into_iter().next().map(|server| server.url))
+}
