@@ -18,7 +18,7 @@ pub(crate) mod node_serving_ca;
 mod request;
 pub mod signing;
 
-pub use authority::{Authority, AuthorityError};
+pub use authority::{Authority, AuthorityError, ClientRequest, SignError};
 pub use node_serving_ca::node_serving_authority;
 
 use client::{Informer, Key, Queue, Subscription};

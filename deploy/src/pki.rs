@@ -217,6 +217,12 @@ impl Validity {
         Ok(Validity::read(&certificate))
     }
 
+    /// Reads it from each certificate of a PEM bundle.
+    pub fn of_bundle(pem: &[u8]) -> Vec<Validity> {
+        let all = rotation::certificates(pem).map(|block| Validity::of_der(&block.contents));
+        all.filter_map(Result::ok).collect()
+    }
+
     fn read(certificate: &X509Certificate<'_>) -> Validity {
         let at = |seconds: i64| {
             SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(seconds).unwrap_or(0))

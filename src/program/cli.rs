@@ -9,6 +9,7 @@ mod explain;
 mod groups;
 mod join;
 mod keys;
+mod kubeconfig;
 mod node;
 mod region;
 mod store;
@@ -38,6 +39,7 @@ pub(crate) use join::{
     ResetArguments, TokenArguments, TokenCommand,
 };
 pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
+pub(crate) use kubeconfig::KubeconfigArguments;
 pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
 pub(crate) use store::StoreArguments;
@@ -146,6 +148,11 @@ pub(crate) enum Command {
     Token(TokenArguments),
     /// List and renew this machine's certificates; rotate the cluster's authorities
     Certs(CertsArguments),
+    /// Write the administrator's kubeconfig, or a short-lived one for a user
+    ///
+    /// Run it on a master. It uses only that master's files, so it works while the cluster is down. A
+    /// user has no rights until RBAC grants some.
+    Kubeconfig(KubeconfigArguments),
     /// Encrypt Secrets at rest, and rotate their key
     ///
     /// Run it on any master. All masters take part without a restart, and continue if the command

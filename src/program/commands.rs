@@ -1,7 +1,7 @@
 //! The operator's commands.
 //!
 //! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
-//! - Credentials: [`certs`], [`keys`].
+//! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
 
@@ -12,6 +12,7 @@ pub(crate) mod explain;
 pub(crate) mod init;
 pub(crate) mod join;
 pub(crate) mod keys;
+pub(crate) mod kubeconfig;
 pub(crate) mod man;
 pub(crate) mod member;
 pub(crate) mod migrate;

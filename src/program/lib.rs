@@ -53,6 +53,7 @@ pub fn main(embedded: Embedded) -> ExitCode {
         Command::Reset(arguments) => run::command(reset::run(arguments)),
         Command::Token(arguments) => run::command(token::run(arguments)),
         Command::Certs(arguments) => certs::run(&arguments),
+        Command::Kubeconfig(arguments) => commands::kubeconfig::run(&arguments),
         Command::Secrets(arguments) => run::command(keys::secrets::run(arguments)),
         Command::Member(arguments) => run::command(member::run(arguments)),
         Command::Backup(arguments) => run::command(backup::run(arguments)),

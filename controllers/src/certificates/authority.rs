@@ -31,17 +31,36 @@ pub enum AuthorityError {
 
 /// Why no certificate was made.
 #[derive(Debug, PartialEq, Eq, Error)]
-pub(super) enum SignError {
+pub enum SignError {
+    /// The request's signature is wrong.
     #[error("unable to verify certificate request signature")]
     Signature,
+    /// These usages are unknown.
     #[error("unrecognized usage values: {0:?}")]
     Usages(Vec<String>),
+    /// The authority expired before the certificate would begin.
     #[error("the signer has expired: NotAfter={0}")]
     Expired(Timestamp),
+    /// The authority has just expired.
     #[error("refusing to sign a certificate that expired in the past: NotAfter={0}")]
     Past(Timestamp),
+    /// The key failed to sign.
     #[error("failed to sign certificate")]
     Key,
+}
+
+/// A client certificate that is issued without a CertificateSigningRequest.
+pub struct ClientRequest<'a> {
+    /// The common name.
+    pub user: &'a str,
+    /// The organizations.
+    pub groups: &'a [String],
+    /// The DER of the SubjectPublicKeyInfo.
+    pub public_key: Vec<u8>,
+    /// The time until it expires, unless the authority does so earlier.
+    pub life: SignedDuration,
+    /// 128 random bits.
+    pub serial: [u8; 16],
 }
 
 /// For how long and for what a certificate is good.
@@ -118,6 +137,43 @@ impl Authority {
             key_id,
             not_after,
         })
+    }
+
+    /// Issues a client certificate, as PEM. Unlike rcgen's, its subject can have several organizations.
+    ///
+    /// # Errors
+    /// If the authority has expired.
+    pub fn sign_client(
+        &self,
+        client: ClientRequest<'_>,
+        now: Timestamp,
+    ) -> Result<String, SignError> {
+        const COMMON_NAME: [u32; 4] = [2, 5, 4, 3];
+        const ORGANIZATION: [u32; 4] = [2, 5, 4, 10];
+        let attribute = |oid: [u32; 4], text: &str| {
+            let text = der::value(der::UTF8_STRING, text.as_bytes());
+            der::value(der::SET, &der::sequence([object_identifier(&oid), text]))
+        };
+        let groups = client
+            .groups
+            .iter()
+            .map(|group| attribute(ORGANIZATION, group));
+        let request = Request {
+            subject: der::sequence(groups.chain([attribute(COMMON_NAME, client.user)])),
+            public_key: client.public_key,
+            is_signed: true,
+            ..Request::default()
+        };
+        let terms = Terms {
+            life: match client.life < SHORT {
+                true => client.life,
+                false => client.life + BACKDATE,
+            },
+            usages: &["digital signature".into(), "client auth".into()],
+            now,
+            serial: client.serial,
+        };
+        self.sign(&request, &terms)
     }
 
     /// Makes the certificate that a request asks for, as PEM.

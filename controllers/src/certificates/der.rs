@@ -6,6 +6,8 @@ pub(super) const BOOLEAN_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
 pub(super) const BIT_STRING: u8 = 0x03;
 pub(super) const OCTET_STRING: u8 = 0x04;
 pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
+pub(super) const UTF8_STRING: u8 = 0x0c;
+pub(super) const SET: u8 = 0x31;
 
 const INTEGER: u8 = 0x02;
 const UTC_TIME: u8 = 0x17;

@@ -17,7 +17,7 @@ pub(super) enum RequestError {
 }
 
 /// A parsed request.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Request {
     pub(super) common_name: String,
     pub(super) organizations: Vec<String>,

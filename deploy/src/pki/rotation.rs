@@ -117,7 +117,7 @@ pub(super) fn has_key(bundle: &str, key: &KeyPair) -> bool {
     })
 }
 
-fn certificates(pem: &[u8]) -> impl Iterator<Item = Pem> {
+pub(super) fn certificates(pem: &[u8]) -> impl Iterator<Item = Pem> {
     let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
     blocks.filter(|block| block.label == "CERTIFICATE")
 }
