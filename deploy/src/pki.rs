@@ -234,16 +234,21 @@ impl Validity {
         }
     }
 
+    /// Whether it is valid at `now`.
+    pub fn contains(&self, now: SystemTime) -> bool {
+        (self.from..=self.until).contains(&now)
+    }
+
     /// Whether so little of the life is left that renewing must have failed: it is due at a third.
     pub fn is_overdue(&self, now: SystemTime) -> bool {
         let life = self.until.duration_since(self.from).unwrap_or_default();
         self.until.duration_since(now).unwrap_or_default() < life / 10
     }
 
-    /// Whether less than a third of the life is left: enough for several attempts to renew.
+    /// Whether it is not yet valid, or less than a third of the life is left: enough for several attempts to renew.
     pub fn is_due(&self, now: SystemTime) -> bool {
         let life = self.until.duration_since(self.from).unwrap_or_default();
-        self.until.duration_since(now).unwrap_or_default() < life / 3
+        now < self.from || self.until.duration_since(now).unwrap_or_default() < life / 3
     }
 }
 
@@ -327,8 +332,18 @@ impl Authority {
     }
 
     /// Replaces the certificate of a pair; the key stays.
+    ///
+    /// If the old one is not yet valid, either the clock was ahead then or it is behind now. The new one expires no
+    /// earlier than the old one, so it is valid in both cases.
     fn reissue(&self, pair: &Pair, request: &Request) -> Result<(), PkiError> {
-        let certificate = self.issue(request, &pair.load_key()?)?;
+        let (old, now) = (Validity::of(&pair.cert)?, SystemTime::now());
+        let mut request = request.clone();
+        if now < old.from {
+            request.life = request
+                .life
+                .max(old.until.duration_since(now).unwrap_or_default());
+        }
+        let certificate = self.issue(&request, &pair.load_key()?)?;
         files::replace(&pair.cert, certificate.as_bytes(), files::PUBLIC)
             .map_err(|error| file_error("write", &pair.cert, error))
     }

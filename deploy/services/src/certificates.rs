@@ -1,7 +1,7 @@
 //! A master's own certificates: reissued at start if its names changed, and renewed while it runs.
 
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use deploy::config::ServerConfig;
 use deploy::master;
@@ -11,6 +11,8 @@ use tokio::time::sleep;
 /// How often a master looks whether a certificate is due: many times within the third of its life
 /// that is left then.
 const INTERVAL: Duration = Duration::from_secs(3600);
+/// How soon a master notices that its clock was set.
+const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Reissues the certificates of a starting master whose settings have other names. The old ones may still do, so a
 /// failure is only logged.
@@ -25,30 +27,49 @@ pub fn follow_settings(config: &ServerConfig) {
     }
 }
 
+/// Renews the due certificates of a starting master. Its store member cannot reach the others with invalid ones.
+pub fn renew_before_start(certificate: Option<&Path>) {
+    if let Some(dir) = master_dir(certificate) {
+        renew_due(dir, SystemTime::now());
+    }
+}
+
 /// Renews the certificates of a master until the tasks end, where it has such that it made itself.
 /// Its servers notice by themselves.
 pub fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
-    let pki = certificate.and_then(Path::parent);
-    let Some(dir) = pki.and_then(Path::parent).map(Path::to_path_buf) else {
+    let Some(dir) = master_dir(certificate).map(Path::to_path_buf) else {
         return;
     };
     let clock = seams.clock.clone();
     tasks.supervise("certificates", move |owner| {
         let (dir, clock) = (dir.clone(), clock.clone());
         async move {
+            let mut checked = SystemTime::UNIX_EPOCH;
             loop {
-                let (dir, now) = (dir.clone(), clock.wall());
-                let renewed = owner.blocking(move || master::renew(&dir, now)).await;
-                match renewed {
-                    Ok(names) if names.is_empty() => {}
-                    Ok(names) => tracing::info!(?names, "renewed certificates"),
-                    Err(error) => tracing::warn!(%error, "cannot renew certificates"),
+                // The wall clock decides, since certificates become invalid when it jumps.
+                let now = clock.wall();
+                if !(checked..checked + INTERVAL).contains(&now) {
+                    let dir = dir.clone();
+                    owner.blocking(move || renew_due(&dir, now)).await;
+                    checked = now;
                 }
                 tokio::select! {
-                    () = sleep(INTERVAL) => {}
+                    () = sleep(clock.until_tick(CLOCK_POLL_INTERVAL)) => {}
                     () = owner.cancelled() => return,
                 }
             }
         }
     });
+}
+
+fn master_dir(certificate: Option<&Path>) -> Option<&Path> {
+    certificate?.parent()?.parent()
+}
+
+fn renew_due(dir: &Path, now: SystemTime) {
+    match master::renew(dir, now) {
+        Ok(names) if names.is_empty() => {}
+        Ok(names) => tracing::info!(?names, "renewed certificates"),
+        Err(error) => tracing::warn!(error = error_chain(&error), "cannot renew certificates"),
+    }
 }

@@ -162,6 +162,18 @@ impl Ledger {
             if !Validity::of(&pair.cert)?.is_due(now) {
                 continue;
             }
+            // A clock from before the authority began is wrong, and no certificate would be valid by it.
+            let bundle = read(&Pair::at(&self.dir, &entry.authority).cert)?;
+            let starts = Validity::of_bundle(bundle.as_bytes())
+                .into_iter()
+                .map(|one| one.from);
+            if starts.min().is_some_and(|start| now < start) {
+                let why = "it is not yet valid: check this machine's clock".into();
+                return Err(content_error(
+                    &Pair::at(&self.dir, &entry.authority).cert,
+                    why,
+                ));
+            }
             if self
                 .authority(&entry.authority)?
                 .renew(&pair, &entry.request, now)?

@@ -225,3 +225,32 @@ fn what_a_server_shows_says_the_same_as_its_file() {
     assert!(!of_file.is_overdue(of_file.until - life / 9));
     assert!(of_file.is_overdue(of_file.until - life / 11));
 }
+
+#[test]
+fn a_certificate_from_the_future_is_renewed_and_loses_no_validity() {
+    let dir = tempfile::tempdir().unwrap();
+    let authority = Authority::open_or_create(dir.path(), "ca", "test").unwrap();
+    let mut ledger = ledger::Ledger::open(dir.path()).unwrap();
+    let pair = ledger.ensure("ca", "api", &request(Usage::Server)).unwrap();
+    let now = SystemTime::now();
+    let mut params = CertificateParams::new(request(Usage::Server).names).unwrap();
+    params.not_before = (now + 500 * DAY).into();
+    params.not_after = (now + 865 * DAY).into();
+    let future = params
+        .signed_by(&pair.load_key().unwrap(), &authority.issuer)
+        .unwrap()
+        .pem();
+    fs::write(&pair.cert, &future).unwrap();
+
+    let error = ledger
+        .renew(SystemTime::UNIX_EPOCH)
+        .unwrap_err()
+        .to_string();
+    assert!(error.contains("check this machine's clock"), "{error}");
+    assert_eq!(read(&pair.cert).unwrap(), future);
+
+    assert_eq!(ledger.renew(now).unwrap(), ["api"]);
+    let renewed = Validity::of(&pair.cert).unwrap();
+    assert!(renewed.contains(now) && renewed.contains(now + 864 * DAY));
+    assert!(ledger.renew(now).unwrap().is_empty());
+}

@@ -102,6 +102,11 @@ impl Issued {
         now.as_second() <= self.not_after
     }
 
+    /// Whether it is not yet valid.
+    pub(super) fn is_early(&self, now: Timestamp) -> bool {
+        now.as_second() < self.not_before
+    }
+
     /// Whether `percent` of its lifetime have passed.
     pub(super) fn is_due(&self, now: Timestamp, percent: i64) -> bool {
         now.as_second() >= self.not_before + (self.not_after - self.not_before) * percent / 100

@@ -20,7 +20,7 @@ use rcgen::KeyPair;
 use ring::digest::{SHA256, digest};
 use seams::{Backoff, Disk};
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::certificate::{self, CertificateError, Issued, Resolver};
 use crate::config::ClusterKeys;
@@ -38,6 +38,8 @@ const NEXT_KEY_FILE: &str = "kubelet-serving-next.key";
 const CHECK_INTERVAL: Duration = Duration::from_secs(60);
 /// Between polls of an open request, and after failures.
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(250), Duration::from_secs(60));
+/// Between renewals whose result is not yet valid. If this node's clock is behind, every result looks so.
+const EARLY_BACKOFF: Backoff = Backoff::new(CHECK_INTERVAL, Duration::from_secs(3600));
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Debug, thiserror::Error)]
@@ -64,6 +66,9 @@ pub(super) struct Renewal {
     keys: ClusterKeys,
     /// The part of the lifetime after which to renew; random, so that nodes do not renew together.
     due_percent: i64,
+    /// The earliest renewal of a certificate that is not yet valid.
+    early_retry_at: Instant,
+    early_backoff: Backoff,
     annotations: watch::Sender<BTreeMap<String, String>>,
 }
 
@@ -89,6 +94,8 @@ impl Renewal {
             issued,
             keys,
             due_percent: 70 + ctx.seams.rng.below(20) as i64,
+            early_retry_at: Instant::now(),
+            early_backoff: EARLY_BACKOFF,
             annotations: watch::Sender::default(),
         };
         renewal.publish();
@@ -128,7 +135,10 @@ impl Renewal {
     }
 
     fn is_due(&self) -> bool {
-        let is_due = |issued: &Issued| issued.is_due(self.ctx.now(), self.due_percent);
+        let is_due = |issued: &Issued| {
+            issued.is_due(self.ctx.now(), self.due_percent)
+                || (issued.is_early(self.ctx.now()) && Instant::now() >= self.early_retry_at)
+        };
         self.is_outdated
             || self.keys != self.ctx.config.keys()
             || self.issued.as_ref().is_none_or(is_due)
@@ -164,6 +174,10 @@ impl Renewal {
         let issued = Issued::parse(&pem, &ctx.config, ctx.now())?;
         write(ctx, CURRENT_FILE, pem).await?;
         with_file(ctx, NEXT_KEY_FILE, |disk, path| disk.remove_file(&path)).await?;
+        match issued.is_early(ctx.now()) {
+            true => self.early_retry_at = Instant::now() + self.early_backoff.next(&*ctx.seams.rng),
+            false => self.early_backoff.reset(),
+        }
         self.resolver.replace(issued.key.clone());
         (self.issued, self.is_outdated, self.keys) = (Some(issued), false, keys);
         tracing::info!(request = request.name(), "serving a new certificate");

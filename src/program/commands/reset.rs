@@ -30,13 +30,14 @@ use member::Member;
 const NODE_FILE: &str = "node.yaml";
 
 /// The files and directories that `init`, `join` and the roles write, in the order of deletion.
-const FILES: [&str; 16] = [
+const FILES: [&str; 17] = [
     "trireme-server.service",
     "trireme-node.service",
     "trireme-store.service",
     "admin.kubeconfig",
     "node.kubeconfig",
     "node.pem",
+    "node.pem.previous",
     "node.generation",
     "node.checked",
     "server.checked",

@@ -54,6 +54,7 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
             );
         }
         certificates::follow_settings(&config);
+        certificates::renew_before_start(config.api.tls_cert_file.as_deref());
         ensure_secret(&config);
         let keys = Local::of(&config, arguments.config.as_deref());
         let controllers = runtimes::for_component("controllers", workers)?;

@@ -138,3 +138,12 @@ async fn restarts_and_denials_add_no_requests() {
     node.issue("first", LONG_LIFE).await;
     assert_eq!(node.request_list().await.len(), 1);
 }
+
+#[tokio::test]
+async fn a_certificate_that_is_not_yet_valid_is_renewed() {
+    let mut node = Fixture::start().await;
+    node.issue("future", (2200, 2201)).await;
+    node.restart().await;
+    node.issue("present", LONG_LIFE).await;
+    assert_eq!(node.served().await, ("present".into(), "true".into()));
+}

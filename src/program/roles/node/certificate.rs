@@ -4,16 +4,17 @@
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use client::Identity;
-use client::remote::Config;
+use client::remote::{Config, Remote, Source};
+use client::{Identity, errors};
+use deploy::files;
 use deploy::pki::{NodeKey, Validity};
 use kube::Client;
-use seams::{Backoff, Seams};
+use seams::{Backoff, Seams, Tasks};
 use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::output::chain;
 use crate::roles::process::{Process, own_file};
@@ -25,9 +26,9 @@ const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
 
 /// Between two looks at the clock, which may jump.
-const LOOK: Duration = Duration::from_secs(3600);
+const LOOK: Duration = Duration::from_secs(60);
 /// Between two attempts to renew, after failures more and more.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), LOOK);
+const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3600));
 
 /// Has a new key of a node certified, and keeps both in one file.
 pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> {
@@ -51,7 +52,18 @@ pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> 
         .context("cannot create a CertificateSigningRequest")?;
     let name = made["metadata"]["name"].as_str().unwrap_or_default();
     let certificate = signed(api, &format!("{REQUESTS}/{name}")).await?;
+    if Validity::of(file).is_ok_and(|old| old.contains(SystemTime::now())) {
+        let kept = std::fs::read(file)
+            .and_then(|old| files::replace(&previous(file), &old, files::SECRET));
+        kept.with_context(|| format!("cannot keep a copy of {}", file.display()))?;
+    }
     Ok(key.keep(&certificate, file)?)
+}
+
+/// The certificate before the current one. It authenticates the next request if a signer whose clock was ahead issued
+/// the current one.
+fn previous(file: &Path) -> PathBuf {
+    file.with_added_extension("previous")
 }
 
 async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
@@ -93,6 +105,8 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         // Nodes that joined together do not come back together.
         share: 0.7 + 0.2 * seams.rng.below(1000) as f64 / 1000.0,
         file,
+        kubeconfig: kubeconfig.to_path_buf(),
+        tasks: process.tasks.clone(),
         seams,
     };
     let owner = process.tasks.clone();
@@ -109,6 +123,8 @@ struct Renewal {
     node: String,
     api: Client,
     file: PathBuf,
+    kubeconfig: PathBuf,
+    tasks: Tasks,
     /// The part of its life after which a certificate is renewed.
     share: f64,
     seams: Seams,
@@ -137,7 +153,13 @@ impl Renewal {
 
     /// Renews the certificate if that is due; yields when to look again.
     async fn turn(&self) -> Result<Duration> {
-        let due = due(&Validity::of(&self.file)?, self.share);
+        let validity = Validity::of(&self.file)?;
+        // If the API accepts it, this machine's clock is behind.
+        if self.seams.clock.wall() < validity.from && self.is_rejected().await {
+            self.replace_early().await?;
+            return Ok(RETRY.0);
+        }
+        let due = due(&validity, self.share);
         if let Ok(left) = due.duration_since(self.seams.clock.wall()) {
             return Ok(left.clamp(PAUSE, LOOK));
         }
@@ -145,6 +167,40 @@ impl Renewal {
         tracing::info!("renewed the node's client certificate");
         // One that lives for minutes may be due at once.
         Ok(RETRY.0)
+    }
+
+    async fn is_rejected(&self) -> bool {
+        let response = timeout(PATIENCE, self.api.list_core_api_versions()).await;
+        let Ok(Err(error)) = response else {
+            return false;
+        };
+        errors::status(&error).is_some_and(|status| status.code == 401)
+    }
+
+    /// Replaces a certificate that is not yet valid.
+    async fn replace_early(&self) -> Result<()> {
+        let tasks = self.tasks.child();
+        let obtained = async {
+            let source = || Source::File(previous(&self.file));
+            let config = Config {
+                certificate: Some((source(), source())),
+                ..Config::kubeconfig(&self.kubeconfig, None, &*self.seams.disk)?
+            };
+            let access = Remote::access("trireme", &config, &self.seams, &tasks)?;
+            let api = access.client(&Identity::Component, None);
+            obtain(&self.node, &api, &self.file).await
+        };
+        let obtained = obtained.await;
+        tasks.shutdown().await;
+        obtained.context(
+            "it is not yet valid, and the previous one failed too; if this lasts, join again",
+        )?;
+        ensure!(
+            Validity::of(&self.file)?.contains(self.seams.clock.wall()),
+            "the new one is not valid either: check the clocks of the masters and of this node"
+        );
+        tracing::info!("replaced a client certificate that was not yet valid");
+        Ok(())
     }
 }
 
