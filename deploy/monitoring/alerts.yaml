@@ -145,6 +145,13 @@ groups:
     annotations:
       summary: "A client of {{ $labels.job }} uses a certificate that expires within 7 days."
       description: "Run `trireme certs list` on the machines, and check the kubeconfigs of users."
+  - alert: TriremeAuthorityExpiring
+    expr: min by (job, authority) (trireme_authority_expiration_timestamp_seconds{job=~"trireme.*"}) - time() < 90 * 86400
+    for: 15m
+    labels: {severity: warning}
+    annotations:
+      summary: "The {{ $labels.authority }} CA of {{ $labels.job }} expires within 90 days, or cannot be read."
+      description: "CAs are not renewed automatically. Run `trireme certs rotate`, then `trireme certs retire`."
 - name: trireme-control-plane
   rules:
   - alert: TriremeNoControllerManager

@@ -58,11 +58,24 @@ fn alerts_fire_for_their_faults_alone() {
         ("etcd_server_quota_backend_bytes", "", "100x30"),
         ("trireme_backup_interval_seconds", "", "60x30"),
         ("etcd_server_proposals_committed_total", "", "200000x30"),
+        (
+            "trireme_authority_expiration_timestamp_seconds",
+            "",
+            "8000000x30",
+        ),
     ];
     type Series<'a> = (&'a str, &'a str, &'a str);
-    let cases: [(Series<'_>, &[&str]); 11] = [
+    let cases: [(Series<'_>, &[&str]); 12] = [
         (("process_open_fds", "", "1x30"), &[]),
         (("up", "", "0x30"), &["TriremeMasterDown"]),
+        (
+            (
+                "trireme_authority_expiration_timestamp_seconds",
+                "",
+                "7000000x30",
+            ),
+            &["TriremeAuthorityExpiring"],
+        ),
         (
             ("trireme_store_impaired", "reason='disk'", "1x30"),
             &["TriremeMemberImpaired"],

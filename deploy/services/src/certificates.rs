@@ -1,10 +1,13 @@
-//! A master's own certificates: reissued at start if its names changed, and renewed while it runs.
+//! A master's own certificates: reissued at start if its names changed, and renewed while it runs. Also
+//! the metric of its authorities' expiry.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use deploy::config::ServerConfig;
 use deploy::master;
+use deploy::pki::Validity;
+use seams::metrics::{labels, write_values};
 use seams::{Seams, Tasks, error_chain};
 use tokio::time::sleep;
 
@@ -60,6 +63,38 @@ pub fn renew(certificate: Option<&Path>, seams: &Seams, tasks: &Tasks) {
             }
         }
     });
+}
+
+/// Adds the expiry of the master's authorities to its metrics. Each scrape reads the files, which rotations change.
+pub fn publish_expiry(config: &ServerConfig) {
+    let files = [
+        ("api", config.api.api_client_ca_file.clone()),
+        (
+            "front-proxy",
+            config.api.requestheader_client_ca_file.clone(),
+        ),
+        ("peer", config.store.peer_trusted_ca_file.clone()),
+        ("store", config.store.trusted_ca_file.clone()),
+    ];
+    client::metrics::metrics().add("authorities", move |out| {
+        let values = files.iter().filter_map(|(name, file)| {
+            let expiry = first_expiry(file.as_deref()?).unwrap_or_default();
+            Some((labels(&["authority"], &[*name]), expiry.as_secs_f64()))
+        });
+        write_values(
+            out,
+            "trireme_authority_expiration_timestamp_seconds",
+            "When the first certificate of a CA bundle expires; 0 if the file is unreadable.",
+            values,
+        );
+    });
+}
+
+/// Since the Unix epoch.
+fn first_expiry(bundle: &Path) -> Option<Duration> {
+    let all = Validity::of_bundle(&std::fs::read(bundle).ok()?);
+    let until = all.iter().map(|one| one.until).min()?;
+    until.duration_since(SystemTime::UNIX_EPOCH).ok()
 }
 
 fn master_dir(certificate: Option<&Path>) -> Option<&Path> {

@@ -150,6 +150,7 @@ async fn serve(
             return Err(error.into());
         }
     };
+    certificates::publish_expiry(config);
     certificates::renew(config.api.tls_cert_file.as_deref(), &seams, &tasks);
     let serving = apiserver::start(
         &config.api,
