@@ -1,16 +1,13 @@
 //! The systemd units of masters and nodes: the files of `deploy/systemd`, with a machine's own paths.
 
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
+use crate::config::{BackupLocation, ConfigError, ServerConfig};
 use crate::{files, master};
 
-/// Added to the lists of a master's unit if it may hold a virtual IP.
-const VIP_PRIVILEGES: &str = "\
-# For the virtual IP: adding the address, and ARP or NDP.
-CapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW
-RestrictAddressFamilies=AF_NETLINK AF_PACKET
-";
+/// The directories that `ProtectSystem=full` makes read-only.
+const PROTECTED: [&str; 4] = ["/usr", "/etc", "/boot", "/efi"];
 
 /// What a unit runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,31 +32,107 @@ impl Unit {
         }
     }
 
-    /// Writes the unit into a machine's directory, where `systemctl enable` takes it from.
+    /// Writes the unit into a machine's directory, where `systemctl enable` takes it from. An equal file is left alone.
     ///
     /// # Errors
-    /// If it cannot be written.
+    /// If it cannot be written, or the machine's settings are invalid.
     pub fn write(self, program: &Path, dir: &Path) -> io::Result<PathBuf> {
         let text = match self {
             Unit::Master | Unit::Witness => include_str!("../systemd/trireme-server.service"),
             Unit::Node => include_str!("../systemd/trireme-node.service"),
             Unit::HollowNode => include_str!("../systemd/trireme-hollow-node.service"),
         };
-        let has_vip = || master::settings(dir).is_ok_and(|config| config.vip.vip.is_some());
         let text = match self {
-            Unit::Witness => text.replace("server", "store").replace("master", "witness"),
-            Unit::Master if has_vip() => {
-                text.replace("\n[Install]", &format!("\n{VIP_PRIVILEGES}\n[Install]"))
-            }
+            Unit::Witness => text
+                .replace("server", "store")
+                .replace("master", "witness")
+                .replace(" a virtual IP with ARP or NDP,", "")
+                .replace(" CAP_NET_ADMIN CAP_NET_RAW", "")
+                .replace(" AF_NETLINK AF_PACKET", ""),
             _ => text.to_string(),
         };
-        let text = text
+        let mut text = text
             .replace("/etc/trireme", &dir.display().to_string())
             .replace("/usr/local/bin/trireme", &program.display().to_string());
+        text += &self.storage(dir).map_err(io::Error::other)?;
         let path = dir.join(format!("trireme-{}.service", self.role()));
-        files::replace(&path, text.as_bytes(), files::PUBLIC)?;
+        if !fs::read_to_string(&path).is_ok_and(|written| written == text) {
+            files::replace(&path, text.as_bytes(), files::PUBLIC)?;
+        }
         Ok(path)
     }
+
+    /// The sections for the paths that the settings in `dir` write to.
+    fn storage(self, dir: &Path) -> Result<String, ConfigError> {
+        let file = dir.join(format!("{}.yaml", self.role()));
+        Ok(match self {
+            Unit::Master if file.exists() => {
+                let config = master::settings(dir)?;
+                storage_sections(&config.store.data_dir, &outputs(&config))
+            }
+            Unit::Witness if file.exists() => {
+                storage_sections(&master::witness_settings(dir)?.data_dir, &[])
+            }
+            _ => String::new(),
+        })
+    }
+}
+
+/// Where a master writes besides its data directory.
+fn outputs(config: &ServerConfig) -> Vec<PathBuf> {
+    let mut paths = Vec::from_iter(config.api.audit_log_path.clone());
+    if let Some(Ok(BackupLocation::Directory(dir))) =
+        config.backup.backup_target.as_deref().map(str::parse)
+    {
+        paths.push(dir);
+    }
+    // The audit log may be `-`.
+    paths.retain(|path| path.is_absolute());
+    paths
+}
+
+/// Orders the service after the mounts of these paths, and makes them writable. Only the data's mount is required:
+/// a master runs without its backup target.
+fn storage_sections(data_dir: &Path, outputs: &[PathBuf]) -> String {
+    let mut text = format!("\n[Unit]\nRequiresMountsFor={}\n", quote(data_dir));
+    for path in outputs {
+        let mounts = Vec::from_iter(path.ancestors().filter_map(mount_unit)).join(" ");
+        text += &format!("# Whichever holds {}.\nAfter={mounts}\n", quote(path));
+    }
+    for path in outputs.iter().map(PathBuf::as_path).chain([data_dir]) {
+        // The service creates the path and siblings of it, and systemd can only open up what exists.
+        let parent = path
+            .ancestors()
+            .skip(1)
+            .find_map(|dir| dir.canonicalize().ok());
+        if let Some(parent) = parent.filter(|dir| PROTECTED.iter().any(|top| dir.starts_with(top)))
+        {
+            text += &format!("\n[Service]\nReadWritePaths={}\n", quote(&parent));
+        }
+    }
+    text
+}
+
+/// A path as one word of a list in a unit.
+fn quote(path: &Path) -> String {
+    let text = path
+        .to_string_lossy()
+        .replace('%', "%%")
+        .replace('\\', r"\\");
+    format!("\"{}\"", text.replace('"', "\\\"").replace('\n', r"\n"))
+}
+
+/// The unit of a mount point below the root, as `systemd-escape --path` names it.
+fn mount_unit(point: &Path) -> Option<String> {
+    let escape = |(at, byte): (usize, u8)| match byte {
+        b'/' => "-".to_string(),
+        b'.' if at > 0 => ".".to_string(),
+        b':' | b'_' | b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' => char::from(byte).to_string(),
+        _ => format!("\\x{byte:02x}"),
+    };
+    let relative = point.to_str()?.trim_matches('/');
+    let name: String = relative.bytes().enumerate().map(escape).collect();
+    (!name.is_empty()).then(|| name + ".mount")
 }
 
 #[cfg(test)]
@@ -77,8 +150,28 @@ mod tests {
             assert!(text.contains(&start), "{text}");
             let is_sandboxed = text.contains("\nProtect") || text.contains("\nPrivate");
             assert_eq!(is_sandboxed, unit != Unit::Node, "{text}");
+            assert_eq!(
+                text.contains("CAP_NET_ADMIN"),
+                unit == Unit::Master,
+                "{text}"
+            );
             let is_writable = text.contains(&format!("\nReadWritePaths={at}\n"));
             assert_eq!(is_writable, is_sandboxed, "{text}");
         }
+    }
+
+    #[test]
+    fn a_unit_follows_mounts_and_opens_only_protected_paths() {
+        let text = storage_sections(
+            Path::new("/usr/100% absent/store"),
+            &["/srv/nfs-1/a.b".into()],
+        );
+        let lines = text.lines().filter(|line| line.contains('='));
+        let expected = [
+            r#"RequiresMountsFor="/usr/100%% absent/store""#,
+            r"After=srv-nfs\x2d1-a.b.mount srv-nfs\x2d1.mount srv.mount",
+            r#"ReadWritePaths="/usr""#,
+        ];
+        assert_eq!(Vec::from_iter(lines), expected);
     }
 }

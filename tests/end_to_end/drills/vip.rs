@@ -160,8 +160,6 @@ fn init_checks_the_address_and_everything_uses_it() {
             assert!(error.contains(reason), "{error}");
         }
         master.sh(&init(VIP));
-        let unit = master.sh("cat /etc/trireme/trireme-server.service");
-        assert!(unit.contains("\nCapabilityBoundingSet=CAP_NET_ADMIN CAP_NET_RAW\n"));
         master.start();
         let masters = [master];
         let vip = Vip::new(&masters, VIP);
