@@ -11,6 +11,7 @@ use super::cluster::{
     socket,
 };
 use super::outside::{self, PASSWORD, REGISTRY, REMOTE_MACHINE, SERVERS, USER};
+use crate::support::sandbox::system;
 use crate::support::stories::{Story, tell};
 use crate::support::{Kubectl, Talk, until};
 
@@ -34,6 +35,8 @@ fn pods_run_and_serve() {
         let cluster = Cluster::start(&dir.join("cluster"), "--masters 1 --nodes 2");
         outside::serve_registry(&cluster.dir);
         tell(&cluster.kubectl, STORIES);
+        // Last, since the other stories use the routes.
+        tell(&cluster.kubectl, &[("no-routes", without_host_routes)]);
         assert!(cluster.end(Signal::SIGTERM));
     });
 }
@@ -89,6 +92,41 @@ fn hello(kubectl: &Kubectl) {
     for name in names {
         kubectl.is_gone(&format!("pod/{name}"));
     }
+}
+
+/// The machine's routes to pods and Services, and its forwarding, are for the user only.
+fn without_host_routes(kubectl: &Kubectl) {
+    system(
+        "ip",
+        &["route", "flush", "dev", "trireme0", "scope", "global"],
+    );
+    fs::write("/proc/sys/net/ipv4/ip_forward", "0").unwrap();
+    let script = "echo Hello from $(hostname) >/www/index.html; httpd -f -p 8080 -h /www";
+    for (name, node) in [("web", "node-1"), ("client", "node-2")] {
+        let mut pod = pod(name, script);
+        pod["metadata"]["labels"] = json!({ "app": name });
+        pod["spec"]["nodeName"] = node.into();
+        run_pod(kubectl, &pod);
+    }
+    kubectl.must(&["expose", "pod", "web", "--port=8080"]);
+    exec_prints(
+        kubectl,
+        "client",
+        "wget -qO- http://web:8080",
+        "Hello from web",
+    );
+    exec_prints(
+        kubectl,
+        "client",
+        "nc kubernetes.default 443 -e true && echo open",
+        "open",
+    );
+    for kind in ["pods", "services"] {
+        let path = format!("/api/v1/namespaces/no-routes/{kind}/web:8080/proxy/");
+        kubectl.prints(&["get", "--raw", &path], "Hello from web");
+    }
+    let address = kubectl.path(&["pod", "web"], "{.status.podIP}");
+    assert!(greeting(socket(&address, 8080)).is_err(), "a route is left");
 }
 
 fn streams(kubectl: &Kubectl) {
