@@ -1,10 +1,12 @@
 //! Drills: an operator's procedures, with the commands that `docs/` prints, on hosts in namespaces.
 //!
 //! - [`site`]: the network of a drill; [`host`]: a machine in it; [`load`]: writes and their history.
+//! - [`mod@bed`]: a site whose hosts boot systemd and have the package installed.
 //! - The other modules are drills, by topic.
 //!
 //! They need root and kubectl (`deploy/skips.sh`).
 
+mod bed;
 mod host;
 mod load;
 mod site;
@@ -14,6 +16,7 @@ mod in_place;
 mod install;
 mod keys;
 mod needs_kubeadm;
+mod needs_systemd;
 mod packages;
 mod regions;
 mod reset;
@@ -23,6 +26,7 @@ mod undo;
 mod upgrade;
 mod vip;
 
+use bed::bed;
 use host::Host;
 use load::Load;
 use site::{Site, drill};

@@ -21,8 +21,13 @@ impl Bridge {
     pub fn create(host: &Host, name: &str) -> io::Result<Bridge> {
         let link = ["link", "add", "name", name, "address", MAC, "up"];
         host.ip(&[&link[..], &["type", "bridge", "mcast_snooping", "0"]].concat())?;
+        Ok(Bridge::existing(host, name))
+    }
+
+    /// A bridge that a host has already.
+    pub fn existing(host: &Host, name: &str) -> Bridge {
         let (host, name) = (host.clone(), name.into());
-        Ok(Bridge { host, name })
+        Bridge { host, name }
     }
 
     /// Gives the host that the bridge is on an address in the bridged network.

@@ -1,6 +1,7 @@
 //! A machine of a drill, with its own network, host name and files.
 //!
 //! `/etc`, `/usr` and `/var` are overlays, so a host can install and write anything without touching the real machine.
+//! On a site the test runs the host's service; on a bed systemd does, and the drill uses `systemctl`.
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -11,6 +12,7 @@ use hosts::{Bridge, Mounts};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 
+use super::bed;
 use crate::support::sandbox::system;
 use crate::support::{Kubectl, Talk, eventually, signal, succeeded, text, until};
 
@@ -27,6 +29,7 @@ pub(crate) struct Host {
     port: String,
     service: Mutex<Option<Child>>,
     namespaces: hosts::Host,
+    has_systemd: bool,
 }
 
 impl Host {
@@ -50,11 +53,52 @@ impl Host {
             port,
             service: Mutex::new(None),
             namespaces,
+            has_systemd: false,
         }
+    }
+
+    /// The running host of a bed that keeps its state in `dir`.
+    pub(super) fn of_bed(bridge: &Bridge, dir: &Path, name: &str) -> Host {
+        let read = |file| {
+            fs::read_to_string(dir.join(file))
+                .unwrap()
+                .trim()
+                .to_string()
+        };
+        let address = read("address");
+        Host {
+            name: name.into(),
+            port: format!("host{}", address.rsplit('.').next().unwrap()),
+            address,
+            dir: dir.to_path_buf(),
+            bridge: bridge.clone(),
+            service: Mutex::new(None),
+            namespaces: hosts::Host::of_holder(read("pid").parse().unwrap()).unwrap(),
+            has_systemd: true,
+        }
+    }
+
+    /// Cuts the power of a bed's host.
+    #[track_caller]
+    pub(crate) fn power_off(&self) {
+        system(bed::SCRIPT, &["off", &self.name]);
+    }
+
+    /// Boots it again. It does not wait for Trireme's units.
+    #[track_caller]
+    pub(crate) fn power_on(&mut self) {
+        system(bed::SCRIPT, &["on", &self.name]);
+        *self = Host::of_bed(&self.bridge, &self.dir, &self.name);
     }
 
     /// A shell command as root in the home directory, with `trireme` on the path and no variable that names a cluster.
     pub(crate) fn command(&self, line: &str) -> Command {
+        if self.has_systemd {
+            let mut command = Command::new(bed::SCRIPT);
+            command.args(["run", &self.name, "bash", "-euo", "pipefail", "-c", line]);
+            command.stdin(Stdio::null());
+            return command;
+        }
         let mut command = self.namespaces.command("bash");
         command.args(["-euo", "pipefail", "-c"]);
         command.arg(format!("cd\n{line}")).stdin(Stdio::null());
@@ -95,6 +139,8 @@ impl Host {
     /// The path under which the test sees a file of the host. A relative one is in its home directory.
     pub(crate) fn path(&self, path: &str) -> PathBuf {
         match path.strip_prefix('/') {
+            Some(_) if self.has_systemd => self.namespaces.path(path),
+            None if self.has_systemd => self.namespaces.path("/root").join(path),
             Some(path) if STATE.iter().any(|dir| path.starts_with(dir)) => self.dir.join(path),
             Some(_) => self.namespaces.path(path),
             None => self.dir.join("home").join(path),
@@ -136,6 +182,7 @@ impl Host {
     /// Runs the `ExecStart` of the unit that `init` or `join` wrote, with its `EnvironmentFile`. It does not wait.
     #[track_caller]
     pub(crate) fn start(&self) {
+        assert!(!self.has_systemd, "use systemctl on {}", self.name);
         assert!(!self.is_running(), "{} is running already", self.name);
         let unit =
             |role| fs::read_to_string(self.path(&format!("/etc/trireme/trireme-{role}.service")));
@@ -165,7 +212,11 @@ impl Host {
         let server = format!("--server=https://{}:6443", self.address);
         let kubectl = self.kubectl().with(&[&server, "--request-timeout=5s"]);
         until(&format!("{} is ready", self.name), || {
-            assert!(self.is_running(), "{} is not running", self.name);
+            assert!(
+                self.has_systemd || self.is_running(),
+                "{} is not running",
+                self.name
+            );
             // kubectl is expensive to start.
             std::net::TcpStream::connect((self.address.as_str(), 6443)).is_ok()
                 && kubectl.succeeds(&["get", "--raw", "/readyz"])
@@ -232,6 +283,9 @@ impl Host {
 
     /// The output of all runs of the service.
     pub(crate) fn log(&self) -> String {
+        if self.has_systemd {
+            return bed::journal(&self.name, "all");
+        }
         fs::read_to_string(self.dir.join("log")).unwrap_or_default()
     }
 

@@ -11,7 +11,7 @@ use super::Host;
 use crate::support::sandbox::{bridge, sandboxed};
 
 /// How much of each host's log a failed drill prints.
-const LOG_LINES: usize = 40;
+pub(super) const LOG_LINES: usize = 40;
 
 /// Hosts on 10.0.0.0/24, where the test itself is 10.0.0.254. No route leads out of it.
 pub(crate) struct Site {

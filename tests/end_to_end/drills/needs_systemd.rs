@@ -1,0 +1,6 @@
+//! Drills on the test bed: the installed package under systemd, with only the manual's commands.
+
+mod isolation;
+mod lifecycle;
+mod units;
+mod webhook;
