@@ -6,6 +6,7 @@
 //! - `inherit`: the part of the shared settings that a restore or a trial keeps.
 //! - `kubeconfigs`: the API's URL, and the administrator's kubeconfig.
 //! - `names`: certificates that follow the settings.
+//! - [`network`]: conflicts among ranges, addresses and ports.
 //! - `witness`: the directory of a witness.
 //! - `vip`: the virtual IP in the certificate and the kubeconfig.
 
@@ -15,6 +16,7 @@ mod create;
 mod inherit;
 mod kubeconfigs;
 mod names;
+pub mod network;
 mod references;
 pub mod shared;
 mod vip;

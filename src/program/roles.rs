@@ -5,6 +5,7 @@
 //!   their connection to the API when they run alone.
 //! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
+//! - [`validate`]: whether a master would start with some settings.
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
@@ -17,3 +18,4 @@ pub(crate) mod server;
 pub(crate) mod store;
 pub(crate) mod store_metrics;
 pub(crate) mod trial;
+pub(crate) mod validate;

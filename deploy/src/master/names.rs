@@ -65,7 +65,7 @@ pub fn follow_settings(config: &ServerConfig) -> Result<Vec<String>, MasterError
     Ok(reissued)
 }
 
-fn advertised(config: &ServerConfig) -> impl Iterator<Item = &Url> {
+pub(super) fn advertised(config: &ServerConfig) -> impl Iterator<Item = &Url> {
     let peer = config.store.initial_advertise_peer_urls.iter();
     peer.chain(&config.store.advertise_client_urls)
         .chain(&config.api.advertise_api_urls)

@@ -86,6 +86,13 @@ impl Settings {
             service: (service, config.name.clone().unwrap_or_default()),
         }
     }
+
+    /// Fails if [`Telemetry::init`] would. To be called inside a runtime.
+    pub(crate) fn validate(&self) -> Result<()> {
+        filter(&self.level, self.otlp_endpoint.is_some())?;
+        self.otlp_endpoint.as_deref().map(exporter).transpose()?;
+        Ok(())
+    }
 }
 
 /// What must be ended for nothing to be lost.
@@ -175,19 +182,22 @@ fn is_terminal() -> bool {
     std::io::IsTerminal::is_terminal(&std::io::stderr())
 }
 
-fn provider(endpoint: &str, service: &(&'static str, String)) -> Result<SdkTracerProvider> {
-    let exporter = SpanExporter::builder()
+fn exporter(endpoint: &str) -> Result<SpanExporter> {
+    SpanExporter::builder()
         .with_tonic()
         .with_endpoint(endpoint)
         .build()
-        .with_context(|| format!("otlp-endpoint: cannot export to {endpoint}"))?;
+        .with_context(|| format!("otlp-endpoint: cannot export to {endpoint}"))
+}
+
+fn provider(endpoint: &str, service: &(&'static str, String)) -> Result<SdkTracerProvider> {
     let instance = opentelemetry::KeyValue::new("service.instance.id", service.1.clone());
     let resource = Resource::builder()
         .with_service_name(service.0)
         .with_attribute(instance)
         .build();
     Ok(SdkTracerProvider::builder()
-        .with_batch_exporter(exporter)
+        .with_batch_exporter(exporter(endpoint)?)
         .with_resource(resource)
         .build())
 }

@@ -36,7 +36,7 @@ use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
 use crate::cli::ApiServerArguments;
-pub(crate) use options::tls_policy;
+pub(crate) use options::{services as service_ranges, tls_policy};
 
 /// How long a webhook may take to answer.
 const WEBHOOK_PATIENCE: Duration = Duration::from_secs(30);
@@ -166,13 +166,7 @@ pub(crate) async fn start(
 ) -> Result<Serving> {
     telemetry::notices(config.options.notices());
     let tasks = tasks.child();
-    let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
-        return Err(anyhow!(
-            "tls-cert-file and tls-private-key-file are not set"
-        ));
-    };
-    let tls = Tls::load_with(cert, key, tls_policy(&config.options.common), &*seams.disk)
-        .with_context(|| format!("cannot use {} and {}", cert.display(), key.display()))?;
+    let tls = tls(config, seams)?;
     tls.watch(seams.disk.clone(), &tasks);
     let address = config.listen_api_url.authority();
     let listener = seams.net.listen(&address).await;
@@ -193,6 +187,23 @@ pub(crate) async fn start(
         listener: socket,
         encryption,
     })
+}
+
+/// Loads all that [`start`] loads, and serves nothing.
+pub(super) fn validate(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result<()> {
+    tls(config, seams)?;
+    parts(config, name, seams, tasks)?;
+    encryption(config, seams, tasks).map(drop)
+}
+
+fn tls(config: &ApiConfig, seams: &Seams) -> Result<Tls> {
+    let (Some(cert), Some(key)) = (&config.tls_cert_file, &config.tls_private_key_file) else {
+        return Err(anyhow!(
+            "tls-cert-file and tls-private-key-file are not set"
+        ));
+    };
+    Tls::load_with(cert, key, tls_policy(&config.options.common), &*seams.disk)
+        .with_context(|| format!("cannot use {} and {}", cert.display(), key.display()))
 }
 
 fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {

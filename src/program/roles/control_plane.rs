@@ -16,13 +16,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::user::User;
 use client::election::{self, Dead, Replaceable};
 use client::transport::transport;
 use client::{Access, Elector, Identity, Leadership};
+use controllers::certificates::Authority;
 use controllers::cloud;
 use controllers::manager::{CONTROLLERS, Manager};
 use controllers::manifests::{LocalCopy, Manifests, Master};
@@ -120,6 +121,25 @@ pub(crate) fn run_scheduler(arguments: Box<SchedulerArguments>) -> Result<()> {
     })
 }
 
+/// Loads all that [`ControlPlane::start`] loads, also for components that only other masters run, and the authority
+/// that signs the certificates of nodes.
+pub(super) fn validate(config: &ServerConfig, seams: &Seams) -> Result<()> {
+    let wanted = &config.control_plane.controllers;
+    settings::check(CONTROLLERS, &wanted.controllers)?;
+    settings::master_controllers(config, seams)?;
+    if let (Some(cert), Some(key)) = (
+        &wanted.cluster_signing_cert_file,
+        &wanted.cluster_signing_key_file,
+    ) {
+        Authority::from_pem(&settings::read(cert, seams)?, &settings::read(key, seams)?)
+            .with_context(|| {
+                format!("cannot sign with {} and {}", cert.display(), key.display())
+            })?;
+    }
+    let scheduling = settings::scheduler(config.control_plane.scheduler_config.as_deref(), seams)?;
+    extenders::reach(&scheduling.extenders, seams).map(drop)
+}
+
 /// The controllers and the scheduler of a master.
 pub(crate) struct ControlPlane {
     tasks: Tasks,
@@ -163,7 +183,7 @@ impl ControlPlane {
             tasks: tasks.clone(),
         };
         if control_plane.enable_controllers {
-            let settings = settings::master_controllers(config, api, seams)?;
+            let settings = settings::master_controllers(config, seams)?;
             candidate(CONTROLLER_MANAGER).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
         }
         if control_plane.enable_scheduler {

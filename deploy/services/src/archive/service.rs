@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use deploy::backup::Secret;
-use deploy::config::{BackupConfig, sibling};
+use deploy::config::{BackupConfig, ServerConfig, sibling};
 use jiff::Timestamp;
 use raft_store::Store;
 use raft_store::backup::live::Directories;
@@ -36,6 +36,8 @@ use super::{ArchiveError, Result, S3Options, Target, disk, handover, scheduler};
 
 /// A random value that tells this cluster from an earlier one with the same members, and so the same cluster ID.
 const ARCHIVE_ID_KEY: Bytes = Bytes::from_static(b"/trireme/archive-id");
+const SECRET_FILE_UNUSED: &str =
+    "remove backup-secret-file: this master has its secret in its pki directory";
 const STORE_TIMEOUT: Duration = Duration::from_secs(10);
 const START_RETRY_DELAY: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(2));
 /// The engine's memory during a test restore.
@@ -85,6 +87,29 @@ pub(super) struct Context {
 }
 
 impl Service {
+    /// Checks the settings as [`Self::start`] does, without touching the target.
+    ///
+    /// # Errors
+    /// If they cannot be used.
+    pub fn validate(config: &ServerConfig) -> Result<()> {
+        let location = config.backup.location(&config.store.data_dir);
+        let Some(location) = location.map_err(ArchiveError::Settings)? else {
+            return Ok(());
+        };
+        let certificate = config.store.peer_cert_file.as_deref();
+        let dir = certificate.and_then(|file| file.parent()?.parent());
+        let file = dir.map(|dir| dir.join(deploy::master::CONFIG_FILE));
+        let dir = file.as_deref().and_then(master_dir);
+        if dir.is_some() && config.backup.backup_secret_file.is_some() {
+            return Err(ArchiveError::Settings(SECRET_FILE_UNUSED.into()));
+        }
+        let environment = dir.map(deploy::master::environment).transpose();
+        let environment =
+            environment.map_err(|error| ArchiveError::Settings(seams::error_chain(&error)))?;
+        let options = S3Options::of_master(&config.backup, environment.unwrap_or_default());
+        Target::open(&location, &options).map(drop)
+    }
+
     /// Starts the service, unless backups are off.
     ///
     /// # Errors
@@ -109,9 +134,7 @@ impl Service {
             (None, None) => Err(ArchiveError::Settings(
                 "backup-target needs backup-secret-file on a master that `init` or `join` did not set up".into(),
             )),
-            (Some(_), Some(_)) => Err(ArchiveError::Settings(
-                "remove backup-secret-file: this master has its secret in its pki directory".into(),
-            )),
+            (Some(_), Some(_)) => Err(ArchiveError::Settings(SECRET_FILE_UNUSED.into())),
             (Some(dir), None) => Secret::ensure(dir).map_err(ArchiveError::failed("read the backup secret")),
             (None, Some(file)) => Secret::read(file).map_err(ArchiveError::failed("read the backup secret")),
         };

@@ -33,7 +33,7 @@ pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Option
     }
 }
 
-pub(super) fn services(config: &ApiConfig) -> Result<allocation::Settings> {
+pub(crate) fn services(config: &ApiConfig) -> Result<allocation::Settings> {
     let settings = allocation::Settings::of_blocks(&config.service_cluster_ip_range);
     Ok(allocation::Settings {
         node_ports: config.options.node_ports(),

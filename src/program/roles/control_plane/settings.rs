@@ -5,7 +5,6 @@ use std::path::Path;
 use anyhow::{Context, Result, anyhow};
 use api::codec::json;
 use api::values::ip::Cidr;
-use apiserver::instance::Api;
 use apiserver::service_account_tokens::SigningKey;
 use controllers::manager::CONTROLLERS;
 use controllers::settings::{Signer, TokenSigner};
@@ -29,15 +28,11 @@ pub(super) fn check(rows: &[Row], wanted: &[String]) -> Result<(), ConfigError> 
 }
 
 /// Of the controllers of a master.
-pub(super) fn master_controllers(
-    config: &ServerConfig,
-    api: &Api,
-    seams: &Seams,
-) -> Result<Settings> {
+pub(super) fn master_controllers(config: &ServerConfig, seams: &Seams) -> Result<Settings> {
     let key = config.api.signing_key_file().map(AsRef::as_ref);
     let mut settings = controllers(&config.control_plane.controllers, key, seams)?;
     settings.controllers = controller::wanted_in_master(CONTROLLERS, &settings.controllers);
-    settings.node_ipam.services = api.allocator.settings().blocks.clone();
+    settings.node_ipam.services = crate::roles::apiserver::service_ranges(&config.api)?.blocks;
     Ok(settings)
 }
 

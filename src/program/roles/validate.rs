@@ -1,0 +1,61 @@
+//! Validates a master's settings, and all files that they name, with the parsers that its start uses.
+//!
+//! A starting master does not call this: its address ranges may overlap in ways that its cluster lives with.
+
+use anyhow::{Context, Result, anyhow};
+use deploy::config::{ConfigError, ServerConfig};
+use deploy::master::network;
+use raft_store::server::tls::{ClientTls, ServerTls};
+use seams::Seams;
+use services::archive;
+
+use crate::base::telemetry;
+use crate::roles::{apiserver, control_plane, store};
+
+/// Fails if a master would not start with these settings, and returns warnings. It writes no file and opens no socket.
+///
+/// Overlapping ranges are errors, unless the `accepted` settings, such as those in use, have the same overlap.
+pub(crate) fn settings(
+    config: &ServerConfig,
+    accepted: Option<&ServerConfig>,
+) -> Result<Vec<String>> {
+    // The caller may be in a runtime, where another cannot be dropped.
+    let loaded = std::thread::scope(|scope| scope.spawn(|| load_files(config)).join());
+    loaded.map_err(|_| anyhow!("the validation of the settings panicked"))??;
+    let known = accepted.map(network::overlaps).unwrap_or_default();
+    let overlaps = network::overlaps(config).into_iter();
+    let (old, mut problems): (Vec<_>, Vec<_>) =
+        overlaps.partition(|overlap| known.contains(overlap));
+    problems.extend(network::port_conflicts(config));
+    if !problems.is_empty() {
+        return Err(ConfigError::Unusable(problems).into());
+    }
+    let mut warnings = config.api.options.notices();
+    warnings.extend(
+        old.iter()
+            .map(|one| format!("{}: {}", one.key, one.message)),
+    );
+    Ok(warnings)
+}
+
+fn load_files(config: &ServerConfig) -> Result<()> {
+    // Loaders spawn tasks that watch files and call other servers. Nothing drives this runtime, so they never run.
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    let _entered = runtime.enter();
+    let seams = Seams::real();
+    telemetry::Settings::for_store(&config.store).validate()?;
+    let member = store::member_config(&config.store);
+    if let Some(files) = member.client_tls {
+        ServerTls::load(files, &*seams.disk).context("cannot use the store's certificates")?;
+    }
+    if let Some(files) = member.peer_tls {
+        let unusable = "cannot use the store's peer certificates";
+        ServerTls::load(files.server, &*seams.disk).context(unusable)?;
+        ClientTls::load(files.client, &*seams.disk).context(unusable)?;
+    }
+    archive::Service::validate(config)?;
+    apiserver::validate(&config.api, &config.store.name, &seams, &seams.tasks())?;
+    control_plane::validate(config, &seams)
+}
