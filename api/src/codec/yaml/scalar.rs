@@ -83,6 +83,13 @@ pub(crate) fn resolve(text: &str) -> Resolved<'_> {
     if !text.starts_with(|first: char| first.is_ascii_digit() || matches!(first, '+' | '-' | '.')) {
         return Resolved::Str(text.into());
     }
+    // After a leading dot, an underscore must stand between two digits.
+    let is_digit = |c: char| c.is_ascii_digit();
+    let is_separator =
+        |at: usize| text[..at].ends_with(is_digit) && text[at + 1..].starts_with(is_digit);
+    if text.starts_with('.') && !text.match_indices('_').all(|(at, _)| is_separator(at)) {
+        return Resolved::Str(text.into());
+    }
     let plain = text.replace('_', "");
     if let Some(number) = integer(&plain) {
         return number;

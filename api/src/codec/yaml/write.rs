@@ -1,14 +1,14 @@
 //! Documents to YAML, in the style of Go's yaml.v2: keys sorted, lists not indented, strings plain
 //! where they stay strings, long lines folded.
 
-use std::cmp::Ordering;
-
 use super::scalar::{Resolved, resolve};
 use crate::codec::INDENT_MAX;
 use crate::doc::{Kind, Node};
 
 /// Columns from which on a line is folded at the next blank.
 const WIDTH: usize = 80;
+/// A key of more bytes is written after `?`. Parsers look only so far ahead for a key's colon.
+const SIMPLE_KEY_MAX: usize = 128;
 
 /// A document as YAML.
 pub fn write(node: Node<'_>) -> String {
@@ -85,10 +85,18 @@ impl Writer {
             indent + 2
         };
         let mut entries: Vec<Node<'_>> = node.children().collect();
-        entries.sort_by(|a, b| natural(a.key(), b.key()));
+        entries.sort_by_cached_key(|entry| natural(entry.key()));
         for (at, entry) in entries.into_iter().enumerate() {
             if at > 0 || position == Position::Key {
                 self.line(indent);
+            }
+            if entry.key().len() > SIMPLE_KEY_MAX {
+                self.out.push_str("? ");
+                self.string(entry.key(), indent + 2, true);
+                self.line(indent);
+                self.out.push_str(": ");
+                self.value(entry, indent, Position::Dash);
+                continue;
             }
             self.string(entry.key(), indent, false);
             self.out.push(':');
@@ -186,8 +194,9 @@ impl Writer {
                 self.line(indent);
                 column = indent;
             } else {
+                let before = self.out.len();
                 push(c, &mut self.out);
-                column += 1;
+                column += self.out[before..].chars().count();
             }
             after_blank = c == ' ';
         }
@@ -230,7 +239,6 @@ impl Writer {
             '\r' => 'r',
             '\u{1b}' => 'e',
             '\u{85}' => 'N',
-            '\u{a0}' => '_',
             '\u{2028}' => 'L',
             '\u{2029}' => 'P',
             _ if is_printable(c) => {
@@ -340,15 +348,17 @@ fn is_timestamp(text: &str) -> bool {
 /// `1:30`, which YAML 1.1 takes for a number.
 fn is_base_60(text: &str) -> bool {
     let unsigned = text.strip_prefix(['+', '-']).unwrap_or(text);
-    let is_number = |part: &str| {
-        !part.is_empty()
-            && part
-                .bytes()
-                .all(|b| b.is_ascii_digit() || b == b'_' || b == b'.')
+    let (whole, fraction) = unsigned.split_once('.').unwrap_or((unsigned, ""));
+    let Some((first, rest)) = whole.split_once(':') else {
+        return false;
     };
-    unsigned.contains(':')
-        && unsigned.starts_with(|c: char| c.is_ascii_digit())
-        && unsigned.split(':').all(is_number)
+    let is_digits = |part: &str| part.bytes().all(|b| b.is_ascii_digit() || b == b'_');
+    let is_below_60 =
+        |part: &str| matches!(part.as_bytes(), [b'0'..=b'9'] | [b'0'..=b'5', b'0'..=b'9']);
+    first.starts_with(|c: char| c.is_ascii_digit())
+        && is_digits(first)
+        && is_digits(fraction)
+        && rest.split(':').all(is_below_60)
 }
 
 /// Which styles a text admits.
@@ -393,37 +403,28 @@ fn is_printable(c: char) -> bool {
         && !matches!(c, '\u{2028}' | '\u{2029}')
 }
 
-/// The order of keys: letters after other signs, numbers by value.
-fn natural(a: &str, b: &str) -> Ordering {
-    let (one, other): (Vec<char>, Vec<char>) = (a.chars().collect(), b.chars().collect());
-    let mut in_digits = false;
-    for at in 0..one.len().min(other.len()) {
-        if one[at] == other[at] {
-            in_digits = one[at].is_numeric();
-            continue;
+/// A part of a key, in the order in which keys are sorted.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+enum KeyPart {
+    Sign(char),
+    Number { value: u64, digits: usize },
+    Letter(char),
+}
+
+/// The sort key of a key. Go's order has cycles (`a1b`, `a2`, `a10`, `a1b`), on which a sort may panic, so here
+/// numbers always compare by value.
+fn natural(key: &str) -> Vec<KeyPart> {
+    let mut parts: Vec<KeyPart> = Vec::new();
+    for c in key.chars() {
+        match (c.to_digit(10).map(u64::from), parts.last_mut()) {
+            (Some(digit), Some(KeyPart::Number { value, digits })) => {
+                *value = value.saturating_mul(10).saturating_add(digit);
+                *digits += 1;
+            }
+            (Some(value), _) => parts.push(KeyPart::Number { value, digits: 1 }),
+            (None, _) if c.is_alphabetic() => parts.push(KeyPart::Letter(c)),
+            (None, _) => parts.push(KeyPart::Sign(c)),
         }
-        let (is_letter, other_letter) = (one[at].is_alphabetic(), other[at].is_alphabetic());
-        if is_letter && other_letter {
-            return one[at].cmp(&other[at]);
-        }
-        if is_letter || other_letter {
-            let first = if in_digits { is_letter } else { other_letter };
-            return if first {
-                Ordering::Less
-            } else {
-                Ordering::Greater
-            };
-        }
-        let number = |chars: &[char]| {
-            let digits: String = chars[at..]
-                .iter()
-                .take_while(|c| c.is_ascii_digit())
-                .collect();
-            (digits.parse::<i64>().unwrap_or_default(), digits.len())
-        };
-        return number(&one)
-            .cmp(&number(&other))
-            .then(one[at].cmp(&other[at]));
     }
-    one.len().cmp(&other.len())
+    parts
 }
