@@ -26,6 +26,7 @@ use tokio::time::sleep;
 use copies::Record;
 pub use copies::{status_paths, warnings};
 use files::Directory;
+pub use files::objects as parse;
 use inventory::Item;
 use objects::Objects;
 use plan::{Holders, Verdict};

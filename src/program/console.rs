@@ -2,7 +2,7 @@
 //! credentials.
 //!
 //! - [`guard`]: which requests are admitted; [`assets`]: the application's files
-//! - [`proxy`], [`watches`], [`terminal`]: the Kubernetes API
+//! - [`proxy`], [`watches`], [`terminal`]: the Kubernetes API; [`yaml`]: the text of the editors
 //! - [`monitor`]: the control plane's health, with the [`elections`] and the [`traffic`] over time
 //! - [`local`]: the cluster's directory on this machine; [`routes`]: the rest
 
@@ -16,6 +16,7 @@ mod routes;
 mod terminal;
 mod traffic;
 mod watches;
+mod yaml;
 
 use std::convert::Infallible;
 use std::net::Ipv4Addr;

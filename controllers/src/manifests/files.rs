@@ -223,7 +223,11 @@ fn contents(path: &Path) -> Result<Vec<u8>, String> {
 }
 
 /// The objects of some YAML or JSON; lists are what they hold.
-fn objects(bytes: &[u8]) -> Result<Vec<Value>, String> {
+///
+/// # Errors
+///
+/// If the text is malformed, or the `items` of a list are not a list.
+pub fn objects(bytes: &[u8]) -> Result<Vec<Value>, String> {
     let mut objects = Vec::new();
     for doc in api::codec::yaml::parse_all(bytes).map_err(|error| error.to_string())? {
         let value = serde_json::from_str(&doc.to_string());

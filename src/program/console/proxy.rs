@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, Method, StatusCode, Uri};
 use serde_json::json;
 
 /// The API server's own limit is lower, and its error is the one to show.
-const BODY_MAX: usize = 8 << 20;
+pub(super) const BODY_MAX: usize = 8 << 20;
 
 /// An error, sent as a Kubernetes `Status`.
 #[derive(Debug)]

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use axum::extract::{Query, Request, State};
+use axum::body::{Body, to_bytes};
+use axum::extract::{Path, Query, Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{any, get, post};
@@ -21,7 +22,7 @@ use tokio::time::timeout;
 use super::guard::Grant;
 use super::proxy::{self, Failure};
 use super::watches::{self, Watch};
-use super::{Shared, terminal};
+use super::{Shared, terminal, yaml};
 
 type App = State<Arc<Shared>>;
 
@@ -39,6 +40,7 @@ pub(super) fn router(shared: Arc<Shared>) -> Router {
         .route("/console/status", get(status))
         .route("/console/dev", post(dev))
         .route("/console/explain", get(explain))
+        .route("/console/yaml/{conversion}", post(convert))
         .route("/console/{*other}", any(StatusCode::NOT_FOUND))
         .route_layer(middleware::from_fn(require_token));
     api.fallback(get(file))
@@ -95,6 +97,21 @@ async fn kubernetes(State(shared): App, uri: Uri, request: Request) -> Result<Re
 
 async fn watch(State(shared): App, Json(all): Json<Vec<Watch>>) -> Result<Response, Failure> {
     watches::respond(&shared.client, all)
+}
+
+async fn convert(
+    State(shared): App,
+    Path(conversion): Path<yaml::Conversion>,
+    body: Body,
+) -> Result<Json<Value>, Failure> {
+    let text = to_bytes(body, proxy::BODY_MAX).await.map_err(|error| {
+        let limit = proxy::BODY_MAX >> 20;
+        Failure::bad_request(format!(
+            "cannot read the text (at most {limit} MiB): {error}"
+        ))
+    })?;
+    let converted = shared.tasks.blocking(move || conversion.apply(&text)).await;
+    converted.map(Json).map_err(Failure::bad_request)
 }
 
 async fn info(State(shared): App) -> Json<Value> {
