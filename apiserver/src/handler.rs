@@ -29,7 +29,7 @@ use crate::error::Outcome;
 use crate::estimate::estimate;
 use crate::failure;
 use crate::flow::{Class, Permit};
-use crate::instance::Api;
+use crate::instance::{Api, JOIN_PATH};
 use crate::request::Peer;
 use crate::request::is_mutating;
 use crate::request::{Query, RequestInfo};
@@ -344,6 +344,14 @@ impl Asked<'_> {
             event.sends(&parts.headers, &body);
         }
         if !info.is_resource {
+            if info.path == JOIN_PATH
+                && parts.method == Method::POST
+                && let Some(join) = api.join.get()
+            {
+                let response = timeout_at(deadline, join.respond(api, user, &body)).await;
+                let response = response.map_err(|_| failure::of_deadline())??;
+                return Ok(respond::raw(200, "application/json", response));
+            }
             return Ok(Box::pin(paths::answer(api, self.peer, parts, query, info, deadline)).await);
         }
         let incoming = resource::Incoming {

@@ -1,5 +1,6 @@
 //! One API server: everything that requests share.
 
+mod joining;
 mod local_member;
 pub(crate) mod peers;
 
@@ -8,6 +9,7 @@ use std::ops::Deref;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
+pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
@@ -46,6 +48,8 @@ pub struct Api {
     pub placement: OnceLock<Placement>,
     /// A master sets it after the start, too.
     pub member: OnceLock<Arc<dyn LocalMember>>,
+    /// Set by a master that admits others.
+    pub join: OnceLock<Box<dyn JoinHandler>>,
     /// The cluster's API servers.
     pub(crate) peers: Mutex<peers::Peers>,
     /// What was built.

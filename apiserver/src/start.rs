@@ -210,6 +210,7 @@ impl Api {
             is_bootstrapped: AtomicBool::new(false),
             is_bootstrap_stuck: AtomicBool::new(false),
             member: std::sync::OnceLock::new(),
+            join: std::sync::OnceLock::new(),
             placement: std::sync::OnceLock::new(),
             peers: std::sync::Mutex::default(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),

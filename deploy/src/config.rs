@@ -58,13 +58,14 @@ pub const PREFIX: &str = "TRIREME_";
 
 /// Variables with the prefix that are no settings of a role: the file with the settings, what
 /// client commands read, what a local cluster's supervisor tells its children, and the planted bug of a test.
-pub const OTHER_VARIABLES: [&str; 7] = [
+pub const OTHER_VARIABLES: [&str; 8] = [
     "TRIREME_CONFIG",
     "TRIREME_DIE_WITH_PARENT",
     "TRIREME_ENDPOINTS",
     "TRIREME_CACERT",
     "TRIREME_CERT",
     "TRIREME_KEY",
+    "TRIREME_JOIN_SECRET",
     "TRIREME_MUTANT",
 ];
 

@@ -8,7 +8,12 @@
 //! 3. A node then asks for a client certificate with the token. A master reads the bundle with the
 //!    token, opens it with the key and makes its own certificates ([`crate::master`]); its store enters
 //!    the members when it starts.
+//!
+//! A join [`secret`] replaces step 1: the token is derived from it, and a master gets the bundle from a running one
+//! ([`handover`]).
 
 pub mod bundle;
 pub mod discovery;
+pub mod handover;
 pub mod objects;
+pub mod secret;

@@ -147,6 +147,8 @@ const AUTHORITIES: [(&str, &str); 4] = [
 
 /// The settings in a master's directory.
 pub const CONFIG_FILE: &str = "server.yaml";
+/// The record of the command that set up a master or a witness. It is created from [`Shared::files`].
+pub const RECEIPT_FILE: &str = "pki/receipt.json";
 /// The variables that the master's unit sets.
 const ENVIRONMENT_FILE: &str = "server.env";
 /// The administrator's kubeconfig in a master's directory.
@@ -292,6 +294,11 @@ fn entry_name(dir: &Path) -> &'static str {
         true => "trireme-trial",
         false => "trireme",
     }
+}
+
+/// Whether `dir` holds a master or a witness whose creation has finished.
+pub fn is_complete(dir: &Path) -> bool {
+    (dir.join(CONFIG_FILE).exists() || is_witness(dir)) && !dir.join(create::UNFINISHED).exists()
 }
 
 /// The settings of the master in `dir`, as its unit starts it.

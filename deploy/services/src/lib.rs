@@ -2,6 +2,7 @@
 //!
 //! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
+//! - [`join`]: admitting machines that have a token or a join secret.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
 //!
 //! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
@@ -12,6 +13,7 @@
 
 pub mod archive;
 pub mod certificates;
+pub mod join;
 pub mod keys;
 pub mod store_key;
 pub mod vip;

@@ -3,14 +3,18 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::Path;
 use std::str::FromStr;
 
+use raft_store::pb::etcdserverpb::Member;
 use seams::Rng;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use crate::SealingKey;
-use crate::master::{ENCRYPTION_FILE, Shared};
+use crate::config::{self, ApiConfig};
+use crate::master::shared::LOCAL_SETTINGS;
+use crate::master::{self, ENCRYPTION_FILE, MasterError, Shared};
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
 #[derive(Clone, PartialEq, Eq)]
@@ -113,20 +117,48 @@ impl fmt::Debug for BundleKey {
 }
 
 impl Bundle {
+    /// Collects the bundle of the master in `dir`. `running` are the settings of its API server, which may have some
+    /// from flags instead of from the master's files.
+    ///
+    /// # Errors
+    /// If the settings, or a file that they name, cannot be read.
+    pub fn collect(
+        dir: &Path,
+        members: Vec<Member>,
+        running: &BTreeMap<String, String>,
+    ) -> Result<Bundle, MasterError> {
+        let mut bundle = Bundle {
+            shared: Shared::read(dir)?,
+            ..Bundle::default()
+        };
+        let mut settings = master::settings(dir)?.api;
+        // The server does the same when it starts. If that fails, it runs without.
+        let _ = crate::pki::front_proxy::complete(&mut settings);
+        let defaults = BTreeMap::from_iter(config::listed(&ApiConfig::default()));
+        for (key, in_file) in config::listed(&settings) {
+            if let Some(value) = running.get(&key)
+                && *value != in_file
+                && defaults.get(&key) != Some(value)
+                && !LOCAL_SETTINGS.contains(&key.as_str())
+            {
+                bundle.shared.set(&key, value.as_str().into())?;
+            }
+        }
+        // A member that was added and has not started may be the one that joins.
+        for member in members.into_iter().filter(|one| !one.name.is_empty()) {
+            bundle.names.push(member.name);
+            bundle.client_urls.extend(member.client_ur_ls);
+            bundle.peer_urls.extend(member.peer_ur_ls);
+        }
+        Ok(bundle)
+    }
+
     /// Seals the bundle: a nonce, then AES-256-GCM.
     ///
     /// # Errors
     /// If it cannot be written, which does not happen.
     pub fn seal(&self, key: &BundleKey) -> Result<Vec<u8>, BundleError> {
-        let encoded = Encoded {
-            format: FORMAT,
-            names: self.names.clone(),
-            peer_urls: self.peer_urls.clone(),
-            client_urls: self.client_urls.clone(),
-            shared: self.shared.clone(),
-            ..Encoded::default()
-        };
-        let plain = serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)?;
+        let plain = self.encode()?;
         let mut bytes = Vec::new();
         let sealed = SealingKey::new(&key.0).seal(&[], &plain, &mut bytes);
         sealed.map(|()| bytes).map_err(|_| BundleError::Sealed)
@@ -141,7 +173,19 @@ impl Bundle {
         Bundle::decode(&plain.ok_or(BundleError::Sealed)?)
     }
 
-    fn decode(json: &[u8]) -> Result<Bundle, BundleError> {
+    pub(super) fn encode(&self) -> Result<Vec<u8>, BundleError> {
+        let encoded = Encoded {
+            format: FORMAT,
+            names: self.names.clone(),
+            peer_urls: self.peer_urls.clone(),
+            client_urls: self.client_urls.clone(),
+            shared: self.shared.clone(),
+            ..Encoded::default()
+        };
+        serde_json::to_vec(&encoded).map_err(|_| BundleError::Content)
+    }
+
+    pub(super) fn decode(json: &[u8]) -> Result<Bundle, BundleError> {
         let encoded: Encoded = serde_json::from_slice(json).map_err(|_| BundleError::Content)?;
         let mut shared = encoded.shared;
         match encoded.format {

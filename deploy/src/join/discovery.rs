@@ -31,6 +31,17 @@ pub enum DiscoveryError {
     /// Somebody signed with another secret.
     #[error("cluster-info is not signed with the token: this may be another cluster, or an attack")]
     Forged,
+    /// [`Self::Nothing`], for a machine with a join secret.
+    #[error(
+        "the server has no join secret: check the URL, or run `trireme token create --secret-file` on a master"
+    )]
+    NoSecrets,
+    /// [`Self::Unknown`] or [`Self::Forged`], for a machine with a join secret.
+    #[error(
+        "the server does not know this join secret: it is wrong or revoked, or this is another cluster \
+         (`trireme token create --secret-file` registers one)"
+    )]
+    WrongSecret,
     /// It is signed, and its authority is not the one that was pinned.
     #[error("the cluster's CA does not match --pin: this may be another cluster, or an attack")]
     Unpinned,
@@ -40,6 +51,18 @@ pub enum DiscoveryError {
     /// A pin that is none.
     #[error("a pin looks like sha256: and 64 hexadecimal digits")]
     NotAPin,
+}
+
+impl DiscoveryError {
+    /// The error for a token that was derived from a join secret.
+    #[must_use]
+    pub fn of_secret(self) -> DiscoveryError {
+        match self {
+            Self::Nothing => Self::NoSecrets,
+            Self::Unknown(_) | Self::Forged => Self::WrongSecret,
+            other => other,
+        }
+    }
 }
 
 impl Pin {

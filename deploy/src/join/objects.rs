@@ -11,6 +11,12 @@ use serde_json::{Value, json};
 
 /// The group of those who join by a token.
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
+/// The additional group of a join secret that admits masters.
+pub const JOINING_MASTERS: &str = "system:bootstrappers:trireme:masters";
+/// A token's user is this and its ID.
+pub const USER_PREFIX: &str = "system:bootstrap:";
+/// Marks the token of a join secret.
+pub const JOIN_SECRET_LABEL: &str = "trireme.io/join-secret";
 
 /// The prefix of the Secrets with sealed bundles. Older releases wrote one Secret of this name for all tokens.
 pub const BUNDLE_SECRET: &str = "trireme-certs";
@@ -52,16 +58,6 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
         "metadata": {"name": CLUSTER_INFO, "namespace": CLUSTER_INFO_NAMESPACE},
         "data": {KUBECONFIG_KEY: kubeconfig},
     });
-    let binding = |name: &str, role: &str, group: &str| {
-        let object = json!({
-            "apiVersion": "rbac.authorization.k8s.io/v1",
-            "kind": "ClusterRoleBinding",
-            "metadata": {"name": name},
-            "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
-            "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": group}],
-        });
-        Object::new(format!("{RBAC}/clusterrolebindings"), object)
-    };
     let get_nodes = json!({
         "apiVersion": "rbac.authorization.k8s.io/v1",
         "kind": "ClusterRole",
@@ -98,6 +94,37 @@ pub fn of_cluster(kubeconfig: &str) -> Vec<Object> {
         &json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": "system:anonymous"}),
     ));
     all
+}
+
+/// The role that lets joining masters request the bundle at `path`.
+pub fn of_joining_masters(path: &str) -> [Object; 2] {
+    const NAME: &str = "trireme:join-master";
+    let role = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRole",
+        "metadata": {"name": NAME},
+        "rules": [{"nonResourceURLs": [path], "verbs": ["post"]}],
+    });
+    [
+        Object::new(format!("{RBAC}/clusterroles"), role),
+        binding(NAME, NAME, JOINING_MASTERS),
+    ]
+}
+
+/// The API path of `cluster-info`.
+pub fn cluster_info_path() -> String {
+    format!("/api/v1/namespaces/{CLUSTER_INFO_NAMESPACE}/configmaps/{CLUSTER_INFO}")
+}
+
+fn binding(name: &str, role: &str, group: &str) -> Object {
+    let object = json!({
+        "apiVersion": "rbac.authorization.k8s.io/v1",
+        "kind": "ClusterRoleBinding",
+        "metadata": {"name": name},
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": role},
+        "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": group}],
+    });
+    Object::new(format!("{RBAC}/clusterrolebindings"), object)
 }
 
 /// A role that reads one object, and who has it.
@@ -145,6 +172,34 @@ pub fn token(token: &Token, description: &str, expiration: &str) -> Object {
     )
 }
 
+/// The [`token`] of a join secret. Its description begins with the [`purpose`].
+pub fn secret_token(
+    derived: &Token,
+    for_masters: bool,
+    description: &str,
+    expiration: &str,
+) -> Object {
+    let description = match description {
+        "" => purpose(for_masters).to_string(),
+        text => format!("{}: {text}", purpose(for_masters)),
+    };
+    let mut secret = token(derived, &description, expiration);
+    secret.object["metadata"]["labels"] = json!({JOIN_SECRET_LABEL: "true"});
+    if for_masters {
+        secret.object["stringData"]["auth-extra-groups"] =
+            format!("{JOINERS},{JOINING_MASTERS}").into();
+    }
+    secret
+}
+
+/// What a join secret is called in messages.
+pub fn purpose(for_masters: bool) -> &'static str {
+    match for_masters {
+        true => "join secret for masters and nodes",
+        false => "join secret for nodes only",
+    }
+}
+
 /// The name of the Secret with a token's bundle.
 pub fn bundle_name(token: &Token) -> String {
     format!("{BUNDLE_SECRET}-{}", token.id)
@@ -161,7 +216,7 @@ pub fn bundle(sealed: &[u8], token: &Token, owner_uid: &str) -> Vec<Object> {
         "data": {BUNDLE_KEY: STANDARD.encode(sealed)},
     });
     let secrets = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets");
-    let user = format!("system:bootstrap:{}", token.id);
+    let user = format!("{USER_PREFIX}{}", token.id);
     let user = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user});
     let mut all = vec![Object::new(secrets, secret)];
     all.extend(reader(SECRET_NAMESPACE, &name, "secrets", &name, &user));

@@ -146,7 +146,7 @@ impl Envelope {
     }
 }
 
-fn ephemeral() -> Result<(EphemeralPrivateKey, String), TransferError> {
+pub(crate) fn ephemeral() -> Result<(EphemeralPrivateKey, String), TransferError> {
     let private = EphemeralPrivateKey::generate(&X25519, &SystemRandom::new());
     let private = private.map_err(|_| TransferError::Sealed)?;
     let public = private
@@ -156,7 +156,7 @@ fn ephemeral() -> Result<(EphemeralPrivateKey, String), TransferError> {
 }
 
 /// `ends` are the public keys of recipient and sender.
-fn cipher(
+pub(crate) fn cipher(
     private: EphemeralPrivateKey,
     other: &str,
     ends: [&str; 2],

@@ -47,6 +47,10 @@ impl Master {
         let text = format!("{HEADER}\n{UNITS_NOTE}\n{text}");
         self.all_or_nothing(&start, |created| {
             self.certify_witness(&bundle.shared)?;
+            if let Some(receipt) = bundle.shared.files.get(super::RECEIPT_FILE) {
+                let path = self.dir.join(super::RECEIPT_FILE);
+                files::create(&path, receipt, files::SECRET).map_err(failed("create", &path))?;
+            }
             files::replace(&path, text.as_bytes(), files::PUBLIC)
                 .map_err(failed("create", &path))?;
             created.push(path.clone());

@@ -199,6 +199,7 @@ async fn serve(
         serving.listener(),
         &tasks,
     );
+    services::join::start(&config.api, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));
     }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
+use deploy::join::objects::JOIN_SECRET_LABEL;
 use deploy::keys::GENERATION_ANNOTATION;
 use deploy::keys::authorities::API_CERTIFICATE;
 use deploy::keys::keyring::Material;
@@ -84,12 +85,15 @@ pub async fn find(
         &pods,
         "pods from before the rotation, which need a restart if they call the API and read ca.crt only once",
     ));
-    let tokens: Vec<String> = publish::bootstrap_tokens(api)
-        .await?
-        .iter()
-        .map(name)
-        .collect();
+    let (mut tokens, mut secrets) = (Vec::new(), Vec::new());
+    for token in publish::bootstrap_tokens(api).await? {
+        match token["metadata"]["labels"][JOIN_SECRET_LABEL].is_null() {
+            true => tokens.push(name(&token)),
+            false => secrets.push(name(&token)),
+        }
+    }
     notes.extend(some(&tokens, "bootstrap tokens that will be deleted"));
+    notes.extend(some(&secrets, "join secrets that will be revoked, until `trireme token create --secret-file` registers them again"));
     notes.push(
         "kubeconfigs and store certificates that were copied before the rotation will stop working"
             .into(),

@@ -1,0 +1,120 @@
+//! Writes the API objects by which machines join. Every function is idempotent.
+
+use anyhow::{Context, Result, ensure};
+use client::bootstrap_token::{
+    KUBECONFIG_KEY, SECRET_NAMESPACE, SIGNATURE_PREFIX, Token, TokenSecret,
+};
+use client::errors;
+use deploy::join::objects::{self, JOINING_MASTERS, Object};
+use deploy::join::secret::Registration;
+use deploy::kubeconfig::{Credentials, Entry};
+use kube::{Api, Client};
+use raft_store::Store;
+use serde_json::{Value, json};
+
+use super::grants::{Grant, Grants};
+
+const FIELD_MANAGER: &str = "trireme";
+
+/// Applies an object, and returns it as it is stored.
+pub async fn apply(client: &Client, object: &Object) -> Result<Value> {
+    let path = format!(
+        "{}/{}?fieldManager={FIELD_MANAGER}&force=true",
+        object.collection,
+        object.name().replace(':', "%3A"),
+    );
+    let applied = patch(client, &path, "apply-patch+yaml", &object.object).await;
+    applied.with_context(|| format!("cannot apply {} {}", object.object["kind"], object.name()))
+}
+
+/// Publishes the cluster's URL and CA in `cluster-info`, with the roles of joining machines. It signs with `tokens`
+/// at once; the bootstrap signer adds all other signatures.
+pub async fn publish(
+    client: &Client,
+    server: &str,
+    authority: &[u8],
+    tokens: &[Token],
+) -> Result<()> {
+    let entry = Entry {
+        name: "trireme".into(),
+        server: server.into(),
+        authority: authority.into(),
+        user: Credentials::Nobody,
+    };
+    let kubeconfig = entry.text();
+    drop_stale_signatures(client, &kubeconfig).await?;
+    for object in objects::of_cluster(&kubeconfig) {
+        apply(client, &object).await?;
+    }
+    for token in tokens {
+        let key = format!("{SIGNATURE_PREFIX}{}", token.id);
+        let signature = json!({"data": {key: token.sign(&kubeconfig)}});
+        let signed = patch(
+            client,
+            &objects::cluster_info_path(),
+            "merge-patch+json",
+            &signature,
+        )
+        .await;
+        signed.context("cannot sign cluster-info")?;
+    }
+    Ok(())
+}
+
+/// Creates the token of a join secret, and its grant if it admits masters. `expiration` is RFC 3339, or empty.
+pub async fn register(
+    client: &Client,
+    store: &dyn Store,
+    secret: &Registration,
+    description: &str,
+    expiration: &str,
+) -> Result<Token> {
+    let token: Token = secret.token.parse()?;
+    let for_masters = secret.master_key.is_some();
+    let secrets: Api<TokenSecret> = Api::namespaced(client.clone(), SECRET_NAMESPACE);
+    if let Some(existing) = errors::if_found(secrets.get(&token.secret_name()).await)? {
+        let was_for_masters = existing.data.auth_extra_groups.0.contains(JOINING_MASTERS);
+        ensure!(
+            was_for_masters == for_masters,
+            "this is already a {}: use another secret, or run `trireme token delete {}` first",
+            objects::purpose(was_for_masters),
+            token.id
+        );
+    }
+    let object = objects::secret_token(&token, for_masters, description, expiration);
+    let stored = apply(client, &object).await?;
+    if let Some(master_key) = secret.master_key.clone() {
+        for object in objects::of_joining_masters(apiserver::instance::JOIN_PATH) {
+            apply(client, &object).await?;
+        }
+        let uid = stored["metadata"]["uid"].as_str();
+        let uid = uid.context("the token's Secret has no UID")?.to_string();
+        let (id, grant) = (token.id.clone(), Grant { uid, master_key });
+        Grants::update(store, |grants| drop(grants.masters.insert(id, grant))).await?;
+    }
+    Ok(token)
+}
+
+/// Replaces the kubeconfig in `cluster-info`, if it differs, and its signatures in one write. A machine that joins with
+/// an earlier token then waits for the new signature, instead of taking the old one for a forgery.
+async fn drop_stale_signatures(client: &Client, kubeconfig: &str) -> Result<()> {
+    let path = objects::cluster_info_path();
+    let request = http::Request::get(&path).body(Vec::new())?;
+    let info = match client.request::<Value>(request).await {
+        Err(error) if errors::is_not_found(&error) => return Ok(()),
+        info => info.context("cannot read cluster-info")?,
+    };
+    if info["data"][KUBECONFIG_KEY] == kubeconfig {
+        return Ok(());
+    }
+    let data = json!([{"op": "add", "path": "/data", "value": {KUBECONFIG_KEY: kubeconfig}}]);
+    let patched = patch(client, &path, "json-patch+json", &data).await;
+    patched.map(drop).context("cannot update cluster-info")
+}
+
+async fn patch(client: &Client, url: &str, kind: &str, body: &Value) -> Result<Value> {
+    let request = http::Request::patch(url)
+        .header(http::header::CONTENT_TYPE, format!("application/{kind}"))
+        .body(serde_json::to_vec(body)?)?;
+    Ok(client.request(request).await?)
+}

@@ -1,0 +1,61 @@
+//! Registers the join secrets that `init` left in the master's directory, once, and deletes the file.
+
+use std::fs;
+use std::io::ErrorKind;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use apiserver::in_process::InProcess;
+use apiserver::instance::Api;
+use apiserver::user::{MASTERS, User};
+use client::transport::transport;
+use deploy::join::secret::{SEED_FILE, Seed};
+use deploy::keys::authorities::API_CERTIFICATE;
+use kube::Client;
+use raft_store::member::Member;
+use seams::Backoff;
+use tokio::time::{Instant, sleep};
+
+use super::grants::Grants;
+use super::publish::{publish, register};
+
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
+/// Attempts fail until the API server has created its namespaces.
+const LOG_AFTER: Duration = Duration::from_secs(30);
+
+pub(super) async fn run(dir: PathBuf, api: Arc<Api>, member: Member) {
+    let (began, mut backoff) = (Instant::now(), BACKOFF);
+    while let Err(error) = attempt(&dir, &api, &member).await {
+        if began.elapsed() > LOG_AFTER {
+            let error = format!("{error:#}");
+            tracing::warn!(error, file = SEED_FILE, "cannot register the join secrets");
+        }
+        sleep(backoff.next_exact()).await;
+    }
+}
+
+async fn attempt(dir: &Path, api: &Arc<Api>, member: &Member) -> Result<()> {
+    let read = |path: PathBuf| member.tasks().blocking(move || fs::read(path));
+    let path = dir.join(SEED_FILE);
+    let seed: Seed = match read(path.clone()).await {
+        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+        bytes => serde_json::from_slice(&bytes?)?,
+    };
+    let (grants, _) = Grants::read(member).await?;
+    if !grants.is_seeded {
+        let own = InProcess::new(api.clone(), User::new("trireme-join", &[MASTERS]));
+        let client = Client::new(transport(own), "default");
+        let mut tokens = Vec::new();
+        for secret in &seed.secrets {
+            tokens.push(register(&client, member, secret, "", "").await?);
+        }
+        let authority = read(dir.join("pki").join(API_CERTIFICATE)).await?;
+        publish(&client, &seed.server, &authority, &tokens).await?;
+        Grants::update(member, |grants| grants.is_seeded = true).await?;
+        tracing::info!(?tokens, "registered the join secrets");
+    }
+    let removed = member.tasks().blocking(move || fs::remove_file(path)).await;
+    removed.context("cannot delete the file")
+}
