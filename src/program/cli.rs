@@ -36,7 +36,7 @@ pub(crate) use explain::ExplainArguments;
 pub(crate) use groups::with_groups;
 pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
-    ResetArguments, TokenArguments, TokenCommand,
+    ResetArguments, SecretArguments, TokenArguments, TokenCommand,
 };
 pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use kubeconfig::KubeconfigArguments;
@@ -136,7 +136,8 @@ pub(crate) enum Command {
     /// Join this machine to a cluster as a node or a master
     ///
     /// With a token it joins as a node; with a certificate key too, as a master. The cluster is
-    /// verified by the token's signature and the pin of its CA.
+    /// verified by the token's signature and the pin of its CA. With the join secret of `init` instead, it
+    /// waits until the cluster exists. Repeating the command changes nothing.
     Join(Box<JoinArguments>),
     /// Undo `init` or `join` on this machine
     ///

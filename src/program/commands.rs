@@ -1,6 +1,7 @@
 //! The operator's commands.
 //!
 //! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
+//! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition.
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
@@ -8,6 +9,7 @@
 pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod certs;
+mod discovery;
 pub(crate) mod explain;
 pub(crate) mod init;
 pub(crate) mod join;
@@ -16,6 +18,7 @@ pub(crate) mod kubeconfig;
 pub(crate) mod man;
 pub(crate) mod member;
 pub(crate) mod migrate;
+mod receipt;
 pub(crate) mod recover;
 pub(crate) mod region;
 pub(crate) mod reset;

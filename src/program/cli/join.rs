@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand};
-use deploy::config::values::Url;
+use clap::{ArgGroup, Args, Subcommand};
+use deploy::config::values::{Span, Url};
 use deploy::join::bundle::BundleKey;
 use deploy::join::discovery::Pin;
 
@@ -57,11 +57,30 @@ pub(crate) struct MachineArguments {
     pub(crate) kubeconfig: Option<PathBuf>,
 }
 
+/// The join secret of `init` and `join`.
+#[derive(Debug, Args)]
+#[group(id = "join_secret")]
+pub(crate) struct SecretArguments {
+    /// A file with the join secret, chosen beforehand (`trireme token generate`). Machines that have it
+    /// need no token and can start in any order
+    #[arg(long, value_name = "FILE")]
+    pub(crate) secret_file: Option<PathBuf>,
+    /// The join secret, unless there is --secret-file. Use the variable: all users can read a command line
+    #[arg(
+        long,
+        env = "TRIREME_JOIN_SECRET",
+        hide_env_values = true,
+        value_name = "TEXT"
+    )]
+    pub(crate) secret: Option<String>,
+}
+
 /// `trireme init`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   trireme init --address 10.0.0.1
+  trireme init --address 10.0.0.1 --secret-file join.secret
   trireme init --address 10.0.0.1 --control-plane https://api.example.com:6443 --kubeconfig /root/.kube/config
   trireme init --address 10.0.0.1 --set service-cluster-ip-range=10.43.0.0/16 --config settings.yaml
   trireme init --address 10.0.0.1 --authorities /etc/kubernetes/pki")]
@@ -78,6 +97,11 @@ pub(crate) struct InitArguments {
     #[arg(long, value_name = "ADDRESS")]
     pub(crate) vip: Option<std::net::IpAddr>,
     #[command(flatten)]
+    pub(crate) secret: SecretArguments,
+    /// A file with a second join secret, which admits nodes but no masters
+    #[arg(long, value_name = "FILE")]
+    pub(crate) node_secret_file: Option<PathBuf>,
+    #[command(flatten)]
     pub(crate) machine: MachineArguments,
 }
 
@@ -85,19 +109,36 @@ pub(crate) struct InitArguments {
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
+  trireme join https://10.0.0.1:6443 --secret-file join.secret
+  trireme join https://10.0.0.1:6443 --secret-file join.secret --master --address 10.0.0.2
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef --address 10.0.0.2 --certificate-key 0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")]
+#[command(group(ArgGroup::new("master_credential").multiple(true).args(["certificate_key", "secret_file", "secret"])))]
 pub(crate) struct JoinArguments {
     /// The API URL of any master
     #[arg(value_name = "URL")]
     pub(crate) server: Url,
     /// The token, as `trireme token create` printed it
-    #[arg(long, env = "TRIREME_TOKEN", hide_env_values = true)]
-    pub(crate) token: String,
+    #[arg(
+        long,
+        env = "TRIREME_TOKEN",
+        hide_env_values = true,
+        required_unless_present = "join_secret",
+        conflicts_with = "join_secret"
+    )]
+    pub(crate) token: Option<String>,
+    #[command(flatten)]
+    pub(crate) secret: SecretArguments,
+    /// Join as a master; --certificate-key implies it
+    #[arg(long, requires = "master_credential", requires = "address")]
+    pub(crate) master: bool,
+    /// How long a machine with a join secret waits for the cluster
+    #[arg(long, value_name = "DURATION", default_value = "30m", value_parser = super::keys::timeout, conflicts_with = "token")]
+    pub(crate) discovery_timeout: Span,
     /// The SHA-256 pin of the cluster's CA; repeatable
     #[arg(
         long = "pin",
-        required_unless_present = "without_pin",
+        required_unless_present_any = ["without_pin", "join_secret"],
         value_name = "sha256:HEX"
     )]
     pub(crate) pins: Vec<Pin>,
@@ -110,24 +151,32 @@ pub(crate) struct JoinArguments {
         env = "TRIREME_CERTIFICATE_KEY",
         hide_env_values = true,
         requires = "address",
+        conflicts_with = "join_secret",
         value_name = "HEX"
     )]
     pub(crate) certificate_key: Option<BundleKey>,
     /// Join as a witness: a voter with the data, but without an API server or the cluster's keys
-    #[arg(long, requires = "certificate_key", conflicts_with_all = ["kubeconfig", "names", "control_plane"])]
+    #[arg(long, requires = "master_credential", conflicts_with_all = ["kubeconfig", "names", "control_plane"])]
     pub(crate) witness: bool,
     /// Join as a read replica: a master that does not vote and runs no controllers or scheduler
-    #[arg(long, requires = "certificate_key", conflicts_with = "witness")]
+    #[arg(long, requires = "master_credential", conflicts_with = "witness")]
     pub(crate) read_replica: bool,
     /// The CRI socket of the node; the join fails if the machine cannot run pods [default: that of a
     /// running containerd or CRI-O; without one, the node is hollow]
-    #[arg(long, value_name = "SOCKET", conflicts_with = "certificate_key")]
+    #[arg(long, value_name = "SOCKET", conflicts_with_all = ["certificate_key", "master", "witness", "read_replica"])]
     pub(crate) container_runtime_endpoint: Option<String>,
     /// Join as a hollow node, which reports pods as running and runs no containers
-    #[arg(long, conflicts_with_all = ["certificate_key", "container_runtime_endpoint"])]
+    #[arg(long, conflicts_with_all = ["certificate_key", "master", "witness", "read_replica", "container_runtime_endpoint"])]
     pub(crate) hollow: bool,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
+}
+
+impl JoinArguments {
+    /// Whether the machine becomes a member of the store.
+    pub(crate) fn is_master(&self) -> bool {
+        self.master || self.certificate_key.is_some() || self.witness || self.read_replica
+    }
 }
 
 /// `trireme reset`.
@@ -161,6 +210,8 @@ pub(crate) struct ResetArguments {
 Examples:
   trireme token create
   trireme token create --master --ttl 2h
+  trireme token generate
+  trireme token create --master --secret-file join.secret
   trireme token list
   trireme token delete abcdef")]
 pub(crate) struct TokenArguments {
@@ -178,9 +229,12 @@ pub(crate) struct TokenArguments {
 pub(crate) enum TokenCommand {
     /// Create a token and print its join command
     Create {
-        /// The token's lifetime; 0 for no expiry
-        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = ttl)]
-        ttl: deploy::config::values::Span,
+        /// The token's lifetime; 0 for no expiry [default: 24h, or 0 with --secret-file]
+        #[arg(long, value_name = "TIME", value_parser = ttl)]
+        ttl: Option<Span>,
+        /// Register the join secret in this file instead; with --master it also admits masters
+        #[arg(long, value_name = "FILE")]
+        secret_file: Option<PathBuf>,
         /// A description of the token
         #[arg(long, value_name = "TEXT", default_value = "")]
         description: String,
@@ -188,6 +242,8 @@ pub(crate) enum TokenCommand {
         #[arg(long)]
         master: bool,
     },
+    /// Print a random join secret; it needs no cluster
+    Generate,
     /// List the tokens
     List {
         /// Output format
@@ -241,8 +297,8 @@ pub(crate) enum CertsCommand {
 }
 
 /// The command itself rejects less than a minute, in any unit.
-fn ttl(text: &str) -> Result<deploy::config::values::Span, String> {
-    let span: deploy::config::values::Span = text.parse()?;
+fn ttl(text: &str) -> Result<Span, String> {
+    let span: Span = text.parse()?;
     if span.0.as_secs() >= 60 {
         deploy::config::BareNumber::Millis(60_000, "24h").check(text)?;
     }

@@ -73,7 +73,7 @@ pub(crate) struct Wait {
     pub(crate) timeout: Span,
 }
 
-fn timeout(text: &str) -> Result<Span, String> {
+pub(super) fn timeout(text: &str) -> Result<Span, String> {
     BareNumber::Millis(2_000, "30m").check(text)?;
     text.parse()
 }

@@ -1,11 +1,13 @@
 //! `trireme init`: the first master of a cluster.
 
+mod secrets;
+
 use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::join::discovery::Pin;
-use deploy::master::{Master, Ports, Shared, Start};
+use deploy::master::{Master, Ports, RECEIPT_FILE, Shared, Start};
 use deploy::systemd::Unit;
 use node::announcer::Segment;
 
@@ -13,6 +15,8 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
+use crate::commands::receipt::{self, Receipt, Repetition};
+use secrets::Secrets;
 
 /// Settings that certificates and checks depend on, and the flags that set them.
 const DERIVED: [(&str, &str); 7] = [
@@ -34,6 +38,36 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     if let Some(vip) = arguments.vip {
         master.settings.push(("vip".into(), vip.to_string()));
     }
+    let master = master.inheriting(&Shared::default())?;
+    let secrets = Secrets::read(arguments)?;
+    let receipt = secrets.receipt()?;
+    let receipt = match receipt.of_member(&master.dir)? {
+        Some(earlier) => {
+            if receipt.compare(&earlier) == Repetition::OtherAccess {
+                runtimes::for_command()?.block_on(secrets.ensure_registered(&master))?;
+            }
+            earlier
+        }
+        None => {
+            create(arguments, &master, &secrets, &receipt)?;
+            receipt
+        }
+    };
+    if receipt.is_finished {
+        say(&receipt::unchanged("master"));
+        return Ok(());
+    }
+    finish(arguments, &master, &secrets)?;
+    receipt.finish(&master.dir.join(RECEIPT_FILE))
+}
+
+/// Validates the settings and writes the master's directory, all or nothing.
+fn create(
+    arguments: &InitArguments,
+    master: &Master,
+    secrets: &Secrets,
+    receipt: &Receipt,
+) -> Result<()> {
     check_vip(&master.settings)?;
     // The server checks this one only when it starts.
     for (_, range) in master
@@ -46,11 +80,17 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         }
     }
     let mut shared = Shared::default();
-    let master = master.inheriting(&shared)?;
     if let Some(dir) = &arguments.authorities {
         shared.import_authorities(dir)?;
     }
+    secrets.add_to(&mut shared, master)?;
+    receipt.add_to(&mut shared)?;
     master.create(&shared, Start::Found)?;
+    Ok(())
+}
+
+/// The remaining steps, which run again if the command was interrupted.
+fn finish(arguments: &InitArguments, master: &Master, secrets: &Secrets) -> Result<()> {
     let entry = master.administrator()?;
     let pins: Vec<String> = Pin::of(&entry.authority)
         .iter()
@@ -71,6 +111,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         kubeconfig = master.kubeconfig().display(),
         pins = pins.join(" "),
     ));
+    secrets.notices().for_each(|notice| say(&notice));
     say(&deploy::backup::secret_notice(&master.dir)?);
     warn_about_backup_target(&master.settings);
     // At last: there is a master, whatever is wrong with that file.

@@ -1,35 +1,33 @@
 //! `trireme join`: makes this machine part of a cluster, as a node or as a master.
+//!
+//! - [`bundle`]: what a master gets from the others; [`repeat`]: a machine that has joined before.
 
-use std::collections::BTreeMap;
+mod bundle;
+mod repeat;
+
 use std::net::IpAddr;
 use std::path::{Path, PathBuf, absolute};
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
-use client::bootstrap_token::{CLUSTER_INFO, CLUSTER_INFO_NAMESPACE, SECRET_NAMESPACE, Token};
-use client::remote::{Config, Remote, Source, masters};
-use client::{Identity, errors};
+use client::remote::{Config, masters};
 use controllers::node::Node;
 use deploy::config::runtime_socket;
-use deploy::join::bundle::{Bundle, BundleKey};
-use deploy::join::discovery::{self, Found};
-use deploy::join::objects::{BUNDLE_KEY, BUNDLE_SECRET, bundle_name};
+use deploy::join::bundle::Bundle;
+use deploy::join::discovery::Found;
+use deploy::join::secret::JoinSecret;
 use deploy::kubeconfig::{self, Credentials, Entry};
-use deploy::master::{Start, address, witness_settings};
+use deploy::master::{Master, RECEIPT_FILE, Shared, Start, address, witness_settings};
 use deploy::preflight;
 use deploy::systemd::Unit;
-use kube::Client;
-use seams::{Seams, Tasks};
-use serde_json::{Value, json};
-use tokio::time::{Instant, sleep};
+use serde_json::json;
 
 use crate::base::output::{complain, say};
 use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, JoinArguments};
+use crate::commands::discovery::{self, Discovery, get};
 use crate::commands::init;
+use crate::commands::receipt::{self, NODE_RECEIPT, Receipt, Repetition};
 use crate::commands::status::regions::joining;
 use crate::roles::node::certificate;
 
@@ -40,41 +38,103 @@ const READ_REPLICA: [(&str, &str); 3] = [
     ("enable-scheduler", "false"),
 ];
 
-/// How long the signature for a new token may take: another master's controllers may have to take over first.
-const SIGNATURE_TIMEOUT: Duration = Duration::from_secs(60);
-/// The delay before the wait is reported.
-const REPORT_AFTER: Duration = Duration::from_secs(3);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-
 /// Runs the command.
 pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
-    let token: Token = arguments.token.parse()?;
-    check(&arguments)?;
-    let runtime = node_runtime(&arguments)?;
-    let progress = Progress::start("verifying the cluster");
-    let seams = Seams::real();
-    let tasks = seams.tasks();
-    let found = discover(&arguments, &token, &seams, &tasks).await?;
-    let trusted = Config {
-        servers: vec![arguments.server.to_string()],
-        ca: Some(Source::Bytes(found.authority.clone())),
-        token: Some(Source::Bytes(token.to_string().into_bytes())),
-        ..Config::default()
+    let secret = discovery::secret(&arguments.secret)?;
+    let (token, timeout) = match &secret {
+        Some(secret) => (secret.token().clone(), Some(arguments.discovery_timeout.0)),
+        None => (
+            arguments.token.as_deref().unwrap_or_default().parse()?,
+            None,
+        ),
     };
-    let api = connect(&trusted, &seams, &tasks)?;
-    progress.step("joining");
-    match &arguments.certificate_key {
-        Some(key) => become_master(&arguments, &token, key, &api).await,
-        None => become_node(&arguments, runtime.as_deref(), found, &api, &seams, &tasks).await,
+    let discovery = Discovery::new(
+        arguments.server.to_string(),
+        token,
+        &arguments.pins,
+        timeout,
+    );
+    let receipt = Receipt::of_command(secret.as_ref(), None)?;
+    match arguments.is_master() {
+        true => join_master(&arguments, &discovery, secret.as_ref(), receipt).await,
+        false => join_node(&arguments, &discovery, receipt).await,
     }
 }
 
-/// Rejects what can be rejected without contacting the cluster.
-fn check(arguments: &JoinArguments) -> Result<()> {
-    let machine = &arguments.machine;
-    if arguments.certificate_key.is_some() {
-        return Ok(init::master(machine)?.check(&Start::Join(Vec::new()))?);
+async fn join_master(
+    arguments: &JoinArguments,
+    discovery: &Discovery,
+    secret: Option<&JoinSecret>,
+    receipt: Receipt,
+) -> Result<()> {
+    let master = init::master(&arguments.machine)?;
+    let receipt = match receipt.of_member(&master.dir)? {
+        Some(earlier) => {
+            if receipt.compare(&earlier) == Repetition::OtherAccess {
+                repeat::ensure_same_cluster(discovery, &master.dir, &earlier).await?;
+            }
+            earlier
+        }
+        None => become_master(arguments, &master, discovery, secret, receipt).await?,
+    };
+    let (kind, unit) = match (arguments.witness, arguments.read_replica) {
+        (true, _) => ("witness", Unit::Witness),
+        (_, true) => ("read replica", Unit::Master),
+        _ => ("master", Unit::Master),
+    };
+    if receipt.is_finished {
+        say(&receipt::unchanged(kind));
+        return Ok(());
     }
+    say(&format!(
+        "{} has joined as a {kind}. Start it with:\n{}",
+        master.name,
+        init::start_of(unit, &master.dir)?
+    ));
+    if let Some(path) = &arguments.machine.kubeconfig {
+        let master = master.inheriting(&Shared::read(&master.dir)?)?;
+        master.administrator()?.merge_into(path)?;
+    }
+    receipt.finish(&master.dir.join(RECEIPT_FILE))
+}
+
+async fn join_node(
+    arguments: &JoinArguments,
+    discovery: &Discovery,
+    mut receipt: Receipt,
+) -> Result<()> {
+    check_node(arguments)?;
+    let name = node_name(arguments)?;
+    let dir = &arguments.machine.dir;
+    receipt.ignore("--set");
+    if repeat::is_joined(discovery, dir, &receipt).await? {
+        say(&receipt::unchanged("node"));
+        return Ok(());
+    }
+    let runtime = node_runtime(arguments)?;
+    let progress = Progress::start("verifying the cluster");
+    let join = async |found: Found| {
+        progress.step("joining");
+        become_node(arguments, &name, runtime.as_deref(), found, discovery).await
+    };
+    discovery.retry(join).await?;
+    receipt.finish(&dir.join(NODE_RECEIPT))
+}
+
+fn node_name(arguments: &JoinArguments) -> Result<String> {
+    let name = match &arguments.machine.name {
+        Some(name) => name.clone(),
+        None => init::node_name()?,
+    };
+    if let Some(why) = api::name::dns_1123_subdomain(&name).first() {
+        bail!("{name:?} is not a valid node name ({why}): give another with --name");
+    }
+    Ok(name)
+}
+
+/// Rejects what can be rejected without contacting the cluster.
+fn check_node(arguments: &JoinArguments) -> Result<()> {
+    let machine = &arguments.machine;
     if !machine.set.is_empty() {
         bail!(
             "--set is for masters: put a node's settings into {}",
@@ -90,7 +150,7 @@ fn check(arguments: &JoinArguments) -> Result<()> {
 /// The CRI socket of a real node on a machine that passed the preflight checks; `None` for masters and
 /// hollow nodes.
 fn node_runtime(arguments: &JoinArguments) -> Result<Option<PathBuf>> {
-    if arguments.hollow || arguments.certificate_key.is_some() {
+    if arguments.hollow {
         return Ok(None);
     }
     let runtime = match &arguments.container_runtime_endpoint {
@@ -114,121 +174,53 @@ fn node_runtime(arguments: &JoinArguments) -> Result<Option<PathBuf>> {
     Ok(runtime)
 }
 
-fn connect(config: &Config, seams: &Seams, tasks: &Tasks) -> Result<Client> {
-    let access = Remote::access("trireme", config, seams, tasks)?;
-    Ok(access.client(&Identity::Component, None))
-}
-
-/// Learns the cluster's authority from what everyone may read; the server is not trusted until the
-/// signature and the pin say so.
-async fn discover(
-    arguments: &JoinArguments,
-    token: &Token,
-    seams: &Seams,
-    tasks: &Tasks,
-) -> Result<Found> {
-    let anybody = Config {
-        servers: vec![arguments.server.to_string()],
-        is_insecure: true,
-        ..Config::default()
-    };
-    let api = connect(&anybody, seams, tasks)?;
-    let path = format!("/api/v1/namespaces/{CLUSTER_INFO_NAMESPACE}/configmaps/{CLUSTER_INFO}");
-    let began = Instant::now();
-    let mut is_told = false;
-    loop {
-        let map = get(&api, &path).await;
-        let judged = match map {
-            Err(error) if errors::is_not_found(&error) || errors::is_forbidden(&error) => {
-                discovery::judge(&BTreeMap::new(), token, &arguments.pins)
-            }
-            Err(error) => {
-                let server = &arguments.server;
-                let why = || {
-                    format!(
-                        "cannot read cluster-info from {server}: check the URL and that the master is running"
-                    )
-                };
-                return Err(error).with_context(why);
-            }
-            Ok(map) => {
-                let data = serde_json::from_value(map["data"].clone()).unwrap_or_default();
-                discovery::judge(&data, token, &arguments.pins)
-            }
-        };
-        match judged {
-            // A new token is signed with within moments.
-            Err(discovery::DiscoveryError::Unknown(id)) if began.elapsed() < SIGNATURE_TIMEOUT => {
-                if !is_told && began.elapsed() > REPORT_AFTER {
-                    is_told = true;
-                    complain(&format!(
-                        "the cluster does not know the token {id} yet: waiting for up to {} seconds",
-                        SIGNATURE_TIMEOUT.as_secs()
-                    ));
-                }
-                sleep(POLL_INTERVAL).await;
-            }
-            judged => return Ok(judged?),
-        }
-    }
-}
-
-async fn get(api: &Client, path: &str) -> Result<Value, kube::Error> {
-    let request = http::Request::get(path).body(Vec::new());
-    api.request(request.map_err(kube::Error::HttpError)?).await
-}
-
 /// Takes what the other masters handed over. The store enters its members by itself when it starts:
 /// its certificate is of the peers' authority.
 async fn become_master(
     arguments: &JoinArguments,
-    token: &Token,
-    key: &BundleKey,
-    api: &Client,
-) -> Result<()> {
-    let path = |name: &str| format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{name}");
-    let secret = match get(api, &path(&bundle_name(token))).await {
-        // The token may be from an older release.
-        Err(error) if errors::is_forbidden(&error) || errors::is_not_found(&error) => {
-            get(api, &path(BUNDLE_SECRET)).await.map_err(|_| error)
-        }
-        secret => secret,
+    master: &Master,
+    discovery: &Discovery,
+    secret: Option<&JoinSecret>,
+    mut receipt: Receipt,
+) -> Result<Receipt> {
+    master.check(&Start::Join(Vec::new()))?;
+    let progress = Progress::start("verifying the cluster");
+    let fetch = async |found: Found| -> Result<(Bundle, Found)> {
+        progress.step("joining");
+        let api = discovery.client(&found)?;
+        let bundle = match (secret, &arguments.certificate_key) {
+            (Some(secret), _) => bundle::request(&api, secret).await?,
+            (None, Some(key)) => bundle::download(&api, &discovery.token, key).await?,
+            (None, None) => bail!("a master needs --secret-file or --certificate-key"),
+        };
+        Ok((bundle, found))
     };
-    let secret = secret.context("cannot read the certificate bundle of this token: run `trireme token create --master` on a master")?;
-    let sealed = secret["data"][BUNDLE_KEY].as_str().unwrap_or_default();
-    let bundle = Bundle::open(&STANDARD.decode(sealed)?, key)?;
-    let mut master = init::master(&arguments.machine)?.inheriting(&bundle.shared)?;
-    let (kind, unit) = if arguments.witness {
+    let (mut bundle, found) = discovery.retry(fetch).await?;
+    if arguments.witness {
+        receipt.pins = repeat::pins(&found.authority);
+    }
+    receipt.add_to(&mut bundle.shared)?;
+    let mut master = master.inheriting(&bundle.shared)?;
+    if arguments.witness {
         master.join_as_witness(&bundle)?;
         if !bundle.shared.has_encryption() {
             complain(
                 "warning: the witness will hold all Secrets unencrypted: run `trireme secrets enable` on a master",
             );
         }
-        ("witness", Unit::Witness)
-    } else if arguments.read_replica {
-        master
-            .settings
-            .extend(READ_REPLICA.map(|(key, value)| (key.into(), value.into())));
-        master.join(&bundle)?;
-        ("read replica", Unit::Master)
     } else {
+        if arguments.read_replica {
+            master
+                .settings
+                .extend(READ_REPLICA.map(|(key, value)| (key.into(), value.into())));
+        }
         master.join(&bundle)?;
-        ("master", Unit::Master)
-    };
+    }
     let warnings = layout_warnings(&master.dir, arguments.witness, &bundle).await;
     for warning in warnings.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {
         complain(&format!("warning: {warning}"));
     }
-    say(&format!(
-        "{} has joined as a {kind}. Start it with:\n{}",
-        master.name,
-        init::start_of(unit, &master.dir)?
-    ));
-    match &arguments.machine.kubeconfig {
-        Some(path) => Ok(master.administrator()?.merge_into(path)?),
-        None => Ok(()),
-    }
+    Ok(receipt)
 }
 
 /// The warnings that `trireme status` will show once the member in `dir` runs. A witness has no credentials to ask for
@@ -254,19 +246,12 @@ async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Resul
 /// masters: the one that was asked may be dead when the node starts.
 async fn become_node(
     arguments: &JoinArguments,
+    name: &str,
     runtime: Option<&Path>,
     found: Found,
-    api: &Client,
-    seams: &Seams,
-    tasks: &Tasks,
+    discovery: &Discovery,
 ) -> Result<()> {
-    let name = match &arguments.machine.name {
-        Some(name) => name.clone(),
-        None => init::node_name()?,
-    };
-    if let Some(why) = api::name::dns_1123_subdomain(&name).first() {
-        bail!("{name:?} is not a valid node name ({why}): give another with --name");
-    }
+    let (api, seams) = (&discovery.client(&found)?, &discovery.seams);
     // Of clusters that kubeadm made too, whoever joins may ask for nodes.
     if let Ok(node) = get(api, &format!("/api/v1/nodes/{name}")).await
         && client::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
@@ -278,7 +263,7 @@ async fn become_node(
     let dir = absolute(&arguments.machine.dir).context("cannot find the current directory")?;
     let file = |name: &str| dir.join(name);
     let (certificate, way) = (file("node.pem"), file("node.kubeconfig"));
-    certificate::obtain(&name, api, &certificate).await?;
+    certificate::obtain(name, api, &certificate).await?;
     let entry = Entry {
         name: "trireme".into(),
         server: found.server,
@@ -288,7 +273,7 @@ async fn become_node(
     entry.merge_into(&way)?;
     // Who joins may not ask for the masters; a node may.
     let own = Config::kubeconfig(&way, None, &*seams.disk)?;
-    let known = masters::look(&connect(&own, seams, tasks)?, &own.servers).await;
+    let known = masters::look(&discovery.connect(&own)?, &own.servers).await;
     kubeconfig::set_servers(
         &way,
         &known.context("cannot list the masters with the node's new certificate")?,

@@ -30,11 +30,12 @@ use member::Member;
 const NODE_FILE: &str = "node.yaml";
 
 /// The files and directories that `init`, `join` and the roles write, in the order of deletion.
-const FILES: [&str; 17] = [
+const FILES: [&str; 18] = [
     "trireme-server.service",
     "trireme-node.service",
     "trireme-store.service",
     "admin.kubeconfig",
+    super::receipt::NODE_RECEIPT,
     "node.kubeconfig",
     "node.pem",
     "node.pem.previous",
