@@ -86,6 +86,11 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     if let Some(dir) = &arguments.dir {
         report.certificates.extend(certificates::of_machine(dir)?);
     }
+    match connection.as_ref().map(certificates::master_authorities) {
+        Some(Ok(all)) if !all.is_empty() => report.authorities = all,
+        Some(Err(error)) => complain(&format!("warning: {}", chain(&error))),
+        _ => {}
+    }
     let troubles = report.troubles();
     match arguments.output {
         Format::Table => {
@@ -175,6 +180,7 @@ struct Report {
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
     certificates: Vec<Certificate>,
+    authorities: Vec<Certificate>,
     backups: Vec<backups::Report>,
     /// Problems of webhooks, which do not make the control plane unhealthy.
     webhooks: Vec<String>,
@@ -227,6 +233,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         masters,
         leaders: leaders.unwrap_or_default(),
         certificates,
+        authorities: Vec::from_iter(cluster.and_then(certificates::api_authority)),
         webhooks: webhooks.unwrap_or_default(),
         upgrade: upgrade.and_then(Result::ok),
         unopened: None,
@@ -258,7 +265,7 @@ impl Report {
             .reports
             .iter()
             .map(|one| members::row(one, leader));
-        let certificates = self.certificates.iter();
+        let certificates = self.certificates.iter().chain(&self.authorities);
         let certificates = certificates.map(|one| certificates::row(one, self.now));
         let parts: [(&[&str], Vec<Vec<String>>); 5] = [
             (&members::HEAD, members.collect()),
@@ -292,7 +299,7 @@ impl Report {
             .reports
             .iter()
             .map(|one| members::document(one, leader));
-        let certificates = self.certificates.iter();
+        let certificates = self.certificates.iter().chain(&self.authorities);
         let certificates = certificates.map(|one| certificates::document(one, self.now));
         let topology = self.regions.as_ref().map(regions::Report::document);
         let parts = [
@@ -327,6 +334,8 @@ impl Report {
     fn warnings(&self) -> Vec<String> {
         let mut lines = Vec::from_iter(self.masters.iter().flat_map(masters::warnings));
         lines.extend(self.backups.iter().flat_map(backups::warnings));
+        let authorities = self.authorities.iter();
+        lines.extend(authorities.filter_map(|one| certificates::authority_warning(one, self.now)));
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
         let others = self.webhooks.iter().chain(&self.manifests).cloned();
         lines.extend(others.chain(layout).map(|one| format!("warning: {one}")));

@@ -1,9 +1,10 @@
 //! How long certificates are good: as servers show them, and as files hold them.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use client::remote::shown;
 use deploy::pki::Validity;
 use deploy::pki::ledger::Ledger;
@@ -14,6 +15,11 @@ use tokio::time::timeout;
 
 use super::PATIENCE;
 use super::masters::late;
+use crate::base::access::Cluster;
+use crate::cli::Connection;
+
+/// Time enough to plan a rotation; the alert `TriremeAuthorityExpiring` has the same.
+const AUTHORITY_NOTICE: Duration = Duration::from_secs(90 * 86_400);
 
 /// A certificate and whose it is.
 pub(super) struct Certificate {
@@ -49,6 +55,46 @@ pub(super) fn of_machine(dir: &Path) -> Result<Vec<Certificate>> {
     Ok(own.collect())
 }
 
+/// The authority that the kubeconfig trusts. Its bundle may hold unused ones, so the last to expire counts.
+pub(super) fn api_authority(cluster: &Cluster) -> Option<Certificate> {
+    let all = Validity::of_bundle(&cluster.authority().ok()??);
+    Some(Certificate {
+        of: "authority api-ca".into(),
+        validity: all.into_iter().max_by_key(|one| one.until)?,
+    })
+}
+
+/// The authorities of the master whose credentials reach the store, if any. During a rotation all of a bundle are in
+/// use, so the first to expire counts.
+pub(super) fn master_authorities(store: &Connection) -> Result<Vec<Certificate>> {
+    let Some(pki) = store.cacert.as_deref().and_then(Path::parent) else {
+        return Ok(Vec::new());
+    };
+    let ledger = Ledger::open(pki)?;
+    let names = BTreeSet::from_iter(ledger.requests().map(|(_, authority, _)| authority));
+    let read = |name: &str| -> Result<Certificate> {
+        let path = pki.join(format!("{name}.crt"));
+        let unreadable = || format!("cannot read a certificate from {}", path.display());
+        let all = Validity::of_bundle(&std::fs::read(&path).with_context(unreadable)?);
+        let first = all.into_iter().min_by_key(|one| one.until);
+        Ok(Certificate {
+            of: format!("authority {name}"),
+            validity: first.with_context(unreadable)?,
+        })
+    };
+    names.into_iter().map(read).collect()
+}
+
+/// Authorities are not renewed automatically.
+pub(super) fn authority_warning(one: &Certificate, now: SystemTime) -> Option<String> {
+    let verb = if one.validity.until <= now {
+        "expired"
+    } else {
+        "expires"
+    };
+    (one.validity.until < now + AUTHORITY_NOTICE).then(|| format!("warning: {} {verb} at {}: replace it with `trireme certs rotate` and `trireme certs retire`", one.of, until(one)))
+}
+
 pub(super) const HEAD: [&str; 3] = ["CERTIFICATE OF", "EXPIRES", "DAYS LEFT"];
 
 pub(super) fn row(one: &Certificate, now: SystemTime) -> Vec<String> {
@@ -72,6 +118,13 @@ pub(super) fn troubles(one: &Certificate, now: SystemTime) -> Option<String> {
             until(one)
         ));
     }
+    if now < one.validity.from {
+        let from = Timestamp::try_from(one.validity.from).unwrap_or_default();
+        return Some(format!(
+            "{}: the certificate is not valid before {from}: check the clocks",
+            one.of
+        ));
+    }
     let is_overdue = one.validity.is_overdue(now);
     is_overdue.then(|| format!("{}: the certificate expires at {}", one.of, until(one)))
 }
@@ -89,8 +142,6 @@ fn days_left(one: &Certificate, now: SystemTime) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use super::*;
 
     #[test]
@@ -107,6 +158,11 @@ mod tests {
         assert_eq!(troubles(&of(30), now), None);
         assert!(troubles(&of(5), now).unwrap().contains("expires"));
         assert!(troubles(&of(0), now).unwrap().contains("expired"));
+        assert!(
+            troubles(&of(30), now - 91 * day)
+                .unwrap()
+                .contains("not valid before")
+        );
         assert_eq!(row(&of(30), now)[2], "30");
     }
 }
