@@ -1,5 +1,6 @@
 //! Whole masters, looked at through an unmodified kubectl of another release.
 
+mod access;
 mod commands;
 mod console;
 mod diagnosis;

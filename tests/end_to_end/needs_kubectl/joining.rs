@@ -78,6 +78,7 @@ fn machines_become_a_cluster() {
             && kubectl.path(&["node", n.name], is_ready) == "True"
     });
     until("it renews its certificate", || certificate() != shown);
+    assert!(n.dir.join("node.pem.previous").exists());
     let twin = refused(&[&invitation[..], &n.flags].concat());
     assert!(twin.contains("a node named n is already Ready"), "{twin}");
 
