@@ -196,7 +196,7 @@ fn warn_about_backup_target(settings: &[(String, String)]) {
     };
     let hazard = match dir.starts_with("/tmp") || dir.starts_with("/var/tmp") {
         true => Some(format!(
-            "under systemd, {} is private to the service and deleted when it stops",
+            "{} is in a temporary directory, whose files the system may delete",
             dir.display()
         )),
         false => {
