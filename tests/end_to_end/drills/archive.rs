@@ -185,8 +185,7 @@ fn failed_restores_change_nothing(host: &Host, folder: &str, secret: &str) {
 }
 
 #[test]
-#[ignore = "half a minute: make soak"]
-fn soak_backups_are_on_by_default_expire_and_stop_before_the_disk_is_full() {
+fn backups_are_on_by_default_expire_and_stop_before_the_disk_is_full() {
     const DIR: &str = "/var/lib/trireme/store-backups";
     drill(|site| {
         let master = site.host("m1");

@@ -39,8 +39,7 @@ fn serve(masters: &[&Host], names: &str) {
 }
 
 #[test]
-#[ignore = "restores three masters twice"]
-fn soak_running_masters_and_one_that_was_off_follow_a_restore_in_place_and_back() {
+fn running_masters_and_one_that_was_off_follow_a_restore_in_place_and_back() {
     drill(|site: &Site| {
         let masters = site.cluster(3, "");
         let (m1, m2, m3) = (&masters[0], &masters[1], &masters[2]);
@@ -84,8 +83,7 @@ fn soak_running_masters_and_one_that_was_off_follow_a_restore_in_place_and_back(
 }
 
 #[test]
-#[ignore = "restores a master and a read replica twice"]
-fn soak_a_read_replica_that_joins_during_the_next_restore_in_place_follows_both() {
+fn a_read_replica_that_joins_during_the_next_restore_in_place_follows_both() {
     drill(|site: &Site| {
         let (master, replica) = (
             &site.cluster(1, "--vip 10.0.0.100")[0],
@@ -127,8 +125,7 @@ fn soak_a_read_replica_that_joins_during_the_next_restore_in_place_follows_both(
 }
 
 #[test]
-#[ignore = "restores two masters"]
-fn soak_a_promoted_read_replica_stays_a_voter_after_a_restore_in_place() {
+fn a_promoted_read_replica_stays_a_voter_after_a_restore_in_place() {
     drill(|site: &Site| {
         let (master, replica) = (&site.cluster(1, "")[0], &site.host("replica"));
         replica.join_master(master, "--read-replica");
@@ -147,8 +144,7 @@ fn soak_a_promoted_read_replica_stays_a_voter_after_a_restore_in_place() {
 }
 
 #[test]
-#[ignore = "restores two masters and a witness three times"]
-fn soak_an_old_quorum_and_a_rival_restore_in_place_end_in_one_cluster() {
+fn an_old_quorum_and_a_rival_restore_in_place_end_in_one_cluster() {
     drill(|site: &Site| {
         let masters = site.cluster(2, "");
         let (m1, m2, witness) = (&masters[0], &masters[1], &site.host("witness"));

@@ -11,8 +11,7 @@ fn status(master: &Host) -> Value {
 }
 
 #[test]
-#[ignore = "starts five machines"]
-fn soak_two_masters_and_a_witness_survive_the_loss_of_a_region() {
+fn two_masters_and_a_witness_survive_the_loss_of_a_region() {
     drill(|site: &Site| {
         let m1 = &site.cluster(1, "--region a --zone a-1 --set election-timeout=600ms")[0];
         let [m2, witness, replica, node] = ["m2", "w", "r", "n"].map(|name| site.host(name));

@@ -144,8 +144,7 @@ pub(super) fn whoami(host: &Host, token: &str) -> String {
 }
 
 #[test]
-#[ignore = "starts two clusters"]
-fn soak_a_backup_without_keys_restores_with_a_copy_of_pki() {
+fn a_backup_without_keys_restores_with_a_copy_of_pki() {
     drill(|site: &Site| {
         let old = site.cluster(1, "").remove(0);
         let kubectl = old.kubectl();
@@ -182,8 +181,7 @@ fn soak_a_backup_without_keys_restores_with_a_copy_of_pki() {
 }
 
 #[test]
-#[ignore = "moves each of three masters"]
-fn soak_masters_change_their_addresses_one_by_one() {
+fn masters_change_their_addresses_one_by_one() {
     drill(|site: &Site| {
         let mut masters = site.cluster(3, "");
         let addresses = ["10.0.0.11", "10.0.0.12", "10.0.0.13"];
@@ -218,8 +216,7 @@ fn soak_masters_change_their_addresses_one_by_one() {
 }
 
 #[test]
-#[ignore = "restarts a master"]
-fn soak_certificates_follow_the_settings() {
+fn certificates_follow_the_settings() {
     drill(|site: &Site| {
         let mut master = site.cluster(1, "").remove(0);
         let file = |master: &Host| {

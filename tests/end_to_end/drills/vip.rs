@@ -242,8 +242,7 @@ fn soak_no_request_fails_while_the_holders_restart() {
 }
 
 #[test]
-#[ignore = "three masters through four faults"]
-fn soak_an_ipv6_address_moves_too() {
+fn an_ipv6_address_moves_too() {
     const VIP: &str = "fd00::100";
     drill(|site| {
         let own = "fd00::fe/64".parse().unwrap();
