@@ -90,6 +90,9 @@ pub enum MasterError {
     /// The settings cannot be used.
     #[error("{0}")]
     Config(#[from] ConfigError),
+    /// The master would not run with its settings and files.
+    #[error("{0}")]
+    Rejected(String),
     /// The settings cannot be written down.
     #[error("the settings cannot be written: {0}")]
     Settings(String),

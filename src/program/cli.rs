@@ -36,7 +36,7 @@ pub(crate) use explain::ExplainArguments;
 pub(crate) use groups::with_groups;
 pub(crate) use join::{
     CertsArguments, CertsCommand, InitArguments, JoinArguments, MACHINE_DIR, MachineArguments,
-    ResetArguments, SecretArguments, TokenArguments, TokenCommand,
+    NetworkChecks, ResetArguments, SecretArguments, TokenArguments, TokenCommand,
 };
 pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use kubeconfig::KubeconfigArguments;

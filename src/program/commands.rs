@@ -18,6 +18,7 @@ pub(crate) mod kubeconfig;
 pub(crate) mod man;
 pub(crate) mod member;
 pub(crate) mod migrate;
+mod preflight;
 mod receipt;
 pub(crate) mod recover;
 pub(crate) mod region;

@@ -12,6 +12,7 @@ mod leaders;
 mod load_balancers;
 mod metrics;
 mod operator;
+mod preflight;
 mod regions;
 mod staleness;
 mod standalone;

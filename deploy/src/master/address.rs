@@ -1,6 +1,9 @@
 //! Validation of the address that an operator gives a machine.
 
-use std::net::IpAddr;
+use std::io;
+use std::net::{IpAddr, ToSocketAddrs};
+
+use nix::ifaddrs::getifaddrs;
 
 use super::MasterError;
 use crate::config::values::Url;
@@ -17,6 +20,30 @@ pub fn validate(address: &str) -> Result<(), MasterError> {
         Some(problem) => Err(MasterError::Address(address.into(), problem)),
         None => Ok(()),
     }
+}
+
+/// The addresses of this machine's interfaces.
+///
+/// # Errors
+/// If the kernel does not list them.
+pub fn of_machine() -> io::Result<Vec<IpAddr>> {
+    let addresses = getifaddrs()?.filter_map(|interface| {
+        let address = interface.address?;
+        let v4 = address.as_sockaddr_in().map(|v4| IpAddr::V4(v4.ip()));
+        v4.or_else(|| address.as_sockaddr_in6().map(|v6| IpAddr::V6(v6.ip())))
+    });
+    Ok(addresses.collect())
+}
+
+/// The addresses of a host name, or an IP address itself.
+///
+/// # Errors
+/// If the name cannot be resolved.
+pub fn resolve(host: &str) -> io::Result<Vec<IpAddr>> {
+    Ok((host, 0)
+        .to_socket_addrs()?
+        .map(|found| found.ip())
+        .collect())
 }
 
 fn problem(address: &str) -> Option<&'static str> {

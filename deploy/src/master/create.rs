@@ -15,7 +15,9 @@ use super::{
     failed, gone, unwritable,
 };
 use crate::config::values::{InitialMember, Url};
-use crate::config::{ApiConfig, ControllersConfig, StoreConfig, UNITS_NOTE, differing};
+use crate::config::{
+    ApiConfig, ControllersConfig, ServerConfig, StoreConfig, UNITS_NOTE, differing,
+};
 use crate::files;
 use crate::join::bundle::Bundle;
 use crate::pki::Authority;
@@ -50,12 +52,16 @@ impl Master {
     ///
     /// # Errors
     /// As [`Master::create`], or if its name, address or settings conflict with the cluster's.
-    pub fn join(&self, bundle: &Bundle) -> Result<(), MasterError> {
+    #[cfg(test)]
+    pub(crate) fn join(&self, bundle: &Bundle) -> Result<(), MasterError> {
         self.create(&bundle.shared, Start::Join(self.peers_to_join(bundle)?))
     }
 
     /// The peer URLs in the bundle, unless this machine conflicts with the cluster.
-    pub(super) fn peers_to_join(&self, bundle: &Bundle) -> Result<Vec<Url>, MasterError> {
+    ///
+    /// # Errors
+    /// If its name, address or settings do.
+    pub fn peers_to_join(&self, bundle: &Bundle) -> Result<Vec<Url>, MasterError> {
         if bundle.names.contains(&self.name) {
             return Err(MasterError::Named(self.name.clone()));
         }
@@ -128,10 +134,23 @@ impl Master {
     /// # Errors
     /// As [`Master::check`], or if the settings are invalid or a file cannot be written.
     pub fn create(&self, shared: &Shared, start: Start) -> Result<(), MasterError> {
+        self.create_validated(shared, start, |_| Ok(()))
+    }
+
+    /// As [`Master::create`], but `validate` sees the settings once all files that they name are in place.
+    ///
+    /// # Errors
+    /// As [`Master::create`], or that of `validate`.
+    pub fn create_validated(
+        &self,
+        shared: &Shared,
+        start: Start,
+        validate: impl FnOnce(&ServerConfig) -> Result<(), MasterError>,
+    ) -> Result<(), MasterError> {
         self.check(&start)?;
         let master = self.inheriting(shared)?;
         self.all_or_nothing(&start, |created| {
-            master.write(shared, start.clone(), created)
+            master.write(shared, start.clone(), created, validate)
         })
     }
 
@@ -196,6 +215,7 @@ impl Master {
         shared: &Shared,
         start: Start,
         created: &mut Vec<PathBuf>,
+        validate: impl FnOnce(&ServerConfig) -> Result<(), MasterError>,
     ) -> Result<(), MasterError> {
         let pki = self.pki();
         files::private_dir(&pki).map_err(failed("create", &pki))?;
@@ -229,8 +249,8 @@ impl Master {
             format!("# Written by `trireme init` or `trireme join`, once.\n{UNITS_NOTE}\n{text}");
         let path = self.config_file();
         files::create(&path, text.as_bytes(), files::PUBLIC).map_err(failed("create", &path))?;
-        super::settings(&self.dir)?;
         super::kubeconfigs::record(&self.dir, &self.api_url().to_string())?;
+        validate(&super::settings(&self.dir)?)?;
         let path = self.kubeconfig();
         let text = self.administrator()?.text();
         files::replace(&path, text.as_bytes(), files::SECRET).map_err(failed("write", &path))

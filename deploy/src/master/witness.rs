@@ -34,7 +34,7 @@ impl Master {
     /// Creates a witness instead of a master, from the bundle of a master.
     ///
     /// # Errors
-    /// As [`Master::join`], or if a setting is not one of the store.
+    /// As [`Master::create`] and [`Master::peers_to_join`], or if a setting is not one of the store.
     pub fn join_as_witness(&self, bundle: &Bundle) -> Result<(), MasterError> {
         let start = Start::Join(self.peers_to_join(bundle)?);
         let path = self.dir.join(WITNESS_FILE);

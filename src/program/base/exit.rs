@@ -4,6 +4,7 @@
 use std::fmt;
 
 use deploy::config::ConfigError;
+use deploy::master::MasterError;
 use raft_store::member::{FailureKind, StartError};
 
 /// Something failed that may pass.
@@ -56,7 +57,12 @@ pub(crate) fn code(error: &anyhow::Error) -> u8 {
         if let Some(said) = cause.downcast_ref::<Said>() {
             return Some(said.code);
         }
-        if cause.is::<ConfigError>() {
+        if cause.is::<ConfigError>()
+            || matches!(
+                cause.downcast_ref::<MasterError>(),
+                Some(MasterError::Rejected(_))
+            )
+        {
             return Some(SETTINGS);
         }
         let stopped = cause.downcast_ref::<Stopped>().map(|stopped| stopped.kind);

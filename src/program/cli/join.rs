@@ -75,6 +75,14 @@ pub(crate) struct SecretArguments {
     pub(crate) secret: Option<String>,
 }
 
+/// The checks of addresses and ranges.
+#[derive(Debug, Clone, Copy, Args)]
+pub(crate) struct NetworkChecks {
+    /// Accept an address that no interface has, as behind one-to-one NAT, and overlapping ranges
+    #[arg(long)]
+    pub(crate) skip_network_checks: bool,
+}
+
 /// `trireme init`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
@@ -103,6 +111,8 @@ pub(crate) struct InitArguments {
     pub(crate) node_secret_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
+    #[command(flatten)]
+    pub(crate) checks: NetworkChecks,
 }
 
 /// `trireme join`.
@@ -170,6 +180,8 @@ pub(crate) struct JoinArguments {
     pub(crate) hollow: bool,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
+    #[command(flatten)]
+    pub(crate) checks: NetworkChecks,
 }
 
 impl JoinArguments {

@@ -15,6 +15,7 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
+use crate::commands::preflight;
 use crate::commands::receipt::{self, Receipt, Repetition};
 use secrets::Secrets;
 
@@ -68,24 +69,17 @@ fn create(
     secrets: &Secrets,
     receipt: &Receipt,
 ) -> Result<()> {
+    preflight::own_address(&master.address, arguments.checks)?;
     check_vip(&master.settings)?;
-    // The server checks this one only when it starts.
-    for (_, range) in master
-        .settings
-        .iter()
-        .filter(|(key, _)| key == "service-cluster-ip-range")
-    {
-        if let Err(why) = apiserver::allocation::Settings::of_blocks(range) {
-            bail!("service-cluster-ip-range: {why}");
-        }
-    }
     let mut shared = Shared::default();
     if let Some(dir) = &arguments.authorities {
         shared.import_authorities(dir)?;
     }
     secrets.add_to(&mut shared, master)?;
     receipt.add_to(&mut shared)?;
-    master.create(&shared, Start::Found)?;
+    master.create_validated(&shared, Start::Found, |config| {
+        preflight::new_master(master, config, arguments.checks)
+    })?;
     Ok(())
 }
 

@@ -27,6 +27,7 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, JoinArguments};
 use crate::commands::discovery::{self, Discovery, get};
 use crate::commands::init;
+use crate::commands::preflight::{new_master, own_address};
 use crate::commands::receipt::{self, NODE_RECEIPT, Receipt, Repetition};
 use crate::commands::status::regions::joining;
 use crate::roles::node::certificate;
@@ -184,6 +185,7 @@ async fn become_master(
     mut receipt: Receipt,
 ) -> Result<Receipt> {
     master.check(&Start::Join(Vec::new()))?;
+    own_address(&master.address, arguments.checks)?;
     let progress = Progress::start("verifying the cluster");
     let fetch = async |found: Found| -> Result<(Bundle, Found)> {
         progress.step("joining");
@@ -214,7 +216,10 @@ async fn become_master(
                 .settings
                 .extend(READ_REPLICA.map(|(key, value)| (key.into(), value.into())));
         }
-        master.join(&bundle)?;
+        let start = Start::Join(master.peers_to_join(&bundle)?);
+        master.create_validated(&bundle.shared, start, |config| {
+            new_master(&master, config, arguments.checks)
+        })?;
     }
     let warnings = layout_warnings(&master.dir, arguments.witness, &bundle).await;
     for warning in warnings.unwrap_or_else(|error| vec![joining::unchecked(&error)]) {

@@ -68,7 +68,12 @@ fn a_joining_master_gets_authorities_settings_and_files() {
         m1.sh("trireme token create --master");
         assert_fails(&m2, &printed, "placeholder");
         let join = |address| printed.trim().replace("ADDRESS", address);
-        assert_fails(&m2, &join("10.0.0.1"), "the address of another master");
+        assert_fails(&m2, &join("10.0.0.1"), "not an address of this machine");
+        assert_fails(
+            &m2,
+            &join("10.0.0.1 --skip-network-checks"),
+            "the address of another master",
+        );
         let own = format!("{} --set cluster-name=red", join("10.0.0.2"));
         assert_fails(&m2, &own, "must be equal on all masters");
         assert_eq!(m2.sh("ls -A /etc/trireme"), "");

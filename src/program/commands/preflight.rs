@@ -1,0 +1,110 @@
+//! What `init` and `join` check before they set up a master: its settings, and whether they fit this machine.
+
+use std::fmt::Display;
+use std::io::ErrorKind;
+use std::net::TcpListener;
+
+use anyhow::{Context, Result, bail, ensure};
+use deploy::config::{Problem, ServerConfig};
+use deploy::master::{Master, MasterError, Shared, address, network};
+
+use crate::base::output::{chain, complain};
+use crate::cli::NetworkChecks;
+use crate::roles::validate;
+
+/// Rejects an `--address` that is not this machine's.
+pub(super) fn own_address(host: &str, checks: NetworkChecks) -> Result<()> {
+    address::validate(host)?;
+    let own = address::of_machine().context("cannot list this machine's addresses")?;
+    let problem = match address::resolve(host) {
+        Ok(found) if found.iter().any(|ip| ip.is_loopback() || own.contains(ip)) => return Ok(()),
+        Ok(_) => format!("is not an address of this machine, which has {own:?}"),
+        Err(error) => format!("cannot be resolved: {error}"),
+    };
+    reject(format!("--address {host} {problem}"), checks)
+}
+
+/// Checks a master whose files have just been written, and prints warnings.
+pub(super) fn new_master(
+    master: &Master,
+    config: &ServerConfig,
+    checks: NetworkChecks,
+) -> Result<(), MasterError> {
+    let check = || -> Result<()> {
+        // Backups and joining masters need every file. This also bounds their sizes before they are parsed.
+        Shared::read(&master.dir)?;
+        let overlaps = new_overlaps(master, config);
+        if !overlaps.is_empty() && !checks.skip_network_checks {
+            return reject(overlaps.join("\n"), checks);
+        }
+        validate::settings(config, Some(config))?
+            .iter()
+            .for_each(warn);
+        warn_of_other_addresses(master, config)?;
+        listeners(config, checks)
+    };
+    check().map_err(|error| MasterError::Rejected(chain(&error)))
+}
+
+/// The overlaps that this master brings. A cluster that lives with its own must still be able to replace a master.
+fn new_overlaps(master: &Master, config: &ServerConfig) -> Vec<String> {
+    let containing = |host: &str| {
+        let addresses = address::resolve(host).unwrap_or_default().into_iter();
+        Vec::from_iter(
+            addresses.flat_map(|ip| network::containing(config, "this master's address", ip)),
+        )
+    };
+    let mut found = containing(&master.address);
+    let peers = &config.store.join;
+    if peers.is_empty() {
+        let of_settings = network::overlaps(config);
+        found.retain(|one| !of_settings.contains(one));
+        found.extend(of_settings);
+    } else if peers.iter().any(|peer| !containing(&peer.host).is_empty()) {
+        found.clear();
+    }
+    found.iter().map(describe).collect()
+}
+
+/// Only a warning: they may be those of a node on this machine, or of a network that no pod needs.
+fn warn_of_other_addresses(master: &Master, config: &ServerConfig) -> Result<()> {
+    let others = address::of_machine()?
+        .into_iter()
+        .filter(|ip| ip.to_string() != master.address);
+    for problem in others.flat_map(|ip| network::containing(config, "this machine's address", ip)) {
+        warn(describe(&problem));
+    }
+    Ok(())
+}
+
+/// A port in use is only a warning: its owner may be the server that this master replaces.
+fn listeners(config: &ServerConfig, checks: NetworkChecks) -> Result<()> {
+    for (key, url) in network::listeners(config) {
+        ensure!(url.port != 0, "{key}: other machines cannot reach port 0");
+        let Err(error) = TcpListener::bind(url.authority()) else {
+            continue;
+        };
+        let problem = format!("{key}: cannot listen on {}: {error}", url.authority());
+        match error.kind() {
+            ErrorKind::AddrInUse | ErrorKind::PermissionDenied => warn(problem),
+            _ => reject(problem, checks)?,
+        }
+    }
+    Ok(())
+}
+
+fn reject(problem: String, checks: NetworkChecks) -> Result<()> {
+    if !checks.skip_network_checks {
+        bail!("{problem}\nIf that is intended, pass --skip-network-checks.");
+    }
+    warn(problem);
+    Ok(())
+}
+
+fn describe(problem: &Problem) -> String {
+    format!("{}: {}", problem.key, problem.message)
+}
+
+fn warn(problem: impl Display) {
+    complain(&format!("warning: {problem}"));
+}
