@@ -185,14 +185,14 @@ pub(crate) enum Command {
     /// To upgrade, replace the binary and restart, one master at a time. Until the upgrade is
     /// finalized, masters can be rolled back in the same way.
     Upgrade(UpgradeArguments),
-    /// Show the health of store members, API servers, leaders and certificates
+    /// Show the health of the cluster: quorum, masters, nodes and certificates
     ///
-    /// Queries every component in parallel, with a timeout of a few seconds, and exits non-zero if one
-    /// is unhealthy. Store members are found through --endpoints, environment variables or --data, the
+    /// Queries every component in parallel, with a timeout of a few seconds, and exits non-zero if the
+    /// control plane is unhealthy. Store members are found through --endpoints, environment variables or --data, the
     /// rest through the kubeconfig. With none of these it shows your `trireme dev` cluster, or else the
     /// cluster that this machine is a master of.
     Status(StatusArguments),
-    /// Explain why a pod is pending, a rollout is stuck, or an object is still Terminating
+    /// Explain why an object is pending, stuck, failing or still Terminating
     ///
     /// For a pod it also runs the scheduler's plugins against every node. It changes nothing and works
     /// with any cluster.

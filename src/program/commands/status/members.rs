@@ -270,7 +270,8 @@ pub(super) fn has_leader(report: &Report) -> Option<bool> {
 
 /// Whether a further request to the member would probably only wait as well.
 pub(super) fn has_timed_out(report: &Report) -> bool {
-    matches!(report.answer, Err(Error::Timeout))
+    let error = report.answer.as_ref().err();
+    error.is_some_and(|error| error.to_string().contains("timed out"))
 }
 
 /// How far the log of the leader goes, as it says itself.
