@@ -27,6 +27,19 @@ use crate::job::Job;
 use crate::merge;
 use crate::note::{self, Note};
 
+/// The first time of a CronJob's `schedule` and `timeZone` after `after`; `None` if there is none for years.
+///
+/// # Errors
+///
+/// Upstream's message for an invalid schedule or zone.
+pub fn next_cron_time(
+    schedule: &str,
+    zone: Option<&str>,
+    after: Timestamp,
+) -> Result<Option<Timestamp>, String> {
+    Ok(timetable::Timetable::in_zone(schedule, zone)?.next(after))
+}
+
 /// Starts jobs by the clock.
 pub(crate) struct CronJobs {
     context: Context,

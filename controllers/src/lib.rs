@@ -101,4 +101,5 @@ pub mod volumes;
 
 pub use context::Context;
 pub use controller::{Again, Controller, Error, Row};
+pub use cronjob::next_cron_time;
 pub use settings::Settings;

@@ -231,13 +231,7 @@ fn due_by(
 }
 
 fn timetable(cron: &CronJob) -> Result<Timetable, String> {
-    let spec = &cron.spec;
-    match &spec.time_zone {
-        Some(zone) if !spec.schedule.contains("TZ") => {
-            Timetable::parse(&format!("TZ={zone} {}", spec.schedule))
-        }
-        _ => Timetable::parse(&spec.schedule),
-    }
+    Timetable::in_zone(&cron.spec.schedule, cron.spec.time_zone.as_deref())
 }
 
 /// From when on times count.

@@ -30,6 +30,14 @@ impl Timetable {
         })
     }
 
+    /// Like [`Self::parse`], with a CronJob's `timeZone` for a schedule that names none.
+    pub(crate) fn in_zone(schedule: &str, zone: Option<&str>) -> Result<Self, String> {
+        match zone {
+            Some(zone) if !schedule.contains("TZ") => Self::parse(&format!("TZ={zone} {schedule}")),
+            _ => Self::parse(schedule),
+        }
+    }
+
     /// The first time after another; none if there is none for years.
     pub(crate) fn next(&self, after: Timestamp) -> Option<Timestamp> {
         let after = Timestamp::from_second(after.as_second()).ok()?;

@@ -14,6 +14,7 @@ use super::Format;
 Examples:
   trireme explain pod web-0 -n shop          why it is pending or not ready
   trireme explain deployment/web -o json     why its rollout is stuck
+  trireme explain pvc data                   why it is not bound; also job, cronjob, hpa, service, pdb, node
   trireme explain namespace shop             why it is still Terminating
   trireme explain widgets.example.com blue   the same for any object
   trireme explain pod web-0 --kubeconfig k --scheduler-config profiles.yaml"

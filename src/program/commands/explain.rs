@@ -1,20 +1,29 @@
-//! `trireme explain`: why an object is pending, stuck in its rollout, or still Terminating. It only reads the API, with
+//! `trireme explain`: why an object is pending, stuck, failing or still Terminating. It only reads the API, with
 //! the user's credentials, so it works with any cluster.
 //!
-//! - [`discovery`] and [`observe`] read the [`facts`]
-//! - [`terminating`], [`rollout`] and [`pods`] derive a [`report`] from them, without IO
+//! - [`discovery`] and [`observe`] read the [`facts`]; [`related`] selects them
+//! - [`terminating`], [`pods`], [`rollout`], [`jobs`], [`volumes`], [`services`], [`autoscalers`], [`budgets`], [`nodes`] and,
+//!   for all other kinds, [`conditions`] derive a [`report`] from them, without IO
 //! - [`scheduling`] runs the scheduler's plugins on a pod
 
+mod autoscalers;
+mod budgets;
+mod conditions;
 pub(super) mod discovery;
 mod facts;
+mod jobs;
+mod nodes;
 mod observe;
 mod pods;
+mod related;
 mod report;
 mod rollout;
 mod scheduling;
+mod services;
 mod terminating;
 #[cfg(test)]
 mod tests;
+mod volumes;
 
 use std::time::Duration;
 
@@ -30,7 +39,7 @@ use crate::cli::{ExplainArguments, Format};
 use crate::roles::control_plane::settings;
 use discovery::Wanted;
 use facts::Facts;
-use report::{Finding, Report, State};
+use report::{Report, State};
 
 pub(super) use facts::{items, text as text_of};
 pub(super) use observe::escape;
@@ -133,43 +142,20 @@ impl Answer {
 /// Picks the explanation that fits the subject.
 fn report(facts: &Facts) -> Report {
     let subject = &facts.subject;
-    let mut report = if subject.is_terminating() {
-        terminating::report(facts)
-    } else if subject.is("", "Pod") {
-        pods::report(facts)
-    } else if rollout::applies(subject) {
-        rollout::report(facts)
-    } else {
-        other(facts)
+    let mut report = match subject.group_kind() {
+        _ if subject.is_terminating() => terminating::report(facts),
+        _ if rollout::applies(subject) => rollout::report(facts),
+        ("", "Pod") => pods::report(facts),
+        ("", "Node") => nodes::report(facts),
+        ("", "Service") => services::report(facts),
+        ("", "PersistentVolumeClaim") => volumes::claim(facts),
+        ("", "PersistentVolume") => volumes::volume(facts),
+        ("batch", "Job") => jobs::job(facts),
+        ("batch", "CronJob") => jobs::cron_job(facts),
+        ("autoscaling", "HorizontalPodAutoscaler") => autoscalers::report(facts),
+        ("policy", "PodDisruptionBudget") => budgets::report(facts),
+        _ => conditions::report(facts),
     };
     report.unreadable.clone_from(&facts.unreadable);
     report
-}
-
-/// An object of any other kind, by the conventional conditions and its Warning events.
-fn other(facts: &Facts) -> Report {
-    let subject = &facts.subject;
-    let failing = subject
-        .conditions()
-        .filter(|condition| match condition.kind {
-            "Ready" | "Available" | "Established" => condition.status != "True",
-            "Failed" | "Degraded" | "Stalled" | "ReplicaFailure" => condition.status == "True",
-            _ => false,
-        });
-    let mut findings: Vec<Finding> = failing
-        .map(|condition| Finding::new(subject, condition.to_string()))
-        .collect();
-    let (state, summary) = match findings.is_empty() {
-        true => (
-            State::Healthy,
-            "is not being deleted, and no condition reports a failure",
-        ),
-        false => (State::Unhealthy, "reports a failure"),
-    };
-    findings.extend(
-        facts
-            .warning(subject)
-            .map(|warning| Finding::new(subject, warning)),
-    );
-    Report::new(subject, state, summary, findings)
 }

@@ -1,6 +1,6 @@
 //! The input of an explanation: the subject and the objects around it, as they were read.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,6 +14,8 @@ pub(super) struct Facts {
     pub(super) subject: Object,
     /// Its contents, dependents or pods, depending on its kind and finalizers.
     pub(super) related: Vec<Object>,
+    /// The kinds whose lists were read to the end.
+    pub(super) complete: HashSet<String>,
     /// The nodes of pods with a problem; `None` is one that does not exist. Unreadable ones have no entry.
     pub(super) nodes: HashMap<String, Option<Object>>,
     /// The latest Warning event of each object, by UID.
@@ -53,7 +55,23 @@ pub(super) fn number(value: &Value) -> i64 {
     value.as_i64().unwrap_or_default()
 }
 
+/// A timestamp; `None` for anything else.
+pub(super) fn time(value: &Value) -> Option<Timestamp> {
+    text(value).parse().ok()
+}
+
 impl Facts {
+    /// Whether an object of this kind that is not among the related ones is known to be absent.
+    pub(super) fn has_all(&self, kind: &str) -> bool {
+        self.complete.contains(kind)
+    }
+
+    pub(super) fn of_kind(&self, kind: &'static str) -> impl Iterator<Item = &Object> {
+        self.related
+            .iter()
+            .filter(move |one| one.resource.kind == kind)
+    }
+
     pub(super) fn pods(&self) -> impl Iterator<Item = &Object> {
         self.related.iter().filter(|one| one.is("", "Pod"))
     }
@@ -82,6 +100,10 @@ impl Facts {
 impl Object {
     pub(super) fn is(&self, group: &str, kind: &str) -> bool {
         self.resource.group == group && self.resource.kind == kind
+    }
+
+    pub(super) fn group_kind(&self) -> (&str, &str) {
+        (&self.resource.group, &self.resource.kind)
     }
 
     pub(super) fn metadata(&self) -> &Value {
@@ -114,7 +136,17 @@ impl Object {
 
     /// For a pod, this is the end of its grace period.
     pub(super) fn deletion_time(&self) -> Option<Timestamp> {
-        text(&self.metadata()["deletionTimestamp"]).parse().ok()
+        time(&self.metadata()["deletionTimestamp"])
+    }
+
+    pub(super) fn creation_time(&self) -> Option<Timestamp> {
+        time(&self.metadata()["creationTimestamp"])
+    }
+
+    /// Whether a status or a condition names an earlier generation as the one that it describes.
+    pub(super) fn is_newer_than(&self, status: &Value) -> bool {
+        let observed = number(&status["observedGeneration"]);
+        observed != 0 && observed < number(&self.metadata()["generation"])
     }
 
     pub(super) fn finalizers(&self) -> impl Iterator<Item = &str> {
@@ -124,21 +156,20 @@ impl Object {
     pub(super) fn conditions(&self) -> impl Iterator<Item = Condition<'_>> {
         items(&self.status()["conditions"])
             .iter()
-            .map(|one| Condition {
-                kind: text(&one["type"]),
-                status: text(&one["status"]),
-                reason: text(&one["reason"]),
-                message: text(&one["message"]),
-            })
+            .map(Condition::of)
     }
 
     pub(super) fn condition(&self, kind: &str) -> Option<Condition<'_>> {
         self.conditions().find(|condition| condition.kind == kind)
     }
 
+    /// The condition, if it is True.
+    pub(super) fn holds(&self, kind: &str) -> Option<Condition<'_>> {
+        self.condition(kind).filter(|one| one.status == "True")
+    }
+
     pub(super) fn is_ready(&self) -> bool {
-        self.condition("Ready")
-            .is_some_and(|ready| ready.status == "True")
+        self.holds("Ready").is_some()
     }
 
     /// The arguments that name it to kubectl, quoted for a shell.
@@ -163,6 +194,17 @@ impl fmt::Display for Object {
             self.resource.qualified(&self.resource.kind),
             self.name()
         )
+    }
+}
+
+impl<'a> Condition<'a> {
+    pub(super) fn of(value: &'a Value) -> Self {
+        Condition {
+            kind: text(&value["type"]),
+            status: text(&value["status"]),
+            reason: text(&value["reason"]),
+            message: text(&value["message"]),
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use tokio::time::{Duration, timeout};
 
 use super::discovery::{self, Discovery, Resource, Wanted};
 use super::facts::{Facts, Object, text};
-use super::{rollout, terminating};
+use super::{related, terminating};
 use crate::base::access::Cluster;
 
 const JSON: &str = "application/json";
@@ -72,7 +72,7 @@ pub(super) async fn facts(
         subject.namespace()
     };
 
-    let mut listings = related(&subject, &discovery);
+    let mut listings = listings(&subject, &discovery);
     // The events of cluster-scoped objects are in another namespace.
     let of_subject = scope
         .is_none()
@@ -85,6 +85,7 @@ pub(super) async fn facts(
         format!("&fieldSelector={selector}"),
         JSON,
     ));
+    let kinds = Vec::from_iter(listings.iter().map(|one| one.resource.kind.clone()));
     let lists = listings
         .into_iter()
         .map(|listing| list(client.clone(), listing, scope.map(str::to_string)));
@@ -93,6 +94,9 @@ pub(super) async fn facts(
         .collect()
         .await;
     let (objects, failures): (Vec<_>, Vec<_>) = lists.into_iter().unzip();
+    let complete = (kinds.into_iter().zip(&failures))
+        .filter_map(|(kind, failure)| failure.is_none().then_some(kind))
+        .collect();
     let (events, related) = objects
         .into_iter()
         .flatten()
@@ -102,6 +106,7 @@ pub(super) async fn facts(
         now: clock::now(&*cluster.seams.clock),
         subject,
         related,
+        complete,
         nodes: HashMap::new(),
         warnings: warnings(events),
         stale: discovery.stale.clone(),
@@ -124,28 +129,23 @@ async fn discover(client: &kube::Client) -> Result<Discovery> {
 }
 
 /// The lists that can explain the subject.
-fn related(subject: &Object, discovery: &Discovery) -> Vec<Listing> {
+fn listings(subject: &Object, discovery: &Discovery) -> Vec<Listing> {
     let of_kind = |api_version: &str, kind: &str, query: &str, accept| {
         listing(discovery, api_version, kind, query.into(), accept)
     };
     let has = |finalizer: &str| subject.finalizers().any(|known| known == finalizer);
     if !subject.is_terminating() {
-        if !rollout::applies(subject) {
-            return Vec::new();
-        }
-        // `matchExpressions` are left out: ownership narrows the result.
-        let labels = subject.spec()["selector"]["matchLabels"]
-            .as_object()
-            .into_iter()
-            .flatten();
-        let labels = Vec::from_iter(labels.map(|(key, value)| format!("{key}={}", text(value))));
-        let query = format!("&labelSelector={}", escape(&labels.join(",")));
-        let sets = of_kind("apps/v1", "ReplicaSet", &query, METADATA)
-            .filter(|_| subject.is("apps", "Deployment"));
-        return sets
-            .into_iter()
-            .chain(of_kind("v1", "Pod", &query, JSON))
-            .collect();
+        let queries = related::queries(subject).into_iter();
+        let listings = queries.filter_map(|query| {
+            // ReplicaSets only link a Deployment to its pods.
+            let accept = if query.kind == "ReplicaSet" {
+                METADATA
+            } else {
+                JSON
+            };
+            of_kind(query.api_version, query.kind, &query.parameters, accept)
+        });
+        return listings.collect();
     }
     if subject.is("", "Namespace") || has(terminating::FOREGROUND) {
         let is_confined = subject.is("", "Namespace") || subject.resource.is_namespaced;

@@ -111,7 +111,26 @@ pub(super) fn stopping(facts: &Facts, pod: &Object) -> Option<Delay> {
     )))
 }
 
+/// The delays of several pods, terminating ones included.
+pub(super) fn delays<'a>(facts: &Facts, pods: impl IntoIterator<Item = &'a Object>) -> Vec<Delay> {
+    let of_pod = |pod: &Object| match pod.is_terminating() {
+        true => stopping(facts, pod),
+        false => delay(facts, pod),
+    };
+    pods.into_iter().filter_map(of_pod).collect()
+}
+
+/// The findings, obstacles first.
+pub(super) fn findings(mut delays: Vec<Delay>) -> Vec<Finding> {
+    delays.sort_by_key(|delay| !delay.is_blocked());
+    delays.into_iter().map(Delay::finding).collect()
+}
+
 impl Delay {
+    pub(super) fn is_blocked(&self) -> bool {
+        matches!(self, Delay::Blocked(_))
+    }
+
     pub(super) fn finding(self) -> Finding {
         let (Delay::Transient(finding) | Delay::Blocked(finding)) = self;
         finding

@@ -9,18 +9,26 @@ use super::facts::Object;
 
 /// The text shows this many causes; JSON has all.
 const SHOWN_MAX: usize = 20;
+/// The text cuts a reason off at this many characters: a custom resource's message can have a megabyte.
+const REASON_CHARS_MAX: usize = 2000;
+
+pub(super) const CHECK_CONTROLLERS: &str =
+    "If that lasts, check that kube-controller-manager's Lease is held: trireme status";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) enum State {
+    /// Its status proves that it works. The absence of failures does not.
     Healthy,
-    /// A pod without a node.
+    /// It has not started: a pod without a node, a claim without a consumer, a suspended Job.
     Pending,
-    /// A rollout that is incomplete, without a known obstacle.
+    /// Under way, without a known obstacle.
     Progressing,
-    /// A rollout with an obstacle.
+    /// Held up by an obstacle.
     Stuck,
     Unhealthy,
     Terminating,
+    /// The evidence is missing, outdated or unreadable.
+    Unknown,
 }
 
 /// One cause.
@@ -93,7 +101,7 @@ impl Report {
                 None => hidden += 1,
             }
         }
-        let mut out = printable(&self.summary);
+        let mut out = abridged(&self.summary);
         for (finding, others) in groups {
             let others = if others > 0 {
                 format!(" and {others} more")
@@ -104,7 +112,7 @@ impl Report {
                 out,
                 "\n\n- {}{others}: {}",
                 printable(&finding.object),
-                printable(&finding.reason)
+                abridged(&finding.reason)
             );
             for line in finding.advice.iter().flat_map(|advice| advice.lines()) {
                 let _ = write!(out, "\n  {}", printable(line));
@@ -134,6 +142,13 @@ impl Report {
 
     pub(super) fn document(&self) -> Value {
         json!(self)
+    }
+}
+
+fn abridged(text: &str) -> String {
+    match text.char_indices().nth(REASON_CHARS_MAX) {
+        Some((end, _)) => format!("{}...", printable(&text[..end])),
+        None => printable(text),
     }
 }
 

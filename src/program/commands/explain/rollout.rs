@@ -1,4 +1,4 @@
-//! Why the rollout of a Deployment, StatefulSet or DaemonSet is incomplete.
+//! Why the rollout of a Deployment, StatefulSet, DaemonSet, ReplicaSet or ReplicationController is incomplete.
 
 use super::facts::{Facts, Object, number, text};
 use super::pods::{self, Delay};
@@ -17,6 +17,12 @@ pub(super) fn applies(object: &Object) -> bool {
     ["Deployment", "StatefulSet", "DaemonSet"]
         .iter()
         .any(|kind| object.is("apps", kind))
+        || is_replica_set(object)
+}
+
+/// These keep a number of pods and never update them.
+fn is_replica_set(object: &Object) -> bool {
+    object.is("apps", "ReplicaSet") || object.is("", "ReplicationController")
 }
 
 pub(super) fn report(facts: &Facts) -> Report {
@@ -63,15 +69,15 @@ pub(super) fn report(facts: &Facts) -> Report {
             .into_iter()
             .flat_map(|pod| pod_delays(facts, pod)),
     );
-    let (state, word) = match delays
-        .iter()
-        .any(|delay| matches!(delay, Delay::Blocked(_)))
-    {
+    let (state, word) = match delays.iter().any(Delay::is_blocked) {
         true => (State::Stuck, "is stuck"),
+        false if !facts.has_all("Pod") => (
+            State::Unknown,
+            "is incomplete, and the state of its pods is unknown",
+        ),
         false => (State::Progressing, "is rolling out"),
     };
-    delays.sort_by_key(|delay| matches!(delay, Delay::Transient(_)));
-    let mut findings: Vec<Finding> = delays.into_iter().map(Delay::finding).collect();
+    let mut findings = pods::findings(delays);
     let seconds = number(&workload.spec()["minReadySeconds"]);
     if findings.is_empty() && seconds > 0 {
         findings.push(Finding::new(
@@ -93,7 +99,11 @@ fn counts(workload: &Object) -> Counts {
         },
         false => Counts {
             desired: number(&workload.spec()["replicas"]),
-            updated: status("updatedReplicas"),
+            updated: status(if is_replica_set(workload) {
+                "replicas"
+            } else {
+                "updatedReplicas"
+            }),
             available: status("availableReplicas"),
             existing: status("replicas"),
         },
@@ -126,10 +136,10 @@ fn holds(workload: &Object) -> Option<Finding> {
     Some(Finding::new(workload, reason).advise(advice))
 }
 
-/// The failures that the controller reports: in conditions for a Deployment, in events for the others.
+/// The failures that the controller reports: in conditions for Deployments and replica sets, in events for the others.
 fn failures(facts: &Facts, lacks_pods: bool) -> Vec<Finding> {
     let workload = &facts.subject;
-    if !workload.is("apps", "Deployment") {
+    if !workload.is("apps", "Deployment") && !is_replica_set(workload) {
         let warning = facts.warning(workload).filter(|_| lacks_pods);
         return Vec::from_iter(warning.map(|warning| Finding::new(workload, warning)));
     }

@@ -5,15 +5,12 @@ use std::collections::HashSet;
 use serde_json::json;
 
 use super::facts::{Facts, Object, items, number, quote, text};
-use super::pods;
-use super::report::{Finding, Report, State};
+use super::report::{CHECK_CONTROLLERS, Finding, Report, State};
+use super::{pods, volumes};
 
 pub(super) const FOREGROUND: &str = "foregroundDeletion";
 pub(super) const CLAIM_PROTECTION: &str = "kubernetes.io/pvc-protection";
 pub(super) const CRD_CLEANUP: &str = "customresourcecleanup.apiextensions.k8s.io";
-
-const CHECK_CONTROLLERS: &str =
-    "If that lasts, check that kube-controller-manager's Lease is held: trireme status";
 
 /// Finalizers of built-in controllers whose condition is not examined here.
 const BUILT_IN: [(&str, &str); 5] = [
@@ -148,14 +145,7 @@ fn awaited<'a>(facts: &'a Facts, object: &'a Object, finalizer: &str) -> Vec<&'a
 }
 
 fn uses(pod: &Object, claim: &Object) -> bool {
-    let mounts = |volume: &serde_json::Value| {
-        let ephemeral = format!("{}-{}", pod.name(), text(&volume["name"]));
-        volume["persistentVolumeClaim"]["claimName"] == claim.name()
-            || (volume["ephemeral"].is_object() && ephemeral == claim.name())
-    };
-    pod.namespace() == claim.namespace()
-        && pod.spec()["nodeName"].is_string()
-        && items(&pod.spec()["volumes"]).iter().any(mounts)
+    pod.spec()["nodeName"].is_string() && volumes::mounts(pod, claim)
 }
 
 fn finalizer(facts: &Facts, object: &Object, index: usize, name: &str) -> Finding {

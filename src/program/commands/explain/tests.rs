@@ -1,5 +1,7 @@
 //! States that a test cluster does not reach cheaply. `tests/end_to_end` has the others.
 
+mod kinds;
+
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -28,6 +30,15 @@ fn facts(subject: Object, related: Vec<Object>) -> Facts {
         now: "2026-01-01T01:00:00Z".parse().unwrap(),
         subject,
         related,
+        complete: [
+            "Pod",
+            "Job",
+            "StorageClass",
+            "PersistentVolume",
+            "EndpointSlice",
+        ]
+        .map(String::from)
+        .into(),
         nodes: HashMap::new(),
         warnings: HashMap::new(),
         stale: Vec::new(),

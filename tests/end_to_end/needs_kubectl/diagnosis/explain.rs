@@ -255,3 +255,79 @@ pub(super) fn mistakes_are_named(kubectl: &Kubectl) {
         );
     }
 }
+
+/// Waits until an object has a state and its explanation has a text.
+#[track_caller]
+fn is(kubectl: &Kubectl, line: &str, state: &str, part: &str) {
+    let state = format!(r#""state":"{state}""#);
+    says(kubectl, &format!("{line} -o json"), &[&state, part]);
+}
+
+pub(super) fn a_job_waits_for_a_claim_without_a_class(kubectl: &Kubectl) {
+    kubectl.apply(
+        "apiVersion: v1\nkind: PersistentVolumeClaim\nmetadata: {name: data}
+spec: {storageClassName: absent, accessModes: [ReadWriteOnce], resources: {requests: {storage: 1Gi}}}
+---\napiVersion: batch/v1\nkind: Job\nmetadata: {name: once}\nspec:\n  suspend: true\n  template:
+    metadata: {annotations: {hollow.trireme.io/run-for: 1s}}
+    spec:\n      restartPolicy: Never\n      containers: [{name: c, image: c}]
+      volumes: [{name: data, persistentVolumeClaim: {claimName: data}}]",
+    );
+    let (job, claim) = ("job once -n jobs", "pvc data -n jobs");
+    is(
+        kubectl,
+        claim,
+        "Stuck",
+        "StorageClass absent does not exist",
+    );
+    follow(kubectl, &says(kubectl, job, &["is suspended"]));
+    is(kubectl, job, "Stuck", "cannot be scheduled");
+
+    kubectl.apply(
+        "apiVersion: v1\nkind: PersistentVolume\nmetadata: {name: spare}
+spec: {storageClassName: absent, accessModes: [ReadWriteOnce], capacity: {storage: 1Gi}, hostPath: {path: /spare}}",
+    );
+    is(kubectl, claim, "Healthy", "is bound to the volume spare");
+    is(kubectl, job, "Healthy", "is complete");
+    kubectl.must(&["delete", "job/once", "pvc/data", "--wait=false"]);
+    follow(
+        kubectl,
+        &says(
+            kubectl,
+            "pv spare",
+            &["was released by the claim jobs/data"],
+        ),
+    );
+    is(kubectl, "pv spare", "Healthy", "is available");
+}
+
+pub(super) fn a_service_a_budget_and_an_autoscaler_lack_their_pods(kubectl: &Kubectl) {
+    kubectl.apply(
+        "apiVersion: v1\nkind: Service\nmetadata: {name: web}\nspec: {selector: {app: web}, ports: [{port: 80}]}
+---\napiVersion: v1\nkind: Service\nmetadata: {name: typo}\nspec: {selector: {app: web}, ports: [{port: 80, targetPort: htp}]}
+---\napiVersion: policy/v1\nkind: PodDisruptionBudget\nmetadata: {name: web}
+spec: {minAvailable: 1, selector: {matchExpressions: [{key: app, operator: In, values: [web]}]}}
+---\napiVersion: autoscaling/v2\nkind: HorizontalPodAutoscaler\nmetadata: {name: web}
+spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: absent}, maxReplicas: 2}",
+    );
+    let (service, budget) = ("svc web -n selectors", "pdb web -n selectors");
+    is(
+        kubectl,
+        service,
+        "Unhealthy",
+        "no pod matches its selector app=web",
+    );
+    is(kubectl, budget, "Pending", "matches no pod");
+    kubectl.apply(&workload("ReplicaSet", "web", "replicas: 1"));
+    is(kubectl, service, "Healthy", "has ready endpoints");
+    is(kubectl, "svc typo -n selectors", "Unhealthy", "htp");
+    is(kubectl, budget, "Stuck", "it requires every pod");
+    kubectl.must(&["scale", "rs/web", "--replicas=2"]);
+    is(kubectl, budget, "Healthy", r#""unreadable":[]"#);
+    is(kubectl, "rs web -n selectors", "Healthy", "2 are available");
+    is(
+        kubectl,
+        "hpa web -n selectors",
+        "Stuck",
+        "cannot scale Deployment absent",
+    );
+}
