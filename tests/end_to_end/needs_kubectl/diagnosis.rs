@@ -1,7 +1,8 @@
-//! Finding out what is wrong: `trireme explain`, the alerts and the dashboard, and `trireme support-bundle`.
+//! Finding out what is wrong: `trireme status`, `trireme explain`, the alerts and the dashboard, and `trireme support-bundle`.
 
 mod explain;
 mod monitoring;
+mod status;
 mod support_bundle;
 
 use crate::support::stories::tell;
@@ -42,6 +43,11 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
             ("statefulsets", explain::a_stateful_set_keeps_a_broken_pod),
             ("daemonsets", explain::a_daemon_set_lacks_a_quota),
             ("dependents", explain::objects_wait_for_others),
+            ("jobs", explain::a_job_waits_for_a_claim_without_a_class),
+            (
+                "selectors",
+                explain::a_service_a_budget_and_an_autoscaler_lack_their_pods,
+            ),
             ("mistakes", explain::mistakes_are_named),
             ("secrets", support_bundle::plant_in_objects),
         ],

@@ -45,8 +45,9 @@ pub(super) async fn ask(client: &Client) -> Result<Members> {
     asked.extend(others);
     // That view may be outdated: a member that was just removed does not know it.
     let own = asked.iter().find_map(cluster);
-    let mut peers = asked.iter().filter(|one| cluster(one) == own);
-    let listed = peers
+    let listed = asked
+        .iter()
+        .filter(|one| cluster(one) == own)
         .find_map(|one| one.current.clone())
         .unwrap_or(presumed);
     let mut urls = endpoints(&listed);
