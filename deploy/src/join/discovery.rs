@@ -7,6 +7,8 @@ use std::path::Path;
 use std::str::FromStr;
 
 use api::kubeconfig::{Kubeconfig, Source};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
 use client::bootstrap_token::{KUBECONFIG_KEY, SIGNATURE_PREFIX, Token};
 use ring::digest::{SHA256, digest};
 use thiserror::Error;
@@ -109,6 +111,19 @@ pub struct Found {
     pub authority: Vec<u8>,
 }
 
+impl Found {
+    /// Those of its authorities that have one of the pins, as PEM.
+    pub fn pinned(&self, pins: &[Pin]) -> Vec<u8> {
+        let blocks = Pem::iter_from_buffer(&self.authority).filter_map(Result::ok);
+        let certificates = blocks.map(|block| {
+            let body = STANDARD.encode(block.contents);
+            format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n").into_bytes()
+        });
+        let is_pinned = |pem: &Vec<u8>| Pin::of(pem).iter().any(|pin| pins.contains(pin));
+        certificates.filter(is_pinned).flatten().collect()
+    }
+}
+
 /// Judges the data of the ConfigMap `cluster-info`. Without pins the signature alone decides, which
 /// everyone who knows the token can make.
 ///
@@ -188,6 +203,11 @@ mod tests {
             judge(&data, &token, &Pin::of(&other)),
             Err(DiscoveryError::Unpinned)
         );
+        let both = Found {
+            authority: [other.clone(), ca.clone()].concat(),
+            ..found
+        };
+        assert_eq!(Pin::of(&both.pinned(&pins)), pins);
         let stranger: Token = "zzzzzz.0123456789abcdef".parse().unwrap();
         assert_eq!(
             judge(&data, &stranger, &pins),

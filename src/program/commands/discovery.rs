@@ -83,10 +83,20 @@ impl Discovery {
 
     /// Reads `cluster-info` anonymously, and verifies its signature and pin.
     pub(super) async fn find(&self) -> Result<Found> {
+        let found = self.read(None).await?;
+        if self.timeout.is_none() || self.pins.is_empty() {
+            return Ok(found);
+        }
+        // Many machines have a join secret, and any of them could sign its own CA beside the pinned one.
+        self.read(Some(found.pinned(&self.pins))).await
+    }
+
+    async fn read(&self, authority: Option<Vec<u8>>) -> Result<Found> {
         let server = &self.server;
         let anonymous = Config {
             servers: vec![server.clone()],
-            is_insecure: true,
+            is_insecure: authority.is_none(),
+            ca: authority.map(Source::Bytes),
             ..Config::default()
         };
         let info = match get(&self.connect(&anonymous)?, &cluster_info_path()).await {
