@@ -22,6 +22,7 @@ mod regions;
 mod reset;
 mod restore;
 mod trial;
+mod unattended;
 mod undo;
 mod upgrade;
 mod vip;

@@ -47,7 +47,7 @@ fn machines_become_a_cluster() {
     let first = a.start_master(&told.replace("--config", &flags));
     let kubectl = a.is_served();
     kubectl.must(&["create", "secret", "generic", "early"]);
-    let again = refused(&[&["init".to_string()][..], &a.flags].concat());
+    let again = refused(&[&["init".into(), "--zone=b".to_string()][..], &a.flags].concat());
     assert!(again.contains("already exists"), "{again}");
 
     let join = |machine: &Machine, all: &[&Machine]| {
@@ -79,7 +79,9 @@ fn machines_become_a_cluster() {
     });
     until("it renews its certificate", || certificate() != shown);
     assert!(n.dir.join("node.pem.previous").exists());
-    let twin = refused(&[&invitation[..], &n.flags].concat());
+    assert!(n.must(&invitation).contains("nothing was changed"));
+    let twin = ["--name=n".into(), format!("--dir={}", n.file("twin"))];
+    let twin = refused(&[&invitation[..], &twin].concat());
     assert!(twin.contains("a node named n is already Ready"), "{twin}");
 
     // It learns of a master that came after it.
