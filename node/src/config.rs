@@ -10,6 +10,9 @@ use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Taint;
 use tokio::sync::watch;
 
+/// The resources that `system_reserved` may name.
+pub const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
+
 /// The transport of pod traffic between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodNetwork {
@@ -96,6 +99,8 @@ pub struct Config {
     pub max_pods: u32,
     /// Quantities by resource that are not allocatable to pods.
     pub system_reserved: BTreeMap<String, String>,
+    /// The data directory of a master on this machine, which is then protected from the pods.
+    pub master_data_dir: Option<PathBuf>,
     /// Hard eviction thresholds by signal, as quantities or percentages.
     pub eviction_hard: BTreeMap<String, String>,
     /// The disk usage in percent at which unused images are removed.
@@ -174,6 +179,7 @@ impl Config {
             cgroup_root: "/".into(),
             max_pods: 110,
             system_reserved: BTreeMap::new(),
+            master_data_dir: None,
             eviction_hard: eviction_hard.map(|(k, v)| (k.into(), v.into())).into(),
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,

@@ -3,9 +3,11 @@
 //!
 //! [`pressure`] turns observations into node conditions, [`victim`] ranks pods and [`limits`] checks
 //! storage limits; all three are pure. The two loops here act on them. They are separate, so that a
-//! long directory walk never delays the response to memory pressure.
+//! long directory walk never delays the response to memory pressure. [`master_disk`] is a third loop on
+//! the machine of a master.
 
 mod limits;
+mod master_disk;
 mod pressure;
 #[cfg(test)]
 mod tests;
@@ -82,6 +84,9 @@ pub(crate) fn start(
         pods,
         reclaimer,
     };
+    if let Some(dir) = ctx.config.master_data_dir.clone() {
+        ctx.spawn("master's disk", evictor.clone().guard_master_disk(dir));
+    }
     ctx.spawn("storage limits", evictor.clone().enforce_storage_limits());
     ctx.spawn("pressure eviction", evictor.relieve_pressure(sender));
     receiver

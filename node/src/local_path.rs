@@ -23,7 +23,7 @@ use crate::context::Context;
 use crate::files;
 use crate::volumes::cleanup;
 
-const ROOT: &str = "/var/lib/trireme-volumes";
+pub(crate) const ROOT: &str = "/var/lib/trireme-volumes";
 const PREFIX: &str = "local-path.trireme.io/";
 /// `true` on a Node whose agent serves requests.
 const SUPPORTED: &str = "trireme.io/local-path";

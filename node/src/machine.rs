@@ -5,7 +5,7 @@ use std::path::Path;
 
 use api::values::quantity::Quantity;
 
-use crate::config::Config;
+use crate::config::{Config, RESERVABLE};
 use crate::context::Amounts;
 use crate::files::if_exists;
 use crate::resources::amounts::{
@@ -15,6 +15,7 @@ use crate::resources::cgroups::Hierarchy;
 use crate::resources::kernel_files::{
     at, field, read, read_number, required_field, subdirectories,
 };
+use crate::resources::master;
 use crate::resources::thresholds::{self, Signal, Thresholds};
 
 /// The machine that the agent runs on.
@@ -25,6 +26,8 @@ pub(crate) struct Machine {
     pub(crate) allocatable: Amounts,
     /// The resources reserved for the system.
     pub(crate) reserved: Amounts,
+    /// Whether a master runs here too.
+    pub(crate) has_master: bool,
     pub(crate) thresholds: Thresholds,
     pub(crate) swap_bytes: u64,
     pub(crate) max_pids: i64,
@@ -49,7 +52,7 @@ impl Machine {
     pub(crate) fn detect(config: &Config) -> io::Result<Self> {
         let invalid = |message| io::Error::new(io::ErrorKind::InvalidInput, message);
         let thresholds = thresholds::parse(&config.eviction_hard).map_err(invalid)?;
-        let reserved = reserved(config).map_err(invalid)?;
+        let mut reserved = reserved(config).map_err(invalid)?;
         let (meminfo, stat) = (read("/proc/meminfo")?, read("/proc/stat")?);
         let is_cpu = |line: &&str| line.starts_with("cpu") && !line.starts_with("cpu ");
         let cpus = stat.lines().filter(is_cpu).count() as i64;
@@ -60,6 +63,13 @@ impl Machine {
             (EPHEMERAL_STORAGE.into(), filesystem_size(&config.root_dir)?),
             (PODS.into(), config.max_pods.into()),
         ]);
+        let has_master = config.master_data_dir.is_some();
+        if has_master {
+            reserved = master::reservation(&capacity)
+                .into_iter()
+                .chain(reserved)
+                .collect();
+        }
         let hierarchy = Hierarchy::detect()?;
         let mut hugetlb_sizes = Vec::new();
         for (size, pages) in hugepages()? {
@@ -72,6 +82,7 @@ impl Machine {
             allocatable: allocatable(&capacity, &reserved, &thresholds),
             capacity,
             reserved,
+            has_master,
             thresholds,
             swap_bytes: field(&meminfo, "SwapTotal:").unwrap_or(0) * 1024,
             max_pids: signed(max_pids()?),
@@ -102,7 +113,7 @@ pub(crate) fn max_pids() -> io::Result<u64> {
 
 fn reserved(config: &Config) -> Result<Amounts, String> {
     let parse = |(name, text): (&String, &String)| {
-        if ![CPU, MEMORY, EPHEMERAL_STORAGE, "pid"].contains(&name.as_str()) {
+        if !RESERVABLE.contains(&name.as_str()) {
             return Err(format!("cannot reserve {name:?} for the system"));
         }
         match Quantity::parse(text) {

@@ -1,10 +1,11 @@
 //! The resources of pods: their arithmetic ([`amounts`]), the values sent to the runtime
-//! ([`values`]), the [`cgroups`] that enforce them, and the eviction [`thresholds`].
+//! ([`values`]), the [`cgroups`] that enforce them, the eviction [`thresholds`], and the share of a [`master`].
 
 pub(crate) mod amounts;
 pub(crate) mod cgroups;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod kernel_files;
+pub(crate) mod master;
 pub(crate) mod thresholds;
 pub(crate) mod values;

@@ -5,7 +5,7 @@
 //! file systems. A value that cannot be read is left out, never reported as 0.
 
 mod cadvisor;
-mod disk;
+pub(crate) mod disk;
 mod exposition;
 mod network;
 mod resource_metrics;
@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View;
+use rustix::process::Pid;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -184,6 +185,26 @@ impl Stats {
             Storage::new(config, filesystems.as_deref(), pods, inner.ctx.now())
         })
         .await
+    }
+
+    /// The processes of some pods, by UID.
+    pub(crate) async fn processes(&self, pods: Vec<PodEntry>) -> BTreeMap<String, Vec<Pid>> {
+        self.blocking(move |inner| {
+            let list = |PodEntry { pod, .. }: PodEntry| {
+                let pids = inner
+                    .machine
+                    .hierarchy
+                    .all_processes(&inner.cgroups.parent(&pod));
+                Some((pod.uid().to_string(), readable(pids)?))
+            };
+            pods.into_iter().filter_map(list).collect()
+        })
+        .await
+    }
+
+    /// A directory on the runtime's image file system.
+    pub(crate) async fn image_dir(&self) -> Option<PathBuf> {
+        Some(self.filesystems().await?.images.clone())
     }
 
     /// Whether a pod still has its cgroup, which is removed after its volumes.

@@ -9,6 +9,7 @@ use super::amounts::{
     CPU, HUGEPAGES, MEMORY, Qos, all_containers, amount, amount_of, amounts, container_total,
     is_critical, limits, pod_limits, pod_requests, pod_total, qos_class, requests,
 };
+use super::master::MAX_POD_SHARES;
 use crate::context::Amounts;
 use crate::machine::Machine;
 use crate::runtime::cri;
@@ -55,10 +56,14 @@ impl Limits {
         let mut memory = amount_of(&machine.capacity, MEMORY);
         memory -= amount_of(&machine.reserved, MEMORY).min(memory);
         let reserved_pids = positive(amount_of(&machine.reserved, "pid"));
+        let mut shares = cpu_shares(amount_of(&machine.allocatable, CPU));
+        if machine.has_master {
+            shares = shares.min(MAX_POD_SHARES);
+        }
         Self {
             memory: positive(memory),
             pids: reserved_pids.and_then(|reserved| positive(machine.max_pids - reserved)),
-            ..Self::unlimited(cpu_shares(amount_of(&machine.allocatable, CPU)))
+            ..Self::unlimited(shares)
         }
     }
 

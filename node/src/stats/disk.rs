@@ -20,7 +20,7 @@ const DIRECTORY: OFlags = OFlags::DIRECTORY
     .union(OFlags::CLOEXEC);
 
 /// The size and use of the file system that holds `path`.
-pub(super) fn filesystem(path: &Path) -> io::Result<Filesystem> {
+pub(crate) fn filesystem(path: &Path) -> io::Result<Filesystem> {
     let stats = rustix::fs::statvfs(path).map_err(|error| at(path)(error.into()))?;
     let bytes = |blocks: u64| blocks.saturating_mul(stats.f_frsize);
     Ok(Filesystem {

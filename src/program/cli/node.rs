@@ -102,6 +102,9 @@ struct AgentFlags {
     /// Resources that are not allocatable to pods [default: none]
     #[arg(long, value_name = "RESOURCE=QUANTITY,...", help_heading = "Real node")]
     system_reserved: Vec<String>,
+    /// The data directory of a master on this machine, which the node then protects from its pods [default: none]
+    #[arg(long, value_name = "DIR", help_heading = "Real node")]
+    master_data_dir: Option<String>,
     /// Eviction thresholds; they replace all defaults [default: memory.available<100Mi,
     /// nodefs.available<10%, nodefs.inodesFree<5%, imagefs.available<15%, imagefs.inodesFree<5%]
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", help_heading = "Real node")]

@@ -37,6 +37,8 @@ pub struct AgentConfig {
     /// Resources that are not allocatable to pods, as `RESOURCE=QUANTITY`.
     #[serde(with = "texts")]
     pub system_reserved: Vec<Label>,
+    /// The data directory of a master on this machine, which the node then protects from its pods.
+    pub master_data_dir: Option<PathBuf>,
     /// Hard eviction thresholds, as `SIGNAL<QUANTITY` or `SIGNAL<PERCENT%`.
     #[serde(with = "texts")]
     pub eviction_hard: Vec<String>,
@@ -112,6 +114,7 @@ impl Default for AgentConfig {
             cgroup_root: "/".into(),
             max_pods: 110,
             system_reserved: Vec::new(),
+            master_data_dir: None,
             eviction_hard: eviction_hard.map(String::from).into(),
             image_gc_high_threshold: 85,
             image_gc_low_threshold: 80,
@@ -164,6 +167,11 @@ impl AgentConfig {
             ("root-dir", self.root_dir.is_absolute(), absolute),
             ("run-dir", self.run_dir.is_absolute(), absolute),
             ("log-dir", self.log_dir.is_absolute(), absolute),
+            (
+                "master-data-dir",
+                self.master_data_dir.iter().all(|dir| dir.is_absolute()),
+                "use an absolute path",
+            ),
             (
                 "cgroup-root",
                 self.cgroup_root.starts_with('/'),

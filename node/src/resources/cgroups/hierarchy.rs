@@ -210,6 +210,21 @@ impl Hierarchy {
         processes(&self.directory("memory", cgroup)?)
     }
 
+    /// The processes in and below a cgroup.
+    pub(crate) fn all_processes(&self, cgroup: &str) -> io::Result<Vec<Pid>> {
+        let (mut pending, mut pids) = (vec![self.directory("memory", cgroup)?], Vec::new());
+        while let Some(directory) = pending.pop() {
+            // The list is unreadable in a threaded cgroup, whose processes its parent lists.
+            pids.extend(processes(&directory).unwrap_or_default());
+            pending.extend(
+                subdirectories(&directory)?
+                    .iter()
+                    .map(|child| directory.join(child)),
+            );
+        }
+        Ok(pids)
+    }
+
     /// Kills the processes in and below a cgroup and removes it from every hierarchy. It fails
     /// with `ResourceBusy` until they have exited.
     pub(super) fn remove(&self, cgroup: &str) -> io::Result<()> {

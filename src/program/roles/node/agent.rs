@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use api::values::Quantity;
 use client::remote::{self, Source};
 use deploy::config::{ConfigError, Label, NodeConfig, values};
-use node::config::{Config, PodNetwork};
+use node::config::{Config, PodNetwork, RESERVABLE};
 use seams::Disk;
 
 use super::{read, taint};
@@ -50,6 +50,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cgroup_root: agent.cgroup_root,
         max_pods: agent.max_pods,
         system_reserved: read("system-reserved", reserved.collect())?,
+        master_data_dir: agent.master_data_dir,
         eviction_hard: read("eviction-hard", thresholds.collect())?,
         image_gc_high_percent: agent.image_gc_high_threshold,
         image_gc_low_percent: agent.image_gc_low_threshold,
@@ -103,6 +104,9 @@ fn is_quantity(text: &str) -> bool {
 }
 
 fn reservation(Label { key, value }: &Label) -> Result<(String, String), String> {
+    if !RESERVABLE.contains(&key.as_str()) {
+        return Err(format!("`{key}` is none of: {}", RESERVABLE.join(", ")));
+    }
     match is_quantity(value) {
         true => Ok((key.clone(), value.clone())),
         false => Err(format!("`{value}` is not a quantity such as 500m or 1Gi")),
@@ -190,6 +194,7 @@ mod tests {
             ("eviction-hard", "memory.free<1Gi"),
             ("eviction-hard", "nodefs.available<101%"),
             ("system-reserved", "cpu=-1"),
+            ("system-reserved", "ram=1Gi"),
             ("dns-stub-domains", "corp=ns.example"),
             ("node-ip", "192.0.2.1,192.0.2.2"),
             ("root-dir", "relative"),
