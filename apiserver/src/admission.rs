@@ -74,6 +74,7 @@ pub use credentials::WebhookCredentials;
 use dyn_plugin::DynPlugin;
 use escalation::Escalation;
 pub use memo::Memo;
+pub use node_restriction::labels::is_forbidden as is_label_forbidden_to_nodes;
 pub use pod_security::PodSecurityConfig;
 pub use selection::Selection;
 use timing::{Step, Stopwatch, Times};

@@ -9,6 +9,7 @@
 mod apiserver;
 mod backup;
 mod control_plane;
+mod edit;
 mod max_staleness;
 mod memory_limit;
 mod node;
@@ -40,6 +41,7 @@ pub use control_plane::{
     CloudConfig, ControlPlaneConfig, ControllerManagerConfig, ControllersConfig, ElectionConfig,
     ProcessConfig, SchedulerConfig,
 };
+pub use edit::edit;
 pub use max_staleness::MaxStaleness;
 pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};

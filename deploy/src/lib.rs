@@ -9,7 +9,7 @@
 //!   of a cluster; [`kubeconfig`]: how people reach it; [`systemd`]: the units of masters and nodes.
 //! - [`keys`]: the rotation of encryption keys and authorities.
 //! - [`backup`]: a master's keys, sealed into backups; [`kubeadm`]: the same keys in kubeadm's layout.
-//! - [`preflight`]: whether a machine can run pods.
+//! - [`node`]: the files of a node; [`preflight`]: whether a machine can run pods.
 //! - `files`, `sealing`, `yaml`: how all of them write files, encrypt and read YAML.
 //!
 //! It leaves what a process does with its settings to the components, and composing them to the
@@ -28,6 +28,7 @@ pub mod keys;
 pub mod kubeadm;
 pub mod kubeconfig;
 pub mod master;
+pub mod node;
 pub mod pki;
 pub mod preflight;
 mod sealing;

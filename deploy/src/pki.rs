@@ -406,6 +406,24 @@ impl NodeKey {
         })
     }
 
+    /// Writes a new key of a node with its certificate, as [`NodeKey::keep`] does.
+    pub(crate) fn issue(authority: &Authority, node: &str, path: &Path) -> Result<(), PkiError> {
+        let key = NodeKey::generate(node)?;
+        let pair =
+            KeyPair::from_pem(&key.key).map_err(|error| content_error(path, error.to_string()))?;
+        let request = Request::client(&format!("system:node:{node}"), "system:nodes");
+        key.keep(authority.issue(&request, &pair)?.as_bytes(), path)
+    }
+
+    /// Whether the certificate in a file is that of this node.
+    pub(crate) fn is_of(path: &Path, node: &str) -> Result<bool, PkiError> {
+        let user = format!("system:node:{node}");
+        with_certificate(path, |certificate| {
+            let mut names = certificate.subject().iter_common_name();
+            names.any(|name| name.as_str().is_ok_and(|name| name == user))
+        })
+    }
+
     /// Puts the certificate and the key into one file, in the place of those before: whoever reads it finds
     /// two that belong together.
     ///

@@ -5,7 +5,7 @@ mod kernel;
 
 use std::fmt;
 use std::io::ErrorKind;
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -13,8 +13,6 @@ use std::process::Command;
 use hosts::programs::{cni_plugin_dir, find_program};
 use nix::unistd::geteuid;
 use rustix::thread::{CapabilitySet, capabilities};
-
-use crate::config::AgentConfig;
 
 /// The default sockets of containerd and CRI-O.
 const RUNTIME_SOCKETS: [&str; 2] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock"];
@@ -74,11 +72,14 @@ pub fn find_runtime() -> Option<PathBuf> {
     sockets.find(|socket| UnixStream::connect(socket).is_ok())
 }
 
-/// Checks the requirements of a real node with default settings, and returns warnings.
+/// Checks the requirements of a real node, and returns warnings. `listener` is the kubelet API's, if it must be free.
 ///
 /// # Errors
 /// With everything that the machine lacks.
-pub fn check_node(runtime: Option<&Path>) -> Result<Vec<String>, Unmet> {
+pub fn check_node(
+    runtime: Option<&Path>,
+    listener: Option<SocketAddr>,
+) -> Result<Vec<String>, Unmet> {
     let mut findings = common("--hollow");
     let socket = runtime.unwrap_or(Path::new(RUNTIME_SOCKETS[0]));
     if let Err(error) = UnixStream::connect(socket) {
@@ -96,11 +97,16 @@ pub fn check_node(runtime: Option<&Path>) -> Result<Vec<String>, Unmet> {
         None if cni_plugin_dir().is_none() => findings.unmet.push(NO_CNI_PLUGINS.into()),
         None => {}
     }
-    let AgentConfig { address, port, .. } = AgentConfig::default();
-    if TcpListener::bind((address, port)).is_err_and(|e| e.kind() == ErrorKind::AddrInUse) {
-        findings.unmet.push(format!(
-            "TCP port {port} of the kubelet API is in use: stop the kubelet or node that runs here"
-        ));
+    if let Some(listener) = listener
+        && let Err(error) = TcpListener::bind(listener)
+    {
+        findings.unmet.push(match error.kind() {
+            ErrorKind::AddrInUse => format!(
+                "TCP port {} of the kubelet API is in use: stop the kubelet or node that runs here",
+                listener.port()
+            ),
+            _ => format!("the kubelet API cannot listen on {listener}: {error}"),
+        });
     }
     // A server on an unusual loopback address is one on all addresses, that of cluster DNS included.
     let dns = UdpSocket::bind((Ipv4Addr::new(127, 53, 53, 53), 53));

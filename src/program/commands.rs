@@ -2,6 +2,7 @@
 //!
 //! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
 //! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition.
+//! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
@@ -18,12 +19,15 @@ pub(crate) mod kubeconfig;
 pub(crate) mod man;
 pub(crate) mod member;
 pub(crate) mod migrate;
+mod node_setup;
 mod preflight;
 mod receipt;
 pub(crate) mod recover;
 pub(crate) mod region;
 pub(crate) mod reset;
+mod start;
 pub(crate) mod status;
 pub(crate) mod support_bundle;
+mod systemctl;
 pub(crate) mod token;
 pub(crate) mod upgrade;

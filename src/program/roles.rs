@@ -4,6 +4,7 @@
 //! - [`control_plane`]: controllers and scheduler; [`node`](mod@node): a real node or hollow nodes. [`process`] is
 //!   their connection to the API when they run alone.
 //! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
+//! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
 //! - [`validate`]: whether a master would start with some settings.
 
@@ -12,6 +13,7 @@ pub(crate) mod control_plane;
 pub(crate) mod format_level;
 mod majority_clock;
 pub(crate) mod node;
+pub(crate) mod own_node;
 pub(crate) mod process;
 mod restart;
 pub(crate) mod server;

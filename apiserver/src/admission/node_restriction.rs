@@ -2,7 +2,7 @@
 //!
 //! Authorization lets nodes at the right objects; what is in a request is judged here.
 
-mod labels;
+pub(super) mod labels;
 mod tokens;
 
 use api::doc::Doc;

@@ -164,7 +164,7 @@ pub(crate) fn notices(notices: Vec<String>) {
 
 /// A level alone is meant for everything; a filter that names some modules leaves the libraries
 /// quiet, unless it names them too. Spans of requests cost something, and are for traces alone.
-fn filter(level: &str, is_traced: bool) -> Result<EnvFilter> {
+pub(crate) fn filter(level: &str, is_traced: bool) -> Result<EnvFilter> {
     let bare = level.parse::<tracing::Level>().is_ok();
     let text = if bare && level != "info" {
         level.to_string()

@@ -7,7 +7,7 @@ use deploy::config::values::{Span, Url};
 use deploy::join::bundle::BundleKey;
 use deploy::join::discovery::Pin;
 
-use super::Format;
+use super::{Format, SetupArguments};
 
 /// Where a machine keeps what it is, unless somebody says otherwise.
 pub(crate) const MACHINE_DIR: &str = "/etc/trireme";
@@ -49,7 +49,7 @@ pub(crate) struct MachineArguments {
     /// The store's peer port
     #[arg(long, value_name = "PORT", default_value_t = 2380)]
     pub(crate) peer_port: u16,
-    /// A setting of the master, as `trireme server` names it; repeatable
+    /// A setting of the master, as `trireme server` names it, or of a machine that is only a node; repeatable
     #[arg(long, value_name = "KEY=VALUE", value_parser = super::key_value)]
     pub(crate) set: Vec<(String, String)>,
     /// Also merge the admin credentials into this kubeconfig
@@ -88,6 +88,7 @@ pub(crate) struct NetworkChecks {
 #[command(after_help = "\
 Examples:
   trireme init --address 10.0.0.1
+  trireme init --address 10.0.0.1 --vip 10.0.0.100 --node --start
   trireme init --address 10.0.0.1 --secret-file join.secret
   trireme init --address 10.0.0.1 --control-plane https://api.example.com:6443 --kubeconfig /root/.kube/config
   trireme init --address 10.0.0.1 --set service-cluster-ip-range=10.43.0.0/16 --config settings.yaml
@@ -113,6 +114,8 @@ pub(crate) struct InitArguments {
     pub(crate) machine: MachineArguments,
     #[command(flatten)]
     pub(crate) checks: NetworkChecks,
+    #[command(flatten)]
+    pub(crate) setup: SetupArguments,
 }
 
 /// `trireme join`.
@@ -121,6 +124,8 @@ pub(crate) struct InitArguments {
 Examples:
   trireme join https://10.0.0.1:6443 --secret-file join.secret
   trireme join https://10.0.0.1:6443 --secret-file join.secret --master --address 10.0.0.2
+  trireme join https://10.0.0.1:6443 --secret-file join.secret --node --address 10.0.0.2 --start
+  trireme join https://10.0.0.1:6443 --secret-file join.secret --node-labels disk=ssd --node-taints dedicated=db:NoSchedule
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef
   trireme join https://10.0.0.1:6443 --token abcdef.0123456789abcdef --pin sha256:0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef --address 10.0.0.2 --certificate-key 0123456789abcdef0123456789abcdef0123456789abcdef0123456789abcdef")]
 #[command(group(ArgGroup::new("master_credential").multiple(true).args(["certificate_key", "secret_file", "secret"])))]
@@ -139,7 +144,7 @@ pub(crate) struct JoinArguments {
     pub(crate) token: Option<String>,
     #[command(flatten)]
     pub(crate) secret: SecretArguments,
-    /// Join as a master; --certificate-key implies it
+    /// Join as a master; --certificate-key and --node imply it
     #[arg(long, requires = "master_credential", requires = "address")]
     pub(crate) master: bool,
     /// How long a machine with a join secret waits for the cluster
@@ -166,28 +171,29 @@ pub(crate) struct JoinArguments {
     )]
     pub(crate) certificate_key: Option<BundleKey>,
     /// Join as a witness: a voter with the data, but without an API server or the cluster's keys
-    #[arg(long, requires = "master_credential", conflicts_with_all = ["kubeconfig", "names", "control_plane"])]
+    #[arg(long, requires = "master_credential", conflicts_with_all = ["kubeconfig", "names", "control_plane", "node"])]
     pub(crate) witness: bool,
     /// Join as a read replica: a master that does not vote and runs no controllers or scheduler
     #[arg(long, requires = "master_credential", conflicts_with = "witness")]
     pub(crate) read_replica: bool,
-    /// The CRI socket of the node; the join fails if the machine cannot run pods [default: that of a
-    /// running containerd or CRI-O; without one, the node is hollow]
-    #[arg(long, value_name = "SOCKET", conflicts_with_all = ["certificate_key", "master", "witness", "read_replica"])]
-    pub(crate) container_runtime_endpoint: Option<String>,
-    /// Join as a hollow node, which reports pods as running and runs no containers
-    #[arg(long, conflicts_with_all = ["certificate_key", "master", "witness", "read_replica", "container_runtime_endpoint"])]
-    pub(crate) hollow: bool,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
     #[command(flatten)]
     pub(crate) checks: NetworkChecks,
+    #[command(flatten)]
+    pub(crate) setup: SetupArguments,
 }
 
 impl JoinArguments {
     /// Whether the machine becomes a member of the store.
     pub(crate) fn is_master(&self) -> bool {
-        self.master || self.certificate_key.is_some() || self.witness || self.read_replica
+        // With a node's token, `--node` adds a node to the master that is there.
+        let has_secret = self.token.is_none();
+        self.master
+            || (self.setup.node && has_secret)
+            || self.certificate_key.is_some()
+            || self.witness
+            || self.read_replica
     }
 }
 

@@ -28,6 +28,12 @@ pub(crate) fn set(arguments: &SetAddressArguments) -> Result<()> {
         "{} has the address {} instead of {former}. Start it; it tells the other masters.",
         store.name, arguments.address
     ));
+    let moved = deploy::node::follow_address(&master.dir, &former, &arguments.address);
+    if moved.context(
+        "cannot give the master's node the new address: edit node-ip, and run `trireme reconnect`",
+    )? {
+        say("Restart its node too: systemctl restart trireme-node");
+    }
     Ok(())
 }
 

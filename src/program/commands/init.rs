@@ -15,8 +15,10 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
+use crate::commands::node_setup::NodeSetup;
 use crate::commands::preflight;
-use crate::commands::receipt::{self, Receipt, Repetition};
+use crate::commands::receipt::{Receipt, Repetition};
+use crate::commands::start::{self, Services};
 use secrets::Secrets;
 
 /// Settings that certificates and checks depend on, and the flags that set them.
@@ -40,6 +42,8 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
         master.settings.push(("vip".into(), vip.to_string()));
     }
     let master = master.inheriting(&Shared::default())?;
+    start::check(&arguments.setup)?;
+    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine)?;
     let secrets = Secrets::read(arguments)?;
     let receipt = secrets.receipt()?;
     let receipt = match receipt.of_member(&master.dir)? {
@@ -54,12 +58,13 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
             receipt
         }
     };
-    if receipt.is_finished {
-        say(&receipt::unchanged("master"));
-        return Ok(());
+    let (flags, is_repeated) = (&arguments.setup, receipt.is_finished);
+    let services = Services::install(flags, &master.dir, Some(Unit::Master), node, is_repeated)?;
+    if !is_repeated {
+        finish(arguments, &master, &secrets, &services)?;
+        receipt.finish(&master.dir.join(RECEIPT_FILE))?;
     }
-    finish(arguments, &master, &secrets)?;
-    receipt.finish(&master.dir.join(RECEIPT_FILE))
+    runtimes::for_command()?.block_on(services.finish("master"))
 }
 
 /// Validates the settings and writes the master's directory, all or nothing.
@@ -84,7 +89,12 @@ fn create(
 }
 
 /// The remaining steps, which run again if the command was interrupted.
-fn finish(arguments: &InitArguments, master: &Master, secrets: &Secrets) -> Result<()> {
+fn finish(
+    arguments: &InitArguments,
+    master: &Master,
+    secrets: &Secrets,
+    services: &Services,
+) -> Result<()> {
     let entry = master.administrator()?;
     let pins: Vec<String> = Pin::of(&entry.authority)
         .iter()
@@ -95,12 +105,12 @@ fn finish(arguments: &InitArguments, master: &Master, secrets: &Secrets) -> Resu
         create.push(format!("--dir {}", master.dir.display()));
     }
     say(&format!(
-        "{name} is ready to start:\n{start}\n\
-         then reach the cluster with\n  export KUBECONFIG={kubeconfig}\n\
+        "{name} is set up.{start}\n\
+         Reach the cluster with\n  export KUBECONFIG={kubeconfig}\n\
          and let others join by\n  {create}            (nodes)\n  {create} --master   (masters)\n\
          The pin of the cluster is {pins}",
         name = master.name,
-        start = start_of(Unit::Master, &master.dir)?,
+        start = services.how_to_start(),
         create = create.join(" "),
         kubeconfig = master.kubeconfig().display(),
         pins = pins.join(" "),
@@ -113,21 +123,6 @@ fn finish(arguments: &InitArguments, master: &Master, secrets: &Secrets) -> Resu
         Some(path) => Ok(entry.merge_into(path)?),
         None => Ok(()),
     }
-}
-
-/// The commands that start a machine's role: in the foreground, or as a service.
-pub(crate) fn start_of(unit: Unit, dir: &Path) -> Result<String> {
-    let own = std::env::current_exe().context("cannot find the path of the trireme executable")?;
-    let service = unit.write(&own, dir);
-    let service = service.context("cannot write the systemd unit")?;
-    let (program, role) = (run::program(), unit.role());
-    let config = dir.join(format!("{role}.yaml"));
-    Ok(format!(
-        "  {program} {role} --config {}\nor, now and whenever the machine boots, as a service:\n  \
-         systemctl enable --now {}",
-        config.display(),
-        service.display()
-    ))
 }
 
 /// The master that the flags describe.
@@ -175,7 +170,7 @@ fn settings(file: Option<&Path>, set: &[(String, String)]) -> Result<Vec<(String
 }
 
 /// The machine's own name, in lower case, as nodes are named.
-pub(crate) fn node_name() -> Result<String> {
+fn node_name() -> Result<String> {
     Ok(run::host_name()?.to_lowercase())
 }
 

@@ -5,21 +5,17 @@
 mod bundle;
 mod repeat;
 
-use std::net::IpAddr;
-use std::path::{Path, PathBuf, absolute};
+use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
 use client::remote::{Config, masters};
 use controllers::node::Node;
-use deploy::config::runtime_socket;
 use deploy::join::bundle::Bundle;
 use deploy::join::discovery::Found;
 use deploy::join::secret::JoinSecret;
 use deploy::kubeconfig::{self, Credentials, Entry};
 use deploy::master::{Master, RECEIPT_FILE, Shared, Start, address, witness_settings};
-use deploy::preflight;
 use deploy::systemd::Unit;
-use serde_json::json;
 
 use crate::base::output::{complain, say};
 use crate::base::progress::Progress;
@@ -27,8 +23,10 @@ use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, JoinArguments};
 use crate::commands::discovery::{self, Discovery, get};
 use crate::commands::init;
+use crate::commands::node_setup::NodeSetup;
 use crate::commands::preflight::{new_master, own_address};
-use crate::commands::receipt::{self, NODE_RECEIPT, Receipt, Repetition};
+use crate::commands::receipt::{NODE_RECEIPT, Receipt, Repetition};
+use crate::commands::start::{self, Services};
 use crate::commands::status::regions::joining;
 use crate::roles::node::certificate;
 
@@ -41,6 +39,7 @@ const READ_REPLICA: [(&str, &str); 3] = [
 
 /// Runs the command.
 pub(crate) async fn run(arguments: JoinArguments) -> Result<()> {
+    start::check(&arguments.setup)?;
     let secret = discovery::secret(&arguments.secret)?;
     let (token, timeout) = match &secret {
         Some(secret) => (secret.token().clone(), Some(arguments.discovery_timeout.0)),
@@ -69,6 +68,7 @@ async fn join_master(
     receipt: Receipt,
 ) -> Result<()> {
     let master = init::master(&arguments.machine)?;
+    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine)?;
     let receipt = match receipt.of_member(&master.dir)? {
         Some(earlier) => {
             if receipt.compare(&earlier) == Repetition::OtherAccess {
@@ -76,27 +76,35 @@ async fn join_master(
             }
             earlier
         }
-        None => become_master(arguments, &master, discovery, secret, receipt).await?,
+        None => {
+            become_master(
+                arguments,
+                &master,
+                node.as_ref(),
+                discovery,
+                secret,
+                receipt,
+            )
+            .await?
+        }
     };
     let (kind, unit) = match (arguments.witness, arguments.read_replica) {
         (true, _) => ("witness", Unit::Witness),
         (_, true) => ("read replica", Unit::Master),
         _ => ("master", Unit::Master),
     };
-    if receipt.is_finished {
-        say(&receipt::unchanged(kind));
-        return Ok(());
+    let (flags, is_repeated) = (&arguments.setup, receipt.is_finished);
+    let services = Services::install(flags, &master.dir, Some(unit), node, is_repeated)?;
+    if !is_repeated {
+        let start = services.how_to_start();
+        say(&format!("{} has joined as a {kind}.{start}", master.name));
+        if let Some(path) = &arguments.machine.kubeconfig {
+            let master = master.inheriting(&Shared::read(&master.dir)?)?;
+            master.administrator()?.merge_into(path)?;
+        }
+        receipt.finish(&master.dir.join(RECEIPT_FILE))?;
     }
-    say(&format!(
-        "{} has joined as a {kind}. Start it with:\n{}",
-        master.name,
-        init::start_of(unit, &master.dir)?
-    ));
-    if let Some(path) = &arguments.machine.kubeconfig {
-        let master = master.inheriting(&Shared::read(&master.dir)?)?;
-        master.administrator()?.merge_into(path)?;
-    }
-    receipt.finish(&master.dir.join(RECEIPT_FILE))
+    services.finish(kind).await
 }
 
 async fn join_node(
@@ -104,75 +112,33 @@ async fn join_node(
     discovery: &Discovery,
     mut receipt: Receipt,
 ) -> Result<()> {
-    check_node(arguments)?;
-    let name = node_name(arguments)?;
-    let dir = &arguments.machine.dir;
-    receipt.ignore("--set");
-    if repeat::is_joined(discovery, dir, &receipt).await? {
-        say(&receipt::unchanged("node"));
-        return Ok(());
-    }
-    let runtime = node_runtime(arguments)?;
-    let progress = Progress::start("verifying the cluster");
-    let join = async |found: Found| {
-        progress.step("joining");
-        become_node(arguments, &name, runtime.as_deref(), found, discovery).await
-    };
-    discovery.retry(join).await?;
-    receipt.finish(&dir.join(NODE_RECEIPT))
-}
-
-fn node_name(arguments: &JoinArguments) -> Result<String> {
-    let name = match &arguments.machine.name {
-        Some(name) => name.clone(),
-        None => init::node_name()?,
-    };
-    if let Some(why) = api::name::dns_1123_subdomain(&name).first() {
-        bail!("{name:?} is not a valid node name ({why}): give another with --name");
-    }
-    Ok(name)
-}
-
-/// Rejects what can be rejected without contacting the cluster.
-fn check_node(arguments: &JoinArguments) -> Result<()> {
-    let machine = &arguments.machine;
-    if !machine.set.is_empty() {
-        bail!(
-            "--set is for masters: put a node's settings into {}",
-            machine.dir.join("node.yaml").display()
-        );
-    }
-    Ok(machine
+    let (flags, machine) = (&arguments.setup, &arguments.machine);
+    machine
         .address
         .as_deref()
-        .map_or(Ok(()), address::validate)?)
-}
-
-/// The CRI socket of a real node on a machine that passed the preflight checks; `None` for masters and
-/// hollow nodes.
-fn node_runtime(arguments: &JoinArguments) -> Result<Option<PathBuf>> {
-    if arguments.hollow {
-        return Ok(None);
+        .map_or(Ok(()), address::validate)?;
+    let node = NodeSetup::joining(flags, machine)?;
+    let (name, kind) = (node.name().to_string(), node.kind());
+    let dir = &absolute(&machine.dir).context("cannot find the current directory")?;
+    receipt.ignore("--set");
+    let is_repeated = repeat::is_joined(discovery, dir, &receipt).await?;
+    if !is_repeated {
+        let progress = Progress::start("verifying the cluster");
+        let join = async |found: Found| {
+            progress.step("joining");
+            become_node(dir, &name, found, discovery).await
+        };
+        discovery.retry(join).await?;
     }
-    let runtime = match &arguments.container_runtime_endpoint {
-        Some(endpoint) => Some(absolute(runtime_socket(endpoint))?),
-        None => preflight::find_runtime(),
-    };
-    match preflight::check_node(runtime.as_deref()) {
-        Ok(warnings) => {
-            for warning in warnings {
-                complain(&format!("warning: {warning}"));
-            }
-        }
-        Err(unmet) if runtime.is_some() => {
-            bail!("{unmet}\nFix this and join again, or use --hollow to run no containers.")
-        }
-        Err(unmet) => complain(&format!(
-            "warning: {unmet}\nIt joins as a hollow node, which reports pods as running and runs no \
-             containers. For a real node, fix this and join again; --hollow silences this warning."
-        )),
+    let services = Services::install(flags, dir, None, Some(node), is_repeated)?;
+    if !is_repeated {
+        say(&format!(
+            "{name} has joined as a {kind}.{}",
+            services.how_to_start()
+        ));
+        receipt.finish(&dir.join(NODE_RECEIPT))?;
     }
-    Ok(runtime)
+    services.finish("node").await
 }
 
 /// Takes what the other masters handed over. The store enters its members by itself when it starts:
@@ -180,6 +146,7 @@ fn node_runtime(arguments: &JoinArguments) -> Result<Option<PathBuf>> {
 async fn become_master(
     arguments: &JoinArguments,
     master: &Master,
+    node: Option<&NodeSetup>,
     discovery: &Discovery,
     secret: Option<&JoinSecret>,
     mut receipt: Receipt,
@@ -190,6 +157,9 @@ async fn become_master(
     let fetch = async |found: Found| -> Result<(Bundle, Found)> {
         progress.step("joining");
         let api = discovery.client(&found)?;
+        if let Some(node) = node {
+            ensure_name_is_free(node.name(), &api).await?;
+        }
         let bundle = match (secret, &arguments.certificate_key) {
             (Some(secret), _) => bundle::request(&api, secret).await?,
             (None, Some(key)) => bundle::download(&api, &discovery.token, key).await?,
@@ -247,17 +217,8 @@ async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Resul
     Ok(joining::warnings(&config, client.as_ref(), &bundle.peer_urls).await)
 }
 
-/// Asks for the client certificate of a node, and writes its settings and its kubeconfig. That names all
-/// masters: the one that was asked may be dead when the node starts.
-async fn become_node(
-    arguments: &JoinArguments,
-    name: &str,
-    runtime: Option<&Path>,
-    found: Found,
-    discovery: &Discovery,
-) -> Result<()> {
-    let (api, seams) = (&discovery.client(&found)?, &discovery.seams);
-    // Of clusters that kubeadm made too, whoever joins may ask for nodes.
+/// Of clusters that kubeadm made too, whoever joins may ask for nodes.
+async fn ensure_name_is_free(name: &str, api: &kube::Client) -> Result<()> {
     if let Ok(node) = get(api, &format!("/api/v1/nodes/{name}")).await
         && client::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
     {
@@ -265,9 +226,16 @@ async fn become_node(
             "a node named {name} is already Ready: stop it, or give this machine another name with --name"
         );
     }
-    let dir = absolute(&arguments.machine.dir).context("cannot find the current directory")?;
-    let file = |name: &str| dir.join(name);
-    let (certificate, way) = (file("node.pem"), file("node.kubeconfig"));
+    Ok(())
+}
+
+/// Requests the client certificate of a node, and writes its kubeconfig. That names all
+/// masters: the one that was asked may be dead when the node starts.
+async fn become_node(dir: &Path, name: &str, found: Found, discovery: &Discovery) -> Result<()> {
+    let (api, seams) = (&discovery.client(&found)?, &discovery.seams);
+    ensure_name_is_free(name, api).await?;
+    let certificate = dir.join(deploy::node::CERTIFICATE);
+    let way = dir.join(deploy::node::KUBECONFIG);
     certificate::obtain(name, api, &certificate).await?;
     let entry = Entry {
         name: "trireme".into(),
@@ -283,35 +251,5 @@ async fn become_node(
         &way,
         &known.context("cannot list the masters with the node's new certificate")?,
     )?;
-    // As JSON has them, texts are YAML whatever is in them.
-    let mut settings = format!(
-        "# Written by `trireme join`.\n{}\nhostname-override: {}\nkubeconfig: {}\n",
-        deploy::config::UNITS_NOTE,
-        json!(name),
-        json!(way)
-    );
-    if let Some(socket) = runtime {
-        let endpoint = json!(format!("unix://{}", socket.display()));
-        settings.push_str(&format!("container-runtime-endpoint: {endpoint}\n"));
-    }
-    // `--address` may also be a host name, which a node does not need.
-    let address = arguments.machine.address.as_deref();
-    if let Some(ip) = runtime.and(address).and_then(|a| a.parse::<IpAddr>().ok()) {
-        settings.push_str(&format!("node-ip: {}\n", json!(ip)));
-    }
-    for (key, value) in arguments.machine.placement() {
-        settings.push_str(&format!("{key}: {}\n", json!(value)));
-    }
-    let (kind, unit) = match runtime {
-        Some(_) => ("node", Unit::Node),
-        None => ("hollow node", Unit::HollowNode),
-    };
-    let config = file("node.yaml");
-    let written = seams.disk.write_atomic(&config, settings.as_bytes());
-    written.with_context(|| format!("cannot write {}", config.display()))?;
-    say(&format!(
-        "{name} has joined as a {kind}. Start it with:\n{}",
-        init::start_of(unit, &dir)?
-    ));
     Ok(())
 }

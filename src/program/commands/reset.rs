@@ -19,6 +19,7 @@ use deploy::backup::Secret;
 use deploy::config::{self, NodeConfig, Sources, StoreConfig};
 use deploy::files::tree;
 use deploy::master::{self, CONFIG_FILE, WITNESS_FILE};
+use deploy::node::CONFIG_FILE as NODE_FILE;
 use node::agent::reset;
 use seams::Seams;
 
@@ -26,8 +27,6 @@ use crate::base::output::{chain, complain, confirm, say};
 use crate::base::progress::Progress;
 use crate::cli::{MACHINE_DIR, ResetArguments};
 use member::Member;
-
-const NODE_FILE: &str = "node.yaml";
 
 /// The files and directories that `init`, `join` and the roles write, in the order of deletion.
 const FILES: [&str; 18] = [

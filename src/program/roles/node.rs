@@ -100,7 +100,7 @@ fn remember_masters(path: &Path, process: &Process) {
 }
 
 /// The settings as the nodes take them.
-fn hollow_config(config: &NodeConfig) -> Result<hollow::Config, ConfigError> {
+pub(crate) fn hollow_config(config: &NodeConfig) -> Result<hollow::Config, ConfigError> {
     let mut hollow = hollow::Config {
         prefix: config.node_prefix.clone(),
         first: config.first_node,

@@ -25,6 +25,7 @@ use crate::cli::ServerArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::majority_clock;
+use crate::roles::own_node;
 use crate::roles::restart::Restart;
 use crate::roles::store;
 use crate::roles::store_metrics::StoreMetrics;
@@ -192,6 +193,7 @@ async fn serve(
             return Err(error);
         }
     };
+    own_node::start(file, serving.api(), &seams, &tasks);
     let vip = Vip::start(
         &config.vip,
         &member,

@@ -41,7 +41,8 @@ pub(super) fn forbidden(new: &Labels, old: &Labels) -> Vec<String> {
     changed.filter(|key| is_forbidden(key)).cloned().collect()
 }
 
-fn is_forbidden(key: &str) -> bool {
+/// Whether NodeRestriction keeps a node from setting the label with this key.
+pub fn is_forbidden(key: &str) -> bool {
     let domain = key.split_once('/').map_or("", |(domain, _)| domain);
     let is_in = |known: &&str| {
         let rest = domain.strip_suffix(*known);

@@ -33,7 +33,7 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{DEFAULT_MEMBER, MACHINE_DIR, MachineArguments, NewCluster, RestoreArguments};
-use crate::commands::init;
+use crate::commands::{init, start};
 
 const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 
@@ -259,7 +259,7 @@ fn next_steps(master: &Master, shared: &Shared) -> Result<()> {
         "Make sure that no former master runs. Then start {name}:\n{start}\n\
          and let the other masters join by\n  {create}",
         name = master.name,
-        start = init::start_of(Unit::Master, &master.dir)?,
+        start = start::write_unit(Unit::Master, &master.dir)?,
     ));
     let url = master.inheriting(shared)?.api_url();
     if url.host != master.address {

@@ -3,25 +3,21 @@
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
-use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use tokio::process::Command;
-use tokio::time::timeout;
 
-/// Longer than the units' `TimeoutStopSec`.
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(60);
+use crate::commands::systemctl;
 
 /// Stops and disables the role's unit, if systemd has one that uses this file.
 pub(super) async fn stop(role: &str, config: &Path) -> Result<()> {
-    if !Path::new("/run/systemd/system").is_dir() {
+    if !systemctl::is_booted() {
         return Ok(());
     }
     let unit = format!("trireme-{role}.service");
-    let start = systemctl(&["show", "--property=ExecStart", &unit]).await?;
+    let start = systemctl::run(&["show", "--property=ExecStart", &unit]).await?;
     if start.contains(&format!(" --config {} ", config.display())) {
-        systemctl(&["stop", &unit]).await?;
-        systemctl(&["disable", &unit]).await?;
+        systemctl::run(&["stop", &unit]).await?;
+        systemctl::run(&["disable", &unit]).await?;
     }
     Ok(())
 }
@@ -67,26 +63,6 @@ fn config_of<'a>(role: &str, line: &'a str) -> Option<&'a str> {
         "" => words.next(),
         rest => rest.strip_prefix('='),
     }
-}
-
-async fn systemctl(arguments: &[&str]) -> Result<String> {
-    let failed = || format!("`systemctl {}` failed", arguments.join(" "));
-    let output = Command::new("systemctl")
-        .args(arguments)
-        .kill_on_drop(true)
-        .output();
-    let output = timeout(SYSTEMCTL_TIMEOUT, output)
-        .await
-        .with_context(failed)?
-        .with_context(failed)?;
-    if !output.status.success() {
-        bail!(
-            "{}: {}",
-            failed(),
-            String::from_utf8_lossy(&output.stderr).trim()
-        );
-    }
-    Ok(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ use crate::base::output::say;
 use crate::base::run;
 use crate::cli::RestoreArguments;
 use crate::commands::backup::input::{Input, Mapped};
-use crate::commands::init;
+use crate::commands::{init, start};
 
 /// The prefixes of the objects that lead to the original, trust its authorities or let machines join it.
 const LEFT_OUT: [&str; 6] = [
@@ -56,7 +56,7 @@ pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Resul
         accept,
     )?;
     // The unit is not advertised: it has the name of a real master's, which may run on this machine.
-    init::start_of(Unit::Master, &master.dir)?;
+    start::write_unit(Unit::Master, &master.dir)?;
     let mut dropped = original.inherited();
     dropped.retain(|key| !shared.settings.contains_key(*key));
     if !dropped.is_empty() {

@@ -1,0 +1,86 @@
+//! Rejects settings with which a node would not start, or which the API server would not let it register with.
+
+use std::collections::BTreeSet;
+
+use anyhow::Result;
+use api::name::{label_key, label_value};
+use apiserver::admission::is_label_forbidden_to_nodes;
+use deploy::config::{Label, NodeConfig};
+
+use super::invalid;
+use crate::base::telemetry;
+use crate::roles::node;
+
+pub(super) fn validate(config: &NodeConfig) -> Result<()> {
+    node::hollow_config(config)?;
+    node::agent::config(config)?;
+    telemetry::filter(&config.process.log_level, false)?;
+    labels(&config.node_labels).map_err(|why| invalid("node-labels", why))?;
+    taints(&config.register_with_taints).map_err(|why| invalid("register-with-taints", why))?;
+    let agent = &config.agent;
+    for (key, path) in [
+        ("pod-manifest-path", agent.pod_manifest_path.as_ref()),
+        ("client-ca-file", agent.client_ca_file.as_ref()),
+        ("cni-conf-dir", Some(&agent.cni_conf_dir)),
+        ("resolv-conf", Some(&agent.resolv_conf)),
+    ] {
+        if path.is_some_and(|path| path.is_relative() && !path.as_os_str().is_empty()) {
+            return Err(invalid(
+                key,
+                "use an absolute path: the node starts in another directory".into(),
+            ));
+        }
+    }
+    if let Some(path) = &agent.client_ca_file {
+        let pem = std::fs::read(path).map_err(|error| error.to_string());
+        let parsed = pem.and_then(|pem| api::tls::Authorities::from_pem(&pem));
+        parsed.map_err(|why| invalid("client-ca-file", format!("{}: {why}", path.display())))?;
+    }
+    Ok(())
+}
+
+/// The key, value and effect of `KEY=VALUE:EFFECT` or `KEY:EFFECT`.
+pub(super) fn taint_parts(taint: &str) -> (&str, &str, &str) {
+    let (pair, effect) = taint.rsplit_once(':').unwrap_or((taint, ""));
+    let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+    (key, value, effect)
+}
+
+fn syntax_error(key: &str, value: &str) -> Option<String> {
+    label_key(key).into_iter().chain(label_value(value)).next()
+}
+
+fn labels(labels: &[Label]) -> Result<(), String> {
+    for label in labels {
+        if let Some(why) = syntax_error(&label.key, &label.value) {
+            return Err(format!("invalid node label {:?}: {why}", label.to_string()));
+        }
+        if is_label_forbidden_to_nodes(&label.key) {
+            return Err(format!(
+                "unknown 'kubernetes.io' or 'k8s.io' labels specified with --node-labels: [{}]; a node may not give \
+                 itself this label: use the prefix node.kubernetes.io, or `kubectl label node`",
+                label.key
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn taints(taints: &[String]) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for taint in taints {
+        let (key, value, effect) = taint_parts(taint);
+        if let Some(why) = syntax_error(key, value) {
+            return Err(format!(
+                "invalid taint spec: {}, {why}",
+                taint.escape_debug()
+            ));
+        }
+        if !seen.insert((key, effect)) {
+            return Err(format!(
+                "duplicated taints with the same key and effect: {taint}"
+            ));
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,137 @@
+//! A master's care for the node on its machine: the role label, which NodeRestriction forbids the node to set, and new
+//! credentials if the node was off while its own expired or were retired.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use apiserver::in_process::InProcess;
+use apiserver::instance::Api;
+use apiserver::user::User;
+use client::transport::transport;
+use client::{Access, Identity, Informer, Informers, Selection, Subscription, errors};
+use controllers::node::Node;
+use kube::api::{Patch, PatchParams};
+use seams::{Seams, Tasks};
+use serde_json::json;
+use tokio::sync::Notify;
+use tokio::time::{sleep, timeout};
+
+use crate::base::output::chain;
+
+/// The label of a master's Node, as kubeadm sets it.
+pub(crate) const ROLE_LABEL: &str = "node-role.kubernetes.io/control-plane";
+
+const COMPONENT: &str = "trireme-master";
+/// Between checks of the node's files, which may be added while the master runs, and between retries.
+const INTERVAL: Duration = Duration::from_secs(10);
+/// Bounds the rate of writes if something else keeps removing the label.
+const MIN_INTERVAL: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// Runs until the tasks end. `config_file` is the master's; the node's files are beside it.
+pub(crate) fn start(config_file: Option<&Path>, api: &Arc<Api>, seams: &Seams, tasks: &Tasks) {
+    let file = config_file.and_then(|file| std::path::absolute(file).ok());
+    let Some(dir) = file.as_deref().and_then(Path::parent).map(PathBuf::from) else {
+        return;
+    };
+    let (api, seams) = (api.clone(), seams.clone());
+    let access = Access::new(COMPONENT, move |_| {
+        transport(InProcess::new(
+            api.clone(),
+            User::new(COMPONENT, &["system:masters"]),
+        ))
+    });
+    tasks.supervise("own node", move |tasks| {
+        let client = access.client(&Identity::Component, None);
+        let own = OwnNode {
+            dir: dir.clone(),
+            informers: Informers::new(client.clone(), &seams, &tasks),
+            nodes: kube::Api::all(client),
+            watched: None,
+            unlabelled: Arc::default(),
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+        };
+        tasks.token().run_until_cancelled_owned(own.run())
+    });
+}
+
+struct OwnNode {
+    dir: PathBuf,
+    informers: Informers,
+    nodes: kube::Api<Node>,
+    watched: Option<Watched>,
+    unlabelled: Arc<Notify>,
+    seams: Seams,
+    tasks: Tasks,
+}
+
+struct Watched {
+    name: String,
+    informer: Informer<Node>,
+    _subscription: Subscription,
+}
+
+impl OwnNode {
+    async fn run(mut self) {
+        let mut reported = None;
+        loop {
+            let error = self.sync().await.err().map(|error| chain(&error));
+            if let Some(error) = error.as_deref().filter(|_| error != reported) {
+                tracing::warn!(error, "cannot maintain this master's node; retrying");
+            }
+            reported = error;
+            sleep(MIN_INTERVAL).await;
+            let tick = self.seams.clock.until_tick(INTERVAL);
+            _ = timeout(tick, self.unlabelled.notified()).await;
+        }
+    }
+
+    async fn sync(&mut self) -> Result<()> {
+        let dir = self.dir.clone();
+        let node = self.tasks.blocking(move || deploy::node::of_master(&dir));
+        let name = node.await?.and_then(|node| node.hostname_override);
+        if let Some(former) = self.watched.take_if(|one| Some(&one.name) != name.as_ref()) {
+            self.informers.stop(&former.informer);
+        }
+        let Some(name) = name else { return Ok(()) };
+        let labelled = self.label(&name).await;
+        let (dir, now) = (self.dir.clone(), self.seams.clock.wall());
+        let ensure = move || deploy::node::ensure_credentials(&dir, &name, now);
+        if self.tasks.blocking(ensure).await? {
+            tracing::info!("replaced the invalid credentials of this master's node");
+        }
+        labelled.with_context(|| format!("cannot set the label {ROLE_LABEL}"))
+    }
+
+    async fn label(&mut self, name: &str) -> Result<()> {
+        let watched = self.watched.take().unwrap_or_else(|| self.watch(name));
+        let node = self.watched.insert(watched).informer.get("", name);
+        if node.is_some_and(|node| !node.has_label(ROLE_LABEL)) {
+            let patch = Patch::Merge(json!({"metadata": {"labels": {ROLE_LABEL: ""}}}));
+            let options = PatchParams::default();
+            let patched = self.nodes.patch(name, &options, &patch);
+            errors::if_found(timeout(REQUEST_TIMEOUT, patched).await?)?;
+        }
+        Ok(())
+    }
+
+    fn watch(&self, name: &str) -> Watched {
+        let informer: Informer<Node> = self.informers.selected(Selection {
+            fields: Some(format!("metadata.name={name}")),
+            ..Selection::default()
+        });
+        let unlabelled = self.unlabelled.clone();
+        Watched {
+            name: name.into(),
+            _subscription: informer.on_change(move |_, node| {
+                if node.is_some_and(|node| !node.has_label(ROLE_LABEL)) {
+                    unlabelled.notify_one();
+                }
+            }),
+            informer,
+        }
+    }
+}
