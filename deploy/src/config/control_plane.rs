@@ -176,6 +176,9 @@ pub struct ControlPlaneConfig {
     pub scheduler_config: Option<PathBuf>,
     /// A directory of manifests that is kept applied. Default: none.
     pub manifests_dir: Option<PathBuf>,
+    /// Addresses for Services of type LoadBalancer, as CIDRs or `FROM-TO`. Default: none.
+    #[serde(with = "texts")]
+    pub load_balancer_pools: Vec<String>,
     /// How all of them are elected.
     #[serde(flatten)]
     pub election: ElectionConfig,
@@ -189,6 +192,7 @@ impl Default for ControlPlaneConfig {
             controllers: ControllersConfig::default(),
             scheduler_config: None,
             manifests_dir: None,
+            load_balancer_pools: Vec::new(),
             election: ElectionConfig::default(),
         }
     }

@@ -249,6 +249,9 @@ pub(super) struct ControlPlaneFlags {
     /// Directory of manifests to keep applied; the same on all masters [default: none]
     #[arg(long, value_name = "DIR", help_heading = "Manifests")]
     manifests_dir: Option<String>,
+    /// Address pools for Services of type LoadBalancer [default: none]
+    #[arg(long, value_name = "CIDR|FROM-TO,...", help_heading = "Controllers")]
+    load_balancer_pools: Vec<String>,
     #[command(flatten)]
     #[serde(flatten)]
     controllers: ControllersFlags,

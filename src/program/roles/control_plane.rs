@@ -7,6 +7,7 @@
 mod exited;
 mod extenders;
 mod locality;
+mod pools;
 pub(crate) mod settings;
 mod term;
 #[cfg(test)]
@@ -127,6 +128,7 @@ pub(super) fn validate(config: &ServerConfig, seams: &Seams) -> Result<()> {
     let wanted = &config.control_plane.controllers;
     settings::check(CONTROLLERS, &wanted.controllers)?;
     settings::master_controllers(config, seams)?;
+    pools::validate(config)?;
     if let (Some(cert), Some(key)) = (
         &wanted.cluster_signing_cert_file,
         &wanted.cluster_signing_key_file,
@@ -185,6 +187,11 @@ impl ControlPlane {
         if control_plane.enable_controllers {
             let settings = settings::master_controllers(config, seams)?;
             candidate(CONTROLLER_MANAGER).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
+            // Under the Lease of a standalone one, so that the two never hand out addresses at once.
+            if let Some(settings) = pools::settings(config)? {
+                let lease = CLOUD_CONTROLLER_MANAGER;
+                candidate(lease).control(cloud::CONTROLLERS, lease, settings);
+            }
         }
         if control_plane.enable_scheduler {
             let file = control_plane.scheduler_config.as_deref();
@@ -395,6 +402,10 @@ fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
             },
             // Whoever may write files on a master is an administrator.
             None if component == MANIFESTS => User::new(MANIFESTS, &["system:masters"]),
+            // Upstream has no role for it. It only reads and holds the Lease; its controller has a service account.
+            None if component == CLOUD_CONTROLLER_MANAGER => {
+                User::new(&format!("system:{component}"), &["system:masters"])
+            }
             None => User::new(&format!("system:{component}"), &[]),
         };
         transport(InProcess::new(api.clone(), user))

@@ -53,6 +53,11 @@ impl Range {
         })
     }
 
+    /// Whether the two have an address in common.
+    pub fn overlaps(&self, other: &Range) -> bool {
+        self.is_v6 == other.is_v6 && self.first <= other.last && other.first <= self.last
+    }
+
     fn contains(&self, address: IpAddr) -> bool {
         address.is_ipv6() == self.is_v6 && (self.first..=self.last).contains(&number(address))
     }

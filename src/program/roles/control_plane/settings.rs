@@ -109,8 +109,8 @@ pub(super) fn blocks(key: &'static str, cidrs: &[String]) -> Result<Vec<Cidr>, C
     cidrs.iter().map(block).collect()
 }
 
-/// Of the controllers that know the place.
-pub(super) fn cloud(config: &CloudConfig) -> Result<Settings, ConfigError> {
+/// The provider that gives Services addresses from these pools.
+pub(super) fn local_cloud(pools: &[String]) -> Result<cloud::Config, ConfigError> {
     let pool = |text: &String| {
         let range = cloud::local::plan::Range::parse(text);
         range.ok_or_else(|| {
@@ -118,14 +118,14 @@ pub(super) fn cloud(config: &CloudConfig) -> Result<Settings, ConfigError> {
             wrong("load-balancer-pools", message)
         })
     };
+    let pools = pools.iter().map(pool).collect::<Result<_, _>>()?;
+    Ok(cloud::Config::Local(cloud::local::Config { pools }))
+}
+
+/// Of the controllers that know the place.
+pub(super) fn cloud(config: &CloudConfig) -> Result<Settings, ConfigError> {
     let cloud = match config.cloud_provider {
-        CloudProvider::Local => cloud::Config::Local(cloud::local::Config {
-            pools: config
-                .load_balancer_pools
-                .iter()
-                .map(pool)
-                .collect::<Result<_, _>>()?,
-        }),
+        CloudProvider::Local => local_cloud(&config.load_balancer_pools)?,
         CloudProvider::Grpc => {
             cloud::Config::Grpc(config.cloud_provider_address.clone().unwrap_or_default())
         }
@@ -153,6 +153,6 @@ pub(super) fn read(path: &Path, seams: &Seams) -> Result<Vec<u8>> {
     bytes.with_context(|| format!("cannot read {}", path.display()))
 }
 
-fn wrong(key: &'static str, message: String) -> ConfigError {
+pub(super) fn wrong(key: &'static str, message: String) -> ConfigError {
     ConfigError::Unusable(vec![Problem { key, message }])
 }
