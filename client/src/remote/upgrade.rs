@@ -32,7 +32,7 @@ impl Remote {
         let inner = &*self.inner;
         inner.authenticate(&mut headers).await?;
         let mut failures = 0;
-        let (server, mut sender) = loop {
+        let (server, sender) = loop {
             let (server, servers) = inner.server();
             let connected = timeout(inner.timings.connect, self.connect_http1(&server)).await;
             match connected.unwrap_or_else(|_| Err("timed out connecting".into())) {
@@ -42,11 +42,29 @@ impl Remote {
             }
             failures += 1;
         };
-        headers.insert(HOST, server.authority().as_str().try_into()?);
-        let mut request = Request::new(Body::empty());
-        (*request.uri_mut(), *request.headers_mut()) = (uri, headers);
-        let response = timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await;
-        Ok(response.map_err(|_| "the server did not answer in time")??)
+        send(&server, sender, uri, headers).await
+    }
+
+    /// Like [`Self::upgrade`], to the server `https://HOST:PORT` only. The caller sets the deadline.
+    ///
+    /// # Errors
+    ///
+    /// If the server is unreachable, or the response does not come.
+    pub async fn upgrade_at(
+        &self,
+        server: &str,
+        uri: Uri,
+        mut headers: HeaderMap,
+    ) -> Result<Response<Incoming>, BoxError> {
+        self.inner.authenticate(&mut headers).await?;
+        let server = self.inner.link(super::authority(server)?);
+        let sender = self.connect_http1(&server).await?;
+        send(&server, sender, uri, headers).await
+    }
+
+    /// Changes when the client certificate or the CA bundle does. An upgraded connection keeps those it began with.
+    pub fn certificate_generation(&self) -> usize {
+        self.inner.tls.generation()
     }
 
     async fn connect_http1(&self, server: &Link) -> Result<http1::SendRequest<Body>, BoxError> {
@@ -58,4 +76,17 @@ impl Remote {
         tasks.spawn("upgrade", driven);
         Ok(sender)
     }
+}
+
+async fn send(
+    server: &Link,
+    mut sender: http1::SendRequest<Body>,
+    uri: Uri,
+    mut headers: HeaderMap,
+) -> Result<Response<Incoming>, BoxError> {
+    headers.insert(HOST, server.authority().as_str().try_into()?);
+    let mut request = Request::new(Body::empty());
+    (*request.uri_mut(), *request.headers_mut()) = (uri, headers);
+    let response = timeout(RESPONSE_TIMEOUT, sender.send_request(request)).await;
+    Ok(response.map_err(|_| "the server did not answer in time")??)
 }
