@@ -25,9 +25,8 @@ const ALL: &[&str] = &[
     "raft-store",
     "scheduler",
     "services",
+    "tunnel",
 ];
-
-const COMPONENT: &[&str] = &["api", "client"];
 
 /// The components that evaluate CEL.
 const EVALUATING: &[&str] = &["api", "client", "expression"];
@@ -51,6 +50,11 @@ const TABLE: &[Row] = &[
         may: &[],
         tests_may: &[],
     },
+    Row {
+        name: "tunnel",
+        may: &[],
+        tests_may: &[],
+    },
     // In the place of a published crate, for openraft alone.
     Row {
         name: "base2histogram",
@@ -69,7 +73,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "apiserver",
-        may: &["api", "expression", "raft-store"],
+        may: &["api", "expression", "raft-store", "tunnel"],
         tests_may: &[],
     },
     Row {
@@ -84,7 +88,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "node",
-        may: COMPONENT,
+        may: &["api", "client", "tunnel"],
         tests_may: &["apiserver", "hosts"],
     },
     Row {

@@ -1,0 +1,25 @@
+//! The protocol of the reverse tunnel. A node upgrades a request to an API server, and the roles swap: the API server
+//! is an HTTP/2 client, and each TCP connection is a `CONNECT` stream. A relay between two masters works alike.
+//!
+//! Authentication and routing are left to `apiserver` and `node`. `docs/design/tunnel.md` has the design.
+//!
+//! - [`upgrade`]: the HTTP/1.1 request that opens a tunnel; `wire`: limits, requests and responses inside it
+//! - `client`: the end that dials, with `stream`, one of its connections
+//! - `server`: the end that connects to targets, with `splice`, which copies the bytes
+//! - `keepalive`: pings
+
+mod client;
+mod keepalive;
+mod server;
+mod splice;
+mod stream;
+pub mod upgrade;
+mod wire;
+
+pub use client::{Tunnel, run};
+pub use keepalive::{PING_INTERVAL, SHORT_PING_INTERVAL};
+pub use server::{Handler, serve};
+pub use wire::{Class, DialError, TunnelError};
+
+/// `true` on a Node whose agent opens tunnels. Masters wait for the tunnels of such nodes only.
+pub const NODE_ANNOTATION: &str = "trireme.io/tunnel";
