@@ -3,6 +3,7 @@
 //! credentials never are.
 //!
 //! - [`certificate`]: client certificates; [`front_proxy`]: headers of the front proxy
+//! - `expiry`: the end of a certificate's validity, for tunnels
 //! - [`bearer`]: the token of a request, and the cache of what tokens turned out to be
 //! - [`static_tokens`], [`service_account`], [`bootstrap`], [`oidc`], [`webhook`]: kinds of tokens
 //! - [`jwt`]: what service accounts and OIDC have in common
@@ -12,6 +13,7 @@
 pub mod bearer;
 pub mod bootstrap;
 pub mod certificate;
+pub(crate) mod expiry;
 pub mod front_proxy;
 pub mod impersonation;
 pub mod jwt;

@@ -7,6 +7,7 @@
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
 //! - `resource_metrics`: the Metrics API
+//! - `tunnel`: the reverse tunnels of nodes, and relays to them
 //! - [`paths`]: everything that is no resource, with `metrics` and [`zpages`] about the process
 
 pub mod actions;
@@ -26,6 +27,7 @@ pub mod shape;
 mod staleness;
 pub mod subresource;
 pub mod table;
+pub(crate) mod tunnel;
 mod views;
 pub mod virtual_kinds;
 pub mod watch;

@@ -24,7 +24,7 @@ use crate::audit::policy::Stage;
 use crate::authentication::{Credentials, Identity, bearer, impersonation};
 use crate::authorization::{Attributes, Decision};
 use crate::body::{Body, RequestBody};
-use crate::endpoints::{paths, resource};
+use crate::endpoints::{paths, resource, tunnel};
 use crate::error::Outcome;
 use crate::estimate::estimate;
 use crate::failure;
@@ -308,6 +308,9 @@ impl Asked<'_> {
         let Self {
             api, info, query, ..
         } = self;
+        if tunnel::serves(&info.path) {
+            return tunnel::answer(api, self.peer, arrival, &info.path, query);
+        }
         let parts = arrival.parts;
         let (fields, labels) = selectors(info, query);
         let mut wanted = attributes(user, info);

@@ -3,6 +3,7 @@
 mod joining;
 mod local_member;
 pub(crate) mod peers;
+pub(crate) mod tunnel_directory;
 
 use std::net::IpAddr;
 use std::ops::Deref;

@@ -199,6 +199,12 @@ metrics! {
         "Seats that a priority level may have, with all that it borrows.";
     flow_limit: Gauge = "apiserver_flowcontrol_current_limit_seats", LEVEL, (),
         "Seats that a priority level has now.";
+    tunnels: Gauge = "trireme_tunnels", &["kind"], (),
+        "Open tunnels from nodes, and relays to the tunnels at other servers.";
+    tunnel_dials: Counter = "trireme_tunnel_dials_total", &["route", "result"], (),
+        "Attempts to connect to nodes and pods, by route: tunnel, relay or direct.";
+    relay_requests: Counter = "trireme_tunnel_relay_requests_total", &["result"], (),
+        "Requests to other servers for a relay to a node's tunnel.";
 }
 
 /// How far a request reaches, as labels say it.

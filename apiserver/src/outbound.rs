@@ -1,6 +1,7 @@
 //! Requests of the server to others: webhooks and identity providers. Every request has a connection
 //! of its own and ends within a time; answers are small. [`backend`] connects to kubelets, pods and
-//! services for streaming requests; `node_identity` verifies the certificates of nodes.
+//! services for streaming requests; `node_identity` verifies the certificates of nodes, and `tunnels`
+//! finds the route to a node or pod.
 
 pub mod backend;
 mod connection;
@@ -8,6 +9,7 @@ mod lenient_close;
 pub(crate) mod node_identity;
 mod redirect;
 mod review;
+pub(crate) mod tunnels;
 
 use std::path::PathBuf;
 use std::sync::{Arc, LazyLock};

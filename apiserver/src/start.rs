@@ -23,10 +23,12 @@ use crate::encryption::{Encrypted, Encryption};
 use crate::flow::Flow;
 use crate::flow::memory::Memory;
 use crate::instance::Api;
+use crate::instance::tunnel_directory::TunnelDirectory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::outbound::backend::Backends;
 use crate::outbound::service::Dialer;
+use crate::outbound::tunnels::Tunnels;
 use crate::outbound::webhook::Webhooks;
 use crate::registry::{
     BuiltIn, Context, EventTtl, LocalPathTakeover, PolicyEpoch, Registry, WriteHook,
@@ -165,7 +167,14 @@ impl Api {
         };
         let rbac = Arc::new(Rbac::new(storage.clone()));
         let authorizer = authorizer(parts.authorization, &storage, &rbac);
-        let webhooks = Webhooks::new(Dialer::new(storage.clone(), seams));
+        let directory = TunnelDirectory {
+            name: parts.name.clone(),
+            objects: storage.clone(),
+            backends: parts.backends.clone(),
+            client_ca: parts.authentication.client_ca.clone(),
+        };
+        let tunnels = Tunnels::new(directory, &metrics, seams, tasks);
+        let webhooks = Webhooks::new(Dialer::new(storage.clone(), tunnels.clone(), seams));
         let dependencies = Dependencies {
             storage: storage.clone(),
             authorizer: authorizer.clone(),
@@ -195,6 +204,7 @@ impl Api {
             tasks: requests,
             authorizer,
             backends: parts.backends,
+            tunnels,
             webhooks,
             memory: Memory::new(parts.memory_limit),
             metrics,

@@ -55,6 +55,16 @@ pub fn is_v4(text: &str) -> bool {
     parse(text).is_some_and(|address| address.to_canonical().is_ipv4())
 }
 
+/// Whether an address is none of loopback, link-local, multicast, broadcast and unspecified, as Go's `IsGlobalUnicast`.
+pub fn is_global_unicast(address: IpAddr) -> bool {
+    let address = address.to_canonical();
+    let is_link_local = match address {
+        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
+        IpAddr::V6(v6) => v6.is_unicast_link_local(),
+    };
+    !(is_link_local || address.is_unspecified() || address.is_loopback() || address.is_multicast())
+}
+
 /// An address with the length of a prefix.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cidr {

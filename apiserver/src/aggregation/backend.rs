@@ -133,6 +133,7 @@ impl Backend {
             tls: Some(Peer::Anybody),
             host: self.spec.service.server_name(),
             port: self.spec.service.port.to_string(),
+            on_node: None,
             path: path.to_string(),
             query: query.to_string(),
         }

@@ -20,7 +20,7 @@ use self::condition::Verdict;
 use crate::aggregation::{Backend, Backends, resources};
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::service::Unresolved;
+use crate::outbound::service::{Endpoint, Unresolved};
 
 /// How often the cache is checked for changed APIServices and endpoints.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,7 +29,7 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 /// Probes that run at once.
 const PROBES_MAX: usize = 32;
 
-type Addresses = Result<Vec<String>, Unresolved>;
+type Addresses = Result<Vec<Endpoint>, Unresolved>;
 
 /// The last probe of an APIService.
 struct Probed {

@@ -165,7 +165,7 @@ async fn scrape_all(
 async fn fetch_summary(api: &Api, node: &Doc) -> Result<Doc, String> {
     let kubelet = Kubelet::of_node(api, node)?;
     let location = kubelet.location("/stats/summary".into(), "only_cpu_and_memory=true".into());
-    let stream = api.backends.dial(&location).await?;
+    let stream = api.dial(&location).await?;
     let exchange = send(stream, &location, Request::new(Empty::<Bytes>::new())).await?;
     let response = exchange.collect(SUMMARY_BYTES_MAX).await?;
     if !response.status().is_success() {

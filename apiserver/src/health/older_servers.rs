@@ -56,10 +56,11 @@ async fn is_healthy(api: &Api, address: SocketAddr) -> Result<bool, String> {
         tls: Some(Peer::Anybody),
         host: address.ip().to_string(),
         port: address.port().to_string(),
+        on_node: None,
         path: "/readyz".to_string(),
         query: "verbose".to_string(),
     };
-    let stream = api.backends.dial(&location).await?;
+    let stream = api.dial(&location).await?;
     let exchange = backend::send(stream, &location, Request::new(String::new())).await?;
     let page = exchange.collect(PAGE_BYTES_MAX).await?;
     // The address may be a load balancer's, and lead to a degraded server such as this one.

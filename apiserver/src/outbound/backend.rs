@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use api::tls::Verifier;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::stream::{Stream, unfold};
@@ -19,15 +20,19 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::client::Resumption;
-use rustls_pki_types::ServerName;
+use rustls_pki_types::pem::PemObject as _;
+use rustls_pki_types::{CertificateDer, ServerName};
 use seams::net::BoxedStream;
 use seams::{Clock, Disk, Net, Seams, Tasks};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
+use tunnel::Class;
 
 use crate::body::{Body, StreamError};
 use crate::outbound::node_identity::NodeIdentity;
+use crate::outbound::tunnels::{OnNode, Tunnels};
 use crate::outbound::{self, Identity, Servers};
+use crate::user::common_name;
 
 /// The idle timeout of streams, as upstream.
 pub const IDLE: Duration = Duration::from_hours(4);
@@ -89,6 +94,8 @@ pub enum Peer {
 }
 
 struct Connectors {
+    /// The common name of the client certificate.
+    client_name: Option<String>,
     node: TlsConnector,
     kubelet: TlsConnector,
     any_kubelet: TlsConnector,
@@ -110,6 +117,7 @@ impl Connectors {
         let mut node = ClientConfig::clone(any.config());
         node.resumption = Resumption::disabled();
         Ok(Self {
+            client_name: client.and_then(|(chain, _)| subject_name(chain)),
             node: Arc::new(node).into(),
             kubelet: match &contents.authority {
                 None => any.clone(),
@@ -123,6 +131,12 @@ impl Connectors {
     }
 }
 
+fn subject_name(chain: &[u8]) -> Option<String> {
+    let leaf = CertificateDer::from_pem_slice(chain).ok()?;
+    let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).ok()?;
+    common_name(&leaf)
+}
+
 /// Where a request goes.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Location {
@@ -132,6 +146,8 @@ pub struct Location {
     pub host: String,
     /// Port; empty for that of the scheme.
     pub port: String,
+    /// The host as its node reaches it; none for a direct connection.
+    pub(crate) on_node: Option<OnNode>,
     /// Path, not escaped.
     pub path: String,
     /// Query, escaped.
@@ -158,6 +174,10 @@ impl Location {
             ("", Some(_)) => format!("{}:443", self.authority()),
             _ => self.authority(),
         }
+    }
+
+    fn port_number(&self) -> Option<u16> {
+        self.address().rsplit_once(':')?.1.parse().ok()
     }
 
     /// Path and query, escaped. HTTP has no empty path: it is sent as `/`.
@@ -267,20 +287,45 @@ impl Backends {
         &*self.net
     }
 
+    /// The user name of the kubelet client certificate, by which API servers also know each other.
+    pub(crate) fn client_name(&self) -> Option<String> {
+        self.connectors.load().client_name.clone()
+    }
+
+    /// TLS with the kubelet client certificate, to servers that `verifier` accepts.
+    pub(crate) fn client_connector(&self, verifier: Verifier) -> TlsConnector {
+        let mut config = ClientConfig::clone(self.connectors.load().node.config());
+        config
+            .dangerous()
+            .set_certificate_verifier(Arc::new(verifier));
+        Arc::new(config).into()
+    }
+
     /// Connects.
     ///
     /// # Errors
     ///
     /// If that does not succeed in time.
-    pub async fn dial(&self, location: &Location) -> Result<BoxedStream, String> {
-        let dialled = timeout(DIAL, self.connect(location)).await;
+    pub(crate) async fn dial(
+        &self,
+        location: &Location,
+        tunnels: &Arc<Tunnels>,
+    ) -> Result<BoxedStream, String> {
+        let dialled = timeout(DIAL, Box::pin(self.connect(location, tunnels))).await;
         dialled.unwrap_or_else(|_| Err(format!("dial tcp {}: i/o timeout", location.address())))
     }
 
-    async fn connect(&self, location: &Location) -> Result<BoxedStream, String> {
+    async fn connect(
+        &self,
+        location: &Location,
+        tunnels: &Arc<Tunnels>,
+    ) -> Result<BoxedStream, String> {
         let address = location.address();
-        let stream = self.net.connect(&address).await;
-        let stream = stream.map_err(|error| format!("dial tcp {address}: {error}"))?;
+        let target = location.on_node.as_ref().zip(location.port_number());
+        let direct = self.net.connect(&address);
+        let dialed = tunnels.connect(target, Class::General, direct).await;
+        let dialed = dialed.map_err(|error| format!("dial tcp {address}: {error}"))?;
+        let stream = dialed.stream;
         let Some(peer) = &location.tls else {
             return Ok(stream);
         };

@@ -1,8 +1,9 @@
 //! Connections to the Services that administrators register: webhooks and aggregated API servers.
 //!
-//! Endpoints are dialled directly, so a master needs no service proxy.
+//! Endpoints are dialled through their nodes' tunnels or directly, so a master needs no service proxy.
 
 use std::fmt;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +13,9 @@ use seams::net::BoxedStream;
 use seams::{Net, Rng, Seams};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
+use tunnel::{Class, Tunnel};
+
+use super::tunnels::{Dialed, OnNode, Tunnels};
 
 pub(super) const HTTPS_PORT: u16 = 443;
 /// How long one endpoint may take to connect while there are others to try.
@@ -45,6 +49,40 @@ impl ServicePort {
     }
 }
 
+/// One backend of a Service or URL.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Endpoint {
+    /// `host:port`.
+    address: String,
+    /// The same as its node reaches it.
+    on_node: Option<(OnNode, u16)>,
+}
+
+impl Endpoint {
+    /// An endpoint at `host:port`. `node` is empty if it is on none.
+    pub(crate) fn new(address: String, node: &str) -> Self {
+        let socket = address
+            .parse::<SocketAddr>()
+            .ok()
+            .filter(|_| !node.is_empty());
+        let on_node = socket.map(|socket| {
+            let (node, ip) = (node.to_string(), socket.ip());
+            (OnNode { node, ip }, socket.port())
+        });
+        Self { address, on_node }
+    }
+
+    fn node(&self) -> Option<&str> {
+        self.on_node.as_ref().map(|(on, _)| on.node.as_str())
+    }
+}
+
+/// The way that a connection has taken.
+pub(super) struct Route {
+    endpoint: Endpoint,
+    tunnel: Option<Tunnel>,
+}
+
 /// Why a Service has no address. Each variant holds the Service's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unresolved {
@@ -72,27 +110,29 @@ impl fmt::Display for Unresolved {
 
 /// Looks up the endpoints of Services.
 pub trait Resolver: Send + Sync + 'static {
-    /// The ready endpoints, or the external name, as `host:port`. Never empty.
+    /// The ready endpoints, or the external name. Never empty.
     ///
     /// # Errors
     ///
     /// If there is none.
-    fn addresses(&self, service: &ServicePort) -> Result<Vec<String>, Unresolved>;
+    fn addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved>;
 }
 
 /// Opens TLS connections to Services.
 #[derive(Clone)]
 pub struct Dialer {
     resolver: Arc<dyn Resolver>,
+    tunnels: Arc<Tunnels>,
     net: Arc<dyn Net>,
     rng: Arc<dyn Rng>,
 }
 
 impl Dialer {
     /// A dialer that finds endpoints with `resolver`.
-    pub fn new(resolver: Arc<dyn Resolver>, seams: &Seams) -> Self {
+    pub(crate) fn new(resolver: Arc<dyn Resolver>, tunnels: Arc<Tunnels>, seams: &Seams) -> Self {
         Self {
             resolver,
+            tunnels,
             net: seams.net.clone(),
             rng: seams.rng.clone(),
         }
@@ -103,7 +143,7 @@ impl Dialer {
     /// # Errors
     ///
     /// If the Service has no address.
-    pub fn addresses(&self, service: &ServicePort) -> Result<Vec<String>, Unresolved> {
+    pub fn addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
         self.resolver.addresses(service)
     }
 
@@ -119,47 +159,81 @@ impl Dialer {
     ) -> Result<BoxedStream, String> {
         let addresses = self.addresses(service).map_err(|error| error.to_string())?;
         let name = service.server_name();
-        Ok(self.connect_any(addresses, &name, tls).await?.1)
+        Ok(self
+            .connect_any(addresses, Class::General, &name, tls)
+            .await?
+            .1)
     }
 
-    /// Tries the addresses in random order, and returns the first that connects.
+    /// Whether a pooled connection still leads to one of the endpoints, and not through a tunnel that is unresponsive
+    /// or superseded.
+    pub(super) fn is_current(&self, route: &Route, endpoints: &[Endpoint]) -> bool {
+        let tunneled = route.endpoint.node().zip(route.tunnel.as_ref());
+        endpoints.contains(&route.endpoint)
+            && tunneled.is_none_or(|(node, tunnel)| self.tunnels.table.is_best(node, tunnel))
+    }
+
+    /// Tries the endpoints in random order, those that wait for a tunnel last, and returns the first that connects.
     pub(super) async fn connect_any(
         &self,
-        mut addresses: Vec<String>,
+        mut endpoints: Vec<Endpoint>,
+        class: Class,
         server_name: &str,
         tls: &TlsConnector,
-    ) -> Result<(String, BoxedStream), String> {
+    ) -> Result<(Route, BoxedStream), String> {
         let name = ServerName::try_from(server_name.to_string());
         let name = name.map_err(|error| format!("{server_name}: {error}"))?;
-        let mut failure = String::new();
-        while !addresses.is_empty() {
-            let chosen = self.rng.next_u64() % addresses.len() as u64;
-            let address = addresses.swap_remove(usize::try_from(chosen).unwrap_or_default());
-            let connecting = self.handshake(&address, name.clone(), tls);
-            let connected = match addresses.is_empty() {
+        let (mut deferred, mut failure) = (Vec::new(), String::new());
+        while let Some(endpoint) = self.choose(&mut endpoints, &mut deferred) {
+            let connecting = Box::pin(self.handshake(&endpoint, class, name.clone(), tls));
+            let connected = match endpoints.is_empty() && deferred.is_empty() {
                 true => connecting.await,
                 false => timeout(ENDPOINT_TIMEOUT, connecting)
                     .await
-                    .unwrap_or_else(|_| Err(format!("dial tcp {address}: i/o timeout"))),
+                    .unwrap_or_else(|_| Err(format!("dial tcp {}: i/o timeout", endpoint.address))),
             };
             match connected {
-                Ok(stream) => return Ok((address, stream)),
+                Ok(Dialed { stream, tunnel }) => return Ok((Route { endpoint, tunnel }, stream)),
                 Err(error) => failure = error,
             }
         }
         Err(failure)
     }
 
+    fn choose(
+        &self,
+        endpoints: &mut Vec<Endpoint>,
+        deferred: &mut Vec<Endpoint>,
+    ) -> Option<Endpoint> {
+        while !endpoints.is_empty() {
+            let chosen = self.rng.next_u64() % endpoints.len() as u64;
+            let endpoint = endpoints.swap_remove(usize::try_from(chosen).unwrap_or_default());
+            match endpoint
+                .node()
+                .is_some_and(|node| self.tunnels.is_missing(node))
+            {
+                true => deferred.push(endpoint),
+                false => return Some(endpoint),
+            }
+        }
+        deferred.pop()
+    }
+
     async fn handshake(
         &self,
-        address: &str,
+        Endpoint { address, on_node }: &Endpoint,
+        class: Class,
         name: ServerName<'static>,
         tls: &TlsConnector,
-    ) -> Result<BoxedStream, String> {
-        let stream = self.net.connect(address).await;
-        let stream = stream.map_err(|error| format!("dial tcp {address}: {error}"))?;
+    ) -> Result<Dialed, String> {
+        let target = on_node.as_ref().map(|(on, port)| (on, *port));
+        let direct = self.net.connect(address);
+        let dialed = self.tunnels.connect(target, class, direct).await;
+        let Dialed { stream, tunnel } =
+            dialed.map_err(|error| format!("dial tcp {address}: {error}"))?;
         let stream = tls.connect(name, stream).await;
         let stream = stream.map_err(|error| format!("tls: {error}"))?;
-        Ok(Box::new(super::LenientClose(stream)))
+        let stream = Box::new(super::LenientClose(stream));
+        Ok(Dialed { stream, tunnel })
     }
 }

@@ -19,9 +19,10 @@ use http::{HeaderValue, Request, Uri, header};
 use http_body_util::Full;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
+use tunnel::Class;
 
 use super::connection::{Connection, Failure};
-use super::service::{Dialer, HTTPS_PORT, ServicePort};
+use super::service::{Dialer, Endpoint, HTTPS_PORT, ServicePort};
 use super::{Identity, Servers, connector};
 pub use credentials::{Credential, Credentials};
 use pool::Pool;
@@ -188,13 +189,16 @@ impl Webhook {
     async fn exchange(&self, path: &str, body: Bytes) -> Result<(u16, Bytes), String> {
         let addresses = match &self.target.service {
             Some(service) => self.dialer.addresses(service),
-            None => Ok(vec![self.target.address.clone()]),
+            None => Ok(vec![Endpoint::new(self.target.address.clone(), "")]),
         };
         let addresses = addresses.map_err(|error| error.to_string())?;
         let _permit = self.calls.acquire().await;
         let limit = RESPONSE_BYTES + 2 * body.len();
         let request = || self.request(path, body.clone());
-        while let Some(connection) = self.pool.take(&addresses) {
+        while let Some(connection) = self
+            .pool
+            .take(|route| self.dialer.is_current(route, &addresses))
+        {
             match self.pool.send(connection, request()?, limit).await {
                 // The server closed the idle connection.
                 Err(Failure::NotSent(_)) => {}
@@ -203,8 +207,11 @@ impl Webhook {
             }
         }
         let host = &self.target.host;
-        let (address, stream) = self.dialer.connect_any(addresses, host, &self.tls).await?;
-        let connection = (address, Connection::open(stream).await?);
+        let connecting = self
+            .dialer
+            .connect_any(addresses, Class::Webhook, host, &self.tls);
+        let (route, stream) = connecting.await?;
+        let connection = (route, Connection::open(stream).await?);
         let sent = self.pool.send(connection, request()?, limit).await;
         sent.map_err(Failure::message)
     }

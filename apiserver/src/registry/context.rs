@@ -18,7 +18,8 @@ use crate::error::Outcome;
 use crate::flow::memory::Memory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
-use crate::outbound::backend::Backends;
+use crate::outbound::backend::{Backends, Location};
+use crate::outbound::tunnels::Tunnels;
 use crate::outbound::webhook::Webhooks;
 use crate::storage::{Along, Objects, Storage};
 use crate::user::User;
@@ -43,6 +44,8 @@ pub struct Context {
     pub authorizer: Authorizer,
     /// Whom requests are handed on to.
     pub backends: Arc<Backends>,
+    /// The routes to nodes and pods.
+    pub(crate) tunnels: Arc<Tunnels>,
     /// Builds the clients of webhooks.
     pub webhooks: Webhooks,
     /// Says who is refused while memory is short.
@@ -59,6 +62,11 @@ impl Context {
     /// The stored objects, as fresh as the watch cache.
     pub fn objects(&self) -> &dyn Objects {
         &*self.storage
+    }
+
+    /// Connects to a kubelet, a pod or another server.
+    pub(crate) async fn dial(&self, location: &Location) -> Result<seams::BoxedStream, String> {
+        self.backends.dial(location, &self.tunnels).await
     }
 
     /// Now.

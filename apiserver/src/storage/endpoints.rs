@@ -6,21 +6,19 @@
 use api::at::At;
 
 use super::{Objects, Storage};
-use crate::outbound::service::{Resolver, ServicePort, Unresolved};
+use crate::outbound::service::{Endpoint, Resolver, ServicePort, Unresolved};
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 impl Resolver for Storage {
-    fn addresses(&self, wanted: &ServicePort) -> Result<Vec<String>, Unresolved> {
+    fn addresses(&self, wanted: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
         let (namespace, name) = (&wanted.namespace, &wanted.name);
         let service = self.get("", "services", namespace, name);
         let service = service.ok_or_else(|| Unresolved::NoService(name.clone()))?;
         let spec = At::root(service.kept_doc()).get("spec");
         if spec.get("type").str() == "ExternalName" {
-            return Ok(vec![join(
-                spec.get("externalName").str(),
-                wanted.port.into(),
-            )]);
+            let address = join(spec.get("externalName").str(), wanted.port.into());
+            return Ok(vec![Endpoint::new(address, "")]);
         }
         let port = spec.get("ports").items().find(|port| {
             port.get("port").int() == i64::from(wanted.port) && port.get("protocol").str() == "TCP"
@@ -41,7 +39,7 @@ impl Resolver for Storage {
 }
 
 /// The ready endpoints of an EndpointSlice for a named port.
-fn ready(slice: At<'_>, port: &str) -> Vec<String> {
+fn ready(slice: At<'_>, port: &str) -> Vec<Endpoint> {
     let port = slice.get("ports").find("name", port);
     let Some(port) = port.and_then(|port| port.get("port").opt_int()) else {
         return Vec::new();
@@ -49,8 +47,10 @@ fn ready(slice: At<'_>, port: &str) -> Vec<String> {
     let endpoints = slice.get("endpoints").items();
     endpoints
         .filter(|endpoint| endpoint.path(&["conditions", "ready"]).opt_flag() != Some(false))
-        .filter_map(|endpoint| endpoint.get("addresses").items().next())
-        .map(|address| join(address.str(), port))
+        .filter_map(|endpoint| {
+            let address = join(endpoint.get("addresses").items().next()?.str(), port);
+            Some(Endpoint::new(address, endpoint.get("nodeName").str()))
+        })
         .collect()
 }
 

@@ -54,7 +54,7 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
         location.tls = Some(Peer::AnyKubelet);
     }
     let failed = |error: String| unknown(format!("Get {:?}: {error}", location.url()));
-    let stream = api.backends.dial(&location).await.map_err(failed)?;
+    let stream = api.dial(&location).await.map_err(failed)?;
     let request = Request::new(Empty::<Bytes>::new());
     let exchange = send(stream, &location, request).await.map_err(failed)?;
     let Exchange { response, driver } = exchange;

@@ -6,6 +6,7 @@ use super::{object, unknown};
 use crate::error::Outcome;
 use crate::outbound::backend::{Location, Peer};
 use crate::outbound::node_identity::{AUTHORITIES, NodeIdentity};
+use crate::outbound::tunnels::OnNode;
 use crate::registry::{Call, Context};
 
 /// Where kubelets listen that do not say.
@@ -22,6 +23,8 @@ pub struct Kubelet {
     pub port: String,
     /// It takes WebSockets as clients send them.
     pub takes_websockets: bool,
+    /// Its address for the node's tunnel, which takes no names.
+    pub(super) on_node: Option<OnNode>,
     /// How its certificate is verified.
     peer: Peer,
 }
@@ -72,7 +75,10 @@ impl Kubelet {
         let port = root.path(&["status", "daemonEndpoints", "kubeletEndpoint", "Port"]);
         let port = port.and_then(Node::as_i64).filter(|port| *port > 0);
         let mut features = list(&["status", "declaredFeatures"]);
+        let name = root.text(&["metadata", "name"]);
+        let internal = addresses().find(|one| one.text(&["type"]) == "InternalIP");
         Ok(Self {
+            on_node: internal.and_then(|one| OnNode::new(name, one.text(&["address"]))),
             host: address.text(&["address"]).to_string(),
             port: port.unwrap_or(PORT).to_string(),
             takes_websockets: features.any(|feature| feature.as_str() == Some(WEBSOCKETS)),
@@ -86,6 +92,7 @@ impl Kubelet {
             tls: Some(self.peer.clone()),
             host: self.host.clone(),
             port: self.port.clone(),
+            on_node: self.on_node.clone(),
             path,
             query,
         }

@@ -166,7 +166,7 @@ async fn forward(
         let message = format!("error trying to reach service: {error}");
         Box::new(Status::unavailable(message))
     };
-    let stream = api.backends.dial(location).await.map_err(failed)?;
+    let stream = api.dial(location).await.map_err(failed)?;
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();
     *request.headers_mut() = headers;

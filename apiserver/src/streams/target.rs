@@ -1,14 +1,14 @@
 //! Where proxied requests go: to a port of a node, of a pod, or of a pod behind a service.
 
-use std::net::IpAddr;
-
 use api::doc::{Doc, Node};
 use api::status::Status;
+use api::values::ip::is_global_unicast;
 
 use super::node::Kubelet;
 use super::object;
 use crate::error::Outcome;
 use crate::outbound::backend::{Location, Peer};
+use crate::outbound::tunnels::OnNode;
 use crate::registry::Call;
 
 /// The label of slices with the name of their service.
@@ -39,11 +39,12 @@ impl<'a> Id<'a> {
         })
     }
 
-    fn location(&self, host: &str, port: &str) -> Location {
+    fn location(&self, host: &str, port: &str, on_node: Option<OnNode>) -> Location {
         Location {
             tls: self.is_tls.then_some(Peer::Anybody),
             host: host.to_string(),
             port: port.to_string(),
+            on_node,
             path: String::new(),
             query: String::new(),
         }
@@ -70,8 +71,15 @@ pub async fn find(call: &Call<'_>) -> Outcome<Location> {
 }
 
 async fn of_node(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
-    let kubelet = Kubelet::find(call, id.name).await?;
-    let addresses = call.context.backends.net().resolve(&kubelet.host).await;
+    let mut kubelet = Kubelet::find(call, id.name).await?;
+    let mut addresses = call.context.backends.net().resolve(&kubelet.host).await;
+    // The name of a node behind NAT may not resolve here, and its tunnel needs none.
+    if let (Err(_), Some(OnNode { node, ip })) = (&addresses, &kubelet.on_node)
+        && call.context.tunnels.directory.expects_tunnel(node)
+    {
+        addresses = Ok(vec![*ip]);
+        kubelet.host = ip.to_string();
+    }
     let addresses = addresses
         .map_err(|error| Status::bad_request(format!("lookup {}: {error}", kubelet.host)))?;
     if addresses.is_empty() {
@@ -83,7 +91,7 @@ async fn of_node(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
     if id.port.is_empty() || id.port == kubelet.port {
         return Ok(kubelet.location(String::new(), String::new()));
     }
-    Ok(id.location(&kubelet.host, id.port))
+    Ok(id.location(&kubelet.host, id.port, kubelet.on_node))
 }
 
 async fn of_pod(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
@@ -97,7 +105,11 @@ async fn of_pod(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
         Ok(address) if is_global_unicast(address) => {}
         _ => return Err(not_allowed()),
     }
-    Ok(id.location(address, &port.unwrap_or_default()))
+    Ok(id.location(address, &port.unwrap_or_default(), on_node(&pod, address)))
+}
+
+fn on_node(pod: &Doc, address: &str) -> Option<OnNode> {
+    OnNode::new(pod.root().text(&["spec", "nodeName"]), address)
 }
 
 fn first_port(pod: &Doc) -> Option<i64> {
@@ -119,16 +131,6 @@ fn not_allowed() -> Box<Status> {
     Status::bad_request("address not allowed").into()
 }
 
-/// Neither this machine, nor its link, nor many: as Go's net.IP has it.
-fn is_global_unicast(address: IpAddr) -> bool {
-    let address = address.to_canonical();
-    let is_link_local = match address {
-        IpAddr::V4(v4) => v4.is_link_local() || v4.is_broadcast(),
-        IpAddr::V6(v6) => v6.is_unicast_link_local(),
-    };
-    !(is_link_local || address.is_unspecified() || address.is_loopback() || address.is_multicast())
-}
-
 async fn of_service(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
     let unavailable = |message: String| Box::new(Status::unavailable(message));
     let service = object(call, "services", &call.info.namespace, id.name).await?;
@@ -146,7 +148,7 @@ async fn of_service(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
             found.text(&["name"])
         }
     };
-    let places = places(call, id.name, port);
+    let mut places = places(call, id, port);
     if places.is_empty() {
         let id = &call.info.name;
         let message = format!("no endpoints available for service {id:?}");
@@ -154,20 +156,19 @@ async fn of_service(call: &Call<'_>, id: &Id<'_>) -> Outcome<Location> {
     }
     let count = u64::try_from(places.len()).unwrap_or(1);
     let chosen = usize::try_from(call.context.seams.rng.next_u64() % count).unwrap_or_default();
-    let (address, port) = &places[chosen];
-    Ok(id.location(address, &port.to_string()))
+    Ok(places.swap_remove(chosen))
 }
 
 /// Where a port of a service can be reached: at pods of its namespace that are ready, and nowhere
 /// else, whatever its slices say.
-fn places(call: &Call<'_>, service: &str, port: &str) -> Vec<(String, i64)> {
+fn places(call: &Call<'_>, id: &Id<'_>, port: &str) -> Vec<Location> {
     let namespace = &*call.info.namespace;
     let objects = call.context.objects();
     let mut places = Vec::new();
     for slice in objects.list("discovery.k8s.io", "endpointslices", namespace) {
         let slice = slice.doc();
         let root = slice.root();
-        if root.text(&["metadata", "labels", SERVICE_NAME]) != service {
+        if root.text(&["metadata", "labels", SERVICE_NAME]) != id.name {
             continue;
         }
         let mut ports = items(root, &["ports"]);
@@ -180,22 +181,23 @@ fn places(call: &Call<'_>, service: &str, port: &str) -> Vec<(String, i64)> {
             let is_ready = ready.and_then(Node::as_bool).unwrap_or(true);
             let address = items(endpoint, &["addresses"]).next();
             let address = address.and_then(Node::as_str).unwrap_or_default();
-            if is_ready && is_pod(call, endpoint, address) {
-                places.push((address.to_string(), number));
+            if is_ready && let Some(pod) = pod_of(call, endpoint, address) {
+                places.push(id.location(address, &number.to_string(), on_node(&pod, address)));
             }
         }
     }
     places
 }
 
-fn is_pod(call: &Call<'_>, endpoint: Node<'_>, address: &str) -> bool {
+fn pod_of(call: &Call<'_>, endpoint: Node<'_>, address: &str) -> Option<Doc> {
     let namespace = endpoint.text(&["targetRef", "namespace"]);
     let name = endpoint.text(&["targetRef", "name"]);
     if namespace != call.info.namespace || name.is_empty() {
-        return false;
+        return None;
     }
     let pod = call.context.objects().get("", "pods", namespace, name);
-    pod.is_some_and(|pod| addresses(&pod.doc()).any(|known| known == address))
+    pod.map(|pod| pod.doc())
+        .filter(|pod| addresses(pod).any(|known| known == address))
 }
 
 #[cfg(test)]

@@ -192,7 +192,7 @@ async fn execute<R: AsyncRead + Unpin>(
 /// A connection to the kubelet, and what is spoken on it.
 async fn connect(api: &Api, location: &Location) -> Result<(TokioIo<Upgraded>, String), String> {
     let failed = |why: String| format!("error sending request: Post {:?}: {why}", location.url());
-    let stream = api.backends.dial(location).await.map_err(failed)?;
+    let stream = api.dial(location).await.map_err(failed)?;
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Method::POST;
     let headers = request.headers_mut();

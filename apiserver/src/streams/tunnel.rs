@@ -49,7 +49,7 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 ///
 /// If the kubelet does not answer, or neither with SPDY nor with an error.
 pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) -> Outcome<Reply> {
-    let stream = api.backends.dial(location).await;
+    let stream = api.dial(location).await;
     let stream = stream.map_err(|error| unknown(format!("error dialing backend: {error}")))?;
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Method::POST;

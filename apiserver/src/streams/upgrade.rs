@@ -60,7 +60,7 @@ pub fn with_host(inbound: &Inbound<'_>) -> HeaderMap {
 pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) -> Outcome<Reply> {
     let mut headers = with_host(&inbound);
     forwarded_for(&mut headers, inbound.peer);
-    let stream = api.backends.dial(location).await;
+    let stream = api.dial(location).await;
     let stream = stream.map_err(|error| unknown(format!("error dialing backend: {error}")))?;
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();

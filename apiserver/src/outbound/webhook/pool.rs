@@ -10,30 +10,31 @@ use seams::lock;
 use tokio::time::Instant;
 
 use crate::outbound::connection::{Connection, Failure};
+use crate::outbound::service::Route;
 
 const IDLE_MAX: usize = 64;
 /// Go's default for idle connections.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The connections with the time of their last use and their address, the oldest first.
+/// The connections with the time of their last use and their route, the oldest first.
 #[derive(Default)]
-pub(super) struct Pool(Mutex<Vec<(Instant, String, Connection)>>);
+pub(super) struct Pool(Mutex<Vec<(Instant, Route, Connection)>>);
 
 impl Pool {
-    /// The most recently used open connection. Those to other addresses are closed.
-    pub(super) fn take(&self, addresses: &[String]) -> Option<(String, Connection)> {
+    /// The most recently used open connection. Those whose route is outdated are closed.
+    pub(super) fn take(&self, is_current: impl Fn(&Route) -> bool) -> Option<(Route, Connection)> {
         let now = Instant::now();
         let mut idle = lock(&self.0);
-        idle.retain(|(used, address, _)| now - *used < IDLE_TIMEOUT && addresses.contains(address));
-        std::iter::from_fn(|| idle.pop()).find_map(|(_, address, mut connection)| {
-            connection.is_ready().then_some((address, connection))
+        idle.retain(|(used, route, _)| now - *used < IDLE_TIMEOUT && is_current(route));
+        std::iter::from_fn(|| idle.pop()).find_map(|(_, route, mut connection)| {
+            connection.is_ready().then_some((route, connection))
         })
     }
 
     /// Sends a request and reads a response of at most `limit` bytes, then keeps the connection.
     pub(super) async fn send(
         &self,
-        (address, connection): (String, Connection),
+        (route, connection): (Route, Connection),
         request: Request<Full<Bytes>>,
         limit: usize,
     ) -> Result<(u16, Bytes), Failure> {
@@ -42,7 +43,7 @@ impl Pool {
         if let Some(connection) = connection
             && idle.len() < IDLE_MAX
         {
-            idle.push((Instant::now(), address, connection));
+            idle.push((Instant::now(), route, connection));
         }
         Ok((response.status().as_u16(), response.into_body()))
     }
