@@ -13,6 +13,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use seams::{Seams, Tasks};
 use tokio::sync::watch;
+use tunnel::NODE_ANNOTATION as TUNNEL_ANNOTATION;
 
 use crate::config::{Config, PodNetwork};
 use crate::context::Context;
@@ -31,6 +32,7 @@ use crate::runtime::{Capabilities, CriRuntime, Runtime};
 use crate::server::{self, Pages};
 use crate::spec::terminated_ids;
 use crate::stats::Stats;
+pub use crate::tunnel::Masters;
 use crate::volumes::{self, Volumes};
 use crate::{dns, heartbeat, local_path, logs, network, proxy};
 use machine_host::MachineHost;
@@ -63,6 +65,7 @@ pub enum StartError {
 pub async fn start(
     mut config: Config,
     client: kube::Client,
+    masters: Masters,
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<(), StartError> {
@@ -77,7 +80,7 @@ pub async fn start(
     dns::start(&ctx);
     local_path::start(&ctx, heartbeat::own_node(&ctx));
 
-    let (parts, tasks) = (start_pods(ctx.clone(), machine), tasks.clone());
+    let (parts, tasks) = (start_pods(ctx.clone(), machine, masters), tasks.clone());
     ctx.spawn("node start", async move {
         if let Err(error) = parts.await {
             tasks.fail(error.to_string());
@@ -87,7 +90,11 @@ pub async fn start(
 }
 
 /// Starts the parts that depend on the runtime's features, once it has answered.
-async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error + Send + Sync>> {
+async fn start_pods(
+    ctx: Context,
+    machine: Machine,
+    masters: Masters,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
     let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
     let mut monitor = health::start(&ctx, runtime.clone());
     let known = monitor
@@ -146,13 +153,14 @@ async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error 
         prober: prober.clone(),
     });
     let annotations = server::start(&ctx, runtime.clone(), table.clone(), pages).await?;
+    let tunnels = crate::tunnel::start(&ctx, masters, table.clone());
     let inputs = heartbeat::Inputs {
         machine: machine.clone(),
         runtime: runtime.clone(),
         capabilities: monitor.capabilities,
         health: monitor.health.clone(),
         pressure: pressure.clone(),
-        annotations: with_pod_network(&ctx, annotations),
+        annotations: with_network(&ctx, annotations, tunnels),
     };
     heartbeat::start(&ctx, inputs);
 
@@ -197,25 +205,39 @@ async fn start_pods(ctx: Context, machine: Machine) -> Result<(), Box<dyn Error 
     Ok(())
 }
 
-/// Adds the pod network to the Node's other annotations.
-fn with_pod_network(
+/// Adds the pod network and the tunnel to the Node's other annotations.
+fn with_network(
     ctx: &Context,
     mut others: watch::Receiver<Annotations>,
+    mut tunnels: watch::Receiver<usize>,
 ) -> watch::Receiver<Annotations> {
     let network = match ctx.config.pod_network {
         PodNetwork::Vxlan => "vxlan",
         PodNetwork::Direct => "direct",
         PodNetwork::None => "",
     };
-    let merged = move |others: &mut watch::Receiver<Annotations>| {
+    let mut own = Annotations::from([(POD_NETWORK_ANNOTATION.into(), network.into())]);
+    if !ctx.config.tunnel {
+        own.insert(TUNNEL_ANNOTATION.into(), String::new());
+    }
+    let merged = |own: &Annotations, others: &mut watch::Receiver<Annotations>| {
         let mut all = others.borrow_and_update().clone();
-        all.insert(POD_NETWORK_ANNOTATION.into(), network.into());
+        all.extend(own.clone());
         all
     };
-    let (sender, receiver) = watch::channel(merged(&mut others));
+    let (sender, receiver) = watch::channel(merged(&own, &mut others));
     ctx.spawn("node annotations", async move {
-        while others.changed().await.is_ok() {
-            sender.send_replace(merged(&mut others));
+        loop {
+            // Masters wait for an announced tunnel, so it is announced only once one has worked.
+            let opened = async { tunnels.wait_for(|open| *open > 0).await.is_ok() };
+            tokio::select! {
+                Ok(()) = others.changed() => {}
+                true = opened, if !own.contains_key(TUNNEL_ANNOTATION) => {
+                    own.insert(TUNNEL_ANNOTATION.into(), "true".into());
+                }
+                else => return,
+            }
+            sender.send_replace(merged(&own, &mut others));
         }
     });
     receiver

@@ -131,6 +131,8 @@ pub struct Config {
     pub cni_conf_dir: PathBuf,
     /// The ranges of all pod addresses. Empty: the union of the nodes' pod CIDRs.
     pub cluster_cidrs: Vec<IpNet>,
+    /// Whether the agent opens reverse tunnels to the masters.
+    pub tunnel: bool,
     /// Whether the agent implements Services.
     pub service_proxy: bool,
     /// Whether the agent serves cluster DNS.
@@ -194,6 +196,7 @@ impl Config {
             pod_network: PodNetwork::Vxlan,
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidrs: Vec::new(),
+            tunnel: true,
             service_proxy: true,
             dns: true,
             cluster_dns: Vec::new(),

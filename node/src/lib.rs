@@ -9,6 +9,7 @@
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
+//! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
 //! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
@@ -59,4 +60,5 @@ mod spec;
 mod stats;
 #[cfg(test)]
 mod test_node;
+mod tunnel;
 mod volumes;

@@ -51,6 +51,7 @@ fn terminations(pod: &Pod) -> BTreeMap<&str, (&str, &ContainerStateTerminated)> 
 pub(super) async fn render(server: &Server) -> String {
     let mut page = String::new();
     client::metrics::metrics().write(&mut page);
+    crate::tunnel::write_metrics(&mut page);
 
     let node = labels(&["node"], &[&server.ctx.config.name]);
     let help = "The name of the node.";

@@ -145,6 +145,9 @@ struct AgentFlags {
     /// The ranges of all pod addresses [default: the nodes' pod CIDRs]
     #[arg(long, value_name = "CIDR,...", help_heading = "Network of a real node")]
     cluster_cidr: Vec<String>,
+    /// Open tunnels through which the masters reach the node and its pods [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
+    tunnel: Option<String>,
     /// Implement Services, as kube-proxy does [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
     service_proxy: Option<String>,

@@ -51,7 +51,11 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
             let file = config.agent.client_ca_file.as_deref();
             real.client_ca = agent::client_ca(file, kubeconfig, &*seams.disk)?;
             real.key_updates = key_updates;
-            node::agent::start(real, client, seams, tasks).await?;
+            let masters = node::agent::Masters {
+                remote: process.remote.clone(),
+                urls: process.masters.clone(),
+            };
+            node::agent::start(real, client, masters, seams, tasks).await?;
         } else if config.hollow > 0 {
             let voices = match config.impersonate {
                 true => Voices::Impersonating(client),

@@ -30,6 +30,8 @@ pub(crate) struct Process {
     /// Unique in the cluster.
     pub(crate) name: String,
     pub(crate) access: Access,
+    /// The same credentials, for connections to one particular master.
+    pub(crate) remote: Remote,
     /// Where the masters are, whenever they change.
     pub(crate) masters: watch::Receiver<Vec<String>>,
     pub(crate) seams: Seams,
@@ -68,10 +70,12 @@ async fn alone(
     let mut signals = Signals::new()?;
     let seams = run::seams().await?;
     let (links, tasks) = (seams.tasks(), seams.tasks());
-    let (access, masters) = access(config, agent, &seams, &links)?;
+    let remote = remote_config(config, &seams)?;
+    let (access, masters) = Remote::lasting_access(agent, &remote, &seams, &links)?;
     let process = Process {
         name: config.name.clone().unwrap_or_else(machine),
         access,
+        remote: Remote::new(&remote, &seams, &links)?,
         masters,
         seams,
         tasks,
@@ -107,13 +111,8 @@ async fn alone(
     }
 }
 
-/// The way to all masters: those that the settings name, or the kubeconfig, and those that come later.
-fn access(
-    config: &ProcessConfig,
-    agent: &str,
-    seams: &Seams,
-    tasks: &Tasks,
-) -> Result<(Access, watch::Receiver<Vec<String>>)> {
+/// The credentials, and the masters that the settings or else the kubeconfig name.
+fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
     let path = config
         .kubeconfig
         .as_deref()
@@ -128,7 +127,7 @@ fn access(
         }
         servers => servers.iter().map(ToString::to_string).collect(),
     };
-    Ok(Remote::lasting_access(agent, &remote, seams, tasks)?)
+    Ok(remote)
 }
 
 /// The name of this machine, as far as it has one.

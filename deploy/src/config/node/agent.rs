@@ -76,6 +76,9 @@ pub struct AgentConfig {
     /// The ranges of all pod addresses. Empty: the union of the nodes' pod CIDRs.
     #[serde(with = "texts")]
     pub cluster_cidr: Vec<IpNet>,
+    /// Whether the agent opens reverse tunnels to the masters.
+    #[serde(with = "text")]
+    pub tunnel: bool,
     /// Whether the agent implements Services.
     #[serde(with = "text")]
     pub service_proxy: bool,
@@ -128,6 +131,7 @@ impl Default for AgentConfig {
             pod_network: PodNetwork::Vxlan,
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidr: Vec::new(),
+            tunnel: true,
             service_proxy: true,
             dns: true,
             cluster_dns: Vec::new(),

@@ -1,0 +1,87 @@
+//! Reverse tunnels, through which masters reach this node and its pods: one to every known master address.
+//!
+//! `link` keeps the tunnel to one address, and `guard` decides which targets are allowed. The crate `tunnel` has the
+//! protocol.
+
+mod guard;
+mod link;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, LazyLock};
+
+use client::remote::Remote;
+use seams::metrics::{Gauge, write_value};
+use tokio::sync::watch;
+use tokio::time::Instant;
+
+use crate::context::Context;
+use crate::pod_table::PodTable;
+
+/// Like `client::metrics`, it belongs to the process.
+static OPEN_TUNNELS: LazyLock<Gauge> = LazyLock::new(Gauge::default);
+
+/// The masters to which a node opens tunnels.
+pub struct Masters {
+    /// Has the node's credentials.
+    pub remote: Remote,
+    /// The current addresses, each `https://HOST:PORT`.
+    pub urls: watch::Receiver<Vec<String>>,
+}
+
+/// The state that all links share.
+struct Shared {
+    ctx: Context,
+    remote: Remote,
+    pods: PodTable,
+    started: Instant,
+    /// The number of addresses with a working tunnel.
+    open: watch::Sender<usize>,
+}
+
+/// Keeps tunnels open until the agent stops, unless they are switched off. Returns their number.
+pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::Receiver<usize> {
+    let (open, count) = watch::channel(0);
+    if ctx.config.tunnel {
+        let shared = Shared {
+            ctx: ctx.clone(),
+            remote: masters.remote,
+            pods,
+            started: Instant::now(),
+            open,
+        };
+        ctx.spawn("tunnels", follow_masters(Arc::new(shared), masters.urls));
+    }
+    count
+}
+
+pub(crate) fn write_metrics(page: &mut String) {
+    let help = "Master addresses to which the node has a working tunnel.";
+    write_value(
+        page,
+        "trireme_node_tunnels",
+        help,
+        OPEN_TUNNELS.get() as f64,
+    );
+}
+
+async fn follow_masters(shared: Arc<Shared>, mut urls: watch::Receiver<Vec<String>>) {
+    let mut links = BTreeMap::new();
+    loop {
+        let wanted = urls.borrow_and_update().clone();
+        links.retain(|url, _| wanted.contains(url));
+        for url in wanted {
+            links.entry(url.clone()).or_insert_with(|| {
+                let (tasks, shared) = (shared.ctx.tasks.child(), shared.clone());
+                tasks.supervise("tunnel link", move |run| {
+                    let link = link::maintain(shared.clone(), url.clone());
+                    run.token().run_until_cancelled_owned(link)
+                });
+                tasks.token().drop_guard()
+            });
+        }
+        if urls.changed().await.is_err() {
+            // The last addresses stay valid.
+            std::future::pending::<()>().await;
+        }
+    }
+}

@@ -1,0 +1,179 @@
+//! The tunnel to one master address: opens it, and replaces it before or after it fails.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use http::StatusCode;
+use hyper_util::rt::TokioIo;
+use seams::{Backoff, BoxedStream};
+use tokio::time::{Instant, sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+use tower::BoxError;
+use tunnel::{Class, DialError, Handler, PING_INTERVAL, SHORT_PING_INTERVAL, upgrade};
+
+use super::{OPEN_TUNNELS, Shared, guard};
+
+const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
+/// The longest delay while the node has no tunnel at all. Masters wait somewhat longer for one.
+const URGENT_RETRY_MAX: Duration = Duration::from_secs(2);
+/// Short at first, since a load balancer may have chosen a dead master.
+const OPEN_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(8));
+/// A tunnel that lasted this long resets the backoff.
+const STABLE_AFTER: Duration = Duration::from_secs(5);
+const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
+/// After the agent's start, an unknown address may belong to a pod that is about to be adopted.
+const ADOPTION_GRACE: Duration = Duration::from_secs(3);
+const ADOPTION_POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+#[derive(Debug, thiserror::Error)]
+enum OpenError {
+    /// The master is of an older release, or the credentials are not the node's certificate.
+    #[error("the server responded with {0}")]
+    Unsupported(StatusCode),
+    #[error(transparent)]
+    Failed(#[from] BoxError),
+}
+
+/// Runs until it is dropped. The last tunnel then drains.
+pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
+    let mut current: Option<DropGuard> = None;
+    let mut failures = 0_u32;
+    loop {
+        let generation = shared.remote.certificate_generation();
+        let opened = timeout(OPEN_TIMEOUT.nth(failures), open(&shared, &url)).await;
+        let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
+        let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
+        failures = failures.saturating_add(1);
+        match opened {
+            Ok(connection) => {
+                tracing::info!(server = url, "opened a tunnel");
+                let (session, since) = (Session::start(&shared, connection, &url), Instant::now());
+                // The previous tunnel drains only now that it has a successor.
+                drop(current.replace(session.drain.clone().drop_guard()));
+                let _counted = Counted::new(&shared);
+                let renewed = certificate_changed(&shared, generation);
+                session.replace.run_until_cancelled(renewed).await;
+                if since.elapsed() >= STABLE_AFTER {
+                    failures = 0;
+                }
+            }
+            Err(error) => tracing::debug!(server = url, %error, "cannot open a tunnel"),
+        }
+        let rng = &shared.ctx.seams.rng;
+        let isolated = async {
+            sleep(rng.jitter(URGENT_RETRY_MAX)).await;
+            let mut open = shared.open.subscribe();
+            _ = open.wait_for(|open| is_supported && *open == 0).await;
+        };
+        _ = timeout(rng.jitter(RETRY.nth(failures)), isolated).await;
+    }
+}
+
+async fn open(shared: &Shared, url: &str) -> Result<BoxedStream, OpenError> {
+    let query = upgrade::query(&shared.ctx.config.name);
+    let uri = http::Uri::try_from(format!("{}?{query}", upgrade::NODE_PATH));
+    let uri = uri.map_err(BoxError::from)?;
+    let response = shared
+        .remote
+        .upgrade_at(url, uri, upgrade::headers())
+        .await?;
+    match response.status() {
+        StatusCode::SWITCHING_PROTOCOLS => {}
+        status @ (StatusCode::FORBIDDEN | StatusCode::NOT_FOUND) => {
+            return Err(OpenError::Unsupported(status));
+        }
+        status => return Err(OpenError::Failed(status.to_string().into())),
+    }
+    let upgraded = hyper::upgrade::on(response).await.map_err(BoxError::from)?;
+    Ok(Box::new(TokioIo::new(upgraded)))
+}
+
+/// A master closes a tunnel when the certificate that opened it expires or loses its CA.
+async fn certificate_changed(shared: &Shared, generation: usize) {
+    while shared.remote.certificate_generation() == generation {
+        sleep(shared.ctx.seams.clock.until_tick(CERTIFICATE_POLL_INTERVAL)).await;
+    }
+}
+
+/// Counts a working tunnel until it is dropped.
+struct Counted<'a>(&'a Shared);
+
+impl<'a> Counted<'a> {
+    fn new(shared: &'a Shared) -> Self {
+        shared.open.send_modify(|open| *open += 1);
+        OPEN_TUNNELS.inc();
+        Self(shared)
+    }
+}
+
+impl Drop for Counted<'_> {
+    fn drop(&mut self) {
+        self.0.open.send_modify(|open| *open -= 1);
+        OPEN_TUNNELS.dec();
+    }
+}
+
+/// One connection.
+#[derive(Clone)]
+struct Session {
+    shared: Arc<Shared>,
+    /// Cancelled when it needs a successor.
+    replace: CancellationToken,
+    /// Cancelled when it is no longer needed for new streams.
+    drain: CancellationToken,
+}
+
+impl Session {
+    fn start(shared: &Arc<Shared>, connection: BoxedStream, url: &str) -> Self {
+        let session = Self {
+            shared: shared.clone(),
+            replace: CancellationToken::new(),
+            drain: CancellationToken::new(),
+        };
+        let (handler, server) = (session.clone(), url.to_string());
+        let serving = Box::pin(async move {
+            let _replace_at_end = handler.replace.clone().drop_guard();
+            let served = tunnel::serve(connection, &handler).await;
+            if !handler.drain.is_cancelled() {
+                let error = served.err().map(tracing::field::display);
+                tracing::info!(server, error, "the tunnel closed; reconnecting");
+            }
+        });
+        let tasks = &shared.ctx.tasks;
+        tasks.spawn("tunnel", tasks.token().run_until_cancelled_owned(serving));
+        session
+    }
+}
+
+impl Handler for Session {
+    async fn connect(&self, target: SocketAddr, _: Class) -> Result<BoxedStream, DialError> {
+        let Shared {
+            ctx, pods, started, ..
+        } = &*self.shared;
+        while !guard::allows(target.ip(), ctx.node_ips(), &pods.list()) {
+            if started.elapsed() >= ADOPTION_GRACE {
+                return Err(DialError::Forbidden);
+            }
+            sleep(ADOPTION_POLL_INTERVAL).await;
+        }
+        let connected = ctx.seams.net.connect(&target.to_string()).await;
+        connected.map_err(|error| DialError::Connect(error.to_string()))
+    }
+
+    async fn draining(&self) {
+        self.drain.cancelled().await;
+    }
+
+    fn replace(&self) {
+        self.replace.cancel();
+    }
+
+    /// All masters depend on a node's only tunnel.
+    fn ping_interval(&self) -> Duration {
+        match *self.shared.open.borrow() {
+            0 | 1 => SHORT_PING_INTERVAL,
+            _ => PING_INTERVAL,
+        }
+    }
+}
