@@ -219,7 +219,13 @@ async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Resul
 
 /// Of clusters that kubeadm made too, whoever joins may ask for nodes.
 async fn ensure_name_is_free(name: &str, api: &kube::Client) -> Result<()> {
-    if let Ok(node) = get(api, &format!("/api/v1/nodes/{name}")).await
+    let node = match get(api, &format!("/api/v1/nodes/{name}")).await {
+        Err(error) if client::errors::is_transient(&error) => {
+            return Err(error).context("cannot check whether the node's name is free");
+        }
+        node => node,
+    };
+    if let Ok(node) = node
         && client::from_value::<Node>(node).is_ok_and(|node| node.is_ready())
     {
         bail!(
@@ -243,6 +249,10 @@ async fn become_node(dir: &Path, name: &str, found: Found, discovery: &Discovery
         authority: found.authority,
         user: Credentials::File(certificate),
     };
+    // A killed `join` may have left the lock.
+    let lock = way.with_added_extension("lock");
+    deploy::files::gone(std::fs::remove_file(&lock))
+        .with_context(|| format!("cannot delete {}", lock.display()))?;
     entry.merge_into(&way)?;
     // Who joins may not ask for the masters; a node may.
     let own = Config::kubeconfig(&way, None, &*seams.disk)?;

@@ -217,6 +217,8 @@ fn a_secret_is_replaced_and_stays_revoked() {
             .find(|part| part.starts_with("trireme token delete"));
         start_first(&m1);
         m2.sh(&join_master(FIRST, &m2, "all"));
+        // The remains of a killed `join`.
+        n1.sh("touch /etc/trireme/node.{pem,kubeconfig.lock}");
         n1.sh(&join_node(FIRST, "all"));
         let init = INIT.replace(" all ", " other ");
         assert!(m1.fails(&init).contains("without this join secret"));
