@@ -58,10 +58,14 @@ pub use vip::VipConfig;
 /// The prefix of all variables.
 pub const PREFIX: &str = "TRIREME_";
 
+/// The variable that a master passes to itself when it restarts for a change of its settings.
+pub const RESTART_VARIABLE: &str = "TRIREME_RESTART";
+
 /// Variables with the prefix that are no settings of a role: the file with the settings, what
 /// client commands read, what a local cluster's supervisor tells its children, and the planted bug of a test.
-pub const OTHER_VARIABLES: [&str; 8] = [
+pub const OTHER_VARIABLES: [&str; 9] = [
     "TRIREME_CONFIG",
+    RESTART_VARIABLE,
     "TRIREME_DIE_WITH_PARENT",
     "TRIREME_ENDPOINTS",
     "TRIREME_CACERT",
@@ -253,6 +257,21 @@ pub fn keys<S: Settings>() -> Vec<String> {
             .filter_map(|key| Some(key.as_str()?.to_string()))
             .collect(),
         _ => Vec::new(),
+    }
+}
+
+/// Checks that a role has a setting.
+///
+/// # Errors
+/// If it has not; the error suggests a similar name.
+pub fn check_key<S: Settings>(key: &str) -> Result<(), ConfigError> {
+    let keys = keys::<S>();
+    match nearest(key, &keys) {
+        Some(known) if known == key => Ok(()),
+        similar => Err(ConfigError::Unknown {
+            name: format!("setting `{key}`"),
+            suggestion: similar.map(|name| format!("`{name}`")),
+        }),
     }
 }
 

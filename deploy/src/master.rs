@@ -3,6 +3,7 @@
 //!
 //! - [`shared`]: the settings and files that are equal on all masters; `references`: paths inside those files.
 //! - `create`: writing a master's directory; `authorities`: importing existing ones; [`address`]: validation.
+//! - [`change`]: changing a shared setting on all masters.
 //! - `inherit`: the part of the shared settings that a restore or a trial keeps.
 //! - `kubeconfigs`: the API's URL, and the administrator's kubeconfig.
 //! - `names`: certificates that follow the settings.
@@ -12,6 +13,7 @@
 
 pub mod address;
 mod authorities;
+pub mod change;
 mod create;
 mod inherit;
 mod kubeconfigs;

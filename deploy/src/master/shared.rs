@@ -78,8 +78,8 @@ pub const LOCAL_SETTINGS: &[&str] = &[
 
 /// Copies of files from outside a master's directory are below this one, under their original paths.
 pub(super) const COPIES: &str = "files";
-const ENCRYPTION_SETTING: &str = "encryption-provider-config";
-const MANIFESTS_SETTING: &str = "manifests-dir";
+pub(super) const ENCRYPTION_SETTING: &str = "encryption-provider-config";
+pub(super) const MANIFESTS_SETTING: &str = "manifests-dir";
 /// No configuration file is larger; the bound keeps a wrong path from filling the memory.
 const FILE_MAX_BYTES: u64 = 16 << 20;
 
@@ -123,10 +123,12 @@ impl Shared {
                 .collect(),
             ..Shared::default()
         };
-        for name in PKI_FILES {
-            let path = dir.join("pki").join(name);
+        // The last applied change is read before the settings, so it is never newer than they are.
+        let pki = PKI_FILES.iter().map(|name| format!("pki/{name}"));
+        for name in pki.chain([super::change::APPLIED_FILE.to_string()]) {
+            let path = dir.join(&name);
             match fs::read(&path) {
-                Ok(contents) => drop(shared.files.insert(format!("pki/{name}"), contents)),
+                Ok(contents) => drop(shared.files.insert(name, contents)),
                 Err(error) if error.kind() == ErrorKind::NotFound => {}
                 Err(error) => return Err(failed("read", &path)(error)),
             }
@@ -196,12 +198,8 @@ impl Shared {
 
     /// A master whose directory of manifests was empty would delete their objects when it became the leader.
     fn add_manifests(&mut self, dir: Option<&Path>, path: &Path) -> Result<String, MasterError> {
-        for entry in fs::read_dir(path).map_err(failed("read", path))? {
-            let file = entry.map_err(failed("read", path))?.path();
-            let extension = file.extension().and_then(|extension| extension.to_str());
-            if matches!(extension, Some("yaml" | "yml" | "json")) && file.is_file() {
-                self.files.insert(key_of(dir, &file), read_bounded(&file)?);
-            }
+        for file in manifests(path)? {
+            self.files.insert(key_of(dir, &file), read_bounded(&file)?);
         }
         Ok(key_of(dir, path))
     }
@@ -296,7 +294,21 @@ fn additional_names(dir: &Path, own: &ServerConfig) -> Result<Vec<String>, Maste
     Ok(names)
 }
 
-fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
+/// The manifests in a directory, by name.
+pub(super) fn manifests(dir: &Path) -> Result<Vec<PathBuf>, MasterError> {
+    let mut files = Vec::new();
+    for entry in fs::read_dir(dir).map_err(failed("read", dir))? {
+        let file = entry.map_err(failed("read", dir))?.path();
+        let extension = file.extension().and_then(|extension| extension.to_str());
+        if matches!(extension, Some("yaml" | "yml" | "json")) && file.is_file() {
+            files.push(file);
+        }
+    }
+    files.sort();
+    Ok(files)
+}
+
+pub(super) fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
     let metadata = fs::metadata(path).map_err(failed("read", path))?;
     if !metadata.is_file() || metadata.len() > FILE_MAX_BYTES {
         let error = std::io::Error::other("it is not a regular file of at most 16 MiB");
@@ -323,7 +335,7 @@ fn below(dir: &Path, key: &str) -> Result<PathBuf, MasterError> {
 }
 
 /// The path that is written in a file; a relative one starts at the file's directory.
-fn beside(file: &Path, written: &str) -> Result<PathBuf, MasterError> {
+pub(super) fn beside(file: &Path, written: &str) -> Result<PathBuf, MasterError> {
     normalized(&file.parent().unwrap_or(file).join(written))
 }
 
