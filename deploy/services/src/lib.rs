@@ -3,6 +3,7 @@
 //! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret.
+//! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
 //!
 //! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
@@ -15,5 +16,8 @@ pub mod archive;
 pub mod certificates;
 pub mod join;
 pub mod keys;
+mod records;
+mod retry;
+pub mod settings;
 pub mod store_key;
 pub mod vip;

@@ -20,6 +20,7 @@ use apiserver::request::Query;
 use deploy::config::VipConfig;
 use node::announcer::Segment;
 use raft_store::member::Member;
+use rustix::thread::{CapabilitySet, capabilities};
 use seams::Tasks;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -97,6 +98,12 @@ impl Vip {
             drain.await;
         }
     }
+}
+
+/// Whether this process has the capabilities to hold an address.
+pub fn is_permitted() -> bool {
+    let needed = CapabilitySet::NET_ADMIN | CapabilitySet::NET_RAW;
+    capabilities(None).is_ok_and(|own| own.effective.contains(needed))
 }
 
 /// Publishes the segment for the address while this master is eligible to hold it.

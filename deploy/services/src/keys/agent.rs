@@ -20,12 +20,14 @@ use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::server::tls::RELOAD_INTERVAL;
-use seams::{Backoff, Seams, Tasks};
-use tokio::time::{Instant, sleep, timeout};
+use seams::{Seams, Tasks};
+use tokio::time::{Instant, timeout};
 
 use super::board::{self, Board};
 use super::exchange::Exchange;
 use super::leader;
+use crate::records::{is_witness, prefixed};
+use crate::retry::Retry;
 
 /// Servers and clients poll their certificate files: after two intervals all have loaded a change.
 const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
@@ -34,9 +36,6 @@ const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(300);
-const BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
-/// Failures are normal during an election; they are logged once they have lasted this long.
-const LOG_AFTER: Duration = Duration::from_secs(15);
 
 /// A master that manages its keys.
 #[derive(Clone)]
@@ -157,9 +156,7 @@ impl Agent {
         }
         // From here on no phase ends without this master.
         let members = self.master.member.members(true).await?;
-        let is_counted = members
-            .iter()
-            .any(|one| one.id == id && !board::is_witness(one));
+        let is_counted = members.iter().any(|one| one.id == id && !is_witness(one));
         ensure!(
             is_counted,
             "this member has not published its client URLs yet"
@@ -187,7 +184,7 @@ impl Agent {
 
     /// One turn for each ring, and the wait for the next.
     async fn round(&mut self) -> Result<()> {
-        let (member, range) = (self.master.member.clone(), board::prefixed(board::PREFIX));
+        let (member, range) = (self.master.member.clone(), prefixed(board::PREFIX));
         let request = WatchCreateRequest {
             key: range.key,
             range_end: range.range_end,
@@ -353,34 +350,4 @@ impl Agent {
 
 fn seconds(time: SystemTime) -> i64 {
     jiff::Timestamp::try_from(time).map_or(0, |time| time.as_second())
-}
-
-/// Backs off after failures, and logs those that last.
-struct Retry {
-    message: &'static str,
-    backoff: Backoff,
-    /// When the failures began, or were last logged.
-    since: Option<Instant>,
-}
-
-impl Retry {
-    fn new(message: &'static str) -> Retry {
-        Retry {
-            message,
-            backoff: Backoff::new(BACKOFF.0, BACKOFF.1),
-            since: None,
-        }
-    }
-
-    fn reset(&mut self) {
-        *self = Retry::new(self.message);
-    }
-
-    async fn after(&mut self, error: &anyhow::Error, seams: &Seams) {
-        if self.since.get_or_insert_with(Instant::now).elapsed() > LOG_AFTER {
-            self.since = Some(Instant::now());
-            tracing::warn!(error = chain(error.as_ref()), "{}", self.message);
-        }
-        sleep(self.backoff.next(&*seams.rng)).await;
-    }
 }

@@ -2,18 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use deploy::keys::ring::{FORMAT, Kind, Phase, Report, Ring};
 use raft_store::Store;
 use raft_store::mvcc::Mvcc;
-use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use raft_store::pb::etcdserverpb::request_op::Request;
-use raft_store::pb::etcdserverpb::{
-    Compare, Member, PutRequest, RangeRequest, RequestOp, TxnRequest,
-};
+use raft_store::pb::etcdserverpb::{Member, PutRequest, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
+use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde::{Deserialize, Serialize};
+
+use crate::records::{Stored, is_witness, prefixed, put_if_unchanged};
 
 /// The prefix of all keys of this module.
 pub(super) const PREFIX: &str = "/trireme/keys/";
@@ -32,13 +30,6 @@ pub struct Board {
     /// The members that must acknowledge: all but the witnesses.
     pub masters: Vec<Member>,
     pub(super) witnesses: Vec<Member>,
-}
-
-#[derive(Serialize, Deserialize)]
-struct Stored<T> {
-    format: u32,
-    cluster: u64,
-    value: T,
 }
 
 impl Board {
@@ -119,29 +110,11 @@ impl Board {
             cluster: self.cluster,
             value,
         };
-        Ok(PutRequest {
-            key: format!("{PREFIX}{}/{name}", self.kind.name()).into(),
-            value: serde_json::to_vec(&stored)?.into(),
-            ..PutRequest::default()
-        })
+        stored.put(format!("{PREFIX}{}/{name}", self.kind.name()))
     }
 
     fn decode<T: DeserializeOwned>(&self, pair: &KeyValue) -> Result<Option<T>> {
-        let key = String::from_utf8_lossy(&pair.key);
-        let unreadable = || format!("cannot read {key}");
-        let stored: Stored<serde_json::Value> =
-            serde_json::from_slice(&pair.value).with_context(unreadable)?;
-        if stored.format != FORMAT {
-            bail!(
-                "{key} has format {}, which needs a later release",
-                stored.format
-            );
-        }
-        let value = (stored.cluster == self.cluster).then_some(stored.value);
-        value
-            .map(serde_json::from_value)
-            .transpose()
-            .with_context(unreadable)
+        Ok(Stored::decode(pair, FORMAT)?.of(self.cluster))
     }
 }
 
@@ -162,36 +135,4 @@ pub(crate) fn last_rotation(mvcc: &Mvcc) -> raft_store::Result<Option<i64>> {
         last = last.max(ended.map(|pair| pair.mod_revision));
     }
     Ok(last)
-}
-
-/// A witness serves no clients and holds none of the keys. A member without a name has not started yet.
-pub(super) fn is_witness(member: &Member) -> bool {
-    !member.name.is_empty() && member.client_ur_ls.is_empty()
-}
-
-/// The range of all keys with a prefix, which ends in `/`.
-pub(super) fn prefixed(prefix: &str) -> RangeRequest {
-    RangeRequest {
-        key: prefix.to_string().into(),
-        range_end: format!("{}0", prefix.trim_end_matches('/')).into(),
-        ..RangeRequest::default()
-    }
-}
-
-/// A put that requires its key to be at a revision; 0 for an absent key.
-pub(super) fn put_if_unchanged(put: PutRequest, revision: i64) -> TxnRequest {
-    let compare = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: put.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    };
-    TxnRequest {
-        compare: vec![compare],
-        success: vec![RequestOp {
-            request: Some(Request::RequestPut(put)),
-        }],
-        failure: Vec::new(),
-    }
 }

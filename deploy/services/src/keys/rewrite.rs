@@ -15,7 +15,7 @@ use raft_store::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
 
 use super::agent::{Live, Master};
-use super::board::{prefixed, put_if_unchanged};
+use crate::records::{prefixed, put_if_unchanged};
 
 const SECRETS: &str = "/registry/secrets/";
 /// Secrets per read and concurrent writes. Each may have more than a mebibyte.

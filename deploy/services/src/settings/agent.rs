@@ -1,0 +1,387 @@
+//! The task of a master that reports its settings and takes part in changes: observe, plan, apply.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use apiserver::instance::Api;
+use apiserver::request::Query;
+use client::errors::chain;
+use deploy::backup::Secret;
+use deploy::config::ServerConfig;
+use deploy::master::change::rollout::{Position, Step, Version, View, plan};
+use deploy::master::change::{Directory, Payload, Snapshot, Update};
+use raft_store::Store;
+use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::WatchCreateRequest;
+use seams::Tasks;
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+
+use super::board::{self, Board};
+use super::observer::Observation;
+use crate::retry::Retry;
+
+/// Between turns while there is work. Changes of the record end the wait.
+const BUSY_INTERVAL: Duration = Duration::from_millis(500);
+/// Between checks for edits by hand.
+const FILES_INTERVAL: Duration = Duration::from_secs(2);
+/// Between turns otherwise. A catch-up that failed without a known cause is retried after it.
+const IDLE_INTERVAL: Duration = Duration::from_secs(300);
+/// A master counts as ready once it has been for this long, so that clients return before the next one stops.
+const MIN_READY: Duration = Duration::from_secs(2);
+
+/// How a master's process starts.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Start {
+    /// With `server.yaml`.
+    #[default]
+    Normal,
+    /// With the staged settings of a version, which it gives up unless it is ready within the timeout.
+    Candidate(Version, Duration),
+    /// With `server.yaml`, after that version has failed for this reason.
+    Reverted(Version, String),
+}
+
+/// The process of a master.
+pub trait Process: Send + Sync {
+    /// Its directory.
+    fn directory(&self) -> &Directory;
+    /// How it started.
+    fn start(&self) -> &Start;
+    /// The settings that it started with.
+    fn running(&self) -> &Snapshot;
+    /// Checks that it could start with these settings. It blocks.
+    fn validate(&self, config: &ServerConfig) -> Result<()>;
+    /// Ends the timeout of a candidate.
+    fn confirm(&self);
+    /// Begins a graceful restart.
+    fn restart(&self, start: Start);
+}
+
+/// Runs the agent until the tasks end.
+pub fn follow(process: Arc<dyn Process>, member: &Member, api: &Arc<Api>, tasks: &Tasks) {
+    let (member, api, mut nonce) = (member.clone(), api.clone(), [0; 8]);
+    member.seams().rng.fill(&mut nonce);
+    tasks.supervise("settings", move |tasks| {
+        let agent = Agent {
+            process: process.clone(),
+            nonce: u64::from_le_bytes(nonce),
+            member: member.clone(),
+            api: api.clone(),
+            tasks: tasks.clone(),
+            files: Arc::default(),
+            staged: None,
+            interrupted: None,
+            seen: (0, Instant::now()),
+            ready_since: None,
+            tidied: None,
+        };
+        tasks
+            .token()
+            .run_until_cancelled_owned(Box::pin(agent.run()))
+    });
+}
+
+struct Agent {
+    process: Arc<dyn Process>,
+    nonce: u64,
+    member: Member,
+    api: Arc<Api>,
+    tasks: Tasks,
+    files: Arc<Observation>,
+    /// The version that was staged since the files last changed, and the result.
+    staged: Option<(Version, Position)>,
+    /// The version with which the previous process ended without giving a reason.
+    interrupted: Option<Version>,
+    /// The record's revision, and when it was first seen.
+    seen: (i64, Instant),
+    ready_since: Option<Instant>,
+    /// The record's revision and the secret's ID at the last [`Agent::tidy`].
+    tidied: Option<(i64, String)>,
+}
+
+impl Agent {
+    async fn run(mut self) {
+        let mut retry = Retry::new("cannot follow the cluster's settings");
+        loop {
+            match self.round().await {
+                Ok(()) => retry.reset(),
+                Err(error) => {
+                    // Nobody makes progress without a quorum, so that time is no stall.
+                    (self.seen.1, self.ready_since) = (Instant::now(), None);
+                    retry.after(&error, self.member.seams()).await;
+                }
+            }
+        }
+    }
+
+    /// One turn, and the wait for the next.
+    async fn round(&mut self) -> Result<()> {
+        let member = self.member.clone();
+        let request = WatchCreateRequest {
+            key: board::RECORD.into(),
+            ..WatchCreateRequest::default()
+        };
+        let mut changes = Store::watch(&member, request).await?;
+        self.observe().await;
+        let (is_busy, began) = (self.turn().await?, Instant::now());
+        while began.elapsed() < IDLE_INTERVAL {
+            let interval = if is_busy {
+                BUSY_INTERVAL
+            } else {
+                FILES_INTERVAL
+            };
+            let wait = member.seams().clock.until_tick(interval);
+            let is_changed = timeout(wait, changes.next())
+                .await
+                .ok()
+                .transpose()?
+                .is_some();
+            if is_changed || is_busy || self.observe().await {
+                return Ok(());
+            }
+        }
+        (self.staged, self.interrupted) = (None, None);
+        Ok(())
+    }
+
+    /// Returns whether the files have changed.
+    async fn observe(&mut self) -> bool {
+        let (last, cluster) = (self.files.clone(), self.member.cluster_id());
+        let read = self.blocking(move |process| {
+            last.is_outdated()
+                .then(|| last.next(process.directory(), process.running(), cluster))
+        });
+        let Some(files) = read.await else {
+            return false;
+        };
+        (self.files, self.staged) = (Arc::new(files), None);
+        true
+    }
+
+    /// Returns whether there is more to do.
+    async fn turn(&mut self) -> Result<bool> {
+        let member = self.member.clone();
+        let board = Board::read(&member, async { Ok(member.members(true).await?) }).await?;
+        if self.seen.0 != board.revision {
+            self.seen = (board.revision, Instant::now());
+        }
+        let (record, position) = (&board.record, self.position(&board).await?);
+        let mut report = self.files.report.clone();
+        (report.release, report.candidate) = (member.own_release().version, self.candidate());
+        let mut can_catch_up = report.applied < record.version();
+        if let (Position::Failed(why), None) = (&position, &record.change) {
+            report
+                .problem
+                .get_or_insert_with(|| format!("it cannot apply the last change: {why}"));
+            can_catch_up = false;
+        }
+        board.submit(&member, member.id(), &report).await?;
+        if !can_catch_up
+            && report.candidate.is_none()
+            && record.change.is_none()
+            && record.turn.is_none()
+        {
+            self.ready_since = None;
+            return self.tidy(&board).await.map(|()| false);
+        }
+        let view = self.view(&board, position).await;
+        if view.is_ready && record.turn.is_none_or(|turn| turn.member != view.id) {
+            self.process.confirm();
+        }
+        self.apply(&board, plan(record, &view)).await.map(|()| true)
+    }
+
+    fn candidate(&self) -> Option<Version> {
+        match self.process.start() {
+            Start::Candidate(version, _) if *version > self.files.report.applied => Some(*version),
+            _ => None,
+        }
+    }
+
+    async fn position(&mut self, board: &Board) -> Result<Position> {
+        let Some(applied) = self.files.applied else {
+            return Ok(Position::Failed(
+                self.files.report.problem.clone().unwrap_or_default(),
+            ));
+        };
+        let target = board.record.target();
+        if applied >= target || self.candidate() == Some(target) {
+            return Ok(Position::Running);
+        }
+        let own_turn = board
+            .record
+            .turn
+            .filter(|turn| turn.member == self.member.id());
+        if let Some(turn) = own_turn.filter(|turn| turn.process != self.nonce) {
+            self.interrupted = turn.candidate;
+        }
+        let position = match (self.process.start(), &self.staged) {
+            (Start::Reverted(version, why), _) if *version == target => {
+                Position::Failed(why.clone())
+            }
+            _ if self.interrupted == Some(target) => {
+                Position::Failed("it stopped before it became ready with the change".into())
+            }
+            (_, Some((version, position))) if *version == target => position.clone(),
+            _ => self.stage(board).await?,
+        };
+        self.staged = Some((target, position.clone()));
+        Ok(position)
+    }
+
+    /// Only the store's failures are errors.
+    async fn stage(&self, board: &Board) -> Result<Position> {
+        let sealed = self.fetch(board, board.record.target()).await?;
+        let (sizes, has_candidate) = (self.member.mvcc().sizes(), self.candidate().is_some());
+        let staged = self.blocking(move |process| {
+            let directory = process.directory();
+            directory.stage(&open(directory, sealed)?)?;
+            let (config, snapshot) = directory.candidate()?;
+            process.validate(&config)?;
+            // No later change could be stored to correct it.
+            let (quota, used) = (config.store.quota_backend_bytes.0, sizes.live_bytes);
+            ensure!(
+                quota == sizes.quota_bytes || quota > used + used / 10,
+                "quota-backend-bytes leaves no room: the store holds {used} bytes"
+            );
+            if let Some(problem) = &snapshot.problem {
+                bail!("{problem}");
+            }
+            Ok(!snapshot.needing_restart(process.running()).is_empty())
+        });
+        Ok(match staged.await {
+            Ok(false) if !has_candidate => Position::Running,
+            Ok(_) => Position::NeedsRestart,
+            Err(error) => Position::Failed(chain(error.as_ref())),
+        })
+    }
+
+    async fn view(&mut self, board: &Board, position: Position) -> View {
+        let readiness = apiserver::health::answer(&self.api, "/readyz", &Query::default()).await;
+        let is_ready = readiness.is_some_and(|reply| reply.status().is_success());
+        self.ready_since = is_ready.then(|| self.ready_since.unwrap_or_else(Instant::now));
+        let releases = self.member.releases().await;
+        let mut peers = board.peers(&Vec::from_iter(releases.iter().map(|one| one.member)));
+        let silent = self.member.silent_watch();
+        for peer in &mut peers {
+            peer.is_impaired = silent.borrow().contains(&peer.name);
+        }
+        View {
+            id: self.member.id(),
+            process: self.nonce,
+            applied: self.files.report.applied,
+            candidate: self.candidate(),
+            position,
+            is_ready: self
+                .ready_since
+                .is_some_and(|since| since.elapsed() >= MIN_READY),
+            peers,
+            unchanged: self.seen.1.elapsed(),
+        }
+    }
+
+    async fn apply(&mut self, board: &Board, step: Step) -> Result<()> {
+        let record = &board.record;
+        match step {
+            Step::Wait => {}
+            Step::Store(next) => {
+                let is_stored = board.replace(&self.member, &next, Vec::new()).await?;
+                if let (true, Some((_, reason))) =
+                    (is_stored && next.failed != record.failed, next.failed)
+                {
+                    tracing::warn!(reason, "rolling back the change of the settings");
+                }
+            }
+            Step::Restart(candidate) => {
+                tracing::info!(candidate, "restarting for a change of the settings");
+                let start =
+                    candidate.map(|version| Start::Candidate(version, record.ready_timeout()));
+                self.process.restart(start.unwrap_or_default());
+                self.tasks.cancelled().await;
+            }
+            Step::Commit => {
+                self.process.confirm();
+                let (cluster, version) = (self.member.cluster_id(), record.version());
+                let sealed = self.fetch(board, version).await?;
+                // The commit deletes whatever else was staged.
+                self.staged = None;
+                let commit = self.blocking(move |process| {
+                    let directory = process.directory();
+                    anyhow::Ok(directory.commit(&open(directory, sealed)?, cluster, version)?)
+                });
+                commit.await?;
+                tracing::info!(version, "wrote the change of the settings to server.yaml");
+            }
+        }
+        Ok(())
+    }
+
+    /// Deletes what a failed change left, and reseals the values after a rotation of the backup secret.
+    async fn tidy(&mut self, board: &Board) -> Result<()> {
+        let state = Some((board.revision, self.files.report.secret_id.clone()));
+        if self.tidied == state || self.files.applied.is_none() {
+            return Ok(());
+        }
+        self.blocking(|process| process.directory().discard())
+            .await?;
+        for (key, version) in board.record.values() {
+            let sealed = board.value(&self.member, &key, version).await?;
+            // A value that does not open is reported by the master that needs it.
+            let resealed = self.blocking(move |process| {
+                let dir = process.directory().path();
+                let (payload, used) = Payload::open(dir, sealed?).ok()?;
+                let current = Secret::ensure(dir)
+                    .ok()
+                    .filter(|current| *current != used)?;
+                payload.seal(&current).ok()
+            });
+            if let Some(sealed) = resealed.await {
+                // This write, or the one that came first, begins the next turn.
+                let values = vec![(key, version, sealed)];
+                return board
+                    .replace(&self.member, &board.record, values)
+                    .await
+                    .map(drop);
+            }
+        }
+        self.tidied = state;
+        Ok(())
+    }
+
+    /// The values that take this master to a version.
+    async fn fetch(&self, board: &Board, to: Version) -> Result<Sealed> {
+        let mut values = Vec::new();
+        for (key, version) in board.record.between(self.files.report.applied, to) {
+            let sealed = board.value(&self.member, &key, version).await?;
+            values.push((key, version, sealed));
+        }
+        Ok(values)
+    }
+
+    async fn blocking<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&dyn Process) -> T + Send + 'static,
+    ) -> T {
+        let process = self.process.clone();
+        self.tasks.blocking(move || work(&*process)).await
+    }
+}
+
+type Sealed = Vec<(String, Version, Option<Vec<u8>>)>;
+
+fn open(directory: &Directory, values: Sealed) -> Result<Vec<Update>> {
+    let mut updates = Vec::new();
+    for (key, version, sealed) in values {
+        let sealed =
+            sealed.with_context(|| format!("the store lacks the value of {key}: set it again"))?;
+        let (payload, _) = Payload::open(directory.path(), sealed).with_context(|| key.clone())?;
+        updates.push(Update {
+            key,
+            version,
+            payload,
+        });
+    }
+    Ok(updates)
+}

@@ -1,0 +1,220 @@
+//! The settings in the store, below `/trireme/settings/`: `state/record`, `state/reports/MEMBER`, and the sealed
+//! `values/SETTING/VERSION`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use deploy::master::change::Setting;
+use deploy::master::change::rollout::{FORMAT, Peer, Record, Version};
+use raft_store::Store;
+use raft_store::pb::etcdserverpb::request_op::Request;
+use raft_store::pb::etcdserverpb::{
+    DeleteRangeRequest, Member, PutRequest, RangeRequest, RequestOp,
+};
+use serde::{Deserialize, Serialize};
+
+use crate::records::{Stored, is_witness, prefixed, put_if_unchanged};
+
+const STATE: &str = "/trireme/settings/state/";
+pub(super) const RECORD: &str = "/trireme/settings/state/record";
+const REPORTS: &str = "/trireme/settings/state/reports/";
+
+/// The state of the cluster's settings.
+#[derive(Default)]
+pub struct Board {
+    /// Empty before the first change, and after a restore or recovery.
+    pub record: Record,
+    /// The members of the store, by name.
+    pub members: Vec<Member>,
+    /// The last report of each member that has one, by ID.
+    pub reports: BTreeMap<u64, Report>,
+    /// The revision of the record; 0 if there is none.
+    pub(super) revision: i64,
+    store_revision: i64,
+    cluster: u64,
+    /// The values that the stored record names, also if it is another cluster's.
+    values: Vec<(String, Version)>,
+    /// The report of a removed member, which the next write deletes.
+    orphan: Option<String>,
+}
+
+/// A master's description of its settings.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Report {
+    /// The release that wrote it. The report outlasts a rollback of the binary.
+    pub release: Option<String>,
+    /// The ID of the backup secret, which keys the digests.
+    pub secret_id: String,
+    /// The settings in its files.
+    pub settings: BTreeMap<String, Setting>,
+    /// Those that the running process does not use.
+    pub needing_restart: Vec<String>,
+    /// The last change in its files.
+    pub applied: Version,
+    /// The uncommitted change that the process started with.
+    pub candidate: Option<Version>,
+    /// Why its files cannot be read, or a committed change cannot be applied.
+    pub problem: Option<String>,
+}
+
+impl Board {
+    /// Reads the state, then the members, so that the author of every report is a member or was removed.
+    pub async fn read(
+        store: &dyn Store,
+        members: impl Future<Output = Result<Vec<Member>>>,
+    ) -> Result<Board> {
+        let range = store.range(prefixed(STATE)).await;
+        let range = range.context("cannot read the cluster's settings")?;
+        let header = range.header.unwrap_or_default();
+        let mut board = Board {
+            members: members.await?,
+            store_revision: header.revision,
+            cluster: header.cluster_id,
+            ..Board::default()
+        };
+        board.members.sort_by(|a, b| a.name.cmp(&b.name));
+        for pair in &range.kvs {
+            let key = String::from_utf8_lossy(&pair.key);
+            if key == RECORD {
+                let stored = Stored::<Record>::decode(pair, FORMAT)?;
+                (board.revision, board.values) = (pair.mod_revision, stored.value.values());
+                board.record = stored.of(board.cluster).unwrap_or_default();
+            } else if let Some(member) = board.members.iter().find(|one| key == report_key(one.id))
+            {
+                // Its master replaces an unreadable report. Until then its settings are unknown.
+                let report = Stored::<Report>::decode(pair, FORMAT).ok();
+                let report = report.and_then(|report| report.of(board.cluster));
+                board
+                    .reports
+                    .extend(report.map(|report| (member.id, report)));
+            } else if key.starts_with(REPORTS) {
+                board.orphan = Some(key.into_owned());
+            }
+        }
+        Ok(board)
+    }
+
+    /// The members but the witnesses and those that have never started, with their reports.
+    pub fn masters(&self) -> impl Iterator<Item = (&Member, Option<&Report>)> {
+        let masters = self
+            .members
+            .iter()
+            .filter(|one| !one.client_ur_ls.is_empty());
+        masters.map(|one| (one, self.reports.get(&one.id)))
+    }
+
+    /// The members, of which those with the IDs in `up` respond.
+    pub fn peers(&self, up: &[u64]) -> Vec<Peer> {
+        let peer = |member: &Member| Peer {
+            id: member.id,
+            name: member.name.clone(),
+            is_master: !is_witness(member),
+            is_voter: !member.is_learner,
+            is_up: up.contains(&member.id),
+            is_impaired: false,
+        };
+        self.members.iter().map(peer).collect()
+    }
+
+    /// A version above all that were used. Revisions rise also across restores.
+    pub fn next_version(&self) -> Version {
+        let applied = self.reports.values().map(|report| report.applied);
+        let failed = self.record.failed.as_ref().map(|(version, _)| *version);
+        let used = applied.chain(failed).chain([self.record.target()]);
+        used.fold(self.store_revision.unsigned_abs(), Version::max)
+            .saturating_add(1)
+    }
+
+    /// Replaces the record unless it has changed, and returns whether it did. The same transaction writes `values`
+    /// and deletes those that are no longer needed.
+    pub async fn replace(
+        &self,
+        store: &dyn Store,
+        record: &Record,
+        values: Vec<(String, Version, Vec<u8>)>,
+    ) -> Result<bool> {
+        let mut txn = put_if_unchanged(self.put(RECORD.into(), record)?, self.revision);
+        let mut add = |request| {
+            txn.success.push(RequestOp {
+                request: Some(request),
+            })
+        };
+        for (key, version, sealed) in values {
+            add(Request::RequestPut(PutRequest {
+                key: value_key(&key, version).into(),
+                value: sealed.into(),
+                ..PutRequest::default()
+            }));
+        }
+        let needed = record.values();
+        let unused = self.values.iter().filter(|value| !needed.contains(value));
+        for key in unused
+            .map(|(key, version)| value_key(key, *version))
+            .chain(self.orphan.clone())
+        {
+            add(Request::RequestDeleteRange(DeleteRangeRequest {
+                key: key.into(),
+                ..DeleteRangeRequest::default()
+            }));
+        }
+        let response = store.txn(txn, Default::default()).await;
+        Ok(response
+            .context("cannot store the change of the settings")?
+            .succeeded)
+    }
+
+    /// A sealed value; `None` if it was deleted by hand.
+    pub(super) async fn value(
+        &self,
+        store: &dyn Store,
+        key: &str,
+        version: Version,
+    ) -> Result<Option<Vec<u8>>> {
+        let request = RangeRequest {
+            key: value_key(key, version).into(),
+            revision: self.store_revision,
+            ..RangeRequest::default()
+        };
+        Ok(store
+            .range(request)
+            .await?
+            .kvs
+            .pop()
+            .map(|pair| pair.value.to_vec()))
+    }
+
+    /// Stores a master's report unless it is already there.
+    pub(super) async fn submit(
+        &self,
+        store: &dyn Store,
+        member: u64,
+        report: &Report,
+    ) -> Result<()> {
+        if self.reports.get(&member) != Some(report) {
+            let put = self.put(report_key(member), report)?;
+            store
+                .put(put, Default::default())
+                .await
+                .context("cannot store this master's report")?;
+        }
+        Ok(())
+    }
+
+    fn put<T: Serialize>(&self, key: String, value: &T) -> Result<PutRequest> {
+        Stored {
+            format: FORMAT,
+            cluster: self.cluster,
+            value,
+        }
+        .put(key)
+    }
+}
+
+fn report_key(member: u64) -> String {
+    format!("{REPORTS}{member:016x}")
+}
+
+fn value_key(key: &str, version: Version) -> String {
+    format!("/trireme/settings/values/{key}/{version}")
+}
