@@ -6,7 +6,7 @@
 //! - [`server`]: a master, which is all but the node, with its [`store_metrics`] and [`majority_clock`].
 //! - [`own_node`]: the role label and credentials of the node on a master.
 //! - `restart`: the restart after a restore in place; [`trial`]: the isolation of a trial copy.
-//! - [`validate`]: whether a master would start with some settings.
+//! - [`validate`]: whether a master would start with some settings; `reconfigure`: its restart with them.
 
 pub(crate) mod apiserver;
 pub(crate) mod control_plane;
@@ -15,6 +15,7 @@ mod majority_clock;
 pub(crate) mod node;
 pub(crate) mod own_node;
 pub(crate) mod process;
+mod reconfigure;
 mod restart;
 pub(crate) mod server;
 pub(crate) mod store;

@@ -9,6 +9,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
+use deploy::config::RESTART_VARIABLE;
 use raft_store::member::{Member, in_place};
 use seams::RealDisk;
 use tokio::time::sleep;
@@ -38,14 +39,20 @@ impl Restart {
         if pending.is_none() || pending == self.pending_at_start || Signals::any_received() {
             return Ok(());
         }
-        // After an upgrade of the file, only the link leads to this program.
-        let program = env::current_exe().ok().filter(|path| path.exists());
-        let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
-        let mut arguments = env::args_os();
-        command.arg0(arguments.next().unwrap_or_default());
-        Err(command.args(arguments).exec())
-            .context("cannot restart for the restore: start this process again")
+        Err(exec(None)).context("cannot restart for the restore: start this process again")
     }
+}
+
+/// Replaces this process with the same command line and this value of [`RESTART_VARIABLE`]. Returns only on failure.
+pub(super) fn exec(state: Option<String>) -> std::io::Error {
+    // After an upgrade of the file, only the link leads to this program.
+    let program = env::current_exe().ok().filter(|path| path.exists());
+    let mut command = Command::new(program.unwrap_or_else(|| "/proc/self/exe".into()));
+    let mut arguments = env::args_os();
+    command.arg0(arguments.next().unwrap_or_default());
+    command.env_remove(RESTART_VARIABLE);
+    command.envs(state.map(|state| (RESTART_VARIABLE, state)));
+    command.args(arguments).exec()
 }
 
 /// Returns when a restore has been committed in the member's data directory.

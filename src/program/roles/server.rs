@@ -26,6 +26,7 @@ use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::majority_clock;
 use crate::roles::own_node;
+use crate::roles::reconfigure::{self, Lifecycle, Managed};
 use crate::roles::restart::Restart;
 use crate::roles::store;
 use crate::roles::store_metrics::StoreMetrics;
@@ -33,12 +34,17 @@ use crate::roles::trial;
 
 /// Runs a master until it is told to stop.
 pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
+    let lifecycle = Lifecycle::begin()?;
+    lifecycle.end(run_once(arguments, &lifecycle))
+}
+
+fn run_once(arguments: Box<ServerArguments>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
     let sources = Sources {
         file: arguments.config.clone(),
         environment: run::environment(),
         flags: arguments.flags(),
     };
-    let mut config: ServerConfig = config::load(&sources)?;
+    let (mut config, managed) = lifecycle.load(&sources)?;
     let settings = telemetry::Settings::for_store(&config.store);
     let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
@@ -65,12 +71,13 @@ pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
             file,
             record,
             keys,
+            managed,
             store.handle(),
             controllers.handle(),
         )
         .await;
         controllers.shutdown_background();
-        done
+        done.inspect_err(|error| lifecycle.fail(error))
     });
     store.shutdown_timeout(run::LAST_TASKS);
     restart.if_restored().and(done)
@@ -112,6 +119,7 @@ async fn serve(
     file: Option<&Path>,
     record: member::RecordConfig,
     keys: Option<Local>,
+    managed: Option<Arc<Managed>>,
     store_runtime: &Handle,
     controllers_runtime: &Handle,
 ) -> Result<()> {
@@ -205,7 +213,13 @@ async fn serve(
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));
     }
-    store::until_told(&member, &mut signals).await?;
+    if let Some(managed) = managed.clone() {
+        services::settings::follow(managed, &member, serving.api(), &tasks);
+    }
+    tokio::select! {
+        told = store::until_told(&member, &mut signals) => told?,
+        () = reconfigure::requested(managed.as_deref()) => {}
+    }
     let bound = config.store.shutdown_timeout.0 + serving.delay();
     let drain = async {
         // The store's leadership goes first: whoever takes over the rest writes there.
