@@ -5,7 +5,7 @@
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives
 //! - [`backups`]: the age of the last good one, and the lag of the archive
-//! - [`manifests`]: copies of `manifests-dir` that differ
+//! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
 //! - [`trial`]: whether the cluster is a trial copy
 //!
 //! Everybody is asked itself, all at once and for a bounded time, so that what is dead is told and holds
@@ -20,6 +20,7 @@ mod members;
 mod nodes;
 mod quorum;
 pub(crate) mod regions;
+mod settings;
 mod trial;
 mod verdict;
 mod webhooks;
@@ -186,6 +187,8 @@ struct Report {
     webhooks: Vec<String>,
     /// Warnings about `manifests-dir`.
     manifests: Vec<String>,
+    /// Warnings about the shared settings.
+    settings: Vec<String>,
     /// `None` without a quorum.
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
@@ -200,12 +203,13 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions))
     }));
-    let (members, masters, leaders, webhooks, upgrade) = tokio::join!(
+    let (members, masters, leaders, webhooks, upgrade, settings) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
         OptionFuture::from(cluster.map(webhooks::ask)),
         OptionFuture::from(store.map(Survey::take)),
+        OptionFuture::from(store.map(settings::ask)),
     );
     let (members, shown, regions) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
@@ -226,6 +230,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
         manifests: manifests.unwrap_or_default(),
+        settings: settings.unwrap_or_default(),
         is_trial: is_trial.flatten().unwrap_or_default(),
         backups: backups.unwrap_or_default(),
         members,
@@ -320,6 +325,7 @@ impl Report {
             ("backups", serde_json::json!(self.backups)),
             ("webhookWarnings", self.webhooks.clone().into()),
             ("manifestWarnings", self.manifests.clone().into()),
+            ("settingsWarnings", self.settings.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("troubles", troubles.to_vec().into()),
@@ -337,7 +343,8 @@ impl Report {
         let authorities = self.authorities.iter();
         lines.extend(authorities.filter_map(|one| certificates::authority_warning(one, self.now)));
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
-        let others = self.webhooks.iter().chain(&self.manifests).cloned();
+        let others = self.webhooks.iter().chain(&self.manifests);
+        let others = others.chain(&self.settings).cloned();
         lines.extend(others.chain(layout).map(|one| format!("warning: {one}")));
         lines
     }
