@@ -3,6 +3,7 @@
 mod apiserver;
 mod archive;
 mod backup;
+mod config;
 mod console;
 mod control_plane;
 mod explain;
@@ -31,6 +32,7 @@ pub(crate) use backup::{
     BackupArguments, BackupCommand, DEFAULT_MEMBER, FromKubeadmArguments, MigrateArguments,
     MigrateCommand, NewCluster, ReconnectArguments, RestoreArguments, SetAddressArguments,
 };
+pub(crate) use config::{ConfigArguments, ConfigCommand, NewValues, RolloutArguments};
 pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 pub(crate) use explain::ExplainArguments;
@@ -161,6 +163,11 @@ pub(crate) enum Command {
     /// Run it on any master. All masters take part without a restart, and continue if the command
     /// is interrupted.
     Secrets(SecretsArguments),
+    /// Show, compare and change the settings of all masters
+    ///
+    /// Run it on any master. The masters restart one at a time, and continue if the command is
+    /// interrupted.
+    Config(ConfigArguments),
     /// List and change the members of the store
     ///
     /// MEMBER is a name or an ID as `trireme member list` shows them.

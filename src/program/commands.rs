@@ -3,6 +3,7 @@
 //! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
 //! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition.
 //! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
+//! - Settings: [`config`].
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
 //! - Data: [`backup`], [`recover`], [`migrate`].
 //! - Diagnosis and help: [`status`], [`explain`], [`support_bundle`], [`man`].
@@ -10,6 +11,7 @@
 pub(crate) mod address;
 pub(crate) mod backup;
 pub(crate) mod certs;
+pub(crate) mod config;
 mod discovery;
 pub(crate) mod explain;
 pub(crate) mod init;

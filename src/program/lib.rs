@@ -26,8 +26,8 @@ use clap::{CommandFactory, FromArgMatches};
 use self::base::{exit, output, run};
 use self::cli::{Cli, Command};
 use self::commands::{
-    address, backup, certs, explain, init, join, keys, man, member, migrate, recover, region,
-    reset, status, support_bundle, token, upgrade,
+    address, backup, certs, config, explain, init, join, keys, man, member, migrate, recover,
+    region, reset, status, support_bundle, token, upgrade,
 };
 use self::roles::{apiserver, control_plane, node, server, store};
 
@@ -55,6 +55,7 @@ pub fn main(embedded: Embedded) -> ExitCode {
         Command::Certs(arguments) => certs::run(&arguments),
         Command::Kubeconfig(arguments) => commands::kubeconfig::run(&arguments),
         Command::Secrets(arguments) => run::command(keys::secrets::run(arguments)),
+        Command::Config(arguments) => run::command(config::run(arguments)),
         Command::Member(arguments) => run::command(member::run(arguments)),
         Command::Backup(arguments) => run::command(backup::run(arguments)),
         Command::Migrate(arguments) => run::command(migrate::run(arguments)),

@@ -12,6 +12,7 @@ mod load;
 mod site;
 
 mod archive;
+mod config;
 mod in_place;
 mod install;
 mod keys;

@@ -175,7 +175,7 @@ fn node_name() -> Result<String> {
 }
 
 /// Only a warning: the disk may be mounted later, and the master need not run under systemd.
-fn warn_about_backup_target(settings: &[(String, String)]) {
+pub(super) fn warn_about_backup_target(settings: &[(String, String)]) {
     let target = settings.iter().rfind(|(key, _)| key == "backup-target");
     let Some(dir) = target
         .map(|(_, dir)| Path::new(dir))

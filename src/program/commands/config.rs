@@ -1,0 +1,90 @@
+//! `trireme config`: shows, compares, validates and changes the settings that all masters share.
+//!
+//! - [`proposal`]: new values, validated on this master; [`rollout`]: storing them, and waiting for the masters.
+
+mod proposal;
+mod rollout;
+
+use std::collections::BTreeMap;
+
+use anyhow::{Result, ensure};
+use deploy::config::{self, ServerConfig};
+use deploy::master::change::{Directory, Edits};
+use services::settings::Board;
+
+use self::proposal::Proposal;
+use crate::base::client::Client;
+use crate::base::output::{print_data, say, table};
+use crate::base::this_master::ThisMaster;
+use crate::cli::{ConfigArguments, ConfigCommand, Format};
+
+/// Runs the command.
+pub(crate) async fn run(arguments: ConfigArguments) -> Result<()> {
+    let master = ThisMaster::open(&arguments.dir)?;
+    let directory = Directory::open(&master.dir)?;
+    match arguments.action {
+        ConfigCommand::Get { key, all, output } => get(&directory, key, all, output),
+        ConfigCommand::Set { values, rollout } => {
+            rollout::run(
+                &master,
+                &directory,
+                &proposal::assignments(&values)?,
+                &rollout,
+            )
+            .await
+        }
+        ConfigCommand::Unset { keys, rollout } => {
+            rollout::run(&master, &directory, &proposal::removals(keys)?, &rollout).await
+        }
+        ConfigCommand::Diff(values) => {
+            diff(&master, &directory, &proposal::assignments(&values)?).await
+        }
+        ConfigCommand::Validate(values) => {
+            Proposal::new(&directory, &proposal::assignments(&values)?)?.print_warnings();
+            say("the settings are valid");
+            Ok(())
+        }
+    }
+}
+
+fn get(directory: &Directory, key: Option<String>, all: bool, output: Format) -> Result<()> {
+    let (config, snapshot) = directory.current()?;
+    let mut values = BTreeMap::from_iter(config::listed(&config));
+    match &key {
+        Some(key) => {
+            config::check_key::<ServerConfig>(key)?;
+            values.retain(|name, _| name == key);
+        }
+        None => values.retain(|name, _| all || snapshot.is_set(name)),
+    }
+    print_data(&match (output, key) {
+        (Format::Json, _) => serde_json::to_string(&values)?,
+        (Format::Table, Some(_)) => values.into_values().collect(),
+        (Format::Table, None) => {
+            let rows = values.into_iter().map(|(key, value)| vec![key, value]);
+            table(&["SETTING", "VALUE"], &Vec::from_iter(rows))
+        }
+    })
+}
+
+async fn diff(master: &ThisMaster, directory: &Directory, edits: &Edits) -> Result<()> {
+    let proposal = (!edits.is_empty())
+        .then(|| Proposal::new(directory, edits))
+        .transpose()?;
+    let board = read(&connect(master).await?).await?;
+    let lines = proposal.map_or_else(|| board.warnings(), |proposal| proposal.changes(&board));
+    lines.iter().try_for_each(|line| print_data(line))?;
+    ensure!(lines.is_empty(), "the settings differ");
+    say("no differences");
+    Ok(())
+}
+
+/// A connection that outlasts the restart of this master.
+async fn connect(master: &ThisMaster) -> Result<Client> {
+    let own = Client::new(&master.connection())?;
+    own.of_all(&own.members().await?)
+}
+
+async fn read(client: &Client) -> Result<Board> {
+    Board::read(&client.store, client.members()).await
+}

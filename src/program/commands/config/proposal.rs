@@ -1,0 +1,140 @@
+//! New values from the command line, validated on this master and compared with the masters' reports.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result, bail, ensure};
+use deploy::backup::Secret;
+use deploy::config::{self, ServerConfig, Sources, StoreConfig};
+use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
+use services::settings::Board;
+
+use crate::base::output::complain;
+use crate::cli::NewValues;
+use crate::commands::init;
+use crate::roles::validate;
+
+/// A change is one transaction of the store, and a joining master receives its files in one Secret.
+const FILES_BYTES_MAX: usize = 700_000;
+
+/// A change that is valid on this master.
+pub(super) struct Proposal {
+    /// The settings that it names, as masters will report them.
+    pub(super) settings: BTreeMap<String, Setting>,
+    /// Their values for the store.
+    pub(super) sealed: Vec<(String, Vec<u8>)>,
+    pub(super) secret_id: String,
+    warnings: Vec<String>,
+}
+
+/// The edits of `set`.
+pub(super) fn assignments(values: &NewValues) -> Result<Edits> {
+    let flag = |(key, value): &(String, String)| (key.clone(), vec![value.clone()]);
+    let given = config::given::<ServerConfig>(&Sources {
+        file: values.file.clone(),
+        flags: values.pairs.iter().map(flag).collect(),
+        ..Sources::default()
+    })?;
+    Ok(serde_json::from_value(serde_json::to_value(given)?)?)
+}
+
+/// The edits of `unset`.
+pub(super) fn removals(keys: Vec<String>) -> Result<Edits> {
+    keys.iter()
+        .try_for_each(|key| config::check_key::<ServerConfig>(key))?;
+    Ok(keys.into_iter().map(|key| (key, None)).collect())
+}
+
+impl Proposal {
+    pub(super) fn new(directory: &Directory, edits: &Edits) -> Result<Proposal> {
+        let secret = Secret::ensure(directory.path())?;
+        let (mut sealed, mut bytes) = (Vec::new(), 0);
+        for (key, value) in edits {
+            if let Some(why) = rules::refusal(key) {
+                bail!("{key} cannot be changed with this command: {why}");
+            }
+            let payload =
+                Payload::read(directory.path(), key, value.clone()).with_context(|| key.clone())?;
+            bytes += payload.bytes();
+            ensure!(
+                bytes <= FILES_BYTES_MAX,
+                "{key}: the files have {bytes} bytes, and a change takes at most {FILES_BYTES_MAX}"
+            );
+            sealed.push((key.clone(), payload.seal(&secret)?));
+        }
+        let scratch = tempfile::NamedTempFile::new().context("cannot create a temporary file")?;
+        let (config, snapshot) = directory.preview(edits, scratch.path())?;
+        if let Some(problem) = &snapshot.problem {
+            bail!("{problem}");
+        }
+        let least = StoreConfig::default().max_txn_ops;
+        ensure!(
+            !edits.contains_key("max-txn-ops") || config.store.max_txn_ops >= least,
+            "max-txn-ops: below {least}, the store could reject the change that corrects it"
+        );
+        let mut settings = snapshot.published(&secret);
+        settings.retain(|key, _| edits.contains_key(key));
+        Ok(Proposal {
+            settings,
+            sealed,
+            secret_id: secret.id(),
+            warnings: validate::settings(&config, Some(&directory.current()?.0))?,
+        })
+    }
+
+    pub(super) fn print_warnings(&self) {
+        for warning in &self.warnings {
+            complain(&format!("warning: {warning}"));
+        }
+        let values = self
+            .settings
+            .iter()
+            .map(|(key, new)| (key.clone(), new.value.clone()));
+        init::warn_about_backup_target(&Vec::from_iter(values));
+    }
+
+    /// A line for each setting that it changes on a master.
+    pub(super) fn changes(&self, board: &Board) -> Vec<String> {
+        let mut lines = Vec::new();
+        for (key, new) in &self.settings {
+            for (master, report) in board.masters() {
+                let old = match report.and_then(|report| Some((report, report.settings.get(key)?)))
+                {
+                    None => "unknown".into(),
+                    Some((_, old))
+                        if old.identity() != new.identity() || old.is_set != new.is_set =>
+                    {
+                        old.to_string()
+                    }
+                    Some((report, _)) if report.needing_restart.contains(key) => {
+                        "not in effect".into()
+                    }
+                    Some((report, _))
+                        if board.record.committed.get(key) > Some(&report.applied) =>
+                    {
+                        "pending".into()
+                    }
+                    Some(_) => continue,
+                };
+                lines.push(format!("{}: {key}: {old} -> {new}", master.name));
+            }
+        }
+        lines
+    }
+
+    /// Rejects a hazardous change, unless it only brings a minority in line with the other masters.
+    pub(super) fn check_hazards(&self, board: &Board) -> Result<()> {
+        for (key, new) in &self.settings {
+            let old = board
+                .reports
+                .values()
+                .filter_map(|report| report.settings.get(key));
+            let (equal, other): (Vec<_>, Vec<_>) =
+                old.partition(|old| old.identity() == new.identity());
+            let hazard = other.iter().find_map(|old| rules::hazard(key, &old.value));
+            if let Some(why) = hazard.filter(|_| equal.len() <= other.len()) {
+                bail!("{key} is not safe to change, since {why}: pass --force to change it anyway");
+            }
+        }
+        Ok(())
+    }
+}

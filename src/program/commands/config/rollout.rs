@@ -1,0 +1,290 @@
+//! `trireme config set` and `unset`. The command stores the change and waits. The masters do the work, so killing it
+//! changes nothing.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use anyhow::{Context, Result, bail, ensure};
+use deploy::master::change::rollout::{Change, Version, restart_blocker};
+use deploy::master::change::{Directory, Edits};
+use seams::Backoff;
+use services::settings::{Board, Report};
+use tokio::time::{Instant, sleep};
+
+use super::proposal::Proposal;
+use super::{connect, read};
+use crate::base::client::Client;
+use crate::base::output::{chain, complain, say};
+use crate::base::this_master::ThisMaster;
+use crate::cli::RolloutArguments;
+use crate::commands::upgrade::survey::Survey;
+
+const POLL: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_millis(700));
+/// How long a master that is restarting may refuse connections or lack a report.
+const START_TIMEOUT: Duration = Duration::from_secs(10);
+/// Masters report an edit by hand within this time.
+const REPORT_DELAY: Duration = Duration::from_millis(2500);
+
+struct Session {
+    client: Client,
+    board: Board,
+    deadline: Instant,
+    backoff: Backoff,
+    printed: BTreeSet<String>,
+}
+
+pub(super) async fn run(
+    master: &ThisMaster,
+    directory: &Directory,
+    edits: &Edits,
+    arguments: &RolloutArguments,
+) -> Result<()> {
+    ensure!(!edits.is_empty(), "no settings were given: pass KEY=VALUE");
+    Proposal::new(directory, edits)?.print_warnings();
+    let mut session = Session::open(master, arguments.wait.timeout.0).await?;
+    let Some((version, proposal)) = session.propose(directory, edits, arguments).await? else {
+        say("nothing to change");
+        return Ok(());
+    };
+    let followed = session.follow(version).await;
+    if let Some(why) =
+        followed.context("the masters continue by themselves; see `trireme config diff`")?
+    {
+        bail!("the change was rolled back: {why}");
+    }
+    let secret = deploy::backup::Secret::ensure(directory.path())?;
+    let now = directory.current()?.1.published(&secret);
+    for (key, new) in &proposal.settings {
+        say(&match now.get(key).filter(|_| new.digest.is_some()) {
+            Some(copy) => format!("{key} is now {}", copy.value),
+            None => format!("{key} is now {new}"),
+        });
+    }
+    Ok(())
+}
+
+impl Session {
+    async fn open(master: &ThisMaster, timeout: Duration) -> Result<Session> {
+        let (began, mut backoff) = (Instant::now(), POLL);
+        let client = loop {
+            match connect(master).await {
+                Err(_) if began.elapsed() < START_TIMEOUT => sleep(backoff.next_exact()).await,
+                client => {
+                    break client.context("a change needs this master to run, and a quorum")?;
+                }
+            }
+        };
+        let mut session = Session {
+            client,
+            board: Board::default(),
+            deadline: began + timeout,
+            backoff: POLL,
+            printed: BTreeSet::new(),
+        };
+        session.refresh().await?;
+        Ok(session)
+    }
+
+    /// Stores the change after any earlier one has ended. Returns `None` if all masters have the values.
+    async fn propose(
+        &mut self,
+        directory: &Directory,
+        edits: &Edits,
+        arguments: &RolloutArguments,
+    ) -> Result<Option<(Version, Proposal)>> {
+        let mut idle_since = Instant::now();
+        loop {
+            while self.board.record.change.is_some() || self.is_settling().await {
+                self.print_once("waiting for an earlier change".into());
+                self.refresh().await.context("nothing was changed")?;
+                idle_since = Instant::now();
+            }
+            let proposal = Proposal::new(directory, edits)?;
+            if proposal.changes(&self.board).is_empty() {
+                if idle_since.elapsed() > REPORT_DELAY {
+                    return Ok(None);
+                }
+                self.refresh().await?;
+                continue;
+            }
+            if !arguments.force {
+                proposal.check_hazards(&self.board)?;
+            }
+            let stored = match self.check_masters(&proposal).await {
+                Ok(()) => self.store(&proposal, arguments.ready_timeout).await,
+                Err(error) => Err(error.context("nothing was changed")),
+            };
+            match stored {
+                Ok(Some(version)) => return Ok(Some((version, proposal))),
+                Err(error) if idle_since.elapsed() > START_TIMEOUT => return Err(error),
+                // After a write with an unknown outcome, the change may be the earlier one.
+                _ => self.refresh().await?,
+            }
+        }
+    }
+
+    async fn check_masters(&mut self, proposal: &Proposal) -> Result<()> {
+        let members = Survey::take(&self.client).await?.members.into_iter();
+        let up = Vec::from_iter(members.filter_map(|member| member.release));
+        let peers = self
+            .board
+            .peers(&Vec::from_iter(up.iter().map(|one| one.member)));
+        for (master, report) in self.board.masters() {
+            let (name, Some(release)) =
+                (&master.name, up.iter().find(|one| one.member == master.id))
+            else {
+                continue;
+            };
+            let Some(report) = report.filter(|report| report.release == release.version) else {
+                bail!(
+                    "{name} runs an earlier release, or was not set up by `trireme init` or `trireme join`"
+                );
+            };
+            // Without an ID it has a problem, which it reports when it validates the change.
+            ensure!(
+                report.secret_id.is_empty() || report.secret_id == proposal.secret_id,
+                "{name} has another backup secret than this master: make pki/backup.secret equal"
+            );
+            if let Some(why) = restart_blocker(&peers, master.id) {
+                bail!("{why}: start what is down, or remove it with `trireme member remove`");
+            }
+        }
+        if peers.iter().filter(|peer| peer.is_voter).count() < 3 {
+            self.print_once(
+                "with fewer than three voters, the API is unavailable during each restart".into(),
+            );
+        }
+        Ok(())
+    }
+
+    /// Returns `None` if the record has changed meanwhile.
+    async fn store(
+        &self,
+        proposal: &Proposal,
+        ready_timeout_seconds: u32,
+    ) -> Result<Option<Version>> {
+        let (version, mut record) = (self.board.next_version(), self.board.record.clone());
+        record.ready_timeout_seconds = ready_timeout_seconds;
+        record.change = Some(Change {
+            version,
+            keys: proposal.settings.keys().cloned().collect(),
+            ..Change::default()
+        });
+        let values = proposal
+            .sealed
+            .iter()
+            .map(|(key, sealed)| (key.clone(), version, sealed.clone()));
+        let is_stored = self
+            .board
+            .replace(&self.client.store, &record, values.collect())
+            .await?;
+        Ok(is_stored.then_some(version))
+    }
+
+    /// Prints the progress of a change until its end. Returns the reason if it failed.
+    async fn follow(&mut self, version: Version) -> Result<Option<String>> {
+        say("validating on all masters");
+        loop {
+            self.refresh().await?;
+            let record = self.board.record.clone();
+            if record
+                .change
+                .as_ref()
+                .is_some_and(|change| change.version != version)
+            {
+                break;
+            }
+            let holder = record.turn.and_then(|turn| {
+                let member = self
+                    .board
+                    .members
+                    .iter()
+                    .find(|one| one.id == turn.member)?;
+                Some((member.name.clone(), turn.candidate))
+            });
+            match holder {
+                Some((name, Some(_))) => self.print_once(format!("restarting {name}")),
+                Some((name, None)) => self.print_once(format!("rolling back {name}")),
+                None if record.change.is_some() || self.is_settling().await => {}
+                None => {
+                    let warnings = self.board.warnings().into_iter();
+                    warnings.for_each(|warning| complain(&format!("warning: {warning}")));
+                    break;
+                }
+            }
+        }
+        match &self.board.record.failed {
+            Some((failed, why)) if *failed == version => Ok(Some(why.clone())),
+            _ if self
+                .board
+                .record
+                .committed
+                .values()
+                .any(|one| *one == version) =>
+            {
+                Ok(None)
+            }
+            _ => bail!("a later change or a restore has replaced this change"),
+        }
+    }
+
+    /// Whether a master is about to commit, catch up or roll back.
+    async fn is_settling(&self) -> bool {
+        let (record, version) = (&self.board.record, self.board.record.version());
+        let is_due = |report: &Report| {
+            report.problem.is_none() && (report.applied < version || report.candidate.is_some())
+        };
+        if record.turn.is_some() || !self.board.reports.values().any(is_due) {
+            return record.turn.is_some();
+        }
+        let Ok(survey) = Survey::take(&self.client).await else {
+            return true;
+        };
+        let up = Vec::from_iter(
+            survey
+                .members
+                .into_iter()
+                .filter_map(|member| member.release),
+        );
+        let peers = self
+            .board
+            .peers(&Vec::from_iter(up.iter().map(|one| one.member)));
+        let can_act = |id, report: &Report| {
+            report.candidate == Some(version) || restart_blocker(&peers, id).is_none()
+        };
+        let is_any_due = up.iter().any(|one| {
+            let report = self.board.reports.get(&one.member);
+            report.is_some_and(|report| {
+                report.release == one.version && is_due(report) && can_act(one.member, report)
+            })
+        });
+        // A master that did not respond may have taken the turn since the record was read.
+        is_any_due
+            || !read(&self.client)
+                .await
+                .is_ok_and(|now| now.record == *record)
+    }
+
+    /// Reads the board again. The store may be unavailable during a restart.
+    async fn refresh(&mut self) -> Result<()> {
+        loop {
+            sleep(self.backoff.next(&*self.client.seams.rng)).await;
+            match (read(&self.client).await, Instant::now() > self.deadline) {
+                (Ok(_), true) => bail!("timed out"),
+                (Ok(board), false) => {
+                    self.board = board;
+                    return Ok(());
+                }
+                (Err(error), true) => bail!("timed out: {}", chain(&error)),
+                (Err(error), false) if error.is::<raft_store::Error>() => {}
+                (Err(error), false) => return Err(error),
+            }
+        }
+    }
+
+    fn print_once(&mut self, line: String) {
+        if self.printed.insert(line.clone()) {
+            say(&line);
+        }
+    }
+}
