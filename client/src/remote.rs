@@ -183,7 +183,14 @@ impl Remote {
         let client = access.client(&Identity::Component, None);
         let known = config.servers.clone();
         nearest::follow([own.clone(), nobody.clone()], tasks);
-        let masters = masters::follow(vec![own, nobody], client, known, seams, tasks);
+        let masters = masters::follow(
+            vec![own, nobody],
+            client,
+            known,
+            config.discovers_eagerly,
+            seams,
+            tasks,
+        );
         Ok((access, masters))
     }
 
@@ -191,7 +198,7 @@ impl Remote {
     pub fn follow_masters(&self, known: Vec<String>) {
         let client = kube::Client::new(transport(self.clone()), "default");
         let Inner { seams, tasks, .. } = &*self.inner;
-        masters::follow(vec![self.clone()], client, known, seams, tasks);
+        masters::follow(vec![self.clone()], client, known, false, seams, tasks);
     }
 
     /// Sends a request to the current server exactly once, without failover or retry.

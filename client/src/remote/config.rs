@@ -66,6 +66,8 @@ pub struct Config {
     pub proxy_url: Option<String>,
     /// How soon dead servers are noticed.
     pub timings: Timings,
+    /// Whether it polls for new masters every few seconds while it knows fewer than three servers. Too costly for all nodes.
+    pub discovers_eagerly: bool,
 }
 
 impl Config {
@@ -133,6 +135,7 @@ impl From<Connection> for Config {
             exec: connection.exec,
             proxy_url: connection.proxy_url,
             timings: Timings::default(),
+            discovers_eagerly: false,
         }
     }
 }

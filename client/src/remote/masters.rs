@@ -22,6 +22,9 @@ const VIRTUAL_IP: &str = "trireme.io/virtual-ip";
 
 /// Between two looks: masters seldom come, and 5000 nodes ask 80 times a second.
 const INTERVAL: Duration = Duration::from_secs(60);
+/// The same for a client that discovers eagerly, until it knows a cluster that can lose a master.
+const EAGER_INTERVAL: Duration = Duration::from_secs(2);
+const REDUNDANT_SERVERS: usize = 3;
 /// For an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -90,6 +93,7 @@ pub(super) fn follow(
     transports: Vec<Remote>,
     client: Client,
     known: Vec<String>,
+    is_eager: bool,
     seams: &Seams,
     tasks: &Tasks,
 ) -> watch::Receiver<Vec<String>> {
@@ -97,7 +101,7 @@ pub(super) fn follow(
     let rng = seams.rng.clone();
     tasks.supervise("masters", move |run| {
         let (transports, client) = (transports.clone(), client.clone());
-        let polling = poll(transports, client, sender.clone(), rng.clone());
+        let polling = poll(transports, client, sender.clone(), is_eager, rng.clone());
         run.token().run_until_cancelled_owned(polling)
     });
     receiver
@@ -107,6 +111,7 @@ async fn poll(
     transports: Vec<Remote>,
     client: Client,
     sender: watch::Sender<Vec<String>>,
+    is_eager: bool,
     rng: Arc<dyn Rng>,
 ) {
     loop {
@@ -122,7 +127,8 @@ async fn poll(
             }
             Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
         }
-        sleep(rng.jitter(INTERVAL)).await;
+        let is_urgent = is_eager && sender.borrow().len() < REDUNDANT_SERVERS;
+        sleep(rng.jitter(if is_urgent { EAGER_INTERVAL } else { INTERVAL })).await;
     }
 }
 

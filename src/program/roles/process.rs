@@ -120,6 +120,8 @@ fn remote_config(config: &ProcessConfig, seams: &Seams) -> Result<Config> {
     let mut remote = Config::kubeconfig(path, None, &*seams.disk)?;
     // A joined node updates its kubeconfig when the authorities are rotated.
     remote.ca_kubeconfig = own_file(&remote).map(|_| path.into());
+    // The node of the first master starts before the others have joined, and needs them when its own is down.
+    remote.discovers_eagerly = path.with_file_name(deploy::master::CONFIG_FILE).exists();
     remote.servers = match config.servers.as_slice() {
         [] => {
             let named = kubeconfig::servers(path, None)?.into_iter();
