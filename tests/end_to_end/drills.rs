@@ -18,6 +18,7 @@ mod install;
 mod keys;
 mod needs_kubeadm;
 mod needs_systemd;
+mod node_setup;
 mod packages;
 mod regions;
 mod reset;

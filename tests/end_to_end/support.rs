@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+pub(crate) mod hogs;
 pub(crate) mod machine;
 pub(crate) mod monitoring;
 pub(crate) mod sandbox;

@@ -2,5 +2,6 @@
 
 mod isolation;
 mod lifecycle;
+mod master_nodes;
 mod units;
 mod webhook;

@@ -9,6 +9,7 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use super::cluster::{IDLE, READY, isolated, pod};
+use crate::support::hogs::Hogs;
 use node::{Driver, Node};
 use vm::TIMEOUT;
 
@@ -40,6 +41,31 @@ fn soak_systemd_driver() {
 fn soak_cgroupfs_driver() {
     isolated("needs_qemu::soak_cgroupfs_driver", |dir| {
         check_node(dir, Driver::Cgroupfs);
+    });
+}
+
+/// The master itself stays outside, where it is not emulated.
+#[test]
+#[ignore = "minutes of emulation: make soak"]
+fn soak_protection_of_a_master() {
+    isolated("needs_qemu::soak_protection_of_a_master", |dir| {
+        let node = Node::join(dir, Driver::Systemd);
+        node.vm.run(
+            "truncate --size 512M /disk; mkfs.ext4 -q /disk; modprobe loop
+            mount --mkdir /disk /var/lib/trireme-volumes
+            echo 'master-data-dir: /var/lib/trireme-volumes/store' >>/etc/trireme/node.yaml
+            systemctl restart trireme-node",
+        );
+        node.shows(&["node", "vm"], "{.status.allocatable.cpu}", "750m");
+        let hogs = Hogs {
+            kubectl: &node.kubectl,
+            sh: &|script| node.vm.run(script),
+            image: hosts::images::DEMO,
+        };
+        assert!(hogs.memory_limit() <= 1 << 30);
+        hogs.cpu_is_shared();
+        hogs.disk_keeps_free(256 << 20);
+        hogs.memory_is_limited();
     });
 }
 
