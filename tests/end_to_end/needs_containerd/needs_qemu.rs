@@ -8,7 +8,7 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use super::cluster::{IDLE, READY, isolated, pod};
+use super::cluster::{DEMO, IDLE, READY, isolated, pod};
 use crate::support::hogs::Hogs;
 use node::{Driver, Node};
 use vm::TIMEOUT;
@@ -60,7 +60,7 @@ fn soak_protection_of_a_master() {
         let hogs = Hogs {
             kubectl: &node.kubectl,
             sh: &|script| node.vm.run(script),
-            image: hosts::images::DEMO,
+            image: DEMO,
         };
         assert!(hogs.memory_limit() <= 1 << 30);
         hogs.cpu_is_shared();
