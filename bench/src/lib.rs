@@ -5,6 +5,7 @@
 //! - [`http`]: requests and watches; [`events`]: the fields of watch events.
 //! - [`gaps`]: how long something stood still; [`latency`]: percentiles.
 //! - [`only`]: which measurements are wanted.
+//! - [`webhook`]: an admission webhook.
 #![allow(
     clippy::disallowed_methods,
     reason = "it drives real processes in real time; nothing here is ever simulated"
@@ -17,3 +18,4 @@ pub mod http;
 pub mod latency;
 pub mod masters;
 pub mod only;
+pub mod webhook;

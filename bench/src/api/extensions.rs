@@ -4,11 +4,11 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use bench::webhook::Webhook;
 use serde_json::{Value, json};
 
 use crate::connection::{Connection, Request};
 use crate::subject::answers;
-use crate::webhook::Webhook;
 use crate::{Run, SETTLING, load, objects};
 
 const CRDS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";

@@ -6,7 +6,7 @@
 //!
 //! - [`subject`]: masters of Trireme, or [`upstream`]'s server beside them
 //! - [`connection`]: HTTP over TLS; [`load`]: closed loops; [`objects`]: what is written
-//! - [`extensions`]: custom resources, policies and a [`webhook`]
+//! - [`extensions`]: custom resources, policies and a webhook
 //! - [`report`]: figures and ratios
 #![allow(
     clippy::disallowed_methods,
@@ -20,7 +20,6 @@ mod objects;
 mod report;
 mod subject;
 mod upstream;
-mod webhook;
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};

@@ -48,7 +48,7 @@ impl fmt::Display for Report {
         if self.rows.is_empty() {
             return Ok(());
         }
-        let header = row(["metric", "unit", "trireme", "stock", "ratio", "aim"]);
+        let header = row(["metric", "unit", "trireme", "peer", "ratio", "aim"]);
         writeln!(f, "\n{header}\n{}", self.rows.join("\n"))
     }
 }

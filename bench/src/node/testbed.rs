@@ -117,8 +117,8 @@ impl Testbed {
 async fn remove_agent(cluster: &Cluster, machine: &Machine, api: &Connection) -> Result<()> {
     run(&mut cluster.command(&["dev", "stop", machine.name]))?;
     run(machine.command("nft").args(["flush", "ruleset"]))?;
-    // A stock kubelet signs its own serving certificate.
-    let patch = r#"{"metadata":{"annotations":{"trireme.io/verified-serving-certificate":null}}}"#;
+    // A stock kubelet signs its own serving certificate, and opens no tunnel.
+    let patch = r#"{"metadata":{"annotations":{"trireme.io/verified-serving-certificate":null,"trireme.io/tunnel":null}}}"#;
     let path = format!("/api/v1/nodes/{}", machine.name);
     insist(api, &Request::patch(&path, patch.into())).await
 }

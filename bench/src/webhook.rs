@@ -23,20 +23,27 @@ use tokio::task::spawn_local;
 use tokio_rustls::TlsAcceptor;
 
 /// A running webhook. It serves until the process ends.
-pub(crate) struct Webhook {
+pub struct Webhook {
     port: u16,
     ca_bundle: String,
     calls: Rc<Cell<u64>>,
 }
 
 impl Webhook {
-    pub(crate) async fn start() -> Result<Self> {
+    /// Serves on loopback.
+    pub async fn start() -> Result<Self> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        Self::serve(listener, vec!["127.0.0.1".into()])
+    }
+
+    /// Serves with a certificate for `names`. Must be called within a `LocalSet`.
+    pub fn serve(listener: TcpListener, names: Vec<String>) -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let authority = Authority::open_or_create(dir.path(), "ca", "webhook-ca")?;
         let request = Request {
             common_name: "webhook".into(),
             organizations: Vec::new(),
-            names: vec!["127.0.0.1".into()],
+            names,
             usage: Usage::Server,
             life: LEAF_LIFE,
         };
@@ -49,7 +56,6 @@ impl Webhook {
             .with_no_client_auth()
             .with_single_cert(vec![certificate], key)?;
         let acceptor = TlsAcceptor::from(Arc::new(config));
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
         let webhook = Self {
             port: listener.local_addr()?.port(),
             ca_bundle: STANDARD.encode(std::fs::read(authority.certificate())?),
@@ -77,12 +83,18 @@ impl Webhook {
         Ok(webhook)
     }
 
-    /// The `clientConfig` of a webhook configuration.
-    pub(crate) fn client_config(&self) -> Value {
+    /// The `clientConfig` of a webhook on loopback.
+    pub fn client_config(&self) -> Value {
         json!({"url": format!("https://127.0.0.1:{}/", self.port), "caBundle": self.ca_bundle})
     }
 
-    pub(crate) fn calls(&self) -> u64 {
+    /// Its CA, in base64.
+    pub fn ca_bundle(&self) -> &str {
+        &self.ca_bundle
+    }
+
+    /// The number of calls so far.
+    pub fn calls(&self) -> u64 {
         self.calls.get()
     }
 }
