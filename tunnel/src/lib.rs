@@ -6,13 +6,15 @@
 //! - [`upgrade`]: the HTTP/1.1 request that opens a tunnel; `wire`: limits, requests and responses inside it
 //! - `client`: the end that dials, with `stream`, one of its connections
 //! - `server`: the end that connects to targets, with `splice`, which copies the bytes
-//! - `keepalive`: pings
+//! - `keepalive`: pings; `tests`: both ends together
 
 mod client;
 mod keepalive;
 mod server;
 mod splice;
 mod stream;
+#[cfg(test)]
+mod tests;
 pub mod upgrade;
 mod wire;
 

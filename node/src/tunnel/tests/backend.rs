@@ -1,0 +1,105 @@
+//! A pod's HTTPS server, and networks that reach nothing but the test's own listeners.
+
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use async_trait::async_trait;
+use http::{Request, Response};
+use http_body_util::BodyExt;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use seams::{BoxedStream, Listener, Net, RealNet, Seams, Tasks};
+use serde_json::{Value, json};
+use tokio_rustls::TlsAcceptor;
+
+/// The address of every node and pod, as behind separate NATs.
+pub(super) const SHARED_IP: &str = "198.51.100.7";
+
+/// A machine that reaches loopback, and `backend` at port 443 of [`SHARED_IP`].
+pub(super) fn machine(backend: Option<SocketAddr>) -> Seams {
+    Seams {
+        net: Arc::new(PrivateNet(backend)),
+        ..Seams::real()
+    }
+}
+
+struct PrivateNet(Option<SocketAddr>);
+
+#[async_trait]
+impl Net for PrivateNet {
+    async fn connect(&self, address: &str) -> io::Result<BoxedStream> {
+        match (address.split_once(':'), self.0) {
+            (Some(("127.0.0.1", _)), _) => RealNet.connect(address).await,
+            (Some((SHARED_IP, "443")), Some(backend)) => {
+                RealNet.connect(&backend.to_string()).await
+            }
+            (Some((SHARED_IP, _)), Some(_)) => Err(io::ErrorKind::ConnectionRefused.into()),
+            _ => Err(io::ErrorKind::NetworkUnreachable.into()),
+        }
+    }
+
+    async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
+        Ok(vec![host.parse().map_err(io::Error::other)?])
+    }
+
+    async fn listen(&self, address: &str) -> io::Result<Box<dyn Listener>> {
+        RealNet.listen(address).await
+    }
+}
+
+/// Responds to a GET with its name. It admits every object, but never responds for one named `hang`.
+#[derive(Clone)]
+pub(super) struct Backend {
+    name: &'static str,
+    pub(super) address: SocketAddr,
+    hung_calls: Arc<AtomicUsize>,
+}
+
+impl Backend {
+    pub(super) async fn start(name: &'static str, tls: TlsAcceptor, tasks: &Tasks) -> Self {
+        let mut listener = RealNet.listen("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let backend = Self {
+            name,
+            address,
+            hung_calls: Arc::default(),
+        };
+        let (serving, owner) = (backend.clone(), tasks.clone());
+        tasks.spawn("backend", async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                owner.spawn("connection", serving.clone().serve(stream, tls.clone()));
+            }
+        });
+        backend
+    }
+
+    pub(super) fn hung_calls(&self) -> usize {
+        self.hung_calls.load(Ordering::SeqCst)
+    }
+
+    async fn serve(self, stream: BoxedStream, tls: TlsAcceptor) -> io::Result<()> {
+        let stream = TokioIo::new(tls.accept(stream).await?);
+        let service = service_fn(move |request| self.clone().respond(request));
+        let serving = http1::Builder::new().serve_connection(stream, service);
+        serving.await.map_err(io::Error::other)
+    }
+
+    async fn respond(self, request: Request<Incoming>) -> hyper::Result<Response<String>> {
+        let body = request.into_body().collect().await?.to_bytes();
+        if body.is_empty() {
+            return Ok(Response::new(self.name.into()));
+        }
+        let mut review: Value = String::from_utf8_lossy(&body).parse().unwrap();
+        let request = review["request"].take();
+        if request["name"] == "hang" {
+            self.hung_calls.fetch_add(1, Ordering::SeqCst);
+            std::future::pending::<()>().await;
+        }
+        review["response"] = json!({ "uid": request["uid"], "allowed": true });
+        Ok(Response::new(review.to_string()))
+    }
+}
