@@ -5,6 +5,7 @@
 //! URL is no setting, since the previous release rejects unknown settings.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use base64::Engine;
@@ -19,6 +20,8 @@ use crate::kubeconfig::{self, Entry};
 use crate::pki::Pair;
 
 const LOCAL: &str = "pki/local.kubeconfig";
+/// The virtual IP at the last start, which tells a former one from a load balancer's address.
+const LAST_VIP: &str = "pki/api.vip";
 
 /// The kubeconfig for commands on the master in `dir`. A master from an earlier release has only `admin.kubeconfig`
 /// until it restarts.
@@ -47,12 +50,16 @@ pub(super) fn api_url(dir: &Path, config: &ServerConfig) -> Result<String, Maste
     {
         return Ok(url);
     }
+    Ok(default_url(config))
+}
+
+fn default_url(config: &ServerConfig) -> String {
     let advertised = config.api.advertise_api_urls.first();
     let mut url = advertised.unwrap_or(&config.api.listen_api_url).clone();
     if let Some(vip) = config.vip.vip {
         url.host = vip.to_string();
     }
-    Ok(url.to_string())
+    url.to_string()
 }
 
 /// Writes the local kubeconfig.
@@ -80,24 +87,50 @@ pub(super) fn migrate(dir: &Path, config: &ServerConfig) -> Result<(), MasterErr
     }
 }
 
-/// Points each kubeconfig that names a former address at this master. Returns the host of the API's URL.
+/// Updates each kubeconfig that names a former address of this master, or a former virtual IP. Returns the host of the
+/// API's URL.
 pub(super) fn follow_address(
     dir: &Path,
     former: &[String],
     config: &ServerConfig,
 ) -> Result<Option<String>, MasterError> {
-    let host = |url: &str| url.parse::<Url>().ok().map(|url| url.host);
-    let is_former = |url: &str| host(url).is_some_and(|host| former.contains(&host));
-    if let Some(own) = config.api.advertise_api_urls.first() {
-        if is_former(&api_url(dir, config)?) {
-            record(dir, &own.to_string())?;
-        }
-        warn_if_failed(update_copy(dir, |path, url| match is_former(&url) {
-            true => Ok(kubeconfig::set_servers(path, &[own.to_string()])?),
-            false => Ok(()),
-        }));
+    if !local_kubeconfig(dir).exists() {
+        return Ok(None);
     }
-    Ok(host(&api_url(dir, config)?).filter(|_| local_kubeconfig(dir).exists()))
+    if let Some(own) = config.api.advertise_api_urls.first() {
+        redirect(dir, former, &own.to_string())?;
+    }
+    let path = dir.join(LAST_VIP);
+    let last = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => String::new(),
+        text => text.map_err(failed("read", &path))?,
+    };
+    let vip = config
+        .vip
+        .vip
+        .map(|vip| vip.to_string())
+        .unwrap_or_default();
+    if vip != last {
+        redirect(dir, &[last], &default_url(config))?;
+        files::replace(&path, vip.as_bytes(), files::PUBLIC).map_err(failed("write", &path))?;
+    }
+    Ok(host(&api_url(dir, config)?))
+}
+
+fn redirect(dir: &Path, hosts: &[String], to: &str) -> Result<(), MasterError> {
+    let is_former = |url: &str| host(url).is_some_and(|host| hosts.contains(&host));
+    if server(&local_kubeconfig(dir))?.is_some_and(|url| is_former(&url)) {
+        record(dir, to)?;
+    }
+    warn_if_failed(update_copy(dir, |path, url| match is_former(&url) {
+        true => Ok(kubeconfig::set_servers(path, &[to.to_string()])?),
+        false => Ok(()),
+    }));
+    Ok(())
+}
+
+fn host(url: &str) -> Option<String> {
+    url.parse::<Url>().ok().map(|url| url.host)
 }
 
 /// Puts the administrator's current certificate into `admin.kubeconfig`.

@@ -336,3 +336,27 @@ fn the_api_url_of_an_earlier_release_outlives_its_admin_kubeconfig() {
     assert_eq!(admin_entry(&master.dir).unwrap().server, url);
     assert!(!master.kubeconfig().exists());
 }
+
+#[test]
+fn the_api_url_follows_the_virtual_ip() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut master = master(dir.path(), "a");
+    master.settings.push(("vip".into(), "10.0.0.100".into()));
+    master.found().unwrap();
+    let mut config = settings(&master.dir).unwrap();
+    for (vip, host) in [
+        ("10.0.0.100", "10.0.0.100"),
+        ("10.0.0.200", "10.0.0.200"),
+        ("", "10.0.0.1"),
+    ] {
+        config.vip.vip = vip.parse().ok();
+        follow_settings(&config).unwrap();
+        let entry = admin_entry(&master.dir).unwrap();
+        assert_eq!(entry.server, format!("https://{host}:6443"));
+        assert!(
+            std::fs::read_to_string(master.kubeconfig())
+                .unwrap()
+                .contains(&entry.server)
+        );
+    }
+}
