@@ -123,6 +123,11 @@ async fn join_node(
     receipt.ignore("--set");
     let is_repeated = repeat::is_joined(discovery, dir, &receipt).await?;
     if !is_repeated {
+        // Only an IP address becomes the node's.
+        let given = machine.address.as_deref().filter(|_| !flags.hollow);
+        if let Some(ip) = given.filter(|address| address.parse::<std::net::IpAddr>().is_ok()) {
+            own_address(ip, arguments.checks)?;
+        }
         let progress = Progress::start("verifying the cluster");
         let join = async |found: Found| {
             progress.step("joining");
