@@ -43,6 +43,9 @@ pub enum SecretError {
     /// The file cannot be read.
     #[error(transparent)]
     Read(#[from] io::Error),
+    /// Nothing was filled in.
+    #[error("it is empty")]
+    Empty,
     /// It is some other file.
     #[error("it must be one line of UTF-8 text of at most {MAX_BYTES} bytes")]
     NotOneLine,
@@ -150,6 +153,9 @@ fn validate(text: &str) -> Result<&str, SecretError> {
     if text.len() > MAX_BYTES || secret.contains(char::is_control) {
         return Err(SecretError::NotOneLine);
     }
+    if secret.is_empty() {
+        return Err(SecretError::Empty);
+    }
     let encloses = |(open, close)| secret.starts_with(open) && secret.ends_with(close);
     if [("{{", "}}"), ("${", "}"), ("$(", ")")]
         .into_iter()
@@ -195,7 +201,7 @@ mod tests {
     #[test]
     fn weak_secrets_and_other_texts_are_rejected() {
         for (text, message) in [
-            ("", "easy to guess"),
+            ("\n", "empty"),
             (&SECRET[1..], "easy to guess"),
             ("changeme-changeme-changeme", "easy to guess"),
             ("{{ vault_trireme_join_secret }}", "template"),
