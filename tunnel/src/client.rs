@@ -9,10 +9,11 @@ use bytes::Bytes;
 use futures::StreamExt;
 use h2::client::{Builder, SendRequest};
 use h2::{RecvStream, SendStream};
-use seams::{BoxedStream, corked};
+use seams::{BoxedStream, Stream, corked};
 use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
+use crate::close;
 use crate::keepalive::{self, PING_INTERVAL, SHORT_PING_INTERVAL};
 use crate::stream::{Halves, TunnelStream};
 use crate::wire::{
@@ -43,14 +44,16 @@ struct Shared {
 ///
 /// If the connection fails or the other end stops responding.
 pub async fn run<F: Future<Output = ()>>(
-    connection: BoxedStream,
+    mut connection: BoxedStream,
     using: impl FnOnce(Tunnel) -> F,
 ) -> Result<(), TunnelError> {
-    corked(connection, |corked| drive(Box::new(corked), using)).await?
+    corked(&mut connection, |corked| drive(corked, using)).await??;
+    close::linger(connection).await;
+    Ok(())
 }
 
 async fn drive<F: Future<Output = ()>>(
-    connection: BoxedStream,
+    connection: impl Stream,
     using: impl FnOnce(Tunnel) -> F,
 ) -> Result<(), TunnelError> {
     let mut builder = Builder::new();

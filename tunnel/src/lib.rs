@@ -6,9 +6,10 @@
 //! - [`upgrade`]: the HTTP/1.1 request that opens a tunnel; `wire`: limits, requests and responses inside it
 //! - `client`: the end that dials, with `stream`, one of its connections
 //! - `server`: the end that connects to targets, with `splice`, which copies the bytes
-//! - `keepalive`: pings; `tests`: both ends together
+//! - `keepalive`: pings; `close`: the end of a connection; `tests`: both ends together
 
 mod client;
+mod close;
 mod keepalive;
 mod server;
 mod splice;

@@ -14,10 +14,11 @@ use h2::RecvStream;
 use h2::server::{Builder, Connection, SendResponse};
 use http::{Request, Response};
 use seams::cork::PREFACE;
-use seams::{BoxedStream, corked};
+use seams::{BoxedStream, Stream, corked};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
+use crate::close;
 use crate::keepalive::{self, PING_INTERVAL};
 use crate::splice::splice;
 use crate::wire::{
@@ -56,11 +57,15 @@ pub trait Handler: Sync {
 /// # Errors
 ///
 /// If the connection fails or the other end stops responding.
-pub async fn serve(connection: BoxedStream, handler: &impl Handler) -> Result<(), TunnelError> {
-    corked(connection, |corked| drive(Box::new(corked), handler)).await?
+pub async fn serve(mut connection: BoxedStream, handler: &impl Handler) -> Result<(), TunnelError> {
+    corked(&mut connection, |corked| drive(corked, handler)).await??;
+    close::linger(connection).await;
+    Ok(())
 }
 
-async fn handshake(connection: BoxedStream) -> Result<Connection<BoxedStream, Bytes>, TunnelError> {
+async fn handshake<S: Stream>(
+    connection: S,
+) -> Result<Connection<BufReader<S>, Bytes>, TunnelError> {
     // The cork must see the client's preface before h2 writes its settings.
     let mut connection = BufReader::with_capacity(PREFACE.len(), connection);
     connection.fill_buf().await?;
@@ -73,11 +78,10 @@ async fn handshake(connection: BoxedStream) -> Result<Connection<BoxedStream, By
         // After a stall, many dials arrive together with their cancellations.
         .max_pending_accept_reset_streams(STREAMS_MAX as usize)
         .max_local_error_reset_streams(None);
-    let connection: BoxedStream = Box::new(connection);
     Ok(builder.handshake(connection).await?)
 }
 
-async fn drive(connection: BoxedStream, handler: &impl Handler) -> Result<(), TunnelError> {
+async fn drive(connection: impl Stream, handler: &impl Handler) -> Result<(), TunnelError> {
     let connection = timeout(HANDSHAKE_TIMEOUT, handshake(connection)).await;
     let mut connection = connection.map_err(|_| TunnelError::Unresponsive)??;
     let due = || sleep(handler.ping_interval());

@@ -209,19 +209,24 @@ async fn stalled_readers_at_the_stream_limit_do_not_block_a_webhook() {
 
 #[tokio::test]
 async fn a_replaced_tunnel_finishes_its_streams_and_closes() {
-    let pair = Pair::start().await;
-    let (mut ours, mut theirs) = pair.connect().await;
-    pair.tunnel.request_replacement().await;
-    bounded(pair.node.replaced.notified()).await;
-    pair.node.drain.notify_one();
-    until(|| !pair.tunnel.is_usable()).await;
-    assert_eq!(
-        pair.dial(EMPTY, Class::General).await.err(),
-        Some(DialError::Lost)
-    );
-    transfer(&mut theirs, &mut ours).await;
-    transfer(&mut ours, &mut theirs).await;
-    until(|| pair.client.is_finished() && pair.server.is_finished()).await;
+    for ends_with_upload in [true, false] {
+        let pair = Pair::start().await;
+        let (mut ours, mut theirs) = pair.connect().await;
+        pair.tunnel.request_replacement().await;
+        bounded(pair.node.replaced.notified()).await;
+        pair.node.drain.notify_one();
+        until(|| !pair.tunnel.is_usable()).await;
+        assert_eq!(
+            pair.dial(EMPTY, Class::General).await.err(),
+            Some(DialError::Lost)
+        );
+        if !ends_with_upload {
+            std::mem::swap(&mut ours, &mut theirs);
+        }
+        transfer(&mut theirs, &mut ours).await;
+        transfer(&mut ours, &mut theirs).await;
+        until(|| pair.client.is_finished() && pair.server.is_finished()).await;
+    }
 }
 
 #[tokio::test(start_paused = true)]

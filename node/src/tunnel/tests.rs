@@ -142,7 +142,13 @@ async fn nodes_without_a_tunnel_are_dialed_directly() {
         0,
         "no peer is asked"
     );
-    assert_eq!(master.get("pods/rolled-back/log").await.unwrap(), "direct");
+    assert_eq!(
+        master
+            .get("pods/https:rolled-back:443/proxy/")
+            .await
+            .unwrap(),
+        "direct"
+    );
 }
 
 #[tokio::test]
