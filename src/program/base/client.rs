@@ -93,10 +93,11 @@ impl Client {
         Ok(list.members)
     }
 
-    /// A connection that knows all members, whichever were named at first.
+    /// A connection that knows all voters, whichever were named at first. Learners reject most requests.
     pub(crate) fn of_all(&self, members: &[Member]) -> Result<Client> {
         let mut config = self.config.clone();
-        for url in members.iter().flat_map(|member| &member.client_ur_ls) {
+        let voters = members.iter().filter(|member| !member.is_learner);
+        for url in voters.flat_map(|member| &member.client_ur_ls) {
             if !config.endpoints.contains(url) {
                 config.endpoints.push(url.clone());
             }
