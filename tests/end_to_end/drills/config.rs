@@ -122,7 +122,7 @@ fn soak_three_masters_stay_equal_through_failures() {
         m2.sh("trireme config set event-ttl=2h");
         for master in &masters {
             assert!(accepts(master, "one"), "{}", master.name);
-            assert_eq!(master.sh("trireme config get event-ttl").trim(), "2h");
+            assert_eq!(master.sh("trireme config get event-ttl").trim(), "2h0m0s");
         }
 
         // The second master to try a change is killed.
@@ -156,7 +156,7 @@ fn soak_three_masters_stay_equal_through_failures() {
         m3.start();
         until("status names m3", || {
             m1.sh("trireme status 2>&1 || true")
-                .contains(r#"differ in event-ttl: "2h" on m1, m2; "4h" on m3"#)
+                .contains(r#"differ in event-ttl: "2h0m0s" on m1, m2; "4h0m0s" on m3"#)
         });
         let printed = m1.sh("trireme config set event-ttl=2h");
         assert_eq!(printed.matches("restarting").count(), 1, "{printed}");
