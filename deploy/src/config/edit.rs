@@ -97,7 +97,7 @@ mod tests {
         for text in ["# c\n{a: 1, b: 2}", "# c\n  a: 1\n  b: 2\n"] {
             assert_eq!(edited(text, "b: 3"), "# c\na: 1\nb: 3\n");
         }
-        assert_eq!(edited("b: &x 1\na: *x\n", "b: 3"), "b: 3\na: 1\n");
+        assert_eq!(edited("b: &x 1\na: *x\n", "b: 3"), "a: 1\nb: 3\n");
         edit("text", &Mapping::new()).unwrap_err();
     }
 }

@@ -106,7 +106,12 @@ fn a_master_labels_its_node_and_serves_load_balancers() {
         let _node = m1.spawn("exec trireme node --config /etc/trireme/node.yaml");
         let kubectl = m1.kubectl();
         kubectl.prints(&["get", "node", "m1"], "control-plane");
-        kubectl.must(&["delete", "node", "m1", "--wait=false"]);
+        kubectl.must(&[
+            "label",
+            "node",
+            "m1",
+            "node-role.kubernetes.io/control-plane-",
+        ]);
         kubectl.prints(&["get", "node", "m1"], "control-plane");
 
         kubectl.must(&["create", "service", "loadbalancer", "web", "--tcp=80"]);

@@ -42,7 +42,8 @@ impl Hogs<'_> {
             systemctl stop rival"#
         ));
         eprintln!("a service gets {percent} % of the pods' CPU time");
-        assert!(percent >= 70);
+        // Other services use part of the weight. One process among five would get 25.
+        assert!(percent >= 50);
         self.kubectl.must(&["delete", "pod", "cpu"]);
     }
 

@@ -70,6 +70,9 @@ fn a_failed_start_says_why_and_can_be_repeated() {
             m1.kubectl().path(&MASTERS, "{.items[*].metadata.name}"),
             "m1"
         );
+        m1.kubectl().must(&["delete", "node", "m1", "--wait=false"]);
+        m1.kubectl()
+            .shows(&MASTERS, "{.items[*].metadata.name}", "m1");
 
         witness.join_master(&m1, "--witness --start");
         witness.sh("systemctl is-active trireme-store; systemctl is-enabled trireme-store");
