@@ -15,7 +15,7 @@ pub mod rewrite;
 
 pub use agent::{Live, Master, TokenKeys, pending_encryption};
 pub use board::Board;
-pub(crate) use board::last_rotation;
+pub(crate) use board::{PREFIX, last_rotation};
 
 /// The time in Unix seconds.
 pub fn now(seams: &seams::Seams) -> i64 {

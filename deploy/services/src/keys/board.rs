@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use crate::records::{Stored, is_witness, prefixed, put_if_unchanged};
 
 /// The prefix of all keys of this module.
-pub(super) const PREFIX: &str = "/trireme/keys/";
+pub(crate) const PREFIX: &str = "/trireme/keys/";
 
 /// The state of one kind of keys.
 pub struct Board {

@@ -16,10 +16,11 @@ use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use seams::Tasks;
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep};
 
 use super::board::{self, Board};
 use super::observer::Observation;
+use crate::records::prefixed;
 use crate::retry::Retry;
 
 /// Between turns while there is work. Changes of the record end the wait.
@@ -124,6 +125,14 @@ impl Agent {
             ..WatchCreateRequest::default()
         };
         let mut changes = Store::watch(&member, request).await?;
+        // Key files are reported at once, so that masters do not seem to differ after a rotation.
+        let range = prefixed(crate::keys::PREFIX);
+        let request = WatchCreateRequest {
+            key: range.key,
+            range_end: range.range_end,
+            ..WatchCreateRequest::default()
+        };
+        let mut rotations = Store::watch(&member, request).await?;
         self.observe().await;
         let (is_busy, began) = (self.turn().await?, Instant::now());
         while began.elapsed() < IDLE_INTERVAL {
@@ -133,11 +142,11 @@ impl Agent {
                 FILES_INTERVAL
             };
             let wait = member.seams().clock.until_tick(interval);
-            let is_changed = timeout(wait, changes.next())
-                .await
-                .ok()
-                .transpose()?
-                .is_some();
+            let is_changed = tokio::select! {
+                change = changes.next() => change.map(|_| true)?,
+                rotation = rotations.next() => rotation.map(|_| false)?,
+                () = sleep(wait) => false,
+            };
             if is_changed || is_busy || self.observe().await {
                 return Ok(());
             }
