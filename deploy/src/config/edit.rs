@@ -25,7 +25,7 @@ pub fn edit(text: &str, changes: &Mapping) -> Result<String, String> {
     if parse(&edited).is_ok_and(|found| found == wanted) {
         return Ok(edited);
     }
-    let comments = text.lines().filter(|line| is_comment(line));
+    let comments = text.split(['\r', '\n']).filter(|line| is_comment(line));
     let comments = comments.map(|line| Ok(format!("{line}\n")));
     let settings = wanted.iter().map(|(key, value)| line(key, value));
     comments.chain(settings).collect()
@@ -94,7 +94,11 @@ mod tests {
 
     #[test]
     fn other_layouts_keep_their_values() {
-        for text in ["# c\n{a: 1, b: 2}", "# c\n  a: 1\n  b: 2\n"] {
+        for text in [
+            "# c\n{a: 1, b: 2}",
+            "# c\ra: 1\rb: 2\r",
+            "# c\n  a: 1\n  b: 2\n",
+        ] {
             assert_eq!(edited(text, "b: 3"), "# c\na: 1\nb: 3\n");
         }
         assert_eq!(edited("b: &x 1\na: *x\n", "b: 3"), "a: 1\nb: 3\n");
