@@ -78,9 +78,10 @@ impl Unit {
     }
 }
 
-/// Where a master writes besides its data directory.
+/// The directories that a master writes to, besides its data directory.
 fn outputs(config: &ServerConfig) -> Vec<PathBuf> {
-    let mut paths = Vec::from_iter(config.api.audit_log_path.clone());
+    let audit_dir = config.api.audit_log_path.as_deref().and_then(Path::parent);
+    let mut paths = Vec::from_iter(audit_dir.map(Path::to_path_buf));
     if let Some(Ok(BackupLocation::Directory(dir))) =
         config.backup.backup_target.as_deref().map(str::parse)
     {
@@ -99,15 +100,22 @@ fn storage_sections(data_dir: &Path, outputs: &[PathBuf]) -> String {
         let mounts = Vec::from_iter(path.ancestors().filter_map(mount_unit)).join(" ");
         text += &format!("# Whichever holds {}.\nAfter={mounts}\n", quote(path));
     }
-    for path in outputs.iter().map(PathBuf::as_path).chain([data_dir]) {
-        // The service creates the path and siblings of it, and systemd can only open up what exists.
-        let parent = path
-            .ancestors()
-            .skip(1)
-            .find_map(|dir| dir.canonicalize().ok());
-        if let Some(parent) = parent.filter(|dir| PROTECTED.iter().any(|top| dir.starts_with(top)))
-        {
-            text += &format!("\n[Service]\nReadWritePaths={}\n", quote(&parent));
+    // The service also creates siblings of the data directory.
+    for dir in outputs
+        .iter()
+        .map(PathBuf::as_path)
+        .chain(data_dir.parent())
+    {
+        match PROTECTED.iter().find(|top| dir.starts_with(top)) {
+            // For the same directory, `ProtectSystem` wins over `ReadWritePaths`.
+            Some(top) if dir == Path::new(top) => text += "\n[Service]\nProtectSystem=no\n",
+            // Only what exists can be made writable. `+` runs the command outside the sandbox.
+            Some(_) => {
+                let dir = quote(dir);
+                text += &format!("\n[Service]\nExecStartPre=-:+mkdir -p {dir}\n");
+                text += &format!("ReadWritePaths=-{dir}\n");
+            }
+            None => {}
         }
     }
     text
@@ -170,8 +178,10 @@ mod tests {
         let expected = [
             r#"RequiresMountsFor="/usr/100%% absent/store""#,
             r"After=srv-nfs\x2d1-a.b.mount srv-nfs\x2d1.mount srv.mount",
-            r#"ReadWritePaths="/usr""#,
+            r#"ExecStartPre=-:+mkdir -p "/usr/100%% absent""#,
+            r#"ReadWritePaths=-"/usr/100%% absent""#,
         ];
         assert_eq!(Vec::from_iter(lines), expected);
+        assert!(storage_sections(Path::new("/usr/store"), &[]).contains("ProtectSystem=no"));
     }
 }
