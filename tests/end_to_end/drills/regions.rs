@@ -30,7 +30,7 @@ fn two_masters_and_a_witness_survive_the_loss_of_a_region() {
         witness.join_master(m1, "--region c --witness");
         assert_eq!(
             witness.sh("ls /etc/trireme/pki"),
-            "peer-ca.crt\npeer.crt\npeer.key\n"
+            "peer-ca.crt\npeer.crt\npeer.key\nreceipt.json\n"
         );
         assert!(
             witness
