@@ -72,7 +72,10 @@ async fn find(
         }
         _ => {}
     }
+    // As for lists, this accepts the cache's state, and so needs no quorum.
+    let is_cached = query.text("resourceVersion") == "0" && api.storage.cache.applied() > 0;
     if depends_on_crds(path)
+        && !is_cached
         && let Err(status) = api.catch_up_with_definitions(deadline).await
     {
         return refusal(&status, &parts.headers, query);
