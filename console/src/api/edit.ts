@@ -45,7 +45,8 @@ export async function submitEdit(
 }
 
 /** Creates one object, as `kubectl create` does. */
-export async function create(object: KubeObject, defaultNamespace: string): Promise<KubeObject> {
+export async function create(json: string, defaultNamespace: string): Promise<KubeObject> {
+  const object = JSON.parse(json) as KubeObject;
   const find = async (staleTime: number) =>
     findKind(await queryClient.query({ ...catalogQuery, staleTime }), object.apiVersion, object.kind);
   const resource = (await find(Infinity)) ?? (await find(0));
@@ -53,5 +54,5 @@ export async function create(object: KubeObject, defaultNamespace: string): Prom
   if (!resource) throw new Error(`The cluster has no kind ${kind} in ${apiVersion}.`);
   const namespace = resource.namespaced ? toText(object.metadata?.namespace) || defaultNamespace : undefined;
   const path = apiPath({ apiVersion, plural: resource.plural }, namespace);
-  return kube<KubeObject>(writePath(path, false), { body: object });
+  return kube<KubeObject>(writePath(path, false), { body: json });
 }

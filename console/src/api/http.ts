@@ -5,13 +5,17 @@ import { LineSplitter } from "../core/lines";
 import { token } from "./browser";
 
 const REQUEST_TIMEOUT_MS = 30_000;
+/** For a consistent read that can fall back on a master's cache. Longer than an election. */
+export const CONSISTENT_TIMEOUT_MS = 3000;
 
 export interface Options {
   method?: string;
+  /** A string is sent as it is, anything else as JSON. */
   body?: unknown;
   accept?: string;
   contentType?: string;
   signal?: AbortSignal;
+  timeoutMs?: number;
 }
 
 function unreachable(error: unknown): Failure {
@@ -39,7 +43,7 @@ async function send(url: string, { method, body, accept, contentType, signal }: 
   if (body !== undefined) headers.set("Content-Type", contentType ?? "application/json");
   const response = await fetch(url, {
     method: method ?? (body === undefined ? "GET" : "POST"),
-    body: body === undefined ? null : JSON.stringify(body, rejectRounded),
+    body: body === undefined || typeof body === "string" ? body : JSON.stringify(body, rejectRounded),
     cache: "no-store",
     headers,
     signal,
@@ -49,7 +53,7 @@ async function send(url: string, { method, body, accept, contentType, signal }: 
 }
 
 export async function request<T>(url: string, options: Options = {}): Promise<T> {
-  const deadline = AbortSignal.timeout(REQUEST_TIMEOUT_MS);
+  const deadline = AbortSignal.timeout(options.timeoutMs ?? REQUEST_TIMEOUT_MS);
   const signal = options.signal ? AbortSignal.any([options.signal, deadline]) : deadline;
   try {
     const response = await send(url, { ...options, signal });

@@ -1,6 +1,5 @@
 import { expect, test } from "vitest";
 import { mergePatch, planEdit } from "./edit";
-import { parseObject, parseObjects, toYaml } from "./yaml";
 
 const object = (data: object, metadata = {}) => ({
   apiVersion: "v1",
@@ -39,43 +38,4 @@ test("a recreated object is a conflict", () => {
 test("an edit must change something, and not the identity", () => {
   expect(() => planEdit(object({}), object({}), object({}))).toThrow("Nothing has changed");
   expect(() => planEdit(object({}), object({}, { name: "y" }), object({}))).toThrow("metadata.name cannot be changed");
-});
-
-test("strings that look like other types survive YAML", () => {
-  const texts = [
-    "yes",
-    "n",
-    "0644",
-    "1e3",
-    "12:30",
-    "2026-01-01",
-    "null",
-    "",
-    " a\n b\n",
-    "a\r\nb",
-    "<<",
-    "\u2028",
-    "\x1b[0m",
-  ];
-  const original = object(Object.fromEntries(texts.map((text) => [text, text])));
-  expect(parseObject(toYaml(original))).toEqual(original);
-});
-
-test("YAML is read as kubectl reads it", () => {
-  const text = "\ufeffapiVersion: v1\r\nkind: X\r\ndata: {mode: 0644, flag: yes, day: 2026-01-01, at: 12:30}\r\n";
-  expect(parseObject(text)).toHaveProperty("data", { mode: 420, flag: true, day: "2026-01-01", at: "12:30" });
-  expect(
-    parseObjects(`---\n# nothing\n---\n${JSON.stringify({ kind: "List", items: [object({}), object({})] })}`),
-  ).toHaveLength(2);
-});
-
-test.each([
-  ["a: 1\na: 2", "line 2"],
-  ["a: [", "line 1"],
-  ["- 1", "not an object"],
-  ["kind: X", "needs an apiVersion"],
-  ["a: .inf", "not a finite number"],
-  ["", "exactly one object"],
-])("%j is rejected", (text, message) => {
-  expect(() => parseObject(text)).toThrow(message);
 });

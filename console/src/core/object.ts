@@ -38,6 +38,10 @@ export function keyOf(object: KubeObject): string {
   return namespace ? `${namespace}/${nameOf(object)}` : nameOf(object);
 }
 
+export function withoutManagedFields(object: KubeObject): KubeObject {
+  return { ...object, metadata: { ...object.metadata, managedFields: undefined } };
+}
+
 /** The group of `apps/v1` is `apps`; that of `v1` is empty. */
 export function groupOf(apiVersion: string): string {
   return apiVersion.slice(0, Math.max(apiVersion.indexOf("/"), 0));

@@ -2,8 +2,8 @@ import { useMutation } from "@tanstack/react-query";
 import { useState, type ReactNode } from "react";
 import { create } from "../api/edit";
 import { useInfo } from "../api/queries";
+import { parseManifest } from "../api/yaml";
 import type { KubeObject } from "../core/object";
-import { parseObjects, toYaml } from "../core/yaml";
 import { Button } from "../ui/Button";
 import { Editor } from "../ui/Editor";
 import { ObjectLink } from "../ui/ObjectLink";
@@ -25,15 +25,14 @@ export function CreatePage(): ReactNode {
   const { mutate, isPending, error } = useMutation({
     mutationFn: async () => {
       setCreated([]);
-      const objects = parseObjects(text);
-      if (objects.length === 0) throw new Error("The manifest has no objects.");
-      for (const [index, object] of objects.entries()) {
-        const result = await create(object, namespace);
+      const objects = await parseManifest(text);
+      for (const [index, { json }] of objects.entries()) {
+        const result = await create(json, namespace);
         setCreated((before) => [...before, result]);
         setText(
           objects
             .slice(index + 1)
-            .map(toYaml)
+            .map(({ yaml }) => yaml)
             .join("---\n"),
         );
       }

@@ -5,7 +5,6 @@ import { valueAt } from "../../core/object";
 import { CONTROLLER_REVISIONS, REPLICA_SETS } from "../../core/resource";
 import { revisionsOf, rollbackPatch } from "../../core/rollout";
 import { formatSelector } from "../../core/selector";
-import { toYaml } from "../../core/yaml";
 import { Age } from "../../ui/Age";
 import { Badge } from "../../ui/Badge";
 import { Confirm } from "../../ui/Dialog";
@@ -62,7 +61,7 @@ export function RollbackDialog({ onClose, ...subject }: ActionProps): ReactNode 
           ))}
         </div>
         {target ? (
-          <Diff before={toYaml(valueAt(object, "spec", "template"))} after={toYaml(target.template)} />
+          <Diff before={valueAt(object, "spec", "template")} after={target.template} />
         ) : (
           <Notice tone="neutral">There is no earlier revision.</Notice>
         )}

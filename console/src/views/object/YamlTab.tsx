@@ -1,13 +1,14 @@
 import { useMutation } from "@tanstack/react-query";
 import { Eye, EyeOff, Pencil } from "lucide-react";
-import { useMemo, useState, type ReactNode } from "react";
+import { useState, type ReactNode } from "react";
 import { submitEdit, type EditResult } from "../../api/edit";
 import { useDenial } from "../../api/queries";
-import { objectToYaml, parseObject } from "../../core/yaml";
+import { parseObject, useYaml } from "../../api/yaml";
+import { withoutManagedFields } from "../../core/object";
 import { Button } from "../../ui/Button";
 import { Diff } from "../../ui/Diff";
 import { Editor } from "../../ui/Editor";
-import { Empty, ErrorNotice, Notice } from "../../ui/States";
+import { Empty, ErrorNotice, Failed, Loading, Notice } from "../../ui/States";
 import { toast } from "../../ui/Toasts";
 import { describe, pathOf, permissionTo, type Subject } from "../subject";
 import { useDraft, type Draft } from "../useDraft";
@@ -38,12 +39,13 @@ export function YamlTab(subject: Subject): ReactNode {
 }
 
 function LiveYaml({ subject, onEdit }: { subject: Subject; onEdit: (text: string) => void }): ReactNode {
-  const text = useMemo(() => objectToYaml(subject.object), [subject.object]);
+  const { data: [text] = [], error } = useYaml(subject.object);
   const denial = useDenial(permissionTo("patch", subject));
+  if (text === undefined) return error ? <Failed error={error} /> : <Loading />;
   return (
     <>
       <div className="panel-bar">
-        <span className="muted">Live, without managed fields</span>
+        <span className="muted">As kubectl prints it, without managed fields</span>
         <span className="spacer" />
         {subject.resource.verbs.includes("patch") && (
           <Button icon={Pencil} denial={denial} onClick={() => onEdit(text)}>
@@ -68,7 +70,8 @@ function Edit({ subject, draft, setDraft }: EditProps): ReactNode {
   // The user may have typed on while the dry run was under way.
   const review = dryRun?.text === draft.text ? dryRun : undefined;
   const { mutate, reset, isPending, error } = useMutation({
-    mutationFn: (text: string) => submitEdit(pathOf(subject), parseObject(draft.base), parseObject(text), review),
+    mutationFn: async (text: string) =>
+      submitEdit(pathOf(subject), await parseObject(draft.base), await parseObject(text), review),
     onSuccess: (result, text) => {
       setDryRun({ ...result, text });
       if (!result.applied) return;
@@ -107,7 +110,7 @@ function Edit({ subject, draft, setDraft }: EditProps): ReactNode {
           overwrite that.
         </Notice>
       )}
-      {review && <Diff before={objectToYaml(review.live)} after={objectToYaml(review.result)} />}
+      {review && <Diff before={withoutManagedFields(review.live)} after={withoutManagedFields(review.result)} />}
       <Editor label="YAML" text={draft.text} hidden={!!review} onChange={(text) => setDraft({ ...draft, text })} />
     </>
   );
