@@ -1,11 +1,15 @@
-/** Lists a resource, follows its watch, and publishes snapshots at a bounded rate. */
-import { Collection, type ColumnDefinition, type Row } from "../core/collection";
+/**
+ * Lists a resource, follows its watch, and publishes snapshots at a bounded rate.
+ *
+ * Without a quorum a master serves lists only from its cache (`resourceVersion=0`) and opens no watch. So rows are
+ * marked as cached until a consistent list succeeds or their watch opens.
+ */
+import { Collection, type Snapshot } from "../core/collection";
 import { Failure } from "../core/failure";
-import type { KubeObject } from "../core/object";
 import { apiPath, withQuery, type ResourcePath } from "../core/resource";
 import { fieldEquals } from "../core/selector";
 import { backoff } from "../core/time";
-import { getIfFound, isAborted, kube, sleep } from "./http";
+import { CONSISTENT_TIMEOUT_MS, getIfFound, isAborted, kube, sleep } from "./http";
 import { watch } from "./watches";
 
 const PAGE_SIZE = 1000;
@@ -19,6 +23,11 @@ const HEALTHY_WATCH_MS = 3000;
 /** A failover takes a retry or two. It is not reported as a disconnect. */
 const TOLERATED_FAILURES = 2;
 
+const CACHED = new Failure(503, "No master confirms that it is current; the store may have no quorum.", "Cached");
+
+/** While it is set, new informers go straight to the cache. Lists that hang would use up the browser's connections. */
+let isQuorumInDoubt = false;
+
 const TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json";
 
 export interface Query {
@@ -30,14 +39,6 @@ export interface Query {
   fields?: string;
   /** Asks for the server's Table, with this much of each object. */
   table?: "Metadata" | "Object";
-}
-
-export interface Snapshot<T = KubeObject> {
-  rows: Row<T>[];
-  columns: ColumnDefinition[];
-  /** Whether `rows` is a complete list. It is out of date while there is a failure. */
-  loaded: boolean;
-  failure?: Failure;
 }
 
 export const LOADING: Snapshot<never> = { rows: [], columns: [], loaded: false };
@@ -90,7 +91,9 @@ export class Informer {
       // Only a list can replace an expired resourceVersion, or one from before a restore (504).
       if (isPermanent || failure?.code === 410 || failure?.code === 504) this.collection.resourceVersion = "";
       if (isPermanent) this.replace(new Collection(), false);
-      if (failure && (isPermanent || failures > TOLERATED_FAILURES)) this.setFailure(failure);
+      // Watches keep failing for as long as there is no quorum.
+      const isExpected = this.failure === CACHED && failure?.code !== 0;
+      if (failure && (isPermanent || (failures > TOLERATED_FAILURES && !isExpected))) this.setFailure(failure);
       await sleep(isPermanent ? POLL_INTERVAL_MS : backoff(failures), signal);
     }
   }
@@ -114,24 +117,37 @@ export class Informer {
   }
 
   private async list(signal: AbortSignal): Promise<void> {
+    try {
+      if (this.loaded || !isQuorumInDoubt) {
+        await this.read(false, signal);
+        return;
+      }
+    } catch (error) {
+      if (signal.aborted || !Failure.from(error).isTransient) throw error;
+    }
+    await this.read(true, signal);
+  }
+
+  private async read(isCached: boolean, signal: AbortSignal): Promise<void> {
+    const version = { resourceVersion: isCached && "0" };
     const { resource, namespace, name } = this.query;
     const fresh = new Collection();
     try {
       let next = "";
       do {
-        next = fresh.addPage(
-          await kube(this.path({ limit: PAGE_SIZE, continue: next }), { accept: this.accept, signal }),
-        );
+        const path = this.path({ limit: PAGE_SIZE, ...(next ? { continue: next } : version) });
+        const timeoutMs = next || isCached ? undefined : CONSISTENT_TIMEOUT_MS;
+        next = fresh.addPage(await kube(path, { accept: this.accept, signal, timeoutMs }));
         if (fresh.rows.size > MAX_ROWS) throw tooMany();
         // The first list is shown as it arrives. A later one replaces the old rows when it is complete.
         if (next && !this.loaded) this.replace(fresh, false);
       } while (next);
     } catch (error) {
       if (!name || Failure.from(error).kind !== "forbidden") throw error;
-      fresh.addPage({ items: [await getIfFound(apiPath(resource, namespace, name), signal)] });
+      fresh.addPage({ items: [await getIfFound(withQuery(apiPath(resource, namespace, name), version), signal)] });
     }
     this.replace(fresh, true);
-    this.setFailure(undefined);
+    this.setCached(isCached);
   }
 
   /** Watches until the watch ends. Where there is no watch, waits for the next poll. */
@@ -145,8 +161,9 @@ export class Informer {
             accept: this.accept,
             onOpen: () => {
               this.openedAt ??= performance.now();
-              this.setFailure(undefined);
+              this.setCached(false);
             },
+            onStall: () => this.setCached(true),
             onEvent: (event) => {
               if (collection.rows.size > MAX_ROWS) this.setFailure(tooMany());
               else if (collection.apply(event)) this.publish();
@@ -168,6 +185,11 @@ export class Informer {
     this.collection = collection;
     this.loaded = loaded;
     this.publish();
+  }
+
+  private setCached(isCached: boolean): void {
+    isQuorumInDoubt = isCached;
+    this.setFailure(isCached ? CACHED : undefined);
   }
 
   private setFailure(failure: Failure | undefined): void {

@@ -9,7 +9,7 @@ import { apiPath, parseDiscovery, withQuery, type Catalog, type DiscoveryList, t
 import type { ConsoleStatus } from "../core/status";
 import { backoff } from "../core/time";
 import { usageOf, type Amounts, type Metrics } from "../core/usage";
-import { kube, request } from "./http";
+import { CONSISTENT_TIMEOUT_MS, kube, request } from "./http";
 
 export const queryClient = new QueryClient({
   defaultOptions: {
@@ -69,12 +69,19 @@ export function useUserName(): string | undefined {
 
 const DISCOVERY = "application/json;g=apidiscovery.k8s.io;v=v2;as=APIGroupDiscoveryList";
 
+/** Without a quorum, a master serves discovery only from its cache. */
+async function discover(path: string): Promise<DiscoveryList> {
+  try {
+    return await kube(path, { accept: DISCOVERY, timeoutMs: CONSISTENT_TIMEOUT_MS });
+  } catch (error) {
+    if (!Failure.from(error).isTransient) throw error;
+    return kube(withQuery(path, { resourceVersion: "0" }), { accept: DISCOVERY });
+  }
+}
+
 export const catalogQuery = {
   queryKey: ["catalog"],
-  queryFn: async (): Promise<Catalog> =>
-    parseDiscovery(
-      await Promise.all(["/api", "/apis"].map((path) => kube<DiscoveryList>(path, { accept: DISCOVERY }))),
-    ),
+  queryFn: async (): Promise<Catalog> => parseDiscovery(await Promise.all(["/api", "/apis"].map(discover))),
 };
 
 export function useCatalog(): UseQueryResult<Catalog> {
@@ -110,6 +117,13 @@ export function useDenial(permission: Permission): string | undefined {
   const { verb, resource, subresource, namespace } = permission;
   if (data?.status?.allowed !== false) return undefined;
   return `You may not ${verb} ${resource}${subresource ? `/${subresource}` : ""}${namespace ? ` in ${namespace}` : ""}.`;
+}
+
+/** The chosen namespace. Without one: all (undefined), or the kubeconfig's for a user who may not list all pods. */
+export function useReadableNamespace(chosen: string): string | undefined {
+  const own = useInfo().data?.namespace ?? "default";
+  const denial = useDenial({ verb: "list", group: "", resource: "pods" });
+  return chosen || (denial ? own : undefined);
 }
 
 export interface UsageSource {

@@ -12,6 +12,8 @@ const MAX_WATCHES = 32;
 const MAX_LINE_LENGTH = 32 << 20;
 /** The server sends a keep-alive every five seconds. */
 const SILENCE_TIMEOUT_MS = 20_000;
+/** A watch opens at once, unless a failover is under way or there is no quorum. */
+const STALL_TIMEOUT_MS = 4000;
 /** Lets the watches of a new view share one request. */
 const CONNECT_DELAY_MS = 20;
 
@@ -20,10 +22,14 @@ export interface Watch {
   path: () => string;
   accept: string;
   onOpen: () => void;
+  /** The watch is slow to open. It goes on waiting. */
+  onStall: () => void;
   onEvent: (event: WatchEvent) => void;
 }
 
 interface Entry extends Watch {
+  /** Set from the first request until the watch opens. */
+  stallTimer?: number;
   end: (failure?: Failure) => void;
 }
 
@@ -46,6 +52,7 @@ export function watch(options: Watch, signal: AbortSignal): Promise<void> {
   return new Promise((resolve, reject) => {
     const id = String(nextId++);
     const end = (failure?: Failure) => {
+      clearTimeout(entries.get(id)?.stallTimer);
       entries.delete(id);
       signal.removeEventListener("abort", cancel);
       if (failure) reject(failure);
@@ -76,6 +83,7 @@ document.addEventListener("visibilitychange", reconnect);
 
 async function serve(replaced: AbortSignal): Promise<void> {
   const body = [...entries].map(([id, { path, accept }]) => ({ id, path: path(), accept }));
+  for (const entry of entries.values()) entry.stallTimer ??= window.setTimeout(entry.onStall, STALL_TIMEOUT_MS);
   const own = new AbortController();
   const signal = AbortSignal.any([replaced, own.signal]);
   const startSilenceTimer = () => setTimeout(() => own.abort(), SILENCE_TIMEOUT_MS);
@@ -98,7 +106,11 @@ async function serve(replaced: AbortSignal): Promise<void> {
 
 function dispatch({ id, open, event, end }: Message): void {
   const entry = entries.get(id);
-  if (open) entry?.onOpen();
+  if (open && entry) {
+    clearTimeout(entry.stallTimer);
+    entry.stallTimer = undefined;
+    entry.onOpen();
+  }
   if (event?.type === "ERROR")
     entry?.end(Failure.fromStatus((event.object as { code?: number }).code ?? 500, event.object));
   else if (event) entry?.onEvent(event);

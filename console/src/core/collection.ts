@@ -1,4 +1,5 @@
 /** The watch reducer: a list of objects or Table rows, kept current by watch events. */
+import type { Failure } from "./failure";
 import { isRecord, keyOf, toText, valueAt, type KubeObject } from "./object";
 
 export interface ColumnDefinition {
@@ -14,6 +15,14 @@ export interface Row<T = KubeObject> {
   object: T;
   /** Empty unless the server sent a Table. */
   cells: unknown[];
+}
+
+export interface Snapshot<T = KubeObject> {
+  rows: Row<T>[];
+  columns: ColumnDefinition[];
+  /** Whether `rows` is a complete list. It is out of date while there is a failure. */
+  loaded: boolean;
+  failure?: Failure;
 }
 
 export interface WatchEvent {

@@ -1,7 +1,7 @@
 /** A failed request, classified by what the user can do about it. */
 import { isRecord } from "./object";
 
-export type FailureKind = "token" | "unauthorized" | "forbidden" | "not-found" | "disconnected" | "other";
+export type FailureKind = "token" | "unauthorized" | "forbidden" | "not-found" | "disconnected" | "cached" | "other";
 
 export class Failure extends Error {
   /** `code` is the HTTP status, or 0 if no response arrived. */
@@ -27,6 +27,7 @@ export class Failure extends Error {
 
   get kind(): FailureKind {
     if (this.reason === "ConsoleToken") return "token";
+    if (this.reason === "Cached") return "cached";
     if (this.code === 0 || this.reason === "Disconnected") return "disconnected";
     if (this.code === 401) return "unauthorized";
     if (this.code === 403) return "forbidden";

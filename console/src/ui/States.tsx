@@ -2,6 +2,7 @@
 import {
   CircleAlert,
   CircleCheck,
+  History,
   Inbox,
   Info,
   KeyRound,
@@ -12,7 +13,7 @@ import {
   type LucideIcon,
 } from "lucide-react";
 import type { ReactNode } from "react";
-import type { Snapshot } from "../api/informer";
+import type { Snapshot } from "../core/collection";
 import { Failure, type FailureKind } from "../core/failure";
 import type { Tone } from "../core/health";
 
@@ -59,6 +60,7 @@ const FAILURES: Record<FailureKind, { title: string; icon: LucideIcon; tone: Ton
   forbidden: { title: "Forbidden", icon: Lock, tone: "warn" },
   "not-found": { title: "Not found", icon: SearchX, tone: "neutral" },
   disconnected: { title: "Disconnected", icon: Unplug, tone: "bad", advice: "Reconnecting…" },
+  cached: { title: "From the cache", icon: History, tone: "warn" },
   other: { title: "The request failed", icon: CircleAlert, tone: "bad" },
 };
 
@@ -104,7 +106,7 @@ export function Stale({ error }: { error: unknown }): ReactNode {
 /** Shows its children once the snapshot has something to show. */
 export function Watched({ snapshot, children }: { snapshot: Snapshot<unknown>; children: ReactNode }): ReactNode {
   const { rows, loaded, failure } = snapshot;
-  if (failure && rows.length === 0) return <Failed error={failure} />;
+  if (failure && failure.kind !== "cached" && rows.length === 0) return <Failed error={failure} />;
   if (!loaded && rows.length === 0) return <Loading />;
   return (
     <>

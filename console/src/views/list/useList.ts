@@ -1,7 +1,6 @@
 import { useMemo } from "react";
-import type { Snapshot } from "../../api/informer";
 import { useWatch } from "../../api/useWatch";
-import type { Row } from "../../core/collection";
+import type { Row, Snapshot } from "../../core/collection";
 import type { Resource } from "../../core/resource";
 import type { Column } from "../../ui/DataTable";
 import { tableColumns } from "./columns";
