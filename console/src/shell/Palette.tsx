@@ -1,40 +1,21 @@
 import { useState, type KeyboardEvent, type ReactNode } from "react";
 import { useNavigate } from "react-router-dom";
-import { useCatalog } from "../api/queries";
-import { useWatch } from "../api/useWatch";
-import { listUrl, objectUrl } from "../core/links";
-import { nameOf } from "../core/object";
-import { searchResources, titleOf } from "../core/resource";
-import { searchRows } from "../core/rows";
 import { Dialog } from "../ui/Dialog";
 import { SearchField } from "../ui/Fields";
-import { ErrorNotice } from "../ui/States";
+import { Stale } from "../ui/States";
+import { useSearch } from "./useSearch";
 
-const MAX_RESULTS = 10;
-
-/** Goes to a kind (`deploy`) or to an object (`deploy web`), with the names that kubectl accepts. */
+/** Goes to a kind or to an object. */
 export function Palette({ namespace, onClose }: { namespace: string; onClose: () => void }): ReactNode {
   const navigate = useNavigate();
   const [query, setQuery] = useState("");
-  const [active, setActive] = useState(0);
-  const [kind = "", ...words] = query.trimStart().split(/[\s/]/);
-  const resources = searchResources(useCatalog().data?.resources ?? [], kind);
-  const resource = words.length > 0 ? resources[0] : undefined;
-  const { rows, loaded, failure } = useWatch(
-    resource && { resource, namespace: (resource.namespaced && namespace) || undefined, table: "Metadata" },
+  // By URL, so that the choice stays while further results arrive.
+  const [chosenUrl, setChosenUrl] = useState<string>();
+  const { results, remarks, stale } = useSearch(query, namespace);
+  const active = Math.max(
+    results.findIndex(({ url }) => url === chosenUrl),
+    0,
   );
-
-  const results = resource
-    ? searchRows(rows, words.join(" "), ({ object }) => nameOf(object))
-        .slice(0, MAX_RESULTS)
-        .map(({ object }) => ({
-          label: nameOf(object),
-          note: [resource.kind, object.metadata?.namespace].filter(Boolean).join(" in "),
-          url: objectUrl(resource.id, object.metadata?.namespace, nameOf(object)),
-        }))
-    : resources
-        .slice(0, MAX_RESULTS)
-        .map((found) => ({ label: titleOf(found), note: found.apiVersion, url: listUrl(found.id, { namespace }) }));
 
   const go = (url: string) => {
     onClose();
@@ -43,7 +24,7 @@ export function Palette({ namespace, onClose }: { namespace: string; onClose: ()
   const onKeyDown = (event: KeyboardEvent) => {
     const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
     const chosen = results[active];
-    if (step) setActive(Math.max(Math.min(active + step, results.length - 1), 0));
+    if (step) setChosenUrl((results[active + step] ?? chosen)?.url);
     else if (event.key === "Enter" && chosen) go(chosen.url);
     else if (event.key === "Escape") onClose();
     else return;
@@ -51,22 +32,22 @@ export function Palette({ namespace, onClose }: { namespace: string; onClose: ()
   };
 
   return (
-    <Dialog className="palette" title="Go to" onClose={onClose}>
+    <Dialog className="palette" title="Search" onClose={onClose}>
       <SearchField
         role="combobox"
-        aria-label="Kind and name"
+        aria-label="Name or kind"
         aria-expanded
         aria-controls="palette-results"
         aria-activedescendant={`palette-result-${active}`}
-        placeholder="A kind, then a name: deploy web"
+        placeholder="A name, a kind, or both: deploy web"
         value={query}
         onKeyDown={onKeyDown}
         onChange={(event) => {
           setQuery(event.target.value);
-          setActive(0);
+          setChosenUrl(undefined);
         }}
       />
-      <ErrorNotice error={failure} />
+      <Stale error={stale} />
       <ul id="palette-results" role="listbox" aria-label="Results">
         {results.map(({ label, note, url }, index) => (
           <li
@@ -75,15 +56,17 @@ export function Palette({ namespace, onClose }: { namespace: string; onClose: ()
             role="option"
             aria-selected={index === active}
             onClick={() => go(url)}
-            onPointerMove={() => setActive(index)}
+            onPointerMove={() => setChosenUrl(url)}
           >
             <span className="clip">{label}</span>
             <span className="faint">{note}</span>
           </li>
         ))}
       </ul>
-      {results.length === 0 && !failure && (
-        <p className="faint">{resource && !loaded ? "Loading…" : "Nothing matches."}</p>
+      {remarks.length > 0 && (
+        <p className="faint" role="status">
+          {remarks.join(" ")}
+        </p>
       )}
     </Dialog>
   );
