@@ -23,7 +23,22 @@ function status(members: StoreMember[], troubles: string[] = []): ClusterStatus 
   const leaders = [
     { lease: "kube-scheduler", holder: "master-b_1f", secondsSinceRenewal: 1, leaseDurationSeconds: 15 },
   ];
-  return { members, topology, troubles, leaders, apiServers: [], certificates: [], webhookWarnings: [] };
+  const verdict: ClusterStatus["verdict"] = {
+    state: troubles.length > 0 ? "Degraded" : "Healthy",
+    summary: "",
+    advice: [],
+  };
+  return {
+    verdict,
+    quorum: { state: "Held" },
+    members,
+    topology,
+    troubles,
+    leaders,
+    apiServers: [],
+    certificates: [],
+    webhookWarnings: [],
+  };
 }
 
 const report = (rest: Partial<ConsoleStatus>): ConsoleStatus => ({
@@ -58,9 +73,20 @@ test("a dead leader keeps its name in the timeline", () => {
 });
 
 test("a leader of an old term does not count", () => {
-  expect(verdictOf(report({ status: status([member("a", "leader", 1), member("b", "follower")]) })).label).toBe(
-    "Unavailable",
-  );
+  expect(toleranceOf(status([member("a", "leader", 1), member("b", "follower")]))?.label).toBe("No quorum");
+});
+
+test("a lost quorum is named, with its remedy", () => {
+  const lost: ClusterStatus = {
+    ...status([]),
+    quorum: { state: "Lost" },
+    verdict: { state: "Unavailable", summary: "no quorum", advice: ["Start a master."] },
+  };
+  expect(verdictOf({ status: lost })).toEqual({
+    label: "No quorum",
+    tone: "bad",
+    reason: "No quorum.\nStart a master.",
+  });
 });
 
 test("with all masters down their processes are still listed", () => {

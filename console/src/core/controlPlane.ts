@@ -118,13 +118,17 @@ export function mastersOf({ status, processes }: ConsoleStatus): Master[] {
 export interface Verdict {
   label: string;
   tone: Tone;
+  reason?: string;
 }
 
-export function verdictOf({ status, error }: ConsoleStatus): Verdict {
+/** Of the control plane alone. */
+export function verdictOf({ status, error }: Partial<ConsoleStatus> = {}): Verdict {
   if (!status) return error ? { label: "Unreachable", tone: "bad" } : { label: "Checking", tone: "neutral" };
-  const isServing = status.apiServers.length === 0 || status.apiServers.some(({ readyz }) => readyz.ok);
-  if (!isServing || (status.members.length > 0 && !storeLeader(status))) return { label: "Unavailable", tone: "bad" };
-  return status.troubles.length > 0 ? { label: "Degraded", tone: "warn" } : { label: "Healthy", tone: "good" };
+  const { state, summary, advice } = status.verdict;
+  if (state === "Healthy") return { label: state, tone: "good" };
+  if (state === "Degraded" || state === "Warning") return { label: state, tone: "warn" };
+  const reason = [`${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`, ...advice].join("\n");
+  return { label: status.quorum.state === "Lost" ? "No quorum" : state, tone: "bad", reason };
 }
 
 /** How many more members may fail. Undefined without access to the store. */

@@ -82,7 +82,8 @@ function workloadState(object: KubeObject): string {
 }
 
 function jobState(job: KubeObject): string {
-  return ["Complete", "Failed", "Suspended"].find((type) => conditionStatus(job, type) === "True") ?? "Running";
+  const active = valueAt(job, "status", "ready") ? "Running" : "Pending";
+  return ["Complete", "Failed", "Suspended"].find((type) => conditionStatus(job, type) === "True") ?? active;
 }
 
 /** The state of an object of the resource with this ID; empty if it has none. */

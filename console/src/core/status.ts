@@ -56,12 +56,16 @@ export interface Topology {
 }
 
 export interface ClusterStatus {
+  /** Of the control plane alone: the console's samples leave the nodes out. */
+  verdict: { state: "Healthy" | "Warning" | "Degraded" | "Unavailable" | "Unknown"; summary: string; advice: string[] };
+  quorum: { state: "Held" | "NoLeader" | "Lost" | "Unreachable" | "Unknown" };
   members: StoreMember[];
   apiServers: ApiServer[];
   leaders: Lease[];
   certificates: { of: string; notAfter: string; daysLeft: number }[];
   webhookWarnings: string[];
   manifestWarnings?: string[];
+  settingsWarnings?: string[];
   troubles: string[];
   topology?: Topology | null;
   backups?: Backup[];

@@ -11,6 +11,7 @@ import { Toasts } from "../ui/Toasts";
 import { KindsPage } from "../views/KindsPage";
 import { ListPage } from "../views/list/ListPage";
 import { ObjectPage } from "../views/object/ObjectPage";
+import { OverviewPage } from "../views/overview/OverviewPage";
 import { Sidebar } from "./Sidebar";
 
 const ControlPlanePage = lazy(async () => ({
@@ -21,6 +22,8 @@ const CreatePage = lazy(async () => ({ default: (await import("../views/CreatePa
 export function App(): ReactNode {
   const { pathname } = useLocation();
   const { data, error } = useInfo();
+  // Nearly every link needs the catalog, and it is slow to load during an outage.
+  useCatalog();
   if (!data && Failure.from(error).kind === "token") return <Failed error={error} />;
   return (
     <div className="app">
@@ -31,7 +34,8 @@ export function App(): ReactNode {
       <main id="main" tabIndex={-1}>
         <Boundary resetKey={pathname}>
           <Routes>
-            <Route index element={<Navigate to="/control-plane" replace />} />
+            <Route index element={<Navigate to="/overview" replace />} />
+            <Route path="overview" element={<OverviewPage />} />
             <Route path="control-plane" element={<ControlPlanePage />} />
             <Route path="kinds" element={<KindsPage />} />
             <Route path="create" element={<CreatePage />} />

@@ -11,6 +11,7 @@ import {
   HardDrive,
   KeyRound,
   Layers,
+  LayoutDashboard,
   ListChecks,
   Network,
   Plus,
@@ -22,8 +23,8 @@ import {
 } from "lucide-react";
 import { useState, type ReactNode } from "react";
 import { NavLink, useMatch, useSearchParams } from "react-router-dom";
-import { useInfo, useStatus, useUserName } from "../api/queries";
-import { verdictOf } from "../core/controlPlane";
+import { useInfo, useUserName } from "../api/queries";
+import { useHealth } from "../api/useHealth";
 import { NO_NAMESPACE } from "../core/links";
 import { withQuery } from "../core/resource";
 import { State } from "../ui/Badge";
@@ -36,6 +37,7 @@ type Entry = [label: string, path: string, icon: LucideIcon];
 
 const SECTIONS: Record<string, Entry[]> = {
   Cluster: [
+    ["Overview", "/overview", LayoutDashboard],
     ["Control plane", "/control-plane", Activity],
     ["Nodes", "/resources/nodes", Server],
     ["Namespaces", "/resources/namespaces", Folder],
@@ -66,9 +68,10 @@ const SECTIONS: Record<string, Entry[]> = {
 function useChosenNamespace(): string {
   const [parameters] = useSearchParams();
   const isList = useMatch("/resources/:id") !== null;
+  const isOverview = useMatch("/overview") !== null;
   const ofObject = useMatch("/resources/:id/:namespace/*")?.params.namespace;
   const [chosen, setChosen] = useState(ofObject && ofObject !== NO_NAMESPACE ? ofObject : "");
-  const inUrl = parameters.get("namespace") ?? (isList ? "" : chosen);
+  const inUrl = parameters.get("namespace") ?? (isList || isOverview ? "" : chosen);
   if (inUrl !== chosen) setChosen(inUrl);
   return inUrl;
 }
@@ -87,7 +90,7 @@ export function Sidebar(): ReactNode {
       </div>
       <button type="button" className="go-to" aria-keyshortcuts="Control+K Meta+K" onClick={() => setSearching(true)}>
         <Search size={14} aria-hidden />
-        Go to…
+        Search…
         <kbd>Ctrl K</kbd>
       </button>
       {isSearching && <Palette namespace={namespace} onClose={() => setSearching(false)} />}
@@ -112,12 +115,11 @@ export function Sidebar(): ReactNode {
 function Connection(): ReactNode {
   const info = useInfo().data;
   const user = useUserName();
-  const { data, error } = useStatus(5000);
-  const verdict = error ? ({ label: "Disconnected", tone: "bad" } as const) : data && verdictOf(data);
+  const verdict = useHealth().cluster;
   return (
     <footer>
       <span className="row" role="status" aria-label="Cluster health">
-        {verdict && <State tone={verdict.tone} state={verdict.label} />}
+        <State tone={verdict.tone} state={verdict.label} />
         <span className="spacer" />
         <span className="faint clip" title={info && `${info.server}, Trireme ${info.version}`}>
           {info?.server.replace("https://", "")}

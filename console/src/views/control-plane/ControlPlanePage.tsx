@@ -1,12 +1,13 @@
 import type { ReactNode } from "react";
 import { useStatus } from "../../api/queries";
-import { leaderName, roleName, storeLeader, toleranceOf, verdictOf } from "../../core/controlPlane";
+import { useHealth } from "../../api/useHealth";
+import { leaderName, roleName, storeLeader, toleranceOf, type Verdict } from "../../core/controlPlane";
 import { Failure } from "../../core/failure";
-import type { Tone } from "../../core/health";
 import type { ClusterStatus, ConsoleStatus } from "../../core/status";
 import { Badge } from "../../ui/Badge";
 import { Page } from "../../ui/Page";
-import { Failed, Loading, Stale } from "../../ui/States";
+import { Failed, Loading, Notice, Stale } from "../../ui/States";
+import { Tile, type TileContent } from "../../ui/Tile";
 import { Elections } from "./Elections";
 import { Alarms, ApiServers, Backups, Certificates } from "./Inventory";
 import { Masters } from "./Masters";
@@ -15,19 +16,19 @@ import { Traffic } from "./Traffic";
 
 export function ControlPlanePage(): ReactNode {
   const { data, error } = useStatus(1000);
-  const verdict = data && !error && verdictOf(data);
+  const verdict = useHealth().cluster;
   return (
-    <Page title="Control plane" detail={verdict && <Badge tone={verdict.tone}>{verdict.label}</Badge>}>
+    <Page title="Control plane" detail={<Badge tone={verdict.tone}>{verdict.label}</Badge>}>
       {data && <Stale error={error} />}
       <div className="scroll stack">
-        {data ? <Dashboard report={data} /> : error ? <Failed error={error} /> : <Loading />}
+        {data ? <Dashboard report={data} verdict={verdict} /> : error ? <Failed error={error} /> : <Loading />}
       </div>
     </Page>
   );
 }
 
 /** The members come first and alarms after them, so that no button moves when a master fails. */
-function Dashboard({ report }: { report: ConsoleStatus }): ReactNode {
+function Dashboard({ report, verdict }: { report: ConsoleStatus; verdict: Verdict }): ReactNode {
   const { status, error } = report;
   return (
     <>
@@ -39,6 +40,7 @@ function Dashboard({ report }: { report: ConsoleStatus }): ReactNode {
         <Loading />
       )}
       <Masters report={report} />
+      {verdict.reason && <Notice tone={verdict.tone}>{verdict.reason}</Notice>}
       {status && <Alarms status={status} />}
       <Traffic samples={report.traffic} />
       <Elections report={report} />
@@ -61,26 +63,7 @@ function Dashboard({ report }: { report: ConsoleStatus }): ReactNode {
   );
 }
 
-interface TileProps {
-  label: string;
-  value: string;
-  note: string;
-  tone?: Tone;
-}
-
-function Tile({ label, value, note, tone = "good" }: TileProps): ReactNode {
-  return (
-    <div className={`tile tone-${tone}`} role="group" aria-label={label}>
-      <span className="muted">{label}</span>
-      <strong title={value}>{value}</strong>
-      <span className="faint clip" title={note}>
-        {note}
-      </span>
-    </div>
-  );
-}
-
-function storeTile(status: ClusterStatus): Omit<TileProps, "label"> {
+function storeTile(status: ClusterStatus): TileContent {
   if (status.members.length === 0) return { value: "Unknown", note: "needs the store's credentials", tone: "neutral" };
   const leader = storeLeader(status);
   if (!leader) return { value: "No leader", note: "writes are not accepted", tone: "bad" };
@@ -90,7 +73,7 @@ function storeTile(status: ClusterStatus): Omit<TileProps, "label"> {
   };
 }
 
-function leaseTile(status: ClusterStatus, name: string): Omit<TileProps, "label"> {
+function leaseTile(status: ClusterStatus, name: string): TileContent {
   const lease = status.leaders.find((candidate) => candidate.lease === name);
   if (!lease || lease.error)
     return { value: "Unknown", note: lease?.error ?? "no Lease could be read", tone: "neutral" };

@@ -10,7 +10,7 @@ import type { Column } from "../../ui/DataTable";
 export const namespaceColumn: Column<Row> = { name: "Namespace", value: ({ object }) => object.metadata?.namespace };
 
 /** The server's ages would stand still, so they are computed here. */
-const ageColumn: Column<Row> = {
+export const ageColumn: Column<Row> = {
   name: "Age",
   width: 76,
   value: ({ object }) => -Date.parse(object.metadata?.creationTimestamp ?? ""),

@@ -10,12 +10,15 @@ import { hasRollouts, type Subject } from "../../subject";
 
 /** A rollout that begins while the page is open is not stuck yet, and should not push the page about. */
 const STUCK_AFTER_MS = 15_000;
+/** Besides the workloads with rollouts. */
+const EXPLAINED = ["pods", "nodes", "jobs.batch", "persistentvolumeclaims", "persistentvolumes"];
 
 /** The output of `trireme explain`, for an object that is pending or stuck. */
 export function Explanation(subject: Subject): ReactNode {
   const { resource, object } = subject;
   const state = stateOf(resource.id, object);
-  const isWaiting = (resource.id === "pods" || hasRollouts(resource)) && !["good", "neutral"].includes(toneOf(state));
+  const isWaiting =
+    (EXPLAINED.includes(resource.id) || hasRollouts(resource)) && !["good", "neutral"].includes(toneOf(state));
   const isUnsettled = state === "Terminating" || isWaiting;
   const [isStuck, setStuck] = useState(isUnsettled);
   useEffect(() => {
