@@ -11,7 +11,7 @@ if (!chromium) throw new Error("chromium is not on PATH (apt-get install chromiu
 export default defineConfig({
   testDir: "e2e",
   globalSetup: "./e2e/cluster.ts",
-  // All tests share one cluster, and some kill its masters or drain its nodes.
+  // Most tests share one cluster, and some kill its masters or drain its nodes.
   workers: 1,
   forbidOnly: true,
   reporter: "list",

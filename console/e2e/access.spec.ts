@@ -17,8 +17,12 @@ async function viewerKubeconfig(namespace: string): Promise<string> {
   const { status } = await api<TokenRequest>("POST", `/api/v1/namespaces/${namespace}/serviceaccounts/default/token`, {
     spec: {},
   });
-  const config = parse(await readFile(join(CLUSTER_DIR, "kubeconfig"), "utf8")) as { users: { user: object }[] };
+  const config = parse(await readFile(join(CLUSTER_DIR, "kubeconfig"), "utf8")) as {
+    users: { user: object }[];
+    contexts: { context: { namespace?: string } }[];
+  };
   for (const entry of config.users) entry.user = { token: status?.token };
+  for (const { context } of config.contexts) context.namespace = namespace;
   await writeFile(path, stringify(config));
   return path;
 }
@@ -46,9 +50,30 @@ test("a viewer cannot delete; forbidden and disconnected are not shown as empty"
   await expect(page.getByRole("alert")).toContainText("Disconnected");
 });
 
+test("a viewer's overview and search cover their namespace, and name what is forbidden", async ({
+  page,
+  namespace,
+}) => {
+  await api("POST", `/apis/apps/v1/namespaces/${namespace}/deployments`, workload("shop", 0));
+  const viewer = await startConsole(["--kubeconfig", await viewerKubeconfig(namespace)]);
+  try {
+    await visit(page, "/", viewer.line);
+    await expect(page.getByRole("group", { name: "Deployments" })).toContainText("1 Scaled to zero");
+    await expect(page.getByRole("group", { name: "Nodes" })).toContainText("you may not list them");
+    await expect(page.getByText("The current state of Nodes is unknown.")).toBeVisible();
+    await expect(page.locator(".page-title .badge")).toHaveText("Nodes unknown");
+    await page.keyboard.press("Control+k");
+    await page.keyboard.type("shop");
+    await expect(page.getByRole("option")).toHaveText([`shopDeployment in ${namespace}`]);
+    await expect(page.getByRole("dialog")).toContainText("Could not list Nodes, Namespaces, Secrets.");
+  } finally {
+    await viewer.stop();
+  }
+});
+
 test("the token leaves the address bar, and a stale one is reported", async ({ page }) => {
   await page.goto(LINK);
-  await expect(page).toHaveURL(new URL("/control-plane", LINK).href);
+  await expect(page).toHaveURL(new URL("/overview", LINK).href);
   await page.evaluate(() => localStorage.setItem("trireme.token", "stale"));
   await page.reload();
   await expect(page.getByRole("alert")).toContainText("This link has expired");

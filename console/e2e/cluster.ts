@@ -5,7 +5,23 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { startConsole, startTrireme, type Running } from "./processes";
 
+export interface Cluster {
+  link: string;
+  directory: string;
+  stop: () => Promise<void>;
+}
+
 export default async function setUp(): Promise<() => Promise<void>> {
+  // node-1 is real where possible. node-2 is always hollow.
+  const nodes = process.env.CONSOLE_REAL_NODE ? ["--nodes", "1", "--hollow", "1"] : ["--hollow", "2"];
+  const { link, directory, stop } = await startCluster(nodes, [200, 300]);
+  process.env.CONSOLE_LINK = link;
+  process.env.CONSOLE_CLUSTER_DIR = directory;
+  return stop;
+}
+
+/** The cluster takes one block of 100 ports from the range `hundreds`. */
+export async function startCluster(nodes: string[], hundreds: [number, number]): Promise<Cluster> {
   const directory = await mkdtemp(join(tmpdir(), "trireme-console-"));
   const running: Running[] = [];
   const tearDown = async () => {
@@ -13,17 +29,13 @@ export default async function setUp(): Promise<() => Promise<void>> {
     await rm(directory, { recursive: true, force: true });
   };
   try {
-    // node-1 is real where possible. node-2 is always hollow.
-    const nodes = process.env.CONSOLE_REAL_NODE ? ["--nodes", "1", "--hollow", "1"] : ["--hollow", "2"];
-    const portBase = String(randomInt(200, 300) * 100);
+    const portBase = String(randomInt(...hundreds) * 100);
     running.push(await startTrireme(["dev", "--data", directory, "--port-base", portBase, ...nodes], /^ready$/));
     const admin = await startConsole(["--data", directory]);
     running.push(admin);
-    process.env.CONSOLE_LINK = admin.line;
-    process.env.CONSOLE_CLUSTER_DIR = directory;
+    return { link: admin.line, directory, stop: tearDown };
   } catch (error) {
     await tearDown();
     throw error;
   }
-  return tearDown;
 }

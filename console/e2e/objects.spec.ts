@@ -106,3 +106,33 @@ test("a custom kind is created, listed with its own columns, and searched for de
   await button(page, "Search all kinds").click();
   await expect(page.getByRole("region", { name: "Dependents" })).toContainText("ConfigMap crew");
 });
+
+test("a manifest is read as kubectl reads it, found by its name, and shown as kubectl prints it", async ({
+  page,
+  namespace,
+}) => {
+  const long = "a long line is folded ".repeat(6);
+  const data = `{path: ., family: e2, a10: "0o7", a9: 10.0.0.1:80, at: 12:30, glob: "*",\nlong: ${long}}`;
+  await visit(page, `/create?namespace=${namespace}`);
+  await typeYaml(page, () => `apiVersion: v1\nkind: ConfigMap\nmetadata: {name: odd-scalars}\ndata: ${data}`);
+  await button(page, "Create").click();
+  await expect(page.getByText("Created:")).toBeVisible();
+
+  await page.keyboard.press("Control+k");
+  await page.keyboard.type("scalars");
+  await expect(page.getByRole("option")).toHaveText([`odd-scalarsConfigMap in ${namespace}`]);
+  await page.keyboard.press("Enter");
+  await page.getByRole("link", { name: "YAML" }).click();
+  await expect(page.getByRole("textbox", { name: "YAML" })).toBeVisible();
+  expect((await page.locator(".cm-line").allTextContents()).slice(1, 10)).toEqual([
+    "data:",
+    "  a9: 10.0.0.1:80",
+    '  a10: "0o7"',
+    '  at: "12:30"',
+    "  family: e2",
+    "  glob: '*'",
+    "  long: a long line is folded a long line is folded a long line is folded a long line",
+    "    is folded a long line is folded a long line is folded",
+    "  path: .",
+  ]);
+});

@@ -2,6 +2,7 @@ import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 
+export const TRIREME = process.env.TRIREME ?? "trireme";
 const START_TIMEOUT_MS = 180_000;
 
 export interface Running {
@@ -12,7 +13,7 @@ export interface Running {
 
 /** Starts `trireme` and waits for a matching line on its stdout. */
 export async function startTrireme(args: string[], ready: RegExp): Promise<Running> {
-  const child = spawn(process.env.TRIREME ?? "trireme", args, { stdio: ["ignore", "pipe", "pipe"] });
+  const child = spawn(TRIREME, args, { stdio: ["ignore", "pipe", "pipe"] });
   const exited = once(child, "close");
   let stderr = "";
   child.stderr.on("data", (chunk: Buffer) => (stderr = (stderr + chunk.toString()).slice(-10_000)));

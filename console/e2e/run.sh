@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Runs the browser tests against one `trireme dev` cluster. Arguments go to `playwright test`.
+# Runs the browser tests against `trireme dev` clusters. Arguments go to `playwright test`.
 # TRIREME names the binary. CONSOLE_ASSETS, if set, names a build to serve instead of the embedded one.
 set -euo pipefail
 cd "$(dirname "$0")/.."
