@@ -47,14 +47,10 @@ fn the_verdict_follows_a_cluster_through_an_outage() {
     dev.kill(2);
     let lost = opens_with(
         &cluster,
-        "Unavailable: the store has lost its quorum (1 of 3",
+        "Unavailable: the store has lost its quorum (1 of 3 voters up, 2 needed)\n  Not running: master-1, master-2.",
         1,
     );
-    for part in [
-        "Not running: master-1",
-        "trireme recover",
-        "NODES (LAST KNOWN)",
-    ] {
+    for part in ["trireme recover", "NODES (LAST KNOWN)"] {
         assert!(lost.contains(part), "{lost}");
     }
     let copy = laptop.path().join("kubeconfig");
