@@ -52,7 +52,8 @@ pub(crate) async fn run(arguments: RecoverArguments) -> Result<()> {
         "\n{} is member {} ({:016x}) of the new cluster {:016x} now, with {} keys, at revision {revision}.\n\
          The state that was taken over: {}\n\
          The old files: {}\n\
-         Start it with `trireme store`; other members join with empty disks by --join{}.",
+         On a master, start trireme-server; other masters join again after `trireme reset --force`.\n\
+         Otherwise start it with `trireme store`; other members join with empty disks by --join{}.",
         dir.display(),
         identity.name,
         identity.member_id,

@@ -121,7 +121,7 @@ async fn discover(client: &kube::Client) -> Result<Discovery> {
     for path in ["/api", "/apis"] {
         let list = request(client, path, discovery::ACCEPT)
             .await
-            .context("API discovery failed")?;
+            .context("API discovery failed (check the cluster with `trireme status`)")?;
         discovery
             .add(&list.context("API discovery failed: the server is not a Kubernetes API server")?);
     }

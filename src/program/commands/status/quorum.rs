@@ -55,7 +55,7 @@ const START: &str = "on a master: systemctl start trireme-server";
 const EFFECT: &str =
     "Running pods keep running, but nothing can be changed or rescheduled without a quorum.";
 const RECOVER: &str = "Only if a majority is lost for good: stop the remaining members and run `trireme recover DATA_DIR` \
-                       (see \"Recovering from quorum loss\" in the manual).";
+                       (by default /var/lib/trireme/store). See \"Recovering from quorum loss\" in the manual.";
 
 impl Quorum {
     /// `is_proven`: some member, perhaps a learner, served a linearizable read.
