@@ -114,8 +114,12 @@ impl Listener {
         let named = self.arguments.kubeconfig.clone();
         let named = named.or_else(|| data.map(|dir| dir.join("kubeconfig")));
         let paths = access::kubeconfig(named.as_deref())?;
-        let cluster = Cluster::open(&paths, self.arguments.context.as_deref()).await?;
+        let mut cluster = Cluster::open(&paths, self.arguments.context.as_deref()).await?;
         let local = Local::find(&cluster, data, &paths).await?;
+        // A virtual IP or a load balancer leads only to ready masters, and without a quorum none is.
+        if let Some(url) = local.api_url() {
+            cluster.add_server(url);
+        }
         let remote = cluster.remote()?;
         let carrier = remote.clone();
         let access = Access::new(AGENT, move |_| transport(carrier.clone()));

@@ -66,6 +66,16 @@ impl Cluster {
         &self.servers
     }
 
+    /// Adds a server of the same cluster, unless it is known.
+    pub(crate) fn add_server(&mut self, url: &str) {
+        if self.servers.iter().all(|server| server.url != url) {
+            self.servers.push(Server {
+                name: url.into(),
+                url: url.into(),
+            });
+        }
+    }
+
     /// A client of all servers, whichever is up.
     pub(crate) fn client(&self) -> Result<kube::Client> {
         let servers = self.servers.iter().map(|server| server.url.clone());

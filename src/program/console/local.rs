@@ -7,6 +7,7 @@ use anyhow::{Context, Result};
 
 use crate::base::access::Cluster;
 use crate::base::client::Client;
+use crate::base::this_master::ThisMaster;
 use crate::cli::MACHINE_DIR;
 use crate::commands::status;
 
@@ -14,6 +15,7 @@ use crate::commands::status;
 pub(super) struct Local {
     store: Option<Client>,
     dev: Option<PathBuf>,
+    api_url: Option<String>,
 }
 
 impl Local {
@@ -50,7 +52,12 @@ impl Local {
             return None;
         }
         let store = Client::new(&connection).and_then(|client| client.impatient());
+        let master = ThisMaster::open(dir).ok();
+        let api_url = master
+            .as_ref()
+            .and_then(|master| master.config.api.advertise_api_urls.first());
         Some(Local {
+            api_url: api_url.map(ToString::to_string),
             store: store.ok(),
             dev: connection.data,
         })
@@ -58,6 +65,11 @@ impl Local {
 
     pub(super) fn store(&self) -> Option<&Client> {
         self.store.as_ref()
+    }
+
+    /// The own URL of the master on this machine.
+    pub(super) fn api_url(&self) -> Option<&str> {
+        self.api_url.as_deref()
     }
 
     /// The directory, if this is a cluster of `trireme dev`.

@@ -93,7 +93,7 @@ function NoProblems({ sections }: { sections: Section[] }): ReactNode {
   const unknown = sections.filter(({ snapshot }) => snapshot.failure).map(({ kind }) => `${kind}s`);
   if (unknown.length === 0) return <Empty icon={CircleCheck} title="No node or workload needs attention" />;
   return (
-    <Empty icon={CircleHelp} title="No known problems">
+    <Empty icon={CircleHelp} title="Not everything could be checked">
       <p>The current state of {new Intl.ListFormat("en").format(unknown)} is unknown.</p>
     </Empty>
   );
