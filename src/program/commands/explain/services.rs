@@ -39,6 +39,11 @@ pub(super) fn report(facts: &Facts) -> Report {
     let serving = Vec::from_iter(
         slices.filter(|slice| items(&slice.value["endpoints"]).iter().any(is_ready)),
     );
+    if serving.is_empty() && is_node_dns(service) {
+        let summary =
+            "needs no endpoints while the node agents serve DNS; whether they do is unknown";
+        return report(State::Unknown, summary, findings);
+    }
     if serving.is_empty() {
         findings.extend(without_pods(facts));
         return report(State::Unhealthy, "has no ready endpoints", findings);
@@ -66,6 +71,13 @@ pub(super) fn report(facts: &Facts) -> Report {
     } else {
         report(State::Healthy, "has ready endpoints", findings)
     }
+}
+
+/// The built-in Service on whose address every node agent listens.
+fn is_node_dns(service: &Object) -> bool {
+    service.namespace() == Some("kube-system")
+        && service.name() == "kube-dns"
+        && label_selector(service).is_none()
 }
 
 /// An absent condition means true. With `publishNotReadyAddresses`, only `serving` follows the pod.

@@ -316,6 +316,12 @@ spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: absent}, ma
         "Unhealthy",
         "no pod matches its selector app=web",
     );
+    is(
+        kubectl,
+        "svc kube-dns -n kube-system",
+        "Unknown",
+        "needs no endpoints",
+    );
     is(kubectl, budget, "Pending", "matches no pod");
     kubectl.apply(&workload("ReplicaSet", "web", "replicas: 1"));
     is(kubectl, service, "Healthy", "has ready endpoints");
