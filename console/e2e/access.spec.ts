@@ -61,7 +61,7 @@ test("a viewer's overview and search cover their namespace, and name what is for
     await expect(page.getByRole("group", { name: "Deployments" })).toContainText("1 Scaled to zero");
     await expect(page.getByRole("group", { name: "Nodes" })).toContainText("you may not list them");
     await expect(page.getByText("The current state of Nodes is unknown.")).toBeVisible();
-    await expect(page.locator(".page-title .badge")).toHaveText("Nodes unknown");
+    await expect(page.locator(".page-title .badge")).toHaveText("Limited access");
     await page.keyboard.press("Control+k");
     await page.keyboard.type("shop");
     await expect(page.getByRole("option")).toHaveText([`shopDeployment in ${namespace}`]);

@@ -121,11 +121,16 @@ export interface Verdict {
   reason?: string;
 }
 
+/** The troubles of the cluster. A Lease that the user may not read is none. */
+export const faultsOf = ({ troubles }: ClusterStatus): string[] =>
+  troubles.filter((line) => !line.includes(" is forbidden: User "));
+
 /** Of the control plane alone. */
 export function verdictOf({ status, error }: Partial<ConsoleStatus> = {}): Verdict {
   if (!status) return error ? { label: "Unreachable", tone: "bad" } : { label: "Checking", tone: "neutral" };
   const { state, summary, advice } = status.verdict;
   if (state === "Healthy") return { label: state, tone: "good" };
+  if (state === "Degraded" && faultsOf(status).length === 0) return { label: "Limited access", tone: "neutral" };
   if (state === "Degraded" || state === "Warning") return { label: state, tone: "warn" };
   const reason = [`${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`, ...advice].join("\n");
   return { label: status.quorum.state === "Lost" ? "No quorum" : state, tone: "bad", reason };

@@ -1,6 +1,7 @@
 import type { ReactNode } from "react";
 import { useReadableNamespace, useStatus } from "../../api/queries";
 import { useHealth } from "../../api/useHealth";
+import { faultsOf } from "../../core/controlPlane";
 import { listUrl } from "../../core/links";
 import { tally } from "../../core/overview";
 import { plural } from "../../core/quantity";
@@ -59,7 +60,8 @@ const isWorkload = ({ id }: Section) => id !== "nodes" && id !== "pods";
 
 function noteOf(status: ClusterStatus | null | undefined): string {
   if (!status) return "no report";
-  return status.troubles.length > 0 ? plural(status.troubles.length, "alarm") : "no alarms";
+  const { length } = faultsOf(status);
+  return length > 0 ? plural(length, "alarm") : "no alarms";
 }
 
 function tileOf({ kind, snapshot: { loaded, failure }, findings }: Section): TileContent {
