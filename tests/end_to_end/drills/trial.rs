@@ -152,7 +152,7 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
             "trireme backup restore {}/first.backup",
             site.dir().display()
         );
-        let refusal = old.fails(&data_only);
+        let refusal = old.fails(&format!("{data_only} --data-dir /var/lib/trireme/store"));
         assert!(
             refusal.contains("still answers at 10.0.0.3:6443"),
             "{refusal}"
