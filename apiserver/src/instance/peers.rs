@@ -17,7 +17,7 @@ pub(crate) const NAMESPACE: &str = "kube-system";
 pub(crate) const PREFIX: &str = "apiserver-";
 /// The annotation with a server's faults, as a JSON list. Read replicas and older releases do not set it.
 pub(crate) const FAULTS: &str = "trireme.io/faults";
-/// The annotation with a server's address.
+/// The annotation with a server's advertised `HOST:PORT`.
 pub(crate) const ADDRESS: &str = "trireme.io/address";
 /// The fault of a server whose last renewal was slow.
 pub(crate) const SLOW_STORE: &str = "slow store";

@@ -1,12 +1,12 @@
 //! Reads nodes and peers for tunnel routing from the watch cache, and opens relays to the peers.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use api::metadata;
 use api::tls::{Authorities, Verifier};
 use async_trait::async_trait;
+use http::uri::Authority;
 use http::{Request, StatusCode};
 use hyper_util::rt::TokioIo;
 use rustls_pki_types::pem::PemObject as _;
@@ -57,7 +57,7 @@ impl Directory for TunnelDirectory {
         }
     }
 
-    fn peers(&self) -> Vec<SocketAddr> {
+    fn peers(&self) -> Vec<Authority> {
         let own = format!("{PREFIX}{}", self.name);
         let path = ["metadata", "annotations", ADDRESS];
         peers::leases(&*self.objects)
@@ -67,15 +67,15 @@ impl Directory for TunnelDirectory {
             .collect()
     }
 
-    async fn open_relay(&self, peer: SocketAddr, node: &str) -> io::Result<Option<BoxedStream>> {
+    async fn open_relay(&self, peer: &Authority, node: &str) -> io::Result<Option<BoxedStream>> {
         let tls = self.backends.client_connector(self.peer_verifier());
         let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
-        let stream = self.backends.net().connect(&peer.to_string()).await?;
+        let stream = self.backends.net().connect(peer.as_str()).await?;
         let stream: BoxedStream = Box::new(tls.connect(name, stream).await?);
         let location = Location {
             tls: None,
-            host: peer.ip().to_string(),
-            port: peer.port().to_string(),
+            host: SERVER_NAME.into(),
+            port: String::new(),
             on_node: None,
             path: upgrade::RELAY_PATH.into(),
             query: upgrade::query(node),

@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures::future::{Either, select};
+use http::uri::Authority;
 use seams::{BoxedStream, Rng, Seams, Tasks};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tunnel::{Class, DialError, Tunnel};
@@ -55,10 +56,10 @@ pub(crate) trait Directory: Send + Sync + 'static {
     fn expects_tunnel(&self, node: &str) -> bool;
 
     /// The addresses of the other API servers.
-    fn peers(&self) -> Vec<SocketAddr>;
+    fn peers(&self) -> Vec<Authority>;
 
     /// Opens a relay; `None` if the peer has no tunnel of the node. The caller sets the deadline.
-    async fn open_relay(&self, peer: SocketAddr, node: &str) -> io::Result<Option<BoxedStream>>;
+    async fn open_relay(&self, peer: &Authority, node: &str) -> io::Result<Option<BoxedStream>>;
 }
 
 /// An open connection.

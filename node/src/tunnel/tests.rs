@@ -68,6 +68,17 @@ async fn nodes_with_one_address_are_reached_by_name_through_tunnel_and_relay() {
 }
 
 #[tokio::test]
+async fn masters_that_advertise_host_names_relay() {
+    let fixture = fixture(&["a"], true).await;
+    let near = fixture.master_at("near", "master.test", None).await;
+    let far = fixture.master_at("far", "master.test", None).await;
+    let _agent = fixture.agent("a", near.address, DAY).await;
+    near.wait_for_tunnels(1).await;
+    assert_eq!(far.get(POD).await.unwrap(), "a");
+    assert_eq!(far.dials("relay"), 1);
+}
+
+#[tokio::test]
 async fn a_node_behind_a_balancer_is_reached_after_its_master_stops() {
     let fixture = fixture(&["a"], true).await;
     let first = fixture.master("first", None).await;

@@ -1,7 +1,7 @@
 //! The endpoints of the Service `kubernetes`: all live API servers.
 //!
 //! Each renews an identity Lease with its address and its faults. Any server deletes an expired Lease, and with it the
-//! address.
+//! address. A server that advertises a host name is no endpoint, but has a Lease too, by which its peers find it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -41,15 +41,15 @@ type Servers = BTreeMap<SocketAddr, BTreeSet<String>>;
 /// follows `namespaces_exist`, so that a node which joins a new cluster finds the addresses.
 pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
-    let Ok(address) = api.addresses.default.parse::<SocketAddr>() else {
+    let address = api.addresses.default.parse::<SocketAddr>().ok();
+    if address.is_none() {
         let address = &api.addresses.default;
         tracing::warn!(
             address,
             "the advertised address is not an IP address; this API server is not an \
              endpoint of the Service default/kubernetes"
         );
-        return;
-    };
+    }
     owner.supervise("apiserver-lease", move |domain| {
         run(api.clone(), address, namespaces_exist.clone(), domain)
     });
@@ -57,7 +57,7 @@ pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
 
 async fn run(
     api: Arc<Api>,
-    address: SocketAddr,
+    address: Option<SocketAddr>,
     namespaces_exist: Arc<Notify>,
     tasks: seams::Tasks,
 ) {
@@ -66,7 +66,7 @@ async fn run(
         loop {
             let started = Instant::now();
             let next = started + api.seams.clock.until_tick(INTERVAL);
-            let mut outcome = renew(&api, address, &reported_faults(&api, latency)).await;
+            let mut outcome = renew(&api, &reported_faults(&api, latency)).await;
             latency = started.elapsed();
             if outcome.is_ok() {
                 outcome = reconcile(&api, address).await;
@@ -85,7 +85,7 @@ async fn run(
     let _ = timeout(FAREWELL, leave(&api)).await;
 }
 
-async fn reconcile(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
+async fn reconcile(api: &Arc<Api>, own: Option<SocketAddr>) -> Outcome<()> {
     // A server whose lease is unreadable here has not left.
     for resource in api.storage.cache.unreadable() {
         let prefix = format!("{NAMESPACE}/{PREFIX}");
@@ -99,7 +99,10 @@ async fn reconcile(api: &Arc<Api>, own: SocketAddr) -> Outcome<()> {
         }
     }
     let own_zone = api.placement.get().cloned().unwrap_or_default().zone;
-    let mut addresses = Servers::from([(own, [own_zone].into())]);
+    let mut addresses = Servers::new();
+    if let Some(own) = own {
+        addresses.insert(own, [own_zone].into());
+    }
     let now = Instant::now();
     let leases = leases(api.objects());
     lock(&api.peers).observe(&leases, now);
@@ -123,10 +126,6 @@ async fn leave(api: &Arc<Api>) -> Outcome<()> {
     // Servers behind one balancer share an address: it stays for the others.
     let mut addresses = Servers::new();
     others.for_each(|(_, lease)| add_server(&mut addresses, &lease));
-    // The last one's address stays: nobody else could be asked anyway.
-    if addresses.is_empty() {
-        return Ok(());
-    }
     publish(api, &addresses).await
 }
 
@@ -172,7 +171,7 @@ fn zone_of(servers: &Servers, ip: IpAddr) -> Option<&str> {
     zones.all(|zone| zone == first).then_some(first.as_str())
 }
 
-async fn renew(api: &Arc<Api>, own: SocketAddr, faults: &Faults) -> Outcome<()> {
+async fn renew(api: &Arc<Api>, faults: &Faults) -> Outcome<()> {
     let name = format!("{PREFIX}{}", api.name);
     let live = api
         .objects()
@@ -187,7 +186,7 @@ async fn renew(api: &Arc<Api>, own: SocketAddr, faults: &Faults) -> Outcome<()> 
     let placement = api.placement.get().cloned().unwrap_or_default();
     let virtual_ip = placement.virtual_ip.map(|ip| ip.to_string());
     let faults = (!placement.is_read_replica).then(|| serde_json::json!(faults).to_string());
-    annotate(&mut doc, ADDRESS, &own.to_string());
+    annotate(&mut doc, ADDRESS, &api.addresses.default);
     annotate(&mut doc, ZONE, &placement.zone);
     annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
     annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
@@ -201,6 +200,10 @@ async fn renew(api: &Arc<Api>, own: SocketAddr, faults: &Faults) -> Outcome<()> 
 
 /// Writes the addresses, if others are published.
 async fn publish(api: &Arc<Api>, addresses: &Servers) -> Outcome<()> {
+    // The last one's address stays: nobody else could be asked anyway.
+    if addresses.is_empty() {
+        return Ok(());
+    }
     let (v4, v6): (Vec<IpAddr>, Vec<IpAddr>) = addresses
         .keys()
         .map(SocketAddr::ip)

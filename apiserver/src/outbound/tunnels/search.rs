@@ -1,11 +1,11 @@
 //! Finds the API server that has a node's tunnel. All peers are asked at once, and the first relay that opens is kept.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt;
 use futures::stream::FuturesUnordered;
+use http::uri::Authority;
 use seams::{Backoff, BoxedStream, lock};
 use tokio::time::{Instant, sleep, timeout};
 use tunnel::Tunnel;
@@ -59,7 +59,7 @@ struct Search {
 }
 
 impl Search {
-    async fn run(self, peers: Vec<SocketAddr>) {
+    async fn run(self, peers: Vec<Authority>) {
         let Some(connection) = self.ask_all(peers).await else {
             return;
         };
@@ -73,18 +73,18 @@ impl Search {
         }
     }
 
-    async fn ask_all(&self, peers: Vec<SocketAddr>) -> Option<BoxedStream> {
+    async fn ask_all(&self, peers: Vec<Authority>) -> Option<BoxedStream> {
         let mut asking: FuturesUnordered<_> =
             peers.into_iter().map(|peer| self.ask(peer)).collect();
         timeout(RECONNECT_TIMEOUT, asking.next()).await.ok()??
     }
 
     /// `None` once the node can be reached otherwise.
-    async fn ask(&self, peer: SocketAddr) -> Option<BoxedStream> {
+    async fn ask(&self, peer: Authority) -> Option<BoxedStream> {
         let Self { tunnels, node } = self;
         let mut backoff = RETRY;
         while tunnels.table.best(node).is_none() {
-            let opened = tunnels.directory.open_relay(peer, node).await;
+            let opened = tunnels.directory.open_relay(&peer, node).await;
             let result = match &opened {
                 Ok(Some(_)) => "success",
                 Ok(None) => "no_tunnel",

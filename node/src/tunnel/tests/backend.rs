@@ -34,6 +34,7 @@ impl Net for PrivateNet {
     async fn connect(&self, address: &str) -> io::Result<BoxedStream> {
         match (address.split_once(':'), self.0) {
             (Some(("127.0.0.1", _)), _) => RealNet.connect(address).await,
+            (Some(("master.test", port)), _) => RealNet.connect(&format!("127.0.0.1:{port}")).await,
             (Some((SHARED_IP, "443")), Some(backend)) => {
                 RealNet.connect(&backend.to_string()).await
             }

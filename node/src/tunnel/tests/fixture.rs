@@ -121,10 +121,21 @@ impl Fixture {
 
     /// An API server that has a direct route only to `reaches`.
     pub(super) async fn master(&self, name: &str, reaches: Option<&Backend>) -> Master {
+        self.master_at(name, "127.0.0.1", reaches).await
+    }
+
+    /// The same, advertising `host`.
+    pub(super) async fn master_at(
+        &self,
+        name: &str,
+        host: &str,
+        reaches: Option<&Backend>,
+    ) -> Master {
         let seams = machine(reaches.map(|backend| backend.address));
         let listener = seams.net.listen("127.0.0.1:0").await.unwrap();
         let (address, tasks) = (listener.local_addr().unwrap(), self.server.tasks.child());
-        let mut parts = testing::parts(name, &address.to_string(), &testing::key());
+        let advertised = format!("{host}:{}", address.port());
+        let mut parts = testing::parts(name, &advertised, &testing::key());
         let file = self.issue(MASTER_USER, MASTERS, DAY);
         let files = KubeletFiles {
             client: Some((file.clone(), file)),
