@@ -38,7 +38,7 @@ enum OpenError {
 /// Runs until it is dropped. The last tunnel then drains.
 pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
     let mut current: Option<DropGuard> = None;
-    let mut failures = 0_u32;
+    let (mut failures, mut is_reported) = (0_u32, false);
     loop {
         let generation = shared.remote.certificate_generation();
         let opened = timeout(OPEN_TIMEOUT.nth(failures), open(&shared, &url)).await;
@@ -48,6 +48,7 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
         match opened {
             Ok(connection) => {
                 tracing::info!(server = url, "opened a tunnel");
+                is_reported = false;
                 let (session, since) = (Session::start(&shared, connection, &url), Instant::now());
                 // The previous tunnel drains only now that it has a successor.
                 drop(current.replace(session.drain.clone().drop_guard()));
@@ -57,6 +58,10 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
                 if since.elapsed() >= STABLE_AFTER {
                     failures = 0;
                 }
+            }
+            Err(error) if !is_reported => {
+                is_reported = true;
+                tracing::info!(server = url, %error, "cannot open a tunnel; retrying");
             }
             Err(error) => tracing::debug!(server = url, %error, "cannot open a tunnel"),
         }
