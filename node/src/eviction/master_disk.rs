@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use client::View;
 use rustix::process::{Pid, Signal, kill_process};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::{Evictor, PRESSURE_INTERVAL, bounded};
 use crate::local_path;
@@ -24,6 +24,8 @@ use crate::stats::disk::filesystem;
 const GIB: u64 = 1 << 30;
 /// The loss of free space below the floor after which the writers are determined.
 const STEP_BYTES: u64 = 16 << 20;
+/// A slower step is left to node-pressure eviction: over a long time, a pod that only overwrites its files explains it too.
+const MAX_STEP_TIME: Duration = Duration::from_secs(10);
 /// Polls are timed so that a writer of this many bytes per second is seen when it reaches the floor.
 const FASTEST_WRITER: u64 = 2 * GIB;
 const MIN_INTERVAL: Duration = Duration::from_millis(50);
@@ -34,6 +36,7 @@ const MESSAGE: &str = "The node was low on resource: ephemeral-storage. The pod 
 /// The free bytes, and the bytes that each pod has written so far, by UID.
 #[derive(Debug)]
 struct Sample {
+    at: Instant,
     free: u64,
     written: BTreeMap<String, u64>,
 }
@@ -43,13 +46,20 @@ fn floor(capacity: u64) -> u64 {
     (capacity / 20).clamp(GIB, 4 * GIB).min(capacity / 2)
 }
 
-/// The fewest pods whose writes explain half of the lost space; none if something else took it.
+/// The fewest heavy writers that explain half of the lost space; none if something else took it.
 fn writers(before: &Sample, now: &Sample) -> Vec<String> {
-    let earlier = |uid: &String| before.written.get(uid).copied().unwrap_or(0);
-    let pods = now.written.iter();
+    if now.at.duration_since(before.at) > MAX_STEP_TIME {
+        return Vec::new();
+    }
+    // A pod without an earlier count may be an old one that was unreadable, or not yet listed after a restart.
+    let totals = now.written.iter();
     let mut pods =
-        Vec::from_iter(pods.map(|(uid, total)| (uid, total.saturating_sub(earlier(uid)))));
+        Vec::from_iter(totals.filter_map(|(uid, total)| {
+            Some((uid, total.saturating_sub(*before.written.get(uid)?)))
+        }));
     pods.sort_by_key(|(_, bytes)| Reverse(*bytes));
+    let most = pods.first().map_or(0, |(_, bytes)| *bytes);
+    pods.retain(|(_, bytes)| *bytes >= most / 4);
     let (mut unexplained, mut writers) = (before.free.saturating_sub(now.free) / 2, Vec::new());
     for (uid, bytes) in pods {
         if unexplained > 0 {
@@ -101,6 +111,7 @@ impl Evictor {
         let count = |(uid, pids): (String, Vec<Pid>)| (uid, bytes_written(&pids));
         let written = tasks.blocking(move || BTreeMap::from_iter(processes.into_iter().map(count)));
         let now = Sample {
+            at: Instant::now(),
             free,
             written: written.await,
         };
@@ -166,14 +177,16 @@ mod tests {
 
     #[test]
     fn only_the_pods_that_took_the_space_are_chosen() {
+        let at = Instant::now();
         let sample = |free, written: &[(&str, u64)]| Sample {
+            at,
             free,
             written: written
                 .iter()
                 .map(|(uid, bytes)| (uid.to_string(), *bytes))
                 .collect(),
         };
-        let before = sample(1000, &[("old", 9000), ("hog", 10)]);
+        let before = sample(1000, &[("old", 9000), ("hog", 10), ("new", 0)]);
         let chosen = |free, written: &[(&str, u64)]| writers(&before, &sample(free, written));
         assert_eq!(chosen(900, &[("old", 9001), ("hog", 105)]), ["hog"]);
         assert_eq!(
@@ -185,5 +198,15 @@ mod tests {
             "an image pull"
         );
         assert!(chosen(1100, &[("hog", 500)]).is_empty(), "space was freed");
+        assert_eq!(chosen(900, &[("unlisted", 9000), ("hog", 105)]), ["hog"]);
+        assert!(
+            chosen(900, &[("old", 9001), ("hog", 59)]).is_empty(),
+            "a light writer"
+        );
+        let late = Sample {
+            at: at + 2 * MAX_STEP_TIME,
+            ..sample(900, &[("old", 9900)])
+        };
+        assert!(writers(&before, &late).is_empty(), "a slow loss");
     }
 }
