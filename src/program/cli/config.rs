@@ -75,6 +75,9 @@ pub(crate) struct RolloutArguments {
     /// Change a setting that existing Services, nodes, tokens or kubeconfigs depend on
     #[arg(long)]
     pub(crate) force: bool,
+    /// Restart masters even if that loses the quorum until each is back, as with one of three off
+    #[arg(long)]
+    pub(crate) allow_downtime: bool,
     /// How long each master may take to become ready
     #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = seconds)]
     pub(crate) ready_timeout: u32,

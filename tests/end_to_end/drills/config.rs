@@ -161,6 +161,13 @@ fn soak_three_masters_stay_equal_through_failures() {
         let printed = m1.sh("trireme config set event-ttl=2h");
         assert_eq!(printed.matches("restarting").count(), 1, "{printed}");
         m1.sh("trireme config diff");
+
+        // With downtime allowed, two masters take a change and the third catches up.
+        m3.stop();
+        m1.sh("trireme config set --allow-downtime event-ttl=3h");
+        m3.start();
+        wait_equal(m1);
+        assert_eq!(m3.sh("trireme config get event-ttl").trim(), "3h0m0s");
     });
 }
 

@@ -34,6 +34,9 @@ pub struct Record {
     pub failed: Option<(Version, String)>,
     /// How long a master may take to become ready.
     pub ready_timeout_seconds: u32,
+    /// The members that were down when the operator allowed downtime. It lasts through a rollback.
+    #[serde(default)]
+    pub known_down: BTreeSet<u64>,
 }
 
 /// A change in progress.
@@ -171,15 +174,17 @@ impl Record {
 }
 
 /// Why this member must not restart now. With one or two voters every restart pauses the store, and is allowed.
-pub fn restart_blocker(peers: &[Peer], id: u64) -> Option<String> {
+/// So is one that pauses it only because of [`Record::known_down`].
+pub fn restart_blocker(peers: &[Peer], id: u64, known_down: &BTreeSet<u64>) -> Option<String> {
     let own = peers.iter().find(|peer| peer.id == id && peer.is_voter)?;
     let voters = Vec::from_iter(peers.iter().filter(|peer| peer.is_voter));
     let away = voters
         .iter()
         .filter(|peer| peer.id != id && (!peer.is_up || peer.is_impaired));
+    let is_allowed = away.clone().all(|peer| known_down.contains(&peer.id));
     let away = Vec::from_iter(away.map(|peer| peer.name.as_str()));
     let left = voters.len() - away.len() - 1;
-    (!away.is_empty() && left <= voters.len() / 2).then(|| {
+    (!is_allowed && left <= voters.len() / 2).then(|| {
         let (name, away) = (&own.name, away.join(", "));
         format!("a restart of {name} would lose the quorum (unavailable: {away})")
     })
@@ -249,6 +254,7 @@ fn take_part(record: &Record, change: &Change, view: &View) -> Step {
             return record.store(|next| {
                 next.committed = record.between(0, change.version);
                 next.change = None;
+                next.known_down.clear();
             });
         }
     }
@@ -256,7 +262,8 @@ fn take_part(record: &Record, change: &Change, view: &View) -> Step {
 }
 
 fn take_turn(record: &Record, view: &View, candidate: Option<Version>) -> Step {
-    if record.turn.is_some() || restart_blocker(&view.peers, view.id).is_some() {
+    if record.turn.is_some() || restart_blocker(&view.peers, view.id, &record.known_down).is_some()
+    {
         return Step::Wait;
     }
     let (member, process) = (view.id, view.process);
@@ -290,7 +297,7 @@ fn stall_reason(record: &Record, peers: &[Peer]) -> String {
     let id = holder
         .or(missing(&change, &change.ready, peers).map(|peer| peer.id))
         .unwrap_or(0);
-    restart_blocker(peers, id)
+    restart_blocker(peers, id, &record.known_down)
         .unwrap_or_else(|| format!("{} did not become ready", name(peers, id)))
 }
 

@@ -110,8 +110,11 @@ impl Session {
             if !arguments.force {
                 proposal.check_hazards(&self.board)?;
             }
-            let stored = match self.check_masters(&proposal).await {
-                Ok(()) => self.store(&proposal, arguments.ready_timeout).await,
+            let stored = match self
+                .check_masters(&proposal, arguments.allow_downtime)
+                .await
+            {
+                Ok(down) => self.store(&proposal, arguments.ready_timeout, down).await,
                 Err(error) => Err(error.context("nothing was changed")),
             };
             match stored {
@@ -123,7 +126,12 @@ impl Session {
         }
     }
 
-    async fn check_masters(&mut self, proposal: &Proposal) -> Result<()> {
+    /// Returns the members that are down and must not delay a restart.
+    async fn check_masters(
+        &mut self,
+        proposal: &Proposal,
+        allow_downtime: bool,
+    ) -> Result<BTreeSet<u64>> {
         let members = Survey::take(&self.client).await?.members.into_iter();
         let up = Vec::from_iter(members.filter_map(|member| member.release));
         let peers = self
@@ -145,8 +153,12 @@ impl Session {
                 report.secret_id.is_empty() || report.secret_id == proposal.secret_id,
                 "{name} has another backup secret than this master: make pki/backup.secret equal"
             );
-            if let Some(why) = restart_blocker(&peers, master.id) {
-                bail!("{why}: start what is down, or remove it with `trireme member remove`");
+            if let Some(why) = restart_blocker(&peers, master.id, &BTreeSet::new()) {
+                ensure!(
+                    allow_downtime,
+                    "{why}: start what is down, or pass --allow-downtime to accept that the API is unavailable \
+                     during each restart"
+                );
             }
         }
         if peers.iter().filter(|peer| peer.is_voter).count() < 3 {
@@ -154,7 +166,8 @@ impl Session {
                 "with fewer than three voters, the API is unavailable during each restart".into(),
             );
         }
-        Ok(())
+        let down = peers.iter().filter(|peer| allow_downtime && !peer.is_up);
+        Ok(down.map(|peer| peer.id).collect())
     }
 
     /// Returns `None` if the record has changed meanwhile.
@@ -162,9 +175,11 @@ impl Session {
         &self,
         proposal: &Proposal,
         ready_timeout_seconds: u32,
+        known_down: BTreeSet<u64>,
     ) -> Result<Option<Version>> {
         let (version, mut record) = (self.board.next_version(), self.board.record.clone());
         record.ready_timeout_seconds = ready_timeout_seconds;
+        record.known_down = known_down;
         record.change = Some(Change {
             version,
             keys: proposal.settings.keys().cloned().collect(),
@@ -250,7 +265,8 @@ impl Session {
             .board
             .peers(&Vec::from_iter(up.iter().map(|one| one.member)));
         let can_act = |id, report: &Report| {
-            report.candidate == Some(version) || restart_blocker(&peers, id).is_none()
+            report.candidate == Some(version)
+                || restart_blocker(&peers, id, &record.known_down).is_none()
         };
         let is_any_due = up.iter().any(|one| {
             let report = self.board.reports.get(&one.member);

@@ -183,9 +183,27 @@ fn no_restart_loses_a_quorum_that_could_be_kept() {
 
     let mut peers = Model::new(3, 0).peers();
     (peers[0].is_master, peers[0].is_impaired) = (false, true);
-    assert!(restart_blocker(&peers, 1).is_some(), "a witness votes");
+    assert!(
+        restart_blocker(&peers, 1, &BTreeSet::new()).is_some(),
+        "a witness votes"
+    );
     peers[1].is_voter = false;
-    assert_eq!(restart_blocker(&peers, 1), None);
+    assert_eq!(restart_blocker(&peers, 1, &BTreeSet::new()), None);
+}
+
+#[test]
+fn allowed_downtime_covers_the_change_and_its_rollback_but_no_other_outage() {
+    for seed in 0..20 {
+        for (off, cannot_start, version) in [(0, false, CHANGE), (0, true, 0), (1, false, 0)] {
+            let mut model = Model::new(3, seed);
+            model.record.known_down = [0].into();
+            model.masters[off].is_off = true;
+            model.masters[2].cannot_start = cannot_start;
+            assert_eq!(model.settle(), version);
+            model.masters[off].is_off = false;
+            assert_eq!(model.settle(), version);
+        }
+    }
 }
 
 #[test]
