@@ -64,6 +64,11 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             m1.sh("ls /etc/trireme/files/settings").trim(),
             "applied.json"
         );
+
+        m1.sh("seq -f 'token%g,alice,1' 22000 >large.csv; mkdir large; sed 's/^/#/' large.csv >large/a.yaml");
+        m1.sh("echo token-auth-file: $PWD/large.csv >>/etc/trireme/server.yaml");
+        let printed = m1.fails("trireme config set manifests-dir=large");
+        assert!(printed.contains("a joining master receives"), "{printed}");
     });
 }
 

@@ -52,6 +52,8 @@ pub struct Snapshot {
     reloaded: BTreeSet<String>,
     /// The files and directories that the settings name.
     pub paths: BTreeSet<PathBuf>,
+    /// The size of the files.
+    pub bytes: usize,
     /// Why one of them cannot be read.
     pub problem: Option<String>,
 }
@@ -146,7 +148,7 @@ impl Snapshot {
         if managed.is_some_and(|name| {
             PKI_FILES.contains(&name) && !name.starts_with(front_proxy::AUTHORITY)
         }) {
-            return Ok(hash(&read_bounded(&path)?));
+            return Ok(hash(&self.read(&path)?));
         }
         if key != MANIFESTS_SETTING {
             return self.file_digest(dir, &path, 0);
@@ -155,9 +157,13 @@ impl Snapshot {
         for file in manifests(&path)? {
             self.paths.insert(file.clone());
             listing.extend(file.file_name().unwrap_or_default().as_encoded_bytes());
-            listing.extend(hash(&read_bounded(&file)?).bytes());
+            listing.extend(hash(&self.read(&file)?).bytes());
         }
         Ok(hash(&listing))
+    }
+
+    fn read(&mut self, path: &Path) -> Result<Vec<u8>, MasterError> {
+        read_bounded(path).inspect(|contents| self.bytes += contents.len())
     }
 
     fn file_digest(
@@ -174,7 +180,7 @@ impl Snapshot {
             return Err(crate::master::failed("read", path)(cycle));
         }
         self.paths.insert(path.into());
-        let (contents, mut named) = (read_bounded(path)?, BTreeMap::new());
+        let (contents, mut named) = (self.read(path)?, BTreeMap::new());
         for written in BTreeSet::from_iter(references::find(&contents)) {
             let digest = self.file_digest(dir, &beside(path, &written)?, depth + 1)?;
             named.insert(written, digest);

@@ -13,8 +13,10 @@ use crate::cli::NewValues;
 use crate::commands::init;
 use crate::roles::validate;
 
-/// A change is one transaction of the store, and a joining master receives its files in one Secret.
+/// A change is one transaction of the store.
 const FILES_BYTES_MAX: usize = 700_000;
+/// A joining master receives the files of all settings in one Secret.
+const JOIN_BYTES_MAX: usize = 750_000;
 
 /// A change that is valid on this master.
 pub(super) struct Proposal {
@@ -71,13 +73,24 @@ impl Proposal {
             !edits.contains_key("max-txn-ops") || config.store.max_txn_ops >= least,
             "max-txn-ops: below {least}, the store could reject the change that corrects it"
         );
+        let (current, before) = directory.current()?;
+        let mut warnings = validate::settings(&config, Some(&current))?;
+        if snapshot.bytes > JOIN_BYTES_MAX {
+            let excess = format!(
+                "the files of all settings add up to {} bytes, and a joining master receives at most {JOIN_BYTES_MAX}",
+                snapshot.bytes
+            );
+            // Files that were added by hand must not block other changes.
+            ensure!(before.bytes > JOIN_BYTES_MAX, "{excess}: use smaller files");
+            warnings.push(excess);
+        }
         let mut settings = snapshot.published(&secret);
         settings.retain(|key, _| edits.contains_key(key));
         Ok(Proposal {
             settings,
             sealed,
             secret_id: secret.id(),
-            warnings: validate::settings(&config, Some(&directory.current()?.0))?,
+            warnings,
         })
     }
 
