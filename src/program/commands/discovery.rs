@@ -117,6 +117,20 @@ impl Discovery {
         })
     }
 
+    /// The UID of `cluster-info`. Unlike the CA, it identifies a cluster across rotations.
+    pub(super) async fn cluster_id(&self, found: &Found) -> Result<String> {
+        let anonymous = self.connect(&Config {
+            servers: vec![self.server.clone()],
+            ca: Some(Source::Bytes(found.authority.clone())),
+            ..Config::default()
+        })?;
+        let info = get(&anonymous, &cluster_info_path()).await;
+        let info =
+            info.with_context(|| format!("cannot read cluster-info from {}", self.server))?;
+        let uid = info["metadata"]["uid"].as_str();
+        Ok(uid.context("cluster-info has no UID")?.to_string())
+    }
+
     /// A client that verifies the server and presents the token.
     pub(super) fn client(&self, found: &Found) -> Result<Client> {
         self.connect(&Config {

@@ -129,11 +129,17 @@ async fn join_node(
             own_address(ip, arguments.checks)?;
         }
         let progress = Progress::start("verifying the cluster");
-        let join = async |found: Found| {
+        let join = async |found: Found| -> Result<String> {
             progress.step("joining");
-            become_node(dir, &name, found, discovery).await
+            let cluster = discovery.cluster_id(&found).await?;
+            // A token belongs to one cluster, so it proves the intent to move.
+            if arguments.token.is_none() {
+                repeat::ensure_node_stays(discovery, dir, &cluster)?;
+            }
+            become_node(dir, &name, found, discovery).await?;
+            Ok(cluster)
         };
-        discovery.retry(join).await?;
+        receipt.cluster = Some(discovery.retry(join).await?);
     }
     let services = Services::install(flags, dir, None, Some(node), is_repeated)?;
     if !is_repeated {

@@ -58,6 +58,9 @@ pub(super) struct Receipt {
     /// The pins of the cluster that a witness has joined. Other machines have the current CA.
     #[serde(default)]
     pub(super) pins: Vec<String>,
+    /// The ID of the cluster that a node has joined.
+    #[serde(default)]
+    pub(super) cluster: Option<String>,
     pub(super) is_finished: bool,
 }
 

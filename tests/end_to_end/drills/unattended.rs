@@ -244,6 +244,27 @@ fn a_secret_is_replaced_and_stays_revoked() {
 }
 
 #[test]
+fn a_node_does_not_follow_a_reinstalled_first_master() {
+    drill(|site: &Site| {
+        let [m1, n1] = hosts(site, ["m1", "n1"]);
+        let join = join_node(FIRST, "nodes");
+        m1.sh(INIT);
+        start_first(&m1);
+        n1.sh(&join);
+        n1.sh("rm /etc/trireme/node.pem");
+        assert!(n1.sh(&join).contains("has joined"));
+
+        m1.kill();
+        m1.sh("find /etc/trireme /var/lib/trireme -mindepth 1 -delete");
+        m1.sh(INIT);
+        start_first(&m1);
+        assert_rejected(&n1, &join, "not the cluster that this node joined");
+        n1.sh("trireme reset --yes");
+        assert!(n1.sh(&join).contains("has joined"));
+    });
+}
+
+#[test]
 #[ignore = "a soak test: a restore and a rotation take a minute"]
 fn soak_machines_join_after_a_restore_and_a_rotation() {
     drill(|site: &Site| {

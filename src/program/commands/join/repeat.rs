@@ -38,6 +38,19 @@ pub(super) async fn ensure_same_cluster(
     Ok(())
 }
 
+/// Fails if the node in `dir` belongs to another cluster, whose pods it would delete. A first master that is reinstalled
+/// with `init` founds an empty cluster with the same URL and secret.
+pub(super) fn ensure_node_stays(discovery: &Discovery, dir: &Path, cluster: &str) -> Result<()> {
+    let earlier = Receipt::read(&dir.join(NODE_RECEIPT))?.and_then(|receipt| receipt.cluster);
+    ensure!(
+        earlier.is_none_or(|earlier| earlier == cluster),
+        "{} is not the cluster that this node joined: check whether `trireme init` founded a new one there, \
+         or run `trireme reset` to move this node",
+        discovery.server
+    );
+    Ok(())
+}
+
 /// Whether this command has joined the node in `dir` before, and its credentials are not known to be useless.
 pub(super) async fn is_joined(
     discovery: &Discovery,
@@ -49,9 +62,9 @@ pub(super) async fn is_joined(
     };
     let seams = &discovery.seams;
     // Joining again repairs missing, damaged and expired credentials.
-    let is_valid = Validity::of(&dir.join("node.pem"))
+    let is_valid = Validity::of(&dir.join(deploy::node::CERTIFICATE))
         .is_ok_and(|validity| validity.until > seams.clock.wall());
-    let own = Config::kubeconfig(&dir.join("node.kubeconfig"), None, &*seams.disk);
+    let own = Config::kubeconfig(&dir.join(deploy::node::KUBECONFIG), None, &*seams.disk);
     let Some(own) = own.ok().filter(|_| is_valid) else {
         return Ok(false);
     };
