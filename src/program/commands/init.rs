@@ -2,6 +2,7 @@
 
 mod secrets;
 
+use std::collections::BTreeMap;
 use std::path::{Path, absolute};
 
 use anyhow::{Context, Result, bail};
@@ -35,8 +36,14 @@ const DERIVED: [(&str, &str); 7] = [
 /// Runs the command.
 pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     let mut master = master(&arguments.machine)?;
+    let secrets = Secrets::read(arguments)?;
+    let mut receipt = secrets.receipt()?;
     if let Some(file) = &arguments.config {
-        master.settings.splice(..0, settings(Some(file), &[])?);
+        // It may be a pipe, which can be read only once.
+        let given = settings(Some(file), &[])?;
+        let sorted = BTreeMap::from_iter(given.iter().cloned());
+        receipt.add("--config".into(), &serde_json::to_vec(&sorted)?);
+        master.settings.splice(..0, given);
     }
     if let Some(vip) = arguments.vip {
         master.settings.push(("vip".into(), vip.to_string()));
@@ -44,8 +51,6 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     let master = master.inheriting(&Shared::default())?;
     start::check(&arguments.setup)?;
     let node = NodeSetup::on_master(&arguments.setup, &arguments.machine)?;
-    let secrets = Secrets::read(arguments)?;
-    let receipt = secrets.receipt()?;
     let receipt = match receipt.of_member(&master.dir)? {
         Some(earlier) => {
             if receipt.compare(&earlier) == Repetition::OtherAccess {

@@ -33,7 +33,8 @@ const IGNORED: &[&str] = &[
     "skip_network_checks",
     "start",
     "start_timeout",
-    // Secrets are compared by value, wherever they come from.
+    // They are compared by value, wherever that comes from.
+    "config",
     "secret",
     "secret_file",
     "node_secret_file",
@@ -68,7 +69,7 @@ pub(super) struct Receipt {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Repetition {
     Same,
-    /// Only the join secrets or the URL differ, and may still be those of the same cluster.
+    /// Only the join secrets, the URL or the pins differ, and may still be those of the same cluster.
     OtherAccess,
     /// These arguments differ.
     Differs(String),
@@ -112,13 +113,7 @@ impl Receipt {
             }
             let mut bytes = Vec::new();
             for value in values {
-                match id {
-                    "config" => bytes.extend(
-                        fs::read(value)
-                            .with_context(|| format!("cannot read {}", value.display()))?,
-                    ),
-                    _ => bytes.extend(value.as_encoded_bytes()),
-                }
+                bytes.extend(value.as_encoded_bytes());
                 bytes.push(0);
             }
             let name = argument.get_long().map(|long| format!("--{long}"));
@@ -127,7 +122,8 @@ impl Receipt {
         Ok(receipt)
     }
 
-    fn add(&mut self, name: String, value: &[u8]) {
+    /// Records an argument by its value.
+    pub(super) fn add(&mut self, name: String, value: &[u8]) {
         self.arguments
             .insert(name, hex::encode(digest(&SHA256, value)));
     }
@@ -171,7 +167,7 @@ impl Receipt {
         let (ours, theirs) = (&self.arguments, &earlier.arguments);
         let mut names = BTreeSet::from_iter(ours.keys().chain(theirs.keys()).map(String::as_str));
         names.retain(|name| ours.get(*name) != theirs.get(*name));
-        let is_access = |name: &&str| [URL, SECRET, NODE_SECRET].contains(name);
+        let is_access = |name: &&str| [URL, SECRET, NODE_SECRET, "--pin"].contains(name);
         let has_secret = ours.contains_key(SECRET) || ours.contains_key(NODE_SECRET);
         // Only `join` has a URL.
         let is_same_command = ours.contains_key(URL) == theirs.contains_key(URL);

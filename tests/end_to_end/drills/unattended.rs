@@ -135,6 +135,8 @@ fn init_checks_its_secrets_and_resumes_after_a_kill() {
 
         m1.sh("sed -i s/blue/green/ /etc/trireme/server.yaml");
         assert_repeats(&m1, &init);
+        let piped = init.replace("settings.yaml", "<(cat settings.yaml)");
+        assert_repeats(&m1, &piped);
         m1.sh("sed -i s/blue/red/ settings.yaml");
         assert_rejected(&m1, &init, "differs in --config");
         m1.sh(&format!(
@@ -204,6 +206,8 @@ fn wrong_secrets_and_addresses_change_and_reveal_nothing() {
         let witness = format!("{join} --witness");
         m2.sh(&witness);
         assert_repeats(&m2, &witness);
+        let pinned = format!("{witness} --pin sha256:{}", "0".repeat(64));
+        assert_rejected(&m2, &pinned, "does not match --pin");
     });
 }
 
