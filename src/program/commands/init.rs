@@ -189,10 +189,7 @@ pub(super) fn warn_about_backup_target(settings: &[(String, String)]) {
         return;
     };
     let hazard = match dir.starts_with("/tmp") || dir.starts_with("/var/tmp") {
-        true => Some(format!(
-            "{} is in a temporary directory, whose files the system may delete",
-            dir.display()
-        )),
+        true => Some(services::archive::temporary_warning(dir)),
         false => {
             services::archive::check_durable(dir).unwrap_or_else(|error| Some(error.to_string()))
         }

@@ -33,7 +33,7 @@ pub(crate) struct Host {
 }
 
 impl Host {
-    pub(super) fn new(bridge: &Bridge, dir: &Path, name: &str, number: u8) -> Host {
+    pub(super) fn new(bridge: &Bridge, dir: &Path, shared: &Path, name: &str, number: u8) -> Host {
         for part in STATE.iter().chain(&["bin"]) {
             fs::create_dir_all(dir.join(part)).unwrap();
         }
@@ -41,6 +41,8 @@ impl Host {
         mounts.overlay("/etc").overlay("/usr").overlay("/var");
         mounts.bind(dir.join("etc/trireme"), "/etc/trireme");
         mounts.bind(dir.join("var/lib/trireme"), "/var/lib/trireme");
+        // As a mount, it counts as a lasting backup target.
+        mounts.keep(shared);
         let namespaces = hosts::Host::new().unwrap().boot(name, &mounts).unwrap();
         let (port, address) = (format!("host{number}"), format!("10.0.0.{number}"));
         let network = format!("{address}/24").parse().unwrap();

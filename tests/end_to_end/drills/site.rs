@@ -61,7 +61,7 @@ impl Site {
     pub(crate) fn host_with(&self, name: &str, binary: &Path) -> Host {
         self.hosts.set(self.hosts.get() + 1);
         let dir = self.root.join("hosts").join(name);
-        let host = Host::new(&self.bridge, &dir, name, self.hosts.get());
+        let host = Host::new(&self.bridge, &dir, &self.shared, name, self.hosts.get());
         host.install(binary);
         host
     }

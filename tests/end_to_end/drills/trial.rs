@@ -152,11 +152,14 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
             "trireme backup restore {}/first.backup",
             site.dir().display()
         );
-        let refusal = old.fails(&format!("{data_only} --data-dir /var/lib/trireme/store"));
-        assert!(
-            refusal.contains("still answers at 10.0.0.3:6443"),
-            "{refusal}"
-        );
+        old.sh("ln -s /var/lib/trireme link");
+        for parent in ["/var/lib/trireme", "/var/lib/trireme/kept/..", "link"] {
+            let refusal = old.fails(&format!("{data_only} --data-dir {parent}/store"));
+            assert!(
+                refusal.contains("still answers at 10.0.0.3:6443"),
+                "{refusal}"
+            );
+        }
         old.sh(&format!("{data_only} --data-dir extracted"));
         old.sh("mv -T /var/lib/trireme/kept /var/lib/trireme/store");
 

@@ -50,19 +50,33 @@ pub(super) fn check_target(target: &Path, data_dir: &Path) -> Result<Option<Stri
         let json = serde_json::to_vec(&current).map_err(ArchiveError::io("encode", &file))?;
         files::replace(&file, &json, files::PUBLIC).map_err(ArchiveError::io("write", &file))?;
     }
-    Ok(warning(target, &mounts))
+    // A cluster whose own data is temporary is not meant to last.
+    let is_temporary = mounts.is_temporary() && !mounts_of(data_dir)?.is_temporary();
+    Ok(warning(target, &mounts).or_else(|| is_temporary.then(|| temporary_warning(target))))
+}
+
+/// The warning for a target in `/tmp` or `/var/tmp`.
+pub fn temporary_warning(target: &Path) -> String {
+    format!(
+        "{} is in a temporary directory, whose files the system may delete",
+        target.display()
+    )
 }
 
 fn warning(path: &Path, mounts: &Mounts) -> Option<String> {
     Some(format!("{} {}", path.display(), mounts.hazard()?))
 }
 
-/// The mounts of a path, if they include all that fstab and systemd's units declare.
-fn declared_mounts(path: &Path) -> Result<Mounts> {
+fn mounts_of(path: &Path) -> Result<Mounts> {
     let resolved = resolve(path).map_err(ArchiveError::io("resolve", path))?;
     let table = Path::new("/proc/thread-self/mountinfo");
     let table = fs::read(table).map_err(ArchiveError::io("read", table))?;
-    let mounts = Mounts::of(&resolved, &String::from_utf8_lossy(&table));
+    Ok(Mounts::of(&resolved, &String::from_utf8_lossy(&table)))
+}
+
+/// The mounts of a path, if they include all that fstab and systemd's units declare.
+fn declared_mounts(path: &Path) -> Result<Mounts> {
+    let mounts = mounts_of(path)?;
     for (point, source) in declared_points()? {
         // Others are not resolved, since an unrelated file system may hang.
         let point = match path.starts_with(&point) {
@@ -94,7 +108,10 @@ fn declared_points() -> Result<Vec<(PathBuf, PathBuf)>> {
 }
 
 /// Resolves the symbolic links of a path whose end need not exist.
-fn resolve(path: &Path) -> io::Result<PathBuf> {
+///
+/// # Errors
+/// If a directory on the way cannot be read.
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
     let path = std::path::absolute(path)?;
     match (
         if_present(path.canonicalize())?,

@@ -4,6 +4,8 @@ use std::path::{Path, PathBuf};
 
 /// Directories that exist only to hold mount points.
 const MOUNT_PARENTS: [&str; 2] = ["/mnt", "/media"];
+/// Directories that the system empties at a boot or by age.
+const TEMPORARY: [&str; 2] = ["/tmp", "/var/tmp"];
 
 /// A line of `/proc/self/mountinfo`.
 #[derive(Debug)]
@@ -49,6 +51,14 @@ impl Mounts {
             && self.chain.iter().all(|mount| mount.point != point)
     }
 
+    /// Whether the system may clean the directory. It skips the mounts below a temporary directory.
+    pub(super) fn is_temporary(&self) -> bool {
+        TEMPORARY.map(Path::new).iter().any(|top| {
+            self.dir.starts_with(top)
+                && self.chain.iter().all(|mount| top.starts_with(&mount.point))
+        })
+    }
+
     /// Why files in the directory would vanish.
     pub(super) fn hazard(&self) -> Option<&'static str> {
         let holder = self.holder()?;
@@ -83,7 +93,7 @@ impl Mount {
 
     /// systemd's `PrivateTmp` covers a temporary directory with one of its subdirectories.
     pub(super) fn is_private_tmp(&self) -> bool {
-        let is_tmp = ["/tmp", "/var/tmp"].map(Path::new).contains(&&*self.point);
+        let is_tmp = TEMPORARY.map(Path::new).contains(&&*self.point);
         is_tmp && self.root != self.point && self.root.components().count() > 2
     }
 }

@@ -52,7 +52,7 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     }
     let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
     let target = target(name, &machine.data_dir, cluster)?;
-    match owner_of_data(machine) {
+    match owner_of_data(machine)? {
         Some(master) => replace_data(&mut input, &master, &target, &arguments)?,
         None => member(&mut *input.source, input.fingerprint, &target, cluster)?,
     }
@@ -63,18 +63,22 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
 }
 
 /// The master on this machine, if `--data-dir` is its data directory.
-fn owner_of_data(machine: &MachineArguments) -> Option<ThisMaster> {
+fn owner_of_data(machine: &MachineArguments) -> Result<Option<ThisMaster>> {
     let master = ThisMaster::find_in(&machine.dir).unwrap_or_else(|error| {
         complain(&format!(
             "warning: {error}. If the data is for that master, stop all other masters before you start it"
         ));
         None
-    })?;
-    let resolve = |path: &Path| {
-        let path = std::path::absolute(path).ok()?;
-        Some(path.canonicalize().unwrap_or(path))
+    });
+    let Some(master) = master else {
+        return Ok(None);
     };
-    (resolve(&master.config.store.data_dir)? == resolve(&machine.data_dir)?).then_some(master)
+    let resolve = |path: &Path| {
+        services::archive::resolve(path)
+            .with_context(|| format!("cannot resolve {}", path.display()))
+    };
+    let is_owner = resolve(&master.config.store.data_dir)? == resolve(&machine.data_dir)?;
+    Ok(is_owner.then_some(master))
 }
 
 /// Writes the data of an existing master. It keeps the original's credentials, so the original must be down.

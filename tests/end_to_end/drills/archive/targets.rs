@@ -38,6 +38,18 @@ fn only_a_lasting_backup_is_good_and_a_reset_keeps_it_readable() {
 }
 
 #[test]
+fn a_backup_in_a_temporary_directory_is_not_good() {
+    drill(|site| {
+        let master = &site.cluster(1, "--set backup-target=/var/tmp/backups")[0];
+        wait_for_warning(master, "is in a temporary directory");
+        until("a backup is written", || {
+            master.succeeds("ls /var/tmp/backups/*/backups/*.json")
+        });
+        assert!(!status(master)["ageSeconds"].is_u64());
+    });
+}
+
+#[test]
 #[ignore = "a minute: make soak"]
 fn soak_a_rotation_replaces_the_secret_and_is_followed_by_a_backup() {
     drill(|site| {
