@@ -41,6 +41,7 @@ pub(super) fn new_master(
             .iter()
             .for_each(warn);
         warn_of_other_addresses(master, config)?;
+        warn_of_host_name(config);
         listeners(config, checks)
     };
     check().map_err(|error| MasterError::Rejected(chain(&error)))
@@ -75,6 +76,18 @@ fn warn_of_other_addresses(master: &Master, config: &ServerConfig) -> Result<()>
         warn(describe(&problem));
     }
     Ok(())
+}
+
+/// Only a warning: other masters may advertise IP addresses.
+fn warn_of_host_name(config: &ServerConfig) {
+    let advertised = config.api.advertise_api_urls.first();
+    if let Some(url) = advertised.filter(|url| url.ip().is_none()) {
+        warn(format!(
+            "{} is a host name. Pods reach the API only through masters whose --address is an IP address; \
+             --names adds host names to their certificates",
+            url.host
+        ));
+    }
 }
 
 /// A port in use is only a warning: its owner may be the server that this master replaces.
