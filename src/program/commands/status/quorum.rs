@@ -54,8 +54,10 @@ pub(super) struct Quorum {
 const START: &str = "on a master: systemctl start trireme-server";
 const EFFECT: &str =
     "Running pods keep running, but nothing can be changed or rescheduled without a quorum.";
-const RECOVER: &str = "Only if a majority is lost for good: stop the remaining members and run `trireme recover DATA_DIR` \
-                       (by default /var/lib/trireme/store). See \"Recovering from quorum loss\" in the manual.";
+const SPLIT: &str = "A recovery splits the cluster if the other members still run.";
+const RECOVER: &str = "Only if a majority is lost for good: stop all surviving members and run `trireme recover` once, \
+                       with all their data directories (by default /var/lib/trireme/store). The latest writes may be lost. \
+                       See \"Recovering from quorum loss\" in the manual.";
 
 impl Quorum {
     /// `is_proven`: some member, perhaps a learner, served a linearizable read.
@@ -95,7 +97,7 @@ impl Quorum {
                 "Either the quorum is lost, or this machine is cut off from it. Run `trireme status` on {} to tell which.",
                 named(&[Indirect, Silent]).join(" or ")
             ));
-            advice.extend([EFFECT.into(), RECOVER.into()]);
+            advice.extend([EFFECT.into(), SPLIT.into(), RECOVER.into()]);
             (
                 State::Unreachable,
                 format!("no quorum is reachable from this machine ({count})"),
@@ -145,7 +147,7 @@ impl Quorum {
                      `trireme status` on a master names them."
                         .into(),
                 );
-                advice.extend([EFFECT.into(), RECOVER.into()]);
+                advice.extend([EFFECT.into(), SPLIT.into(), RECOVER.into()]);
                 (
                     State::Unreachable,
                     "no API server that responds reaches a quorum of the store",
@@ -206,6 +208,8 @@ mod tests {
         for (contacts, state) in cases {
             let quorum = quorum(contacts);
             assert_eq!(quorum.state, state, "{contacts:?}");
+            let warns = quorum.advice.iter().any(|line| line == SPLIT);
+            assert_eq!(warns, state == State::Unreachable, "{contacts:?}");
             let may_recover = matches!(state, State::Lost | State::Unreachable);
             assert_eq!(
                 quorum.advice.concat().contains("trireme recover"),
