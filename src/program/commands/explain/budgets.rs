@@ -30,7 +30,11 @@ pub(super) fn report(facts: &Facts) -> Report {
         count("expectedPods"),
     );
     let mut findings = pods::findings(pods::delays(facts, facts.pods()));
-    let (state, summary) = if expected == 0 && healthy == 0 && findings.is_empty() {
+    let seems_empty = expected == 0 && healthy == 0 && findings.is_empty();
+    let is_unread = budget.spec()["selector"].is_object() && !facts.has_all("Pod");
+    let (state, summary) = if seems_empty && is_unread {
+        (State::Unknown, "protects an unknown number of pods")
+    } else if seems_empty {
         findings.push(Finding::new(budget, "its selector matches no pod"));
         (State::Pending, "protects nothing")
     } else if count("disruptionsAllowed") > 0 {

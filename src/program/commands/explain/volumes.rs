@@ -48,6 +48,9 @@ pub(super) fn volume(facts: &Facts) -> Report {
     );
     let mut findings = Vec::from_iter(last_warning(facts, volume));
     let (state, summary) = match text(&volume.status()["phase"]) {
+        "Available" if reference.is_object() => {
+            (State::Healthy, format!("is reserved for the claim {claim}"))
+        }
         "Available" => (State::Healthy, "is available".to_string()),
         "Bound" => (State::Healthy, format!("is bound to the claim {claim}")),
         "Failed" => (
@@ -58,8 +61,9 @@ pub(super) fn volume(facts: &Facts) -> Report {
             ),
         ),
         "Released" if volume.spec()["persistentVolumeReclaimPolicy"] == "Retain" => {
+            // Without any claimRef, a pending claim of any namespace could take the volume and overwrite its data.
             findings.push(Finding::new(volume, "its reclaim policy is Retain, so no claim can bind it").advise(format!(
-                "To offer it, with its data, to any matching claim:\nkubectl patch {} -p '{{\"spec\":{{\"claimRef\":null}}}}'",
+                "To reserve it, with its data, for a new claim of the same name and namespace:\nkubectl patch {} -p '{{\"spec\":{{\"claimRef\":{{\"uid\":null}}}}}}'",
                 volume.arguments()
             )));
             (State::Pending, format!("was released by the claim {claim}"))

@@ -137,7 +137,13 @@ fn an_unreadable_list_is_not_an_empty_one() {
     );
     let service = alone("", "Service", json!({"spec": {"selector": {"a": "b"}}}));
     let job = alone("batch", "Job", json!({"status": {"active": 1}}));
+    let budget = alone(
+        "policy",
+        "PodDisruptionBudget",
+        json!({"spec": {"selector": {}}}),
+    );
     for (mut facts, read, part, unread) in [
+        (budget, Pending, "matches no pod", Unknown),
         (claim, Stuck, "fast does not exist", Pending),
         (
             service,
@@ -210,6 +216,28 @@ fn a_bound_claim_is_not_healthy_before_it_has_its_size() {
     };
     check(&claim("10Gi"), Healthy, "is bound");
     check(&claim("900Mi"), Progressing, "requests 2Gi and has 900Mi");
+}
+
+#[test]
+fn a_retained_volume_stays_reserved_for_its_claim() {
+    let volume = |phase: &str| {
+        let spec = json!({"persistentVolumeReclaimPolicy": "Retain", "claimRef": {"namespace": "shop", "name": "db"}});
+        alone(
+            "",
+            "PersistentVolume",
+            json!({"spec": spec, "status": {"phase": phase}}),
+        )
+    };
+    check(
+        &volume("Released"),
+        Pending,
+        r#"'{"spec":{"claimRef":{"uid":null}}}'"#,
+    );
+    check(
+        &volume("Available"),
+        Healthy,
+        "reserved for the claim shop/db",
+    );
 }
 
 #[test]
