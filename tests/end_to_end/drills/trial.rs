@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 
 use super::restore::assert_untouched;
 use super::{Host, Site, drill};
-use crate::support::{Kubectl, eventually};
+use crate::support::{Kubectl, eventually, until};
 
 /// Saves a backup, and returns the start of the command that restores it on any host.
 fn save(site: &Site, master: &Host) -> String {
@@ -204,5 +204,19 @@ fn soak_a_restore_checks_the_original_its_settings_and_the_age_of_its_authoritie
             ],
             authorities.trim(),
         );
+    });
+}
+
+#[test]
+fn a_trial_on_loopback_lists_no_master_of_its_original() {
+    drill(|site: &Site| {
+        let (original, copy) = (&site.cluster(1, "")[0], &site.host("copy"));
+        original.kubectl().prints(&["get", "endpoints"], "10.0.0.1");
+        copy.sh(&format!("{} --trial", save(site, original)));
+        copy.start();
+        until("the trial is healthy", || copy.succeeds("trireme status"));
+        let listed = copy
+            .sh("kubectl --kubeconfig /etc/trireme/admin.kubeconfig get endpoints,endpointslices");
+        assert!(!listed.contains("10.0.0.1"), "{listed}");
     });
 }

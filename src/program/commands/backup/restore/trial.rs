@@ -29,6 +29,11 @@ const LEFT_OUT: [&str; 6] = [
     "/registry/secrets/kube-system/bootstrap-token-",
     "/registry/secrets/kube-system/trireme-certs",
 ];
+/// The objects that list the original's masters. A master on a loopback address would never replace them.
+const MASTER_LISTS: [&[u8]; 2] = [
+    b"/registry/endpointslices/default/kubernetes",
+    b"/registry/services/endpoints/default/kubernetes",
+];
 const TOKEN_TYPE: &str = "kubernetes.io/service-account-token";
 
 pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Result<()> {
@@ -114,9 +119,10 @@ async fn check(master: &Master, original: &Shared) -> Result<()> {
 
 /// Removes the tokens that the original accepts. The trial's token controller issues its own.
 fn without_credentials(entry: KeyValue, values: &Values) -> Result<Option<KeyValue>> {
-    if LEFT_OUT
-        .iter()
-        .any(|prefix| entry.key.starts_with(prefix.as_bytes()))
+    if MASTER_LISTS.contains(&&entry.key[..])
+        || LEFT_OUT
+            .iter()
+            .any(|prefix| entry.key.starts_with(prefix.as_bytes()))
     {
         return Ok(None);
     }
