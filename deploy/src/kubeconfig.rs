@@ -68,7 +68,16 @@ pub fn servers(path: &Path, context: Option<&str>) -> Result<Vec<Server>, Kubeco
 /// # Errors
 /// As [`merge`] and [`servers`].
 pub fn set_servers(path: &Path, urls: &[String]) -> Result<(), KubeconfigError> {
-    let before = servers(path, None)?;
+    set_servers_of(path, None, urls)
+}
+
+/// [`set_servers`] for a context, or the current one.
+pub(crate) fn set_servers_of(
+    path: &Path,
+    context: Option<&str>,
+    urls: &[String],
+) -> Result<(), KubeconfigError> {
+    let before = servers(path, context)?;
     let (Some((own, masters)), Some((first, others))) = (before.split_first(), urls.split_first())
     else {
         return Ok(());
@@ -105,8 +114,17 @@ pub fn set_servers(path: &Path, urls: &[String]) -> Result<(), KubeconfigError> 
 /// # Errors
 /// As [`merge`] and [`servers`].
 pub fn set_authority(path: &Path, pem: &[u8]) -> Result<(), KubeconfigError> {
+    set_authority_of(path, None, pem)
+}
+
+/// [`set_authority`] for a context, or the current one.
+pub(crate) fn set_authority_of(
+    path: &Path,
+    context: Option<&str>,
+    pem: &[u8],
+) -> Result<(), KubeconfigError> {
     Lock::remove_if_stale(&fs::canonicalize(path).map_err(failed("read", path))?);
-    let names: Vec<String> = servers(path, None)?
+    let names: Vec<String> = servers(path, context)?
         .into_iter()
         .map(|one| one.name)
         .collect();
@@ -312,6 +330,19 @@ impl Entry {
     /// If the file that is there is not a kubeconfig, or cannot be written.
     pub fn merge_into(&self, path: &Path) -> Result<(), KubeconfigError> {
         merge(std::slice::from_ref(self), path)
+    }
+
+    /// Replaces the entry's cluster and user in a file that has its context, and changes no context.
+    pub(crate) fn update_in(&self, path: &Path) -> Result<(), KubeconfigError> {
+        edit(path, |file| {
+            let kept = ["contexts", "current-context"].map(|key| (key, file.get(key).cloned()));
+            self.put_into(file);
+            for (key, value) in kept {
+                if let Some(value) = value {
+                    file.insert(key.into(), value);
+                }
+            }
+        })
     }
 
     fn put_into(&self, file: &mut Mapping) {

@@ -46,7 +46,7 @@ pub fn admin_entry(dir: &Path) -> Result<Entry, MasterError> {
 pub(super) fn api_url(dir: &Path, config: &ServerConfig) -> Result<String, MasterError> {
     let path = local_kubeconfig(dir);
     if path.try_exists().map_err(failed("read", &path))?
-        && let Some(url) = server(&path)?
+        && let Some(url) = server(dir, &path)?
     {
         return Ok(url);
     }
@@ -119,11 +119,15 @@ pub(super) fn follow_address(
 
 fn redirect(dir: &Path, hosts: &[String], to: &str) -> Result<(), MasterError> {
     let is_former = |url: &str| host(url).is_some_and(|host| hosts.contains(&host));
-    if server(&local_kubeconfig(dir))?.is_some_and(|url| is_former(&url)) {
+    if server(dir, &local_kubeconfig(dir))?.is_some_and(|url| is_former(&url)) {
         record(dir, to)?;
     }
     warn_if_failed(update_copy(dir, |path, url| match is_former(&url) {
-        true => Ok(kubeconfig::set_servers(path, &[to.to_string()])?),
+        true => Ok(kubeconfig::set_servers_of(
+            path,
+            own_context(dir, path),
+            &[to.to_string()],
+        )?),
         false => Ok(()),
     }));
     Ok(())
@@ -141,7 +145,11 @@ pub(super) fn refresh_certificate(dir: &Path) -> Result<(), MasterError> {
         let certificate = Pair::at(&pki, ADMINISTRATOR).cert;
         let certificate = fs::read(&certificate).map_err(failed("read", &certificate))?;
         if !text.contains(&STANDARD.encode(certificate)) {
-            administrator(&pki, url)?.merge_into(path)?;
+            let entry = administrator(&pki, url)?;
+            match own_context(dir, path) {
+                Some(_) => entry.update_in(path)?,
+                None => entry.merge_into(path)?,
+            }
         }
         Ok(())
     })
@@ -149,7 +157,13 @@ pub(super) fn refresh_certificate(dir: &Path) -> Result<(), MasterError> {
 
 /// Puts the authorities of a rotation, and the administrator's current certificate, into `admin.kubeconfig`.
 pub(crate) fn refresh_authorities(dir: &Path, bundle: &[u8]) {
-    let updated = update_copy(dir, |path, _| Ok(kubeconfig::set_authority(path, bundle)?));
+    let updated = update_copy(dir, |path, _| {
+        Ok(kubeconfig::set_authority_of(
+            path,
+            own_context(dir, path),
+            bundle,
+        )?)
+    });
     warn_if_failed(updated.and_then(|()| refresh_certificate(dir)));
 }
 
@@ -162,7 +176,7 @@ fn update_copy(
     if !path.exists() {
         return Ok(());
     }
-    server(&path)?.map_or(Ok(()), |url| update(&path, url))
+    server(dir, &path)?.map_or(Ok(()), |url| update(&path, url))
 }
 
 /// The operator's copy must not hold up a rotation or a change of address.
@@ -176,7 +190,15 @@ fn warn_if_failed(updated: Result<(), MasterError>) {
     }
 }
 
-fn server(path: &Path) -> Result<Option<String>, MasterError> {
-    let servers = kubeconfig::servers(path, None)?;
+/// This cluster's context, since the current one may be another cluster's. `None` if the operator renamed it.
+fn own_context(dir: &Path, path: &Path) -> Option<&'static str> {
+    let name = entry_name(dir);
+    kubeconfig::servers(path, Some(name))
+        .is_ok()
+        .then_some(name)
+}
+
+fn server(dir: &Path, path: &Path) -> Result<Option<String>, MasterError> {
+    let servers = kubeconfig::servers(path, own_context(dir, path))?;
     Ok(servers.into_iter().next().map(|server| server.url))
 }
