@@ -5,6 +5,7 @@ use std::io::ErrorKind;
 use std::net::TcpListener;
 
 use anyhow::{Context, Result, bail, ensure};
+use api::values::ip::Cidr;
 use deploy::config::{Problem, ServerConfig};
 use deploy::master::{Master, MasterError, Shared, address, network};
 
@@ -40,11 +41,26 @@ pub(super) fn new_master(
         validate::settings(config, Some(config))?
             .iter()
             .for_each(warn);
+        if config.store.join.is_empty() {
+            service_range_sizes(config, checks)?;
+        }
         warn_of_other_addresses(master, config)?;
         warn_of_host_name(config);
         listeners(config, checks)
     };
     check().map_err(|error| MasterError::Rejected(chain(&error)))
+}
+
+/// Requires 8 addresses, as kube-apiserver does.
+fn service_range_sizes(config: &ServerConfig, checks: NetworkChecks) -> Result<()> {
+    for text in config.api.service_cluster_ip_range.split(',') {
+        let is_small = |range: Cidr| range.bits > if range.is_v6() { 125 } else { 29 };
+        if Cidr::parse(text.trim()).is_some_and(is_small) {
+            let problem = format!("service-cluster-ip-range: {text} has fewer than 8 addresses");
+            reject(problem, checks)?;
+        }
+    }
+    Ok(())
 }
 
 /// The overlaps that this master brings. A cluster that lives with its own must still be able to replace a master.

@@ -99,6 +99,10 @@ fn needs_netns_cluster_addresses_ranges_and_ports_are_checked() {
                 ),
                 ("--set=cluster-cidr=10.0.0.0/8", "10.0.0.0/8 overlaps"),
                 (
+                    "--set=service-cluster-ip-range=10.96.0.0/32",
+                    "fewer than 8 addresses",
+                ),
+                (
                     "--set=service-cluster-ip-range=fd00:10:244::/112",
                     "overlaps",
                 ),
