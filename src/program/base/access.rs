@@ -8,6 +8,7 @@ use anyhow::{Context, Result};
 use api::kubeconfig::{Kubeconfig, Server};
 use client::Identity;
 use client::remote::{Config, Remote, Source, Timings};
+use deploy::master::{KUBECONFIG, local_kubeconfig};
 use seams::{Seams, Tasks};
 
 /// Whose requests these are, to the API server.
@@ -26,6 +27,8 @@ pub(crate) struct Cluster {
 
 impl Cluster {
     /// Merges the files as kubectl does, and runs the credential plugin, if there is one.
+    ///
+    /// A master's local kubeconfig also leads to that master, since its virtual IP or load balancer may be down.
     pub(crate) async fn open(paths: &[PathBuf], context: Option<&str>) -> Result<Cluster> {
         let seams = Seams::real();
         let file = Kubeconfig::load(paths, |path| seams.disk.read(path))?;
@@ -38,13 +41,19 @@ impl Cluster {
         let namespace = connection.namespace.clone();
         let config = Config::from(connection).logged_in(&seams).await?;
         let tasks = seams.tasks();
-        Ok(Cluster {
+        let mut cluster = Cluster {
             seams,
             namespace,
             config,
             servers,
             tasks,
-        })
+        };
+        if let ([path], None) = (paths, context)
+            && let Some(url) = owner_url(path)
+        {
+            cluster.add_server(&url);
+        }
+        Ok(cluster)
     }
 
     /// The server of the context.
@@ -116,6 +125,16 @@ impl Cluster {
     }
 }
 
+/// The API URL of the master whose local kubeconfig this is.
+fn owner_url(kubeconfig: &Path) -> Option<String> {
+    let dir = kubeconfig
+        .parent()?
+        .parent()
+        .filter(|dir| local_kubeconfig(dir) == kubeconfig)?;
+    let config = deploy::master::settings(dir).ok()?;
+    Some(config.api.advertise_api_urls.first()?.to_string())
+}
+
 /// The kubeconfig that somebody means: the named one, else those of $KUBECONFIG, else ~/.kube/config, else
 /// that of the user's own `trireme dev`, else that of the master on this machine.
 pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
@@ -128,8 +147,11 @@ pub(crate) fn kubeconfig(named: Option<&Path>) -> Result<Vec<PathBuf>> {
         config.exists().then_some(config)
     };
     let master = || {
-        let config = deploy::master::local_kubeconfig(Path::new(crate::cli::MACHINE_DIR));
-        config.exists().then_some(config)
+        // Only root sees the local one; the operator may have shared the other.
+        let dir = Path::new(crate::cli::MACHINE_DIR);
+        [local_kubeconfig(dir), dir.join(KUBECONFIG)]
+            .into_iter()
+            .find(|path| path.exists())
     };
     let found = named
         .map(|path| vec![path.to_path_buf()])

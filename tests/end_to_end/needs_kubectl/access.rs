@@ -40,9 +40,10 @@ fn needs_netns_cluster_kubeconfigs_are_written_offline_and_hold_no_state() {
     on_machine(
         "needs_netns_cluster_kubeconfigs_are_written_offline_and_hold_no_state",
         |master| {
+            // Nothing listens at this URL, so commands must fall back to the master.
             let told = master.must(&[
                 "init".into(),
-                "--control-plane=https://localhost:6443".into(),
+                "--control-plane=https://localhost:7443".into(),
             ]);
             let dir = format!("--dir={}", master.dir.display());
             let run = |line: &str| must(&[words(line), vec![dir.as_str()]].concat());
@@ -55,7 +56,7 @@ fn needs_netns_cluster_kubeconfigs_are_written_offline_and_hold_no_state() {
             let jane = master.dir.join("jane");
             fs::write(
                 &jane,
-                run("kubeconfig --user=jane --group=a --group=b,O=ö --group=c"),
+                run("kubeconfig --user=jane --group=a --group=b,O=ö --group=c --server=https://localhost:6443"),
             )
             .unwrap();
             for (flags, reason) in [
@@ -89,9 +90,34 @@ fn needs_netns_cluster_kubeconfigs_are_written_offline_and_hold_no_state() {
                     .contains(r#"User "jane" cannot list"#)
             );
             run(&format!("backup save {}", master.file("saved")));
-            assert!(run("token create --master").contains("join https://localhost:6443"));
+            assert!(run("token create --master").contains("join https://localhost:7443"));
             run("kubeconfig");
             assert_eq!(fs::read_to_string(&admin).unwrap(), original);
+        },
+    );
+}
+
+#[test]
+fn needs_netns_renewal_keeps_the_contexts_of_the_admin_kubeconfig() {
+    on_machine(
+        "needs_netns_renewal_keeps_the_contexts_of_the_admin_kubeconfig",
+        |master| {
+            master.must(&["init".into()]);
+            let kubectl = Kubectl::of(master.dir.join("admin.kubeconfig"));
+            let config = |line: &str| kubectl.must(&words(&format!("config {line}")));
+            config("set-cluster other --server=https://localhost:9");
+            config("set-context other --cluster=other");
+            config("set-context trireme --namespace=shop");
+            config("use-context other");
+            let (redacted, raw) = (config("view"), config("view --raw"));
+            must(&[
+                "certs",
+                "renew",
+                "--force",
+                &format!("--dir={}", master.dir.display()),
+            ]);
+            assert_eq!(config("view"), redacted);
+            assert_ne!(config("view --raw"), raw);
         },
     );
 }
