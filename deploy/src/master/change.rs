@@ -50,6 +50,9 @@ pub enum ChangeError {
         "{0} is set by a flag or a variable, which overrides server.yaml: remove it from server.env or the unit"
     )]
     Overridden(String),
+    /// The value of a setting that names a file is empty.
+    #[error("the path is empty: name a file, or remove the setting with `trireme config unset`")]
+    EmptyPath,
     /// The setting is unknown to this release, or belongs to one machine.
     #[error("{0} is not a shared setting of this release")]
     NotShared(String),

@@ -40,6 +40,7 @@ fn a_single_master_rejects_bad_values_and_takes_good_ones() {
             ("set data-dir=/srv", "belongs to one machine"),
             ("set scheduler-config=bad.yaml", "bad.yaml"),
             ("validate token-auth-file=absent", "cannot read"),
+            ("set token-auth-file=", "config unset"),
             ("set cluster-cidr=10.8.0.0/16", "--force"),
         ] {
             let printed = m1.fails(&format!("trireme config {arguments}"));

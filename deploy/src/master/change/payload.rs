@@ -23,6 +23,9 @@ impl Payload {
     pub fn read(dir: &Path, key: &str, value: Option<Value>) -> Result<Payload, ChangeError> {
         let mut shared = Shared::default();
         if let Some(value) = value {
+            if names_file(key) && value.as_str() == Some("") {
+                return Err(ChangeError::EmptyPath);
+            }
             shared.set(key, value)?;
         }
         let mut managed = BTreeMap::new();

@@ -113,11 +113,11 @@ impl Proposal {
                 let old = match report.and_then(|report| Some((report, report.settings.get(key)?)))
                 {
                     None => "unknown".into(),
-                    Some((_, old))
-                        if old.identity() != new.identity() || old.is_set != new.is_set =>
-                    {
-                        old.to_string()
-                    }
+                    Some((_, old)) if old.identity() != new.identity() => old.to_string(),
+                    Some((_, old)) if old.is_set != new.is_set => format!(
+                        "{old} ({})",
+                        if old.is_set { "explicit" } else { "default" }
+                    ),
                     Some((report, _)) if report.needing_restart.contains(key) => {
                         "not in effect".into()
                     }
