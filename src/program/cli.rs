@@ -136,7 +136,7 @@ pub(crate) enum Command {
     /// Set up this machine as the first master of a new cluster
     ///
     /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing.
-    Init(InitArguments),
+    Init(Box<InitArguments>),
     /// Join this machine to a cluster as a node or a master
     ///
     /// With a token it joins as a node; with a certificate key too, as a master. The cluster is
