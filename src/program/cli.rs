@@ -135,7 +135,7 @@ pub(crate) enum Command {
     },
     /// Set up this machine as the first master of a new cluster
     ///
-    /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing.
+    /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing without --start.
     Init(Box<InitArguments>),
     /// Join this machine to a cluster as a node or a master
     ///
