@@ -15,9 +15,9 @@ use kube::Api;
 use kube::api::PostParams;
 use ring::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
-use seams::lock;
+use seams::{Backoff, lock};
 use tokio::sync::Semaphore;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::response::{HttpError, Result};
 use super::route::Route;
@@ -31,6 +31,9 @@ const CACHE_ENTRIES: usize = 1024;
 const CONCURRENT_REVIEWS: usize = 8;
 /// Includes the wait for a turn.
 const REVIEW_TIMEOUT: Duration = Duration::from_secs(10);
+/// As many as the kubelet makes.
+const REVIEW_ATTEMPTS: usize = 5;
+const REVIEW_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(2));
 
 /// The identity in a verified client certificate.
 pub(super) struct ClientCertificate {
@@ -102,10 +105,8 @@ impl Auth {
             ..Default::default()
         };
         let reviews: Api<TokenReview> = Api::all(self.ctx.client.clone());
-        let status = reviews
-            .create(&PostParams::default(), &review)
-            .await?
-            .status;
+        let params = PostParams::default();
+        let status = retry(|| reviews.create(&params, &review)).await?.status;
         let status = status.filter(|status| status.authenticated == Some(true));
         Ok(status.and_then(|status| status.user))
     }
@@ -140,12 +141,25 @@ impl Auth {
             ..Default::default()
         };
         let reviews: Api<SubjectAccessReview> = Api::all(self.ctx.client.clone());
-        let status = reviews
-            .create(&PostParams::default(), &review)
-            .await?
-            .status;
+        let params = PostParams::default();
+        let status = retry(|| reviews.create(&params, &review)).await?.status;
         Ok(status.is_some_and(|status| status.allowed).then_some(()))
     }
+}
+
+/// Repeats a review that got no response. The client repeats no POST, but a review stores nothing.
+async fn retry<T, F: Future<Output = kube::Result<T>>>(
+    mut review: impl FnMut() -> F,
+) -> kube::Result<T> {
+    let mut backoff = REVIEW_BACKOFF;
+    for _ in 1..REVIEW_ATTEMPTS {
+        match review().await {
+            Err(kube::Error::HyperError(_) | kube::Error::Service(_)) => {}
+            result => return result,
+        }
+        sleep(backoff.next_exact()).await;
+    }
+    review().await
 }
 
 fn bearer_token(headers: &HeaderMap) -> Option<&str> {
@@ -249,6 +263,14 @@ mod tests {
         assert_eq!(cache.get("a", ready(Ok(None))).await, Ok(Some(1)));
         assert_eq!(cache.get("b", ready(Ok(None))).await, Ok(None));
         assert_eq!(cache.get("b", ready(Ok(Some(2)))).await, Ok(None));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_review_is_repeated_after_a_lost_connection() {
+        let lost = || kube::Error::Service("connection reset".into());
+        let mut results = vec![Ok(1), Err(lost()), Err(lost())];
+        assert_eq!(retry(|| ready(results.pop().unwrap())).await.unwrap(), 1);
+        assert!(retry(|| ready(Err::<(), _>(lost()))).await.is_err());
     }
 
     #[tokio::test]
