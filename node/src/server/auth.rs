@@ -147,14 +147,14 @@ impl Auth {
     }
 }
 
-/// Repeats a review that got no response. The client repeats no POST, but a review stores nothing.
+/// Repeats a review after a transient error. The client repeats no POST, but a review stores nothing.
 async fn retry<T, F: Future<Output = kube::Result<T>>>(
     mut review: impl FnMut() -> F,
 ) -> kube::Result<T> {
     let mut backoff = REVIEW_BACKOFF;
     for _ in 1..REVIEW_ATTEMPTS {
         match review().await {
-            Err(kube::Error::HyperError(_) | kube::Error::Service(_)) => {}
+            Err(error) if client::errors::is_transient(&error) => {}
             result => return result,
         }
         sleep(backoff.next_exact()).await;
