@@ -11,11 +11,11 @@ use http_body_util::{BodyExt, Limited};
 use kube::client::Body;
 use kube::core::Status;
 use seams::{Backoff, Rng, Seams};
-use tokio::time::{Instant, sleep, timeout, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 use super::decode::{Decoder, Item};
 use super::lines::{Lines, without_managed_fields};
-use super::{Shared, Source};
+use super::{CATCH_UP_RETRY, Shared, Source};
 use crate::reflector::{Ask, Event, Reflector};
 
 /// The server ends watches after a time between these, as client-go asks it to.
@@ -220,6 +220,8 @@ async fn ask(
         return Ok(Asked::Page);
     }
     let deadline = Instant::now() + Duration::from_secs(seconds) + WATCH_GRACE;
+    // Every waiter in `caught_up` requests restarts. Unlimited, they could end each watch before its bookmark.
+    let earliest_restart = Instant::now() + CATCH_UP_RETRY;
     let mut lines = Lines::default();
     let mut body = response.into_body();
     loop {
@@ -227,9 +229,16 @@ async fn ask(
             Some(_) => deadline,
             None => deadline.min(Instant::now() + INITIAL_EVENTS_PAUSE_MAX),
         };
+        let restart = async {
+            if Instant::now() < earliest_restart {
+                sleep_until(earliest_restart).await;
+            }
+            shared.progress.ask_again.notified().await;
+        };
         let frame = tokio::select! {
+            biased;
             frame = timeout_at(deadline, body.frame()) => frame,
-            () = shared.progress.ask_again.notified() => return Ok(Asked::Again),
+            () = restart, if reflector.version().is_some() => return Ok(Asked::Again),
         };
         let Ok(frame) = frame else {
             return Err(Broken::Silent);

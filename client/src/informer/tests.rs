@@ -268,6 +268,42 @@ async fn a_new_leader_knows_what_had_happened_before_its_term() {
     tasks.shutdown().await;
 }
 
+/// Delays each frame of a response, as a busy server does.
+fn slow_client(server: &Server, delay: Duration) -> kube::Client {
+    use futures::StreamExt;
+    use http_body_util::{BodyStream, StreamBody};
+    use tower::ServiceExt;
+
+    let slow = admin(server).map_response(move |response| {
+        response.map(move |body| {
+            StreamBody::new(BodyStream::new(body).then(move |frame| async move {
+                tokio::time::sleep(delay).await;
+                frame
+            }))
+        })
+    });
+    kube::Client::new(slow, "default")
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn many_waiters_do_not_keep_an_informer_from_catching_up() {
+    let server = Server::start().await;
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let informers = Informers::new(slow_client(&server, CATCH_UP_RETRY / 2), &seams, &tasks);
+    let quiet = informers.of::<k8s_openapi::api::core::v1::Pod>();
+    informers.synced().await;
+    create(&client(&server), "a", "1").await;
+    let progress = &quiet.shared.progress;
+    let revision = *progress.version.borrow() + 1;
+    let waiters = (0..10).map(async |waiter| {
+        tokio::time::sleep(CATCH_UP_RETRY / 10 * waiter).await;
+        progress.caught_up(revision).await;
+    });
+    timeout(CATCH_UP_MAX / 2, join_all(waiters)).await.unwrap();
+    tasks.shutdown().await;
+}
+
 /// A ConfigMap whose `x` is a number. Reading 13 panics.
 #[derive(Debug, Clone, serde::Deserialize)]
 struct Counted {
