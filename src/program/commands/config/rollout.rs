@@ -161,7 +161,13 @@ impl Session {
                 );
             }
         }
-        if peers.iter().filter(|peer| peer.is_voter).count() < 3 {
+        // The store has a quorum, so fewer answers mean that running masters were not checked.
+        let voters = Vec::from_iter(peers.iter().filter(|peer| peer.is_voter));
+        ensure!(
+            voters.iter().filter(|peer| peer.is_up).count() > voters.len() / 2,
+            "too few masters responded in time: see `trireme status`, and try again"
+        );
+        if voters.len() < 3 {
             self.print_once(
                 "with fewer than three voters, the API is unavailable during each restart".into(),
             );
