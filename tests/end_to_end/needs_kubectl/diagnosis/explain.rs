@@ -297,7 +297,12 @@ spec: {storageClassName: absent, accessModes: [ReadWriteOnce], capacity: {storag
             &["was released by the claim jobs/data"],
         ),
     );
-    is(kubectl, "pv spare", "Healthy", "is available");
+    is(
+        kubectl,
+        "pv spare",
+        "Healthy",
+        "is reserved for the claim jobs/data",
+    );
 }
 
 pub(super) fn a_service_a_budget_and_an_autoscaler_lack_their_pods(kubectl: &Kubectl) {
