@@ -26,9 +26,9 @@ const GIB: u64 = 1 << 30;
 const STEP_BYTES: u64 = 16 << 20;
 /// A slower step is left to node-pressure eviction: over a long time, a pod that only overwrites its files explains it too.
 const MAX_STEP_TIME: Duration = Duration::from_secs(10);
-/// Polls are timed so that a writer of this many bytes per second is seen when it reaches the floor.
-const FASTEST_WRITER: u64 = 2 * GIB;
-const MIN_INTERVAL: Duration = Duration::from_millis(50);
+/// It does not grow with the free space: one `fallocate` takes any amount at once.
+const INTERVAL_ABOVE_FLOOR: Duration = Duration::from_millis(200);
+const INTERVAL_NEAR_FLOOR: Duration = Duration::from_millis(50);
 
 const MESSAGE: &str = "The node was low on resource: ephemeral-storage. The pod kept writing to a \
     nearly full disk that holds the data of a master. ";
@@ -98,11 +98,16 @@ impl Evictor {
         let free = disk.available;
         if let Some(room) = free.checked_sub(floor(disk.capacity)) {
             *before = None;
-            let interval = Duration::from_millis(room / (FASTEST_WRITER / 1000));
-            return Ok(interval.clamp(MIN_INTERVAL, PRESSURE_INTERVAL));
+            return Ok(if room < GIB {
+                INTERVAL_NEAR_FLOOR
+            } else {
+                INTERVAL_ABOVE_FLOOR
+            });
         }
         match before {
-            Some(sample) if sample.free.abs_diff(free) < STEP_BYTES => return Ok(MIN_INTERVAL),
+            Some(sample) if sample.free.abs_diff(free) < STEP_BYTES => {
+                return Ok(INTERVAL_NEAR_FLOOR);
+            }
             None if !self.shares_disk(data_dir).await => return Ok(PRESSURE_INTERVAL),
             _ => {}
         }
@@ -126,7 +131,7 @@ impl Evictor {
                     .spawn("eviction of a writer", self.clone().kill(entry));
             }
         }
-        Ok(MIN_INTERVAL)
+        Ok(INTERVAL_NEAR_FLOOR)
     }
 
     async fn shares_disk(&self, data_dir: &Path) -> bool {
