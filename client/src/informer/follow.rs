@@ -30,6 +30,8 @@ const PAGE: usize = 500;
 const BACKOFF: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(30));
 /// A watch that ran for so long was in order.
 const HEALTHY: Duration = Duration::from_secs(5);
+/// A watch that the server ends sooner, without any event, counts as a failure, as in client-go.
+const SHORT_WATCH: Duration = Duration::from_secs(1);
 /// A stream of initial events that pauses for so long is given up for a list.
 const INITIAL_EVENTS_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// Failures are logged as warnings once they have lasted this long, which no failover does, and again
@@ -141,14 +143,24 @@ pub(super) async fn follow(
     seams: Seams,
 ) {
     let mut reflector = Reflector::default();
-    let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+    let mut watch_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+    // Progress does not reset this one: every relist makes progress, and is expensive for the server.
+    let mut relist_backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
     let mut warn_at = None;
     loop {
         let start = Instant::now();
+        let previous = reflector.version().map(String::from);
         let asked = ask(&source, &client, &shared, &mut reflector, &*seams.rng).await;
         if reflector.version().is_some() && start.elapsed() >= HEALTHY {
-            backoff.reset();
+            watch_backoff.reset();
+            relist_backoff.reset();
             warn_at = None;
+        }
+        let has_progressed = reflector.version() != previous.as_deref();
+        let has_ended_normally =
+            matches!(asked, Ok(Asked::Watch)) && start.elapsed() >= SHORT_WATCH;
+        if has_progressed || has_ended_normally {
+            watch_backoff.reset();
         }
         let mut least = Duration::ZERO;
         match asked {
@@ -176,6 +188,10 @@ pub(super) async fn follow(
                 least = retry_after(&broken);
             }
         }
+        let backoff = match reflector.version() {
+            Some(_) => &mut watch_backoff,
+            None => &mut relist_backoff,
+        };
         sleep(backoff.next(&*seams.rng).max(least)).await;
     }
 }

@@ -436,3 +436,39 @@ async fn a_resource_is_failing_until_the_server_can_list_it() {
     .await;
     tasks.shutdown().await;
 }
+
+/// The pause before an informer's tenth request, on a paused clock. The server answers request `n`
+/// with a bookmark at `version(n)`, followed by `last_line`.
+async fn tenth_pause(version: fn(u32) -> u32, last_line: &'static str) -> Duration {
+    let (requests, mut times) = watch::channel(Vec::new());
+    let server = tower::service_fn(move |_: http::Request<kube::client::Body>| {
+        requests.send_modify(|times| times.push(tokio::time::Instant::now()));
+        let metadata = json!({
+            "resourceVersion": version(requests.borrow().len() as u32).to_string(),
+            "annotations": {"k8s.io/initial-events-end": "true"},
+        });
+        let events = format!(
+            "{{\"type\":\"BOOKMARK\",\"object\":{{\"metadata\":{metadata}}}}}\n{last_line}"
+        );
+        let body = kube::client::Body::from(events.into_bytes());
+        std::future::ready(std::io::Result::Ok(http::Response::new(body)))
+    });
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let informers = Informers::new(kube::Client::new(server, "default"), &seams, &tasks);
+    informers.of::<ConfigMap>().synced().await;
+    let times = times.wait_for(|it| it.len() >= 10).await.unwrap().clone();
+    tasks.shutdown().await;
+    times[9] - times[8]
+}
+
+#[tokio::test(start_paused = true)]
+async fn short_watches_back_off_only_without_progress_or_before_a_relist() {
+    const FAILED: &str = "{\"type\":\"ERROR\",\"object\":{\"code\":503}}\n";
+    const EXPIRED: &str = "{\"type\":\"ERROR\",\"object\":{\"code\":410}}\n";
+    let (short, long) = (Duration::from_millis(100), Duration::from_secs(10));
+    assert!(tenth_pause(|n| n, "").await < short);
+    assert!(tenth_pause(|n| n, FAILED).await < short);
+    assert!(tenth_pause(|_| 1, "").await > long);
+    assert!(tenth_pause(|n| n, EXPIRED).await > long);
+}
