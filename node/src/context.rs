@@ -9,6 +9,7 @@ use jiff::Timestamp;
 use seams::{Seams, Tasks};
 
 use crate::config::Config;
+use crate::network::health::NetworkHealth;
 
 /// Amounts by resource name: CPU in millicores, everything else in units.
 pub(crate) type Amounts = BTreeMap<String, i64>;
@@ -21,6 +22,7 @@ pub(crate) struct Context {
     /// Acts as the node.
     pub(crate) client: kube::Client,
     pub(crate) informers: Informers,
+    pub(crate) network_health: NetworkHealth,
     pub(crate) recorder: Recorder,
     pub(crate) seams: Seams,
     pub(crate) tasks: Tasks,
@@ -32,6 +34,7 @@ impl Context {
         Self {
             informers: Informers::new(client.clone(), seams, tasks),
             recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
+            network_health: NetworkHealth::default(),
             config: Arc::new(config),
             client,
             seams: seams.clone(),

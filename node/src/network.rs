@@ -4,13 +4,14 @@
 //!   `firewall`: masquerading and forwarding rules
 //! - `links`: the VXLAN device; `routes`; `reconciler`: the loop that applies and repairs it all
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
-//!   [`netfilter`], [`nft`], [`sysctl`], a TCP [`listener`]
+//!   [`netfilter`], [`nft`], [`sysctl`], a TCP [`listener`], the [`health`] of all three
 
 pub(crate) mod changes;
 mod cni;
 mod command;
 mod family;
 mod firewall;
+pub(crate) mod health;
 mod links;
 pub(crate) mod listener;
 pub(crate) mod netfilter;

@@ -8,8 +8,8 @@ use std::sync::Arc;
 
 use apiserver::testing::Server;
 use apiserver::user::{MASTERS, User};
+use client::Recorder;
 use client::transport::transport;
-use client::{Informers, Recorder};
 use k8s_openapi::api::core::v1::Pod;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -62,12 +62,8 @@ fn context(directory: &Path, client: kube::Client) -> Context {
         ..Config::new("node")
     };
     Context {
-        config: Arc::new(config),
-        informers: Informers::new(client.clone(), &seams, &tasks),
         recorder: Recorder::silent(&seams),
-        client,
-        seams,
-        tasks,
+        ..Context::new(config, client, &seams, &tasks)
     }
 }
 

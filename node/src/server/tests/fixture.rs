@@ -9,8 +9,8 @@ use apiserver::testing::{ADMIN_TOKEN, PATIENCE, Server};
 use apiserver::user::User;
 use async_trait::async_trait;
 use bytes::Bytes;
+use client::Recorder;
 use client::transport::transport;
-use client::{Informers, Recorder};
 use http::{Request, Response};
 use http_body_util::{BodyExt, Empty};
 use hyper::body::Incoming;
@@ -95,12 +95,8 @@ impl Fixture {
         let client = kube::Client::new(transport(self.api.service(user)), "default");
         let seams = Seams::real();
         let ctx = Context {
-            config: Arc::new(self.config.clone()),
-            informers: Informers::new(client.clone(), &seams, &self.agent),
             recorder: Recorder::silent(&seams),
-            tasks: self.agent.clone(),
-            client,
-            seams,
+            ..Context::new(self.config.clone(), client, &seams, &self.agent)
         };
         let (runtime, pods) = (self.runtime.clone(), self.pods.clone());
         let started = start(&ctx, runtime, pods, Arc::new(NamedPages)).await;
