@@ -10,7 +10,7 @@ use anyhow::{Context, Result, ensure};
 use bench::masters::Cluster;
 use deploy::config::{self, AgentConfig, NodeConfig, Sources};
 use nix::sched::{CloneFlags, setns};
-use tokio::net::TcpSocket;
+use tokio::net::{TcpSocket, UdpSocket};
 
 /// A node's machine, whichever agent runs on it.
 pub(crate) struct Machine {
@@ -77,6 +77,13 @@ impl Machine {
     /// A socket whose connections originate on the node.
     pub(crate) fn socket(&self) -> Result<TcpSocket> {
         self.within("net", TcpSocket::new_v4)
+    }
+
+    /// A socket whose datagrams originate on the node.
+    pub(crate) fn udp_socket(&self) -> Result<UdpSocket> {
+        let socket = self.within("net", || std::net::UdpSocket::bind("0.0.0.0:0"))?;
+        socket.set_nonblocking(true)?;
+        Ok(UdpSocket::from_std(socket)?)
     }
 
     /// Runs a closure with the calling thread in one of the node's namespaces.

@@ -1,5 +1,8 @@
 //! The time from an EndpointSlice write until a connection from the node to the cluster IP reaches
 //! the new endpoint. The endpoints are two addresses of the benchmark's own network namespace.
+//!
+//! The agent's time is split into the write, the watch and the rules. Its DNS server shares the
+//! proxy's informers, so a new DNS answer marks the arrival of the watch event.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -7,6 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result};
 use bench::gaps;
 use bench::http::{Request, insist, send_all};
+use hickory_proto::op::{Message, Query};
+use hickory_proto::rr::{Name, RData, RecordType};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket};
@@ -15,11 +20,13 @@ use tokio::time::{sleep, timeout};
 use crate::Options;
 use crate::machine::Machine;
 use crate::report::{Aim, Report, percentile_ms};
-use crate::testbed::{Testbed, ip};
+use crate::testbed::{CLUSTER_DNS, Testbed, ip};
 
 const SERVICES: &str = "/api/v1/namespaces/default/services";
 const SLICES: &str = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
 
+/// The hostname of the endpoint that changes.
+const HOSTNAME: &str = "backend";
 const PORT: u16 = 8080;
 const BACKENDS: [Ipv4Addr; 2] = [Ipv4Addr::new(192, 0, 2, 1), Ipv4Addr::new(192, 0, 2, 2)];
 /// The endpoints of the other Services follow this address. Nothing connects to them.
@@ -33,6 +40,11 @@ const CHANGE_PAUSE: Duration = Duration::from_millis(1200);
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(250);
 /// The pause between connections is this fraction of the time waited so far, and at least 1 ms.
 const POLL_DIVISOR: u32 = 100;
+
+const PHASES: [&str; 3] = ["write", "watch", "rules"];
+
+/// The durations of the [`PHASES`] of one change. For kube-proxy, the last includes the watch.
+type Phases = [Duration; 3];
 
 pub(crate) async fn measure(
     testbed: &mut Testbed,
@@ -56,7 +68,8 @@ pub(crate) async fn measure(
         let create = create_services(testbed, existing, count, options.endpoints);
         let mut probe = testbed.step("create the Services", create).await?;
         existing = count;
-        let mut latencies = vec![probe.time(testbed, &testbed.ours, options.changes).await?];
+        let ours = probe.time(testbed, &testbed.ours, options.changes).await?;
+        let mut latencies = vec![totals(&ours)];
         let mut stock_result = Ok(());
         if let Some(stock) = &mut testbed.stock
             && count <= options.stock_max_services
@@ -64,15 +77,24 @@ pub(crate) async fn measure(
             stock.start_proxy()?;
             let machine = testbed.machines()[1];
             let timed = probe.time(testbed, machine, options.changes).await;
-            stock_result = timed.map(|timed| latencies.push(timed));
+            stock_result = timed.map(|timed| latencies.push(totals(&timed)));
         }
         for (name, share, aim) in [("p50", 0.5, Aim::None), ("max", 1.0, AIM)] {
             let metric = format!("Service change {name}, {count} Services");
             report.add(metric, "ms", percentile_ms(&mut latencies, share), aim);
+            for (index, phase) in PHASES.iter().enumerate() {
+                let times = Vec::from_iter(ours.iter().map(|phases| phases[index]));
+                let values = percentile_ms(&mut [times], share);
+                report.add(format!("  {phase} {name}"), "ms", values, Aim::None);
+            }
         }
         stock_result?;
     }
     Ok(())
+}
+
+fn totals(changes: &[Phases]) -> Vec<Duration> {
+    changes.iter().map(|phases| phases.iter().sum()).collect()
 }
 
 /// Answers each connection with the address that it reached.
@@ -131,10 +153,11 @@ impl Probe {
         testbed: &Testbed,
         machine: &Machine,
         changes: u16,
-    ) -> Result<Vec<Duration>> {
+    ) -> Result<Vec<Phases>> {
         // A change, since the rules of a stopped proxy are still in effect.
         let action = format!("load the Services on {}", machine.name);
-        testbed.step(&action, self.change(testbed, machine)).await?;
+        let phases = testbed.step(&action, self.change(testbed, machine)).await?;
+        eprintln!("  {action}: {} took {phases:.1?}", PHASES.join(", "));
         let action = format!("change an endpoint on {}", machine.name);
         let mut latencies = Vec::new();
         for _ in 0..changes {
@@ -145,17 +168,41 @@ impl Probe {
     }
 
     /// Switches to the other backend and connects until it answers.
-    async fn change(&mut self, testbed: &Testbed, machine: &Machine) -> Result<Duration> {
+    async fn change(&mut self, testbed: &Testbed, machine: &Machine) -> Result<Phases> {
         self.backend = 1 - self.backend;
         let backend = BACKENDS[self.backend];
         let path = format!("{SLICES}/{}", self.name);
         let patch = Request::patch(&path, slice(&self.name, [backend]));
         let started = Instant::now();
         insist(testbed.api(), &patch).await?;
-        while self.connect(machine.socket()?).await != Some(backend) {
-            sleep((started.elapsed() / POLL_DIVISOR).max(Duration::from_millis(1))).await;
+        let written = started.elapsed();
+        let pause = || sleep((started.elapsed() / POLL_DIVISOR).max(Duration::from_millis(1)));
+        while machine.name == testbed.ours.name && !self.resolves_to(machine, backend).await? {
+            pause().await;
         }
-        Ok(started.elapsed())
+        let seen = started.elapsed();
+        while self.connect(machine.socket()?).await != Some(backend) {
+            pause().await;
+        }
+        Ok([written, seen - written, started.elapsed() - seen])
+    }
+
+    /// Whether the node's DNS server has `backend` as the endpoint.
+    async fn resolves_to(&self, machine: &Machine, backend: Ipv4Addr) -> Result<bool> {
+        let name = format!("{HOSTNAME}.{}.default.svc.cluster.local.", self.name);
+        let mut request = Message::query();
+        request.add_query(Query::query(Name::from_ascii(name)?, RecordType::A));
+        let socket = machine.udp_socket()?;
+        socket
+            .send_to(&request.to_vec()?, (CLUSTER_DNS, 53))
+            .await?;
+        let mut buffer = [0; 512];
+        let Ok(length) = timeout(CONNECT_TIMEOUT, socket.recv(&mut buffer)).await else {
+            return Ok(false);
+        };
+        let records = Message::from_vec(&buffer[..length?])?.answers;
+        let wanted = RData::from(IpAddr::V4(backend));
+        Ok(records.iter().any(|record| record.data == wanted))
     }
 
     /// The backend that answers a new connection, if any.
@@ -181,7 +228,10 @@ fn service(name: &str) -> String {
 }
 
 fn slice(service: &str, addresses: impl IntoIterator<Item = Ipv4Addr>) -> String {
-    let endpoint = |address| json!({ "addresses": [address], "conditions": { "ready": true } });
+    let endpoint = |address: Ipv4Addr| {
+        let hostname = BACKENDS.contains(&address).then_some(HOSTNAME);
+        json!({ "addresses": [address], "hostname": hostname, "conditions": { "ready": true } })
+    };
     let slice = json!({
         "apiVersion": "discovery.k8s.io/v1",
         "kind": "EndpointSlice",
