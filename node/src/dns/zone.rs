@@ -17,7 +17,7 @@ pub(super) struct Entry {
     /// Empty for a headless Service.
     pub(super) cluster_ips: Vec<IpAddr>,
     pub(super) ports: Vec<Port>,
-    /// Ready endpoints: all of a headless Service, of any other those with a hostname.
+    /// The ready endpoints.
     pub(super) groups: Vec<Group>,
 }
 
@@ -43,13 +43,15 @@ impl Entry {
         let cluster_ips = cluster_ips(service);
         let group = |slice: &Arc<SliceView>| {
             let ready = slice.endpoints.iter().filter(|endpoint| endpoint.is_ready);
-            let hosts = ready.filter_map(|endpoint| {
-                let dashed = || endpoint.address.to_string().replace(['.', ':'], "-");
+            let hosts = ready.map(|endpoint| {
                 let name = endpoint.hostname.as_deref().map(String::from);
-                let name = name.or_else(|| cluster_ips.is_empty().then(dashed))?;
-                Some((name, endpoint.address))
+                (
+                    name.unwrap_or_else(|| dashed(endpoint.address)),
+                    endpoint.address,
+                )
             });
-            let hosts: Vec<_> = hosts.collect();
+            let mut hosts: Vec<_> = hosts.collect();
+            hosts.shrink_to_fit();
             (!hosts.is_empty()).then(|| Group {
                 ports: slice.ports.to_vec(),
                 hosts,
@@ -59,10 +61,12 @@ impl Entry {
             .filter_map(|it| Port::parse(it.name.as_deref(), it.protocol.as_deref(), it.port));
         let mut ports: Vec<_> = ports.collect();
         ports.shrink_to_fit();
+        let mut groups: Vec<_> = slices.iter().filter_map(group).collect();
+        groups.shrink_to_fit();
         Self {
             external_name: None,
             ports,
-            groups: slices.iter().filter_map(group).collect(),
+            groups,
             cluster_ips,
         }
     }
@@ -75,6 +79,15 @@ impl Entry {
         let hosts = self.hosts().map(|(_, address)| address);
         self.cluster_ips.iter().chain(hosts).copied()
     }
+}
+
+/// An address as a label, which must not end with a dash.
+pub(super) fn dashed(address: IpAddr) -> String {
+    let mut label = address.to_string().replace(['.', ':'], "-");
+    if label.ends_with('-') {
+        label.push('0');
+    }
+    label
 }
 
 #[derive(Default)]
