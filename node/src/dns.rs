@@ -3,17 +3,22 @@
 //!
 //! - `zone`: the cluster's names; `answer`: from a question to records; `message`: the wire format
 //! - `resolver`: joins those with `forward`, which asks other servers through the `cache`
+//! - `settings`: stub domains, hosts and aliases; `config_map`: their source
 //! - `sync`: keeps the zone current; `copy`: state for a restart without the API
-//! - `address`: the address on `lo` and its rules; `server`: UDP and TCP
+//! - `address`: the address on `lo` and its rules; `conflict`: when it must not be there
+//! - `server`: UDP and TCP
 
 mod address;
 mod answer;
 mod cache;
+mod config_map;
+mod conflict;
 mod copy;
 mod forward;
 mod message;
 mod resolver;
 mod server;
+mod settings;
 mod sync;
 mod zone;
 
@@ -22,7 +27,7 @@ use std::sync::Arc;
 
 use client::{Key, View};
 use k8s_openapi::api::core::v1::Service;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
 pub(crate) use self::address::remove;
 use self::resolver::Resolver;
@@ -39,7 +44,7 @@ pub(crate) fn service_key() -> Key {
 /// Starts cluster DNS, or gives up the address of an earlier run if it is switched off.
 pub(crate) fn start(ctx: &Context) {
     let addresses = service_addresses(ctx);
-    let saving = copy::save_addresses(ctx.clone(), addresses.clone());
+    let saving = copy::save_changes(ctx.clone(), copy::ADDRESSES, addresses.clone());
     ctx.spawn("dns address copy", saving);
     if !ctx.config.dns {
         return ctx.spawn("dns removal", address::release(ctx.clone(), addresses));
@@ -48,7 +53,18 @@ pub(crate) fn start(ctx: &Context) {
         Ok(resolver) => {
             let resolver = Arc::new(resolver);
             ctx.spawn("dns zone", sync::run(ctx.clone(), resolver.zone.clone()));
-            ctx.spawn("dns server", server::run(ctx.clone(), addresses, resolver));
+            let loaded = Arc::new(Notify::new());
+            let settings = config_map::run(
+                ctx.clone(),
+                addresses.clone(),
+                resolver.clone(),
+                loaded.clone(),
+            );
+            ctx.spawn("dns settings", settings);
+            let server = server::run(ctx.clone(), addresses, resolver.clone(), loaded);
+            ctx.spawn("dns server", server);
+            let checks = async move { resolver.forwarder.check_servers().await };
+            ctx.spawn("dns health checks", checks);
         }
         Err(error) => ctx.tasks.fail(error),
     }

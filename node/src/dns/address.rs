@@ -28,6 +28,11 @@ pub(super) struct LocalAddresses {
 }
 
 impl LocalAddresses {
+    /// Takes over addresses that an earlier run may have left, so that they can be removed.
+    pub(super) fn adopt(&mut self, addresses: &[IpAddr]) {
+        self.addresses.extend(addresses);
+    }
+
     /// Adds what is missing, and removes the addresses of earlier calls that are not `wanted`.
     pub(super) async fn ensure(&mut self, ctx: &Context, wanted: &[IpAddr]) -> io::Result<()> {
         (TABLE.ensure(&ctx.tasks, &mut self.rules, rules(wanted))).await?;

@@ -9,7 +9,8 @@ use hickory_proto::rr::rdata::{CNAME, NS, PTR, SOA, SRV, TXT};
 use hickory_proto::rr::{Name, RData, Record, RecordType};
 
 use super::message::Answer;
-use super::zone::{Entry, Zone};
+use super::settings::StaticNames;
+use super::zone::{Entry, Zone, dashed};
 use crate::network::views::Port;
 
 const TTL: u32 = 5;
@@ -22,7 +23,7 @@ const MAX_RECORDS: usize = 4096;
 #[derive(Debug)]
 pub(super) enum Lookup {
     Answer(Answer),
-    /// An ExternalName: the CNAME record, and its target, which remains to be resolved.
+    /// An ExternalName or alias: the CNAME record, and its target, which remains to be resolved.
     Alias(Box<Record>, Name),
     /// The name is not the cluster's.
     Foreign,
@@ -52,12 +53,9 @@ pub(super) fn lookup(zone: Option<&Zone>, domain: &Name, name: &Name, kind: Reco
     };
     let mut answer = match search.data(&labels) {
         None => Answer::empty(ResponseCode::NXDomain),
-        Some(data) => match &data[..] {
-            [alias @ RData::CNAME(CNAME(target))] if kind != RecordType::CNAME => {
-                let record = Record::from_rdata(name.clone(), TTL, alias.clone());
-                return Lookup::Alias(record.into(), target.clone());
-            }
-            _ => records(name, kind, data),
+        Some(data) => match records_or_alias(name, kind, data) {
+            Lookup::Answer(answer) => answer,
+            alias => return alias,
         },
     };
     answer.is_authoritative = true;
@@ -68,6 +66,24 @@ pub(super) fn lookup(zone: Option<&Zone>, domain: &Name, name: &Name, kind: Reco
         answer.authorities.extend(soa(domain).map(record));
     }
     Lookup::Answer(answer)
+}
+
+/// Looks up a name among the configured hosts and aliases.
+pub(super) fn lookup_static(names: &StaticNames, name: &Name, kind: RecordType) -> Lookup {
+    match names.get(name) {
+        Some(data) => records_or_alias(name, kind, data.clone()),
+        None => Lookup::Foreign,
+    }
+}
+
+fn records_or_alias(name: &Name, kind: RecordType, data: Vec<RData>) -> Lookup {
+    match &data[..] {
+        [alias @ RData::CNAME(CNAME(target))] if kind != RecordType::CNAME => {
+            let record = Record::from_rdata(name.clone(), TTL, alias.clone());
+            Lookup::Alias(record.into(), target.clone())
+        }
+        _ => Lookup::Answer(records(name, kind, data)),
+    }
 }
 
 /// The data of the wanted type, as records of `name`.
@@ -99,7 +115,8 @@ fn soa(domain: &Name) -> Option<RData> {
     Some(RData::SOA(soa))
 }
 
-/// The PTR data of a reverse name.
+/// The PTR data of a reverse name. Clients take the first record, so hostnames come before the names
+/// that are derived from the address.
 fn pointers(zone: &Zone, domain: &Name, name: &Name) -> Vec<RData> {
     let network = name.parse_arpa_name().ok();
     let Some(address) = network.filter(|it| it.prefix_len() == it.max_prefix_len()) else {
@@ -108,12 +125,16 @@ fn pointers(zone: &Zone, domain: &Name, name: &Name) -> Vec<RData> {
     let mut names = BTreeSet::new();
     for (key, entry) in zone.with_address(address.addr()) {
         if entry.cluster_ips.contains(&address.addr()) {
-            names.extend(service_name(domain, key, None));
+            let name = service_name(domain, key, None);
+            return Vec::from_iter(name.map(|it| RData::PTR(PTR(it))));
         }
         let hosts = entry.hosts().filter(|(_, found)| *found == address.addr());
-        names.extend(hosts.filter_map(|(host, _)| service_name(domain, key, Some(host))));
+        for (host, address) in hosts {
+            let rank = (*host == dashed(*address), !entry.cluster_ips.is_empty());
+            names.extend(service_name(domain, key, Some(host)).map(|name| (rank, name)));
+        }
     }
-    names.into_iter().map(|it| RData::PTR(PTR(it))).collect()
+    Vec::from_iter(names.into_iter().map(|(_, name)| RData::PTR(PTR(name))))
 }
 
 fn addresses(addresses: impl IntoIterator<Item = IpAddr>) -> Vec<RData> {
@@ -171,7 +192,7 @@ impl Search<'_> {
                     _ => addresses(entry.cluster_ips.iter().copied()),
                 };
                 if self.kind == RecordType::SRV {
-                    data.extend(self.ports(key, entry, |_| true));
+                    data.extend(self.ports(key, entry, None, |_| true));
                 }
                 data
             }
@@ -181,11 +202,15 @@ impl Search<'_> {
             }
             ([host], _) => {
                 let named = entry.hosts().filter(|(name, _)| name == host);
-                addresses(named.map(|(_, address)| *address))
+                let mut data = addresses(named.map(|(_, address)| *address));
+                if self.kind == RecordType::SRV {
+                    data.extend(self.ports(key, entry, Some(*host), |_| true));
+                }
+                data
             }
             ([name, protocol], _) => {
                 let name = name.strip_prefix('_').filter(|name| !name.is_empty())?;
-                self.ports(key, entry, |it| {
+                self.ports(key, entry, None, |it| {
                     it.name == name && has_protocol(it, protocol)
                 })
             }
@@ -194,16 +219,28 @@ impl Search<'_> {
         (!data.is_empty()).then_some(data)
     }
 
-    /// The SRV data of the wanted ports: the Service itself, or each endpoint if it is headless.
-    fn ports(&mut self, key: &Key, entry: &Entry, wanted: impl Fn(&Port) -> bool) -> Vec<RData> {
+    /// The SRV data of the wanted ports: of one `endpoint`, or else of the Service itself, or of
+    /// each endpoint if it is headless.
+    fn ports(
+        &mut self,
+        key: &Key,
+        entry: &Entry,
+        endpoint: Option<&str>,
+        wanted: impl Fn(&Port) -> bool,
+    ) -> Vec<RData> {
         let mut found = Vec::new();
-        for port in entry.ports.iter().filter(|port| wanted(port)) {
+        let of_endpoints = endpoint.is_some() || entry.cluster_ips.is_empty();
+        for port in entry.ports.iter().filter(|it| !of_endpoints && wanted(it)) {
             found.extend(entry.cluster_ips.iter().map(|ip| (None, *ip, port.number)));
         }
-        for group in entry.groups.iter().filter(|_| entry.cluster_ips.is_empty()) {
+        for group in entry.groups.iter().filter(|_| of_endpoints) {
             for port in group.ports.iter().filter(|port| wanted(port)) {
                 let room = MAX_RECORDS.saturating_sub(found.len());
-                let hosts = group.hosts.iter().take(room);
+                let hosts = group
+                    .hosts
+                    .iter()
+                    .filter(|(host, _)| endpoint.is_none_or(|it| it == host.as_str()))
+                    .take(room);
                 found.extend(hosts.map(|(host, ip)| (Some(host.as_str()), *ip, port.number)));
             }
         }

@@ -1,7 +1,6 @@
 //! Copies of the DNS state in the run directory, which serve a restart without the API.
 
 use std::io::{self, ErrorKind};
-use std::net::IpAddr;
 
 use seams::{Disk, RealDisk};
 use serde::Serialize;
@@ -13,6 +12,7 @@ use crate::network::retry;
 
 /// File names carry the version of their format.
 pub(super) const ADDRESSES: &str = "dns-addresses.v1.json";
+pub(super) const SETTINGS: &str = "dns-settings.v1.json";
 pub(super) const ZONE: &str = "dns-zone.v1.json";
 
 /// Returns `None`, for "not known yet", if there is no readable copy.
@@ -44,8 +44,11 @@ where
     .await;
 }
 
-pub(super) async fn save_addresses(ctx: Context, mut addresses: watch::Receiver<Vec<IpAddr>>) {
-    while addresses.changed().await.is_ok() {
-        save(&ctx, ADDRESSES, || addresses.borrow().clone()).await;
+pub(super) async fn save_changes<T>(ctx: Context, name: &'static str, mut value: watch::Receiver<T>)
+where
+    T: Clone + Serialize + Send + Sync + 'static,
+{
+    while value.changed().await.is_ok() {
+        save(&ctx, name, || value.borrow().clone()).await;
     }
 }

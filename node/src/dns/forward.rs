@@ -1,155 +1,133 @@
-//! Forwards questions to the servers of a stub domain or of the node's `resolv.conf`.
+//! Forwards questions to the servers of a stub domain, or else to the upstream servers.
+
+mod exchange;
+mod in_flight;
+mod resolv_conf;
+mod servers;
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Mutex;
-use std::time::Duration;
+use std::sync::{Arc, Mutex};
 
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
-use hickory_proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
+use hickory_proto::op::ResponseCode;
 use hickory_proto::rr::Name;
-use seams::lock;
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::sync::Semaphore;
-use tokio::time::{Instant, sleep, timeout};
+use rustix::process::{Resource, getrlimit};
+use seams::{Rng, lock};
+use tokio::time::Instant;
 
+pub(super) use self::exchange::ClientOptions;
+use self::in_flight::InFlight;
+use self::servers::Servers;
 use super::PORT;
 use super::cache::{Cache, Question};
-use super::message::{self, Answer, MAX_DATAGRAM};
+use super::message::Answer;
+use super::settings::{MAX_SERVERS, Routes};
 use crate::context::Context;
-use crate::network::Family;
 
-/// Below the 5 s after which stub resolvers give up.
-const DEADLINE: Duration = Duration::from_secs(4);
-/// A server that is silent for this long is joined by the next.
-const STAGGER: Duration = Duration::from_millis(500);
-/// Each question in flight holds a socket per server. It also ends a forwarding loop.
-const MAX_IN_FLIGHT: usize = 256;
-const MAX_SERVERS: usize = 3;
+/// As `max_concurrent` in kubeadm's configuration of CoreDNS.
+const MAX_IN_FLIGHT: usize = 1000;
 
 pub(super) struct Forwarder {
-    ctx: Context,
-    /// The longest domain first.
-    stub_domains: Vec<(Name, Vec<IpAddr>)>,
-    servers: Mutex<Vec<IpAddr>>,
-    cache: Mutex<Cache>,
-    in_flight: Semaphore,
+    state: Mutex<State>,
+    servers: Arc<Servers>,
+    in_flight: InFlight<(Question, Vec<SocketAddr>)>,
+}
+
+struct State {
+    routes: Routes,
+    /// The servers of `resolv.conf`.
+    node_servers: Vec<SocketAddr>,
+    /// The addresses of this server, which would form a loop.
+    own: Vec<SocketAddr>,
+    /// Replaced when the servers change, so that late responses of the old ones are discarded too.
+    cache: Arc<Mutex<Cache>>,
+}
+
+/// The number of queries that may wait for other servers. Each needs a socket per server, and one
+/// for its client over TCP.
+pub(super) fn max_in_flight() -> usize {
+    let files = getrlimit(Resource::Nofile).current;
+    let files = files.and_then(|files| usize::try_from(files).ok());
+    (files.unwrap_or(usize::MAX) / (MAX_SERVERS + 1)).min(MAX_IN_FLIGHT)
 }
 
 impl Forwarder {
-    pub(super) fn new(ctx: &Context, mut stub_domains: Vec<(Name, Vec<IpAddr>)>) -> Self {
-        stub_domains.sort_by_key(|(domain, _)| std::cmp::Reverse(domain.num_labels()));
+    pub(super) fn new(routes: Routes, rng: Arc<dyn Rng>, max_in_flight: usize) -> Self {
         Self {
-            ctx: ctx.clone(),
-            stub_domains,
-            servers: Mutex::default(),
-            cache: Mutex::new(Cache::new()),
-            in_flight: Semaphore::new(MAX_IN_FLIGHT),
+            state: Mutex::new(State {
+                routes,
+                node_servers: Vec::new(),
+                own: Vec::new(),
+                cache: Arc::new(Mutex::new(Cache::new())),
+            }),
+            servers: Arc::new(Servers::new(rng)),
+            in_flight: InFlight::new(max_in_flight),
         }
     }
 
-    /// Reads `resolv.conf`, leaving out the `own` addresses. After a failure the servers stay.
-    pub(super) async fn reload(&self, own: &[IpAddr]) -> io::Result<()> {
-        let path = self.ctx.config.resolv_conf.clone();
-        let bytes = match self.ctx.tasks.blocking(|| std::fs::read(path)).await {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
-            result => result?,
-        };
-        let mut servers = name_servers(&String::from_utf8_lossy(&bytes));
-        servers.retain(|server| !own.contains(server));
-        *lock(&self.servers) = servers;
+    /// Also clears the cache.
+    pub(super) fn set_routes(&self, routes: Routes) {
+        let mut state = lock(&self.state);
+        state.routes = routes;
+        self.reset(&mut state);
+    }
+
+    /// Reads `resolv.conf`. After a failure the servers stay. The `own` addresses are never asked.
+    pub(super) async fn reload(&self, ctx: &Context, own: &[IpAddr]) -> io::Result<()> {
+        lock(&self.state).own = own.iter().map(|it| SocketAddr::new(*it, PORT)).collect();
+        let path = ctx.config.resolv_conf.clone();
+        let servers = ctx.tasks.blocking(move || resolv_conf::read(&path)).await?;
+        let mut state = lock(&self.state);
+        if state.node_servers != servers {
+            state.node_servers = servers;
+            self.reset(&mut state);
+        }
         Ok(())
     }
 
-    pub(super) async fn resolve(&self, question: Question) -> Answer {
-        if let Some(answer) = lock(&self.cache).get(&question, Instant::now()) {
-            return answer;
-        }
-        let Ok(_permit) = self.in_flight.try_acquire() else {
-            return Answer::empty(ResponseCode::ServFail);
-        };
-        match timeout(DEADLINE, self.ask_servers(&question)).await {
-            Ok(Some(response)) => {
-                lock(&self.cache).put(question, &response, Instant::now());
-                response.into()
+    fn reset(&self, state: &mut State) {
+        state.cache = Arc::new(Mutex::new(Cache::new()));
+        self.servers.reset();
+    }
+
+    /// Runs the health checks of unresponsive servers until dropped.
+    pub(super) async fn check_servers(&self) {
+        self.servers.check().await;
+    }
+
+    pub(super) async fn resolve(&self, question: Question, client: ClientOptions) -> Answer {
+        let ((domain, addresses), cache) = {
+            let state = lock(&self.state);
+            if let Some(answer) = lock(&state.cache).get(&question, Instant::now()) {
+                return answer;
             }
-            _ => Answer::empty(ResponseCode::ServFail),
-        }
-    }
-
-    /// The first conclusive response, or else the last one.
-    async fn ask_servers(&self, question: &Question) -> Option<Message> {
-        let mut stubs = self.stub_domains.iter();
-        let servers = match stubs.find(|(domain, _)| domain.zone_of(&question.name)) {
-            Some((_, servers)) => servers.clone(),
-            None => lock(&self.servers).clone(),
+            (state.route(&question.name), state.cache.clone())
         };
-        let id = self.ctx.seams.rng.next_u64() as u16;
-        let mut request = Message::new(id, MessageType::Query, OpCode::Query);
-        request.metadata.recursion_desired = true;
-        request.metadata.checking_disabled = question.checking_disabled;
-        request.add_query(Query::query(question.name.clone(), question.kind));
-        request.set_edns(message::edns(question.dnssec_ok));
-
-        let mut servers = servers.into_iter().take(MAX_SERVERS);
-        let (mut pending, mut last) = (FuturesUnordered::new(), None);
-        loop {
-            pending.extend(
-                servers
-                    .next()
-                    .map(|it| exchange((it, PORT).into(), &request)),
-            );
-            let result = tokio::select! {
-                result = pending.next() => result,
-                () = sleep(STAGGER), if servers.len() > 0 => continue,
-            };
-            match result {
-                None => return last,
-                Some(Ok(response)) => match response.metadata.response_code {
-                    ResponseCode::NoError | ResponseCode::NXDomain => return Some(response),
-                    _ => last = Some(response),
-                },
-                Some(Err(error)) => tracing::debug!(%error, "a forwarded DNS query failed"),
-            }
-        }
+        let (key, servers) = ((question.clone(), addresses.clone()), self.servers.clone());
+        let lookup = Box::pin(async move {
+            let response = servers.ask(addresses, &question, client).await?;
+            lock(&cache).put(question, &response, Instant::now());
+            Some(Answer::from(response))
+        });
+        let answer = self.in_flight.run(domain, key, lookup).await;
+        answer.unwrap_or_else(|| Answer::empty(ResponseCode::ServFail))
     }
 }
 
-fn name_servers(resolv_conf: &str) -> Vec<IpAddr> {
-    let server = |line: &str| {
-        let mut words = line.split_whitespace();
-        (words.next()? == "nameserver").then_some(words.next()?.parse().ok()?)
-    };
-    resolv_conf.lines().filter_map(server).collect()
+impl State {
+    /// The domain that a query counts against, and the servers to ask.
+    fn route(&self, name: &Name) -> (Name, Vec<SocketAddr>) {
+        let stubs = self.routes.stub_domains.iter();
+        let stubs = stubs.filter(|(domain, _)| domain.zone_of(name));
+        let (domain, servers) = match stubs.max_by_key(|(domain, _)| domain.num_labels()) {
+            Some((domain, servers)) => (domain.clone(), servers),
+            None if self.routes.upstreams.is_empty() => (name.trim_to(2), &self.node_servers),
+            None => (name.trim_to(2), &self.routes.upstreams),
+        };
+        let servers = servers.iter().filter(|server| !self.own.contains(server));
+        (domain, servers.copied().take(MAX_SERVERS).collect())
+    }
 }
 
-/// Asks over UDP from a fresh random port, and over TCP if the response is truncated.
-async fn exchange(server: SocketAddr, request: &Message) -> io::Result<Message> {
-    let bytes = request.to_vec().map_err(io::Error::other)?;
-    let parse = |bytes: &[u8]| {
-        Message::from_vec(bytes).ok().filter(|response| {
-            response.metadata.message_type == MessageType::Response
-                && response.metadata.id == request.metadata.id
-                && response.queries == request.queries
-        })
-    };
-    let socket = UdpSocket::bind((Family::of(server.ip()).unspecified(), 0)).await?;
-    socket.connect(server).await?;
-    socket.send(&bytes).await?;
-    let mut buffer = vec![0; MAX_DATAGRAM.into()];
-    loop {
-        let length = socket.recv(&mut buffer).await?;
-        let datagram = &buffer[..length];
-        // Checked before parsing, since a truncated response may end within a record.
-        if datagram.starts_with(&bytes[..2]) && message::is_truncated(datagram) {
-            break;
-        }
-        if let Some(response) = parse(datagram) {
-            return Ok(response);
-        }
-    }
-    let mut stream = TcpStream::connect(server).await?;
-    message::write_frame(&mut stream, &bytes).await?;
-    parse(&message::read_frame(&mut stream).await?).ok_or(io::ErrorKind::InvalidData.into())
-}
+#[cfg(test)]
+mod tests;

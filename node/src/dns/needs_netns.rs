@@ -168,6 +168,66 @@ async fn a_restart_without_the_api_answers_from_the_copy() {
 }
 
 #[tokio::test]
+async fn the_last_valid_settings_apply_also_after_a_restart() {
+    const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
+    let cluster = cluster().await;
+    (cluster.outside.sh("ip addr add 192.168.7.101/24 dev br0")).await;
+    upstream(&cluster.outside, "192.168.7.100").await;
+    upstream(&cluster.outside, "192.168.7.101").await;
+    let mut n1 = cluster.node(1, |_| {}).await;
+    resolves(&n1.host, DNS, "db.corp.test.", "192.168.7.100").await;
+    let data = json!({
+        "stubDomains": "corp.test: [192.168.7.101]",
+        "hosts": "192.0.2.1 nas.corp.test",
+        "aliases": "shop.corp.test: default/web",
+    });
+    let map = json!({ "metadata": { "name": "trireme-dns" }, "data": data });
+    cluster.write("POST", MAPS, &map).await;
+    resolves(&n1.host, DNS, "db.corp.test.", "192.168.7.101").await;
+    let web = format!("10.96.0.80, {WEB}");
+    resolves(&n1.host, DNS, "shop.corp.test.", &web).await;
+
+    let path = format!("{MAPS}/trireme-dns");
+    let invalid = json!({ "data": { "hosts": "192.0.2 nas.corp.test" } });
+    cluster.write("PATCH", &path, &invalid).await;
+    let copy = n1.config.run_dir.join(super::copy::SETTINGS);
+    until(
+        "the edit is reported and the settings are saved",
+        || async {
+            let events = "/api/v1/namespaces/kube-system/events";
+            let events = cluster.server.ask("GET", events, "").await.ok();
+            events.to_string().contains("hosts: line 1")
+                && std::fs::read_to_string(&copy).is_ok_and(|it| it.contains("192.0.2.1"))
+        },
+    )
+    .await;
+    resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
+    for api in [None, Some(&cluster)] {
+        n1.restart(api).await;
+        resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
+    }
+    cluster.delete(&path).await;
+    resolves(&n1.host, DNS, "nas.corp.test.", "192.168.7.100").await;
+}
+
+#[tokio::test]
+async fn the_address_is_restored_unless_it_is_in_a_network_of_the_machine() {
+    let cluster = cluster().await;
+    let n1 = cluster.node(1, |_| {}).await;
+    resolves(&n1.host, DNS, WEB, "10.96.0.80").await;
+    let changes = "ip addr del fd96::a/128 dev lo; ip addr add 10.96.0.2/24 dev eth0";
+    n1.host.sh(changes).await;
+    until("only the IPv6 address is local", || async {
+        let addresses = n1.host.sh("ip addr show lo").await;
+        addresses.contains("fd96::a") && !addresses.contains("10.96.0.10")
+    })
+    .await;
+    resolves(&n1.host, "[fd96::a]:53", WEB, "10.96.0.80").await;
+    n1.host.sh("ip addr del 10.96.0.2/24 dev eth0").await;
+    resolves(&n1.host, DNS, WEB, "10.96.0.80").await;
+}
+
+#[tokio::test]
 async fn switched_off_it_leaves_the_address_to_the_endpoints() {
     let cluster = cluster().await;
     let mut n1 = cluster.node(1, |_| {}).await;

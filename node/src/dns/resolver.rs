@@ -1,13 +1,19 @@
-//! Turns a request into a response: from the zone, by forwarding, or both for an ExternalName.
+//! Turns a request into a response: from the zone, from hosts and aliases, or by forwarding.
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Mutex;
 
 use hickory_proto::op::{Message, ResponseCode};
-use hickory_proto::rr::Name;
+use hickory_proto::rr::{Name, RecordType};
 use seams::lock;
 
-use super::answer::{Lookup, lookup};
+use super::PORT;
+use super::answer::{Lookup, lookup, lookup_static};
 use super::cache::Question;
-use super::forward::Forwarder;
+use super::forward::{ClientOptions, Forwarder, max_in_flight};
 use super::message::{self, Answer, Transport};
+use super::settings::{Data, Routes, Settings, SettingsError, StaticNames};
 use super::sync::SharedZone;
 use crate::context::Context;
 
@@ -17,6 +23,9 @@ const MAX_ALIASES: usize = 8;
 pub(super) struct Resolver {
     ctx: Context,
     domain: Name,
+    /// The node's own stub domains, which override the cluster's.
+    stub_domains: BTreeMap<Name, Vec<SocketAddr>>,
+    names: Mutex<StaticNames>,
     pub(super) zone: SharedZone,
     pub(super) forwarder: Forwarder,
 }
@@ -28,15 +37,32 @@ impl Resolver {
             let name = Name::from_ascii(format!("{}.", text.trim_end_matches('.')));
             name.map_err(|error| format!("invalid DNS domain {text:?}: {error}"))
         };
-        let stub_domains = (ctx.config.dns_stub_domains.iter())
-            .map(|(domain, servers)| Ok((parse(domain)?, servers.clone())))
-            .collect::<Result<_, String>>()?;
+        let mut stub_domains = BTreeMap::new();
+        for (domain, servers) in &ctx.config.dns_stub_domains {
+            let servers = servers.iter().map(|it| SocketAddr::new(*it, PORT));
+            stub_domains.insert(parse(domain)?, Vec::from_iter(servers));
+        }
+        let routes = Routes {
+            stub_domains: stub_domains.clone(),
+            upstreams: Vec::new(),
+        };
         Ok(Self {
             ctx: ctx.clone(),
             domain: parse(&ctx.config.cluster_domain)?,
+            stub_domains,
+            names: Mutex::default(),
             zone: SharedZone::default(),
-            forwarder: Forwarder::new(ctx, stub_domains),
+            forwarder: Forwarder::new(routes, ctx.seams.rng.clone(), max_in_flight()),
         })
+    }
+
+    /// Applies the cluster's settings, or changes nothing. `own` holds this server's addresses.
+    pub(super) fn configure(&self, data: &Data, own: &[IpAddr]) -> Result<(), SettingsError> {
+        let Settings { mut routes, names } = Settings::parse(data, &self.domain, own)?;
+        routes.stub_domains.extend(self.stub_domains.clone());
+        self.forwarder.set_routes(routes);
+        *lock(&self.names) = names;
+        Ok(())
     }
 
     pub(super) async fn respond(&self, request: &Message, transport: Transport) -> Vec<u8> {
@@ -48,19 +74,27 @@ impl Resolver {
                     dnssec_ok: message::wants_dnssec(request),
                     checking_disabled: request.metadata.checking_disabled,
                 };
-                self.resolve(question).await
+                let client = ClientOptions {
+                    uses_edns: request.edns.is_some(),
+                    uses_tcp: transport == Transport::Tcp,
+                };
+                self.resolve(question, client).await
             }
             Err(code) => Answer::empty(code),
         };
         message::encode_response(request, answer, transport)
     }
 
-    async fn resolve(&self, mut question: Question) -> Answer {
+    async fn resolve(&self, mut question: Question, client: ClientOptions) -> Answer {
         let mut aliases = Vec::new();
         let mut answer = loop {
             let (name, kind) = (&question.name, question.kind);
-            let found = lookup(lock(&self.zone).as_ref(), &self.domain, name, kind);
+            let mut found = lookup(lock(&self.zone).as_ref(), &self.domain, name, kind);
+            if matches!(found, Lookup::Foreign) {
+                found = lookup_static(&lock(&self.names), name, kind);
+            }
             match found {
+                Lookup::Answer(answer) if kind == RecordType::PTR => break answer,
                 Lookup::Answer(mut answer) => {
                     // Clients that take the first address spread over a headless Service.
                     let count = answer.records.len().max(1) as u64;
@@ -68,7 +102,7 @@ impl Resolver {
                     answer.records.rotate_left(first as usize);
                     break answer;
                 }
-                Lookup::Foreign => break self.forwarder.resolve(question).await,
+                Lookup::Foreign => break self.forwarder.resolve(question, client).await,
                 Lookup::Alias(..) if aliases.len() == MAX_ALIASES => {
                     return Answer::empty(ResponseCode::ServFail);
                 }

@@ -5,78 +5,159 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
+use k8s_openapi::api::core::v1::Service;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
-use super::PORT;
 use super::address::LocalAddresses;
+use super::conflict::{self, Conflict};
+use super::forward::max_in_flight;
 use super::message::{self, MAX_DATAGRAM, Transport};
 use super::resolver::Resolver;
+use super::{PORT, copy};
 use crate::context::Context;
-use crate::network::{self, listener, retry};
+use crate::network::health::Part;
+use crate::network::{self, CHECK_INTERVAL, listener};
 
-/// The interval at which the address, its rules and `resolv.conf` are checked.
-const REFRESH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long serving waits for the settings, without which private names would go upstream.
+const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a TCP client to send its next request or accept a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-const MAX_CONNECTIONS: usize = 256;
 /// Absorbs a burst of queries while the agent is busy; the kernel caps it at `rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
+
+#[derive(Debug, thiserror::Error)]
+enum ServeError {
+    #[error(transparent)]
+    Conflict(Conflict),
+    #[error("configuring its address failed: {0}")]
+    Address(#[from] io::Error),
+    #[error("listening on port {PORT} of {0} failed: {1}")]
+    Listen(IpAddr, io::Error),
+}
 
 pub(super) async fn run(
     ctx: Context,
     mut addresses: watch::Receiver<Vec<IpAddr>>,
     resolver: Arc<Resolver>,
+    settings_loaded: Arc<Notify>,
 ) {
     let mut local = LocalAddresses::default();
+    let saved = copy::load::<Vec<IpAddr>>(&ctx, copy::ADDRESSES).await;
+    local.adopt(&saved.unwrap_or_default());
+    let _ = timeout(SETTINGS_TIMEOUT, settings_loaded.notified()).await;
     loop {
         let current = addresses.borrow_and_update().clone();
+        local.adopt(&current);
         let serving = async {
-            refresh(&ctx, &mut local, &resolver, &current).await;
-            let servers = join_all(current.iter().map(|it| serve(&ctx, *it, &resolver)));
-            let maintenance = async {
-                loop {
-                    sleep(REFRESH_INTERVAL).await;
-                    refresh(&ctx, &mut local, &resolver, &current).await;
-                }
-            };
-            tokio::join!(servers, maintenance)
+            if current.is_empty() {
+                // A cluster may have no Service `kube-dns`.
+                ctx.informers.of::<Service>().synced().await;
+                report(&ctx, &current, &Ok(()));
+            } else {
+                serve_all(&ctx, &mut local, &resolver, &current).await;
+            }
+            std::future::pending::<()>().await;
         };
         tokio::select! {
-            _ = serving, if !current.is_empty() => {}
+            biased;
             changed = addresses.changed() => if changed.is_err() {
                 return;
             },
+            () = serving => {}
         }
     }
 }
 
-/// Returns once the addresses are local.
-async fn refresh(ctx: &Context, local: &mut LocalAddresses, resolver: &Resolver, own: &[IpAddr]) {
-    if let Err(error) = resolver.forwarder.reload(own).await {
-        let path = ctx.config.resolv_conf.display();
-        tracing::warn!(%error, %path, "cannot read the node's name servers");
-    }
-    let mut backoff = network::backoff();
-    while let Err(error) = local.ensure(ctx, own).await {
-        tracing::warn!(%error, "cannot configure the cluster DNS address");
-        sleep(backoff.next(&*ctx.seams.rng)).await;
+/// Serves until dropped. Meanwhile it repairs the addresses and follows `resolv.conf`.
+async fn serve_all(ctx: &Context, local: &mut LocalAddresses, resolver: &Resolver, own: &[IpAddr]) {
+    let (mut servers, mut unbound) = (FuturesUnordered::new(), own.to_vec());
+    let (mut backoff, mut pause) = (network::backoff(), Duration::ZERO);
+    let (mut read_error, mut serve_error) = (None, None);
+    loop {
+        let refresh = async {
+            sleep(pause).await;
+            let read = resolver.forwarder.reload(ctx, own).await;
+            (read, claim(ctx, local, own).await)
+        };
+        let (read, mut result) = tokio::select! {
+            results = refresh => results,
+            Some(()) = servers.next() => continue,
+        };
+        // Also after a failure, which may concern only the rules or the other address.
+        unbound.retain(|&address| match bind(address) {
+            Ok((udp, tcp)) => {
+                tracing::info!(%address, "serving cluster DNS");
+                servers.push(serve(udp, tcp, resolver));
+                false
+            }
+            Err(error) => {
+                if result.is_ok() {
+                    result = Err(ServeError::Listen(address, error));
+                }
+                true
+            }
+        });
+        if let Some(error) = new_error(&mut read_error, &read) {
+            let path = ctx.config.resolv_conf.display();
+            tracing::warn!(%error, %path, "cannot read the node's name servers");
+        }
+        if let Some(error) = new_error(&mut serve_error, &result) {
+            tracing::warn!(%error, "cannot serve cluster DNS");
+        }
+        report(ctx, own, &result);
+        pause = CHECK_INTERVAL;
+        match result {
+            Ok(()) => backoff.reset(),
+            Err(_) => pause = pause.min(backoff.next(&*ctx.seams.rng)),
+        }
     }
 }
 
-async fn serve(ctx: &Context, address: IpAddr, resolver: &Resolver) {
-    let bind = || async move {
-        let udp = UdpSocket::bind((address, PORT)).await?;
-        socket2::SockRef::from(&udp).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
-        Ok((udp, TcpListener::bind((address, PORT)).await?))
-    };
-    let (udp, tcp) = retry(ctx, &format!("serve cluster DNS on {address}"), bind).await;
-    tracing::info!(%address, "serving cluster DNS");
-    let connections = listener::serve(&tcp, MAX_CONNECTIONS, |stream| {
+/// The error of `result`, unless it repeats the `last` one.
+fn new_error(last: &mut Option<String>, result: &Result<(), impl ToString>) -> Option<String> {
+    let previous = std::mem::replace(last, result.as_ref().err().map(|it| it.to_string()));
+    last.clone().filter(|_| *last != previous)
+}
+
+/// A failure counts against the node only if its pods use this server.
+fn report(ctx: &Context, own: &[IpAddr], result: &Result<(), ServeError>) {
+    let configured = &ctx.config.cluster_dns;
+    let is_used = configured.is_empty() || configured.iter().any(|it| own.contains(it));
+    let result = if is_used { result.as_ref() } else { Ok(&()) };
+    ctx.network_health.report(Part::Dns, "serve", &result);
+}
+
+/// Makes the addresses local, except for those that conflict with a network of the machine.
+async fn claim(
+    ctx: &Context,
+    local: &mut LocalAddresses,
+    own: &[IpAddr],
+) -> Result<(), ServeError> {
+    let mut conflicts = conflict::find(own).await?;
+    let mut usable = own.to_vec();
+    usable.retain(|address| conflicts.iter().all(|it| it.address != *address));
+    local.ensure(ctx, &usable).await?;
+    conflicts
+        .pop()
+        .map(ServeError::Conflict)
+        .map_or(Ok(()), Err)
+}
+
+fn bind(address: IpAddr) -> io::Result<(UdpSocket, TcpListener)> {
+    let udp = std::net::UdpSocket::bind((address, PORT))?;
+    socket2::SockRef::from(&udp).set_recv_buffer_size(RECEIVE_BUFFER_BYTES)?;
+    udp.set_nonblocking(true)?;
+    let tcp = std::net::TcpListener::bind((address, PORT))?;
+    tcp.set_nonblocking(true)?;
+    Ok((UdpSocket::from_std(udp)?, TcpListener::from_std(tcp)?))
+}
+
+async fn serve(udp: UdpSocket, tcp: TcpListener, resolver: &Resolver) {
+    let connections = listener::serve(&tcp, max_in_flight(), |stream| {
         // A connection always ends with an error: end of file, or the timeout.
         serve_connection(stream, resolver).map(drop)
     });

@@ -15,7 +15,7 @@ use super::message::{self, Answer, Transport};
 use super::zone::{Entry, Saved, Zone};
 use crate::network::testing::{endpoint, service, slice};
 
-fn name(text: &str) -> Name {
+pub(super) fn name(text: &str) -> Name {
     Name::from_ascii(text).unwrap()
 }
 
@@ -49,6 +49,11 @@ fn zone() -> Zone {
     let dual_stack = json!({ "clusterIPs": ["10.96.0.80", "fd96::80"] });
     add("web", dual_stack, &endpoints[1..]);
     add("db", json!({ "clusterIP": "None" }), &endpoints);
+    add(
+        "v6",
+        json!({ "clusterIP": "fd96::81" }),
+        &[endpoint("fd44::", "n1")],
+    );
     add("idle", json!({ "clusterIP": "None" }), &endpoints[2..]);
     let external = json!({ "type": "ExternalName", "externalName": "example.test" });
     add("alias", external, &[]);
@@ -57,7 +62,11 @@ fn zone() -> Zone {
 
 fn ask(zone: Option<&Zone>, text: &str, kind: RecordType) -> String {
     let text = text.replace('@', "default.svc.cluster.local.");
-    let found = match lookup(zone, &name("cluster.local."), &name(&text), kind) {
+    describe(lookup(zone, &name("cluster.local."), &name(&text), kind))
+}
+
+pub(super) fn describe(found: Lookup) -> String {
+    let found = match found {
         Lookup::Answer(answer) => summary(&answer),
         Lookup::Alias(_, target) => format!("alias {target}"),
         Lookup::Foreign => "foreign".into(),
@@ -74,6 +83,15 @@ fn answers_follow_the_specification_also_from_a_saved_zone() {
         ("_http._tcp.web.@", SRV, "0 100 80 web.@"),
         ("_http._udp.web.@", SRV, "NXDomain"),
         ("_tcp.web.@", SRV, "NoError"),
+        ("10-0-0-2.web.@", A, "10.0.0.2"),
+        ("10-0-0-2.web.@", SRV, "0 100 8080 10-0-0-2.web.@"),
+        ("10-0-0-3.web.@", A, "NXDomain"),
+        ("fd44--0.v6.@", AAAA, "fd44::"),
+        (
+            "2.0.0.10.in-addr.arpa.",
+            PTR,
+            "10-0-0-2.db.@, 10-0-0-2.web.@",
+        ),
         ("db.@", A, "10.0.0.1, 10.0.0.2"),
         ("db.@", AAAA, "NoError"),
         ("db-0.db.@", A, "10.0.0.1"),
@@ -110,6 +128,25 @@ fn answers_follow_the_specification_also_from_a_saved_zone() {
 }
 
 #[test]
+fn a_reverse_lookup_lists_the_hostname_first() {
+    let (mut zone, spec) = (zone(), json!({ "clusterIP": "10.96.0.81" }));
+    let slices = [slice("a", &[endpoint("10.0.0.1", "n1")])];
+    zone.set(
+        &Key::new("default", "a"),
+        Some(Entry::new(&service("a", spec), &slices)),
+    );
+    let reverse = name("1.0.0.10.in-addr.arpa.");
+    let Lookup::Answer(answer) = lookup(Some(&zone), &name("test."), &reverse, PTR) else {
+        panic!("no answer");
+    };
+    let names = Vec::from_iter(answer.records.iter().map(|it| it.data.to_string()));
+    assert_eq!(
+        names,
+        ["db-0.db.default.svc.test.", "10-0-0-1.a.default.svc.test."]
+    );
+}
+
+#[test]
 fn an_unknown_zone_fails_and_a_deleted_service_is_absent() {
     assert_eq!(ask(None, "web.@", A), "ServFail");
     assert_eq!(ask(None, "example.test.", A), "foreign");
@@ -119,7 +156,7 @@ fn an_unknown_zone_fails_and_a_deleted_service_is_absent() {
     assert_eq!(ask(Some(&zone), "80.0.96.10.in-addr.arpa.", PTR), "foreign");
 }
 
-fn addresses(count: u8, ttl: u32) -> Vec<Record> {
+pub(super) fn addresses(count: u8, ttl: u32) -> Vec<Record> {
     let data = |n| RData::from(std::net::IpAddr::from([10, 0, 0, n]));
     Vec::from_iter((0..count).map(|n| Record::from_rdata(name("a.test."), ttl, data(n))))
 }
