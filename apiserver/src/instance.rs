@@ -78,6 +78,8 @@ pub struct Placement {
     pub zone: String,
     /// The virtual IP that the masters share.
     pub virtual_ip: Option<IpAddr>,
+    /// The machine's main address: its endpoint, if the advertised host name has that one or only local ones.
+    pub machine_ip: Option<IpAddr>,
     /// A read replica may be behind no load balancer, so other servers never leave service in its favour.
     pub is_read_replica: bool,
 }

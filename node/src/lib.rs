@@ -62,3 +62,5 @@ mod stats;
 mod test_node;
 mod tunnel;
 mod volumes;
+
+pub use network::default_node_ips;

@@ -56,7 +56,10 @@ pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
 }
 
 /// The source address of the default route: that of IPv4, or else that of IPv6.
-pub(crate) fn default_node_ips() -> io::Result<Vec<IpAddr>> {
+///
+/// # Errors
+/// If there is no default route.
+pub fn default_node_ips() -> io::Result<Vec<IpAddr>> {
     // Connecting a UDP socket looks up a route and sends nothing. These are documentation
     // addresses, which only a default route covers.
     let v4 = Ipv4Addr::new(203, 0, 113, 1).into();

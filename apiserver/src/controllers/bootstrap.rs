@@ -3,7 +3,7 @@
 //!
 //! - [`flow_control`]: who waits for whom when there is too much to do
 //! - [`api_services`]: which versions of groups are served
-//! - [`services`] and [`endpoints`]: the service `kubernetes`, and who answers for it
+//! - [`services`], [`endpoints`] and [`own_endpoint`]: the service `kubernetes`, and who answers for it
 //! - [`format_level`]: a new cluster starts with the newest formats
 //! - [`old_tokens`]: when tokens that never expire were last used
 //! - [`trust`]: whom the servers trust, for others to read
@@ -13,6 +13,7 @@ mod endpoints;
 mod flow_control;
 mod format_level;
 mod old_tokens;
+mod own_endpoint;
 mod services;
 mod trust;
 
@@ -256,8 +257,7 @@ async fn reachable(api: &Arc<Api>) -> Outcome<()> {
         doc.push_id(list, condition);
         write_part(api, block.group, block.resource, "status", doc).await?;
     }
-    let address = api.addresses.default.parse::<std::net::SocketAddr>();
-    let port = address.map_or(DEFAULT_PORT, |address| address.port());
+    let port = own_endpoint::split(&api.addresses.default).map_or(DEFAULT_PORT, |(_, port)| port);
     match services::service(api, port) {
         Some(wanted) => make(api, wanted.group, wanted.resource, wanted.doc).await,
         None => Ok(()),

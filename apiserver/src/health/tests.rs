@@ -226,7 +226,7 @@ async fn a_faulty_server_leaves_service_for_a_healthy_voter_of_an_older_release(
     let older = server
         .another_with("older", |parts| {
             // It then writes no Lease of its own.
-            parts.addresses.default = "older.test:1".into();
+            parts.addresses.default = "localhost:1".into();
         })
         .await;
     let (dir, pair) = (

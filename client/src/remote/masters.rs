@@ -19,6 +19,8 @@ pub const ENDPOINTS: &str = "/api/v1/namespaces/default/endpoints/kubernetes";
 
 /// The annotation of the Endpoints that holds the masters' virtual IP.
 const VIRTUAL_IP: &str = "trireme.io/virtual-ip";
+/// The annotation that maps IP addresses to the host names in the masters' certificates, in JSON.
+const HOST_NAMES: &str = "trireme.io/host-names";
 
 /// Between two looks: masters seldom come, and 5000 nodes ask 80 times a second.
 const INTERVAL: Duration = Duration::from_secs(60);
@@ -30,15 +32,18 @@ const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Where the API servers are that Endpoints name, each `https://HOST:PORT`.
 pub fn urls(endpoints: &Value) -> Vec<String> {
+    let names = endpoints["metadata"]["annotations"][HOST_NAMES].as_str();
+    let names: &Value = &serde_json::from_str(names.unwrap_or_default()).unwrap_or_default();
     let subsets = endpoints["subsets"].as_array().into_iter().flatten();
     let of_subset = |subset: &Value| {
         let port = subset["ports"][0]["port"].as_u64().unwrap_or(443);
         let addresses = subset["addresses"].as_array().cloned().unwrap_or_default();
         let addresses = addresses.into_iter().filter_map(move |one| {
             let ip = one["ip"].as_str()?;
-            Some(match ip.contains(':') {
-                true => format!("https://[{ip}]:{port}"),
-                false => format!("https://{ip}:{port}"),
+            let host = names[ip].as_str().unwrap_or(ip);
+            Some(match host.contains(':') {
+                true => format!("https://[{host}]:{port}"),
+                false => format!("https://{host}:{port}"),
             })
         });
         addresses.collect::<Vec<_>>()

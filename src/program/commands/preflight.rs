@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::io::ErrorKind;
-use std::net::TcpListener;
+use std::net::{IpAddr, TcpListener};
 
 use anyhow::{Context, Result, bail, ensure};
 use api::values::ip::Cidr;
@@ -11,7 +11,7 @@ use deploy::master::{Master, MasterError, Shared, address, network};
 
 use crate::base::output::{chain, complain};
 use crate::cli::NetworkChecks;
-use crate::roles::validate;
+use crate::roles::{apiserver, validate};
 
 /// Rejects an `--address` that is not this machine's.
 pub(super) fn own_address(host: &str, checks: NetworkChecks) -> Result<()> {
@@ -94,14 +94,22 @@ fn warn_of_other_addresses(master: &Master, config: &ServerConfig) -> Result<()>
     Ok(())
 }
 
-/// Only a warning: other masters may advertise IP addresses.
+/// Only a warning: the fallback is right on a machine with one network.
 fn warn_of_host_name(config: &ServerConfig) {
     let advertised = config.api.advertise_api_urls.first();
-    if let Some(url) = advertised.filter(|url| url.ip().is_none()) {
+    let Some(host) = advertised
+        .filter(|url| url.ip().is_none())
+        .map(|url| &url.host)
+    else {
+        return;
+    };
+    if address::resolve(host).is_ok_and(|found| found.iter().all(IpAddr::is_loopback)) {
+        let effect = match apiserver::machine_ip(&config.api).filter(|_| host != "localhost") {
+            Some(ip) => format!("will reach this master at {ip}"),
+            None => "cannot reach this master".into(),
+        };
         warn(format!(
-            "{} is a host name. Pods reach the API only through masters whose --address is an IP address; \
-             --names adds host names to their certificates",
-            url.host
+            "{host} is a loopback address on this machine, so pods {effect}. To change that, correct --address or /etc/hosts"
         ));
     }
 }

@@ -3,6 +3,7 @@
 mod access;
 mod options;
 
+use std::net::IpAddr;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 use std::sync::Arc;
@@ -187,6 +188,12 @@ pub(crate) async fn start(
         listener: socket,
         encryption,
     })
+}
+
+/// The address that the API listens on; for a wildcard, the source address of the default route.
+pub(crate) fn machine_ip(config: &ApiConfig) -> Option<IpAddr> {
+    let bound = config.listen_api_url.ip().filter(|ip| !ip.is_unspecified());
+    bound.or_else(|| node::default_node_ips().ok()?.first().copied())
 }
 
 /// Loads all that [`start`] loads, and serves nothing.

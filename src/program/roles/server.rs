@@ -183,6 +183,7 @@ async fn serve(
     serving.api().placement.get_or_init(|| Placement {
         zone: config.store.zone.clone(),
         virtual_ip: config.vip.vip,
+        machine_ip: apiserver::machine_ip(&config.api),
         is_read_replica: config.store.learner,
     });
     let control_plane = ControlPlane::start(

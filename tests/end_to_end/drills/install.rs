@@ -1,6 +1,8 @@
 //! Setting up masters and nodes, as `docs/machines.md` describes it.
 
+use super::restore::endpoints;
 use super::{Host, Site, drill};
+use crate::support::until;
 
 /// A CA and a service account key as kubeadm writes them: RSA in PKCS #1.
 const KUBEADM_PKI: &str = "
@@ -124,5 +126,48 @@ fn progress_is_shown_on_a_terminal_only() {
             lines.starts_with("error: ") && !lines.contains('\x1b'),
             "{lines:?}"
         );
+    });
+}
+
+#[test]
+fn masters_with_host_names_are_endpoints() {
+    drill(|site: &Site| {
+        let [m1, m2] = ["m1", "m2"].map(|name| site.host(name));
+        m1.sh("printf '10.0.0.1 m1\\n10.0.0.2 m2\\n' >/etc/hosts");
+        // As Debian's installer writes it.
+        m2.sh("printf '10.0.0.1 m1\\n127.0.1.1 m2\\n' >/etc/hosts; ip route replace default via 10.0.0.254");
+        m1.sh("trireme init --address m1 --api-port 7443 --node --hollow");
+        m1.start();
+        // As a pod connects.
+        let kubectl = m1.kubectl().with(&[
+            "--server=https://10.0.0.1:7443",
+            "--tls-server-name=10.96.0.1",
+        ]);
+        kubectl.shows(
+            &["service", "kubernetes"],
+            "{.spec.ports[0].targetPort}",
+            "7443",
+        );
+        let _node = m1.spawn("exec trireme node --config /etc/trireme/node.yaml");
+        kubectl.prints(&["get", "node", "m1"], "control-plane");
+
+        let join = m1
+            .sh("trireme token create --master")
+            .replace("ADDRESS", "m2");
+        let printed = m2.sh(&format!("{} --api-port 7443 2>&1", join.trim()));
+        assert!(
+            printed.contains("reach this master at 10.0.0.2"),
+            "{printed}"
+        );
+        m2.start();
+        until("both are endpoints", || {
+            endpoints(&kubectl) == "10.0.0.1 10.0.0.2"
+        });
+        until("the node knows the second master by name", || {
+            m1.succeeds("grep https://m2:7443 /etc/trireme/node.kubeconfig")
+        });
+        until("status does too", || {
+            m1.succeeds("trireme status | grep https://m2:7443")
+        });
     });
 }

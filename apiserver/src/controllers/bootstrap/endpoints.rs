@@ -1,7 +1,7 @@
 //! The endpoints of the Service `kubernetes`: all live API servers.
 //!
 //! Each renews an identity Lease with its address and its faults. Any server deletes an expired Lease, and with it the
-//! address. A server that advertises a host name is no endpoint, but has a Lease too, by which its peers find it.
+//! address. The Endpoints also carry the advertised host names, since a server's certificate may lack its IP address.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -11,11 +11,12 @@ use std::time::Duration;
 use api::doc::{Doc, New};
 use api::metadata;
 use api::values::time::Precision;
+use futures::future::join;
 use seams::lock;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use crate::controllers::bootstrap::{object, remove, write};
+use crate::controllers::bootstrap::{object, own_endpoint, remove, write};
 use crate::error::Outcome;
 use crate::health::reported_faults;
 use crate::instance::Api;
@@ -29,44 +30,43 @@ const IDENTITY: (&str, &str) = ("apiserver.kubernetes.io/identity", "kube-apiser
 const ZONE: &str = "trireme.io/zone";
 /// The annotation of a lease, and of the Endpoints, that holds the virtual IP.
 const VIRTUAL_IP: &str = "trireme.io/virtual-ip";
+/// The annotation of a lease that holds the `IP:PORT` of a server that advertises a host name.
+const ENDPOINT: &str = "trireme.io/endpoint";
+/// The annotation of the Endpoints that maps IP addresses to advertised host names, in JSON.
+const HOST_NAMES: &str = "trireme.io/host-names";
 /// Between two renewals.
 const INTERVAL: Duration = Duration::from_secs(4);
 /// How long a server that stops may take to say so.
 const FAREWELL: Duration = Duration::from_secs(1);
 
-/// The addresses of the servers, each with the zones of the servers behind it; the empty zone is none.
-type Servers = BTreeMap<SocketAddr, BTreeSet<String>>;
+type Servers = BTreeMap<SocketAddr, Endpoint>;
+
+/// The servers behind one address.
+#[derive(Default)]
+struct Endpoint {
+    /// The empty zone is none.
+    zones: BTreeSet<String>,
+    host_names: BTreeSet<String>,
+}
 
 /// Keeps the lease of this server and the addresses of all, until the tasks end. The first renewal that can succeed
 /// follows `namespaces_exist`, so that a node which joins a new cluster finds the addresses.
 pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
     let (api, owner) = (api.clone(), api.tasks.clone());
-    let address = api.addresses.default.parse::<SocketAddr>().ok();
-    if address.is_none() {
-        let address = &api.addresses.default;
-        tracing::warn!(
-            address,
-            "the advertised address is not an IP address; this API server is not an \
-             endpoint of the Service default/kubernetes"
-        );
-    }
     owner.supervise("apiserver-lease", move |domain| {
-        run(api.clone(), address, namespaces_exist.clone(), domain)
+        run(api.clone(), namespaces_exist.clone(), domain)
     });
 }
 
-async fn run(
-    api: Arc<Api>,
-    address: Option<SocketAddr>,
-    namespaces_exist: Arc<Notify>,
-    tasks: seams::Tasks,
-) {
+async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, tasks: seams::Tasks) {
+    let (resolved, mut endpoint) = watch::channel(api.addresses.default.parse::<SocketAddr>().ok());
     let kept = async {
         let (mut latency, mut is_woken) = (Duration::ZERO, false);
         loop {
             let started = Instant::now();
             let next = started + api.seams.clock.until_tick(INTERVAL);
-            let mut outcome = renew(&api, &reported_faults(&api, latency)).await;
+            let address = *endpoint.borrow_and_update();
+            let mut outcome = renew(&api, address, &reported_faults(&api, latency)).await;
             latency = started.elapsed();
             if outcome.is_ok() {
                 outcome = reconcile(&api, address).await;
@@ -76,11 +76,16 @@ async fn run(
             }
             tokio::select! {
                 () = sleep_until(next) => {}
+                Ok(()) = endpoint.changed() => {}
                 () = namespaces_exist.notified(), if !is_woken => is_woken = true,
             }
         }
     };
-    tasks.token().run_until_cancelled(kept).await;
+    let resolving = own_endpoint::follow_host_name(&api, &resolved);
+    tasks
+        .token()
+        .run_until_cancelled(join(kept, resolving))
+        .await;
     // Should the store be gone already, others notice soon enough.
     let _ = timeout(FAREWELL, leave(&api)).await;
 }
@@ -101,7 +106,7 @@ async fn reconcile(api: &Arc<Api>, own: Option<SocketAddr>) -> Outcome<()> {
     let own_zone = api.placement.get().cloned().unwrap_or_default().zone;
     let mut addresses = Servers::new();
     if let Some(own) = own {
-        addresses.insert(own, [own_zone].into());
+        add_endpoint(&mut addresses, own, &api.addresses.default, &own_zone);
     }
     let now = Instant::now();
     let leases = leases(api.objects());
@@ -155,23 +160,32 @@ fn annotate(doc: &mut Doc, key: &'static str, value: &str) {
 }
 
 fn add_server(servers: &mut Servers, lease: &Doc) {
-    let annotations = At::root(lease).path(&["metadata", "annotations"]);
-    let text = |key| annotations.entry(key).map(|value| value.str().to_string());
-    if let Some(address) = text(ADDRESS).and_then(|address| address.parse().ok()) {
-        let zone = text(ZONE).unwrap_or_default();
-        servers.entry(address).or_default().insert(zone);
+    let advertised = annotation(lease, ADDRESS);
+    if let Ok(address) = advertised
+        .parse()
+        .or_else(|_| annotation(lease, ENDPOINT).parse())
+    {
+        add_endpoint(servers, address, advertised, annotation(lease, ZONE));
     }
+}
+
+fn add_endpoint(servers: &mut Servers, address: SocketAddr, advertised: &str, zone: &str) {
+    let endpoint = servers.entry(address).or_default();
+    endpoint.zones.insert(zone.into());
+    endpoint
+        .host_names
+        .extend(own_endpoint::host_name(advertised).map(|(host, _)| host.to_string()));
 }
 
 /// The zone of an address, if all servers behind it have the same.
 fn zone_of(servers: &Servers, ip: IpAddr) -> Option<&str> {
     let behind = servers.iter().filter(|(address, _)| address.ip() == ip);
-    let mut zones = behind.flat_map(|(_, zones)| zones);
+    let mut zones = behind.flat_map(|(_, endpoint)| &endpoint.zones);
     let first = zones.next().filter(|zone| !zone.is_empty())?;
     zones.all(|zone| zone == first).then_some(first.as_str())
 }
 
-async fn renew(api: &Arc<Api>, faults: &Faults) -> Outcome<()> {
+async fn renew(api: &Arc<Api>, endpoint: Option<SocketAddr>, faults: &Faults) -> Outcome<()> {
     let name = format!("{PREFIX}{}", api.name);
     let live = api
         .objects()
@@ -187,6 +201,12 @@ async fn renew(api: &Arc<Api>, faults: &Faults) -> Outcome<()> {
     let virtual_ip = placement.virtual_ip.map(|ip| ip.to_string());
     let faults = (!placement.is_read_replica).then(|| serde_json::json!(faults).to_string());
     annotate(&mut doc, ADDRESS, &api.addresses.default);
+    let resolved = endpoint.filter(|_| own_endpoint::host_name(&api.addresses.default).is_some());
+    annotate(
+        &mut doc,
+        ENDPOINT,
+        &resolved.map(|one| one.to_string()).unwrap_or_default(),
+    );
     annotate(&mut doc, ZONE, &placement.zone);
     annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
     annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
@@ -218,6 +238,17 @@ async fn publish(api: &Arc<Api>, addresses: &Servers) -> Outcome<()> {
     if let Some(ip) = virtual_ip(api) {
         annotate(&mut endpoints, VIRTUAL_IP, &ip.to_string());
     }
+    let names: BTreeMap<String, &String> = addresses
+        .iter()
+        .filter_map(|(address, one)| Some((address.ip().to_string(), one.host_names.first()?)))
+        .collect();
+    if !names.is_empty() {
+        annotate(
+            &mut endpoints,
+            HOST_NAMES,
+            &serde_json::json!(names).to_string(),
+        );
+    }
     replace(api, "", "endpoints", "subsets", endpoints).await?;
     replace(
         api,
@@ -242,11 +273,17 @@ async fn replace(
     };
     let mut doc = live.doc();
     let shown = |doc: &Doc| essence(At::root(doc).get(key));
-    let virtual_ip = annotation(&wanted, VIRTUAL_IP);
-    if shown(&doc) == shown(&wanted) && annotation(&doc, VIRTUAL_IP) == virtual_ip {
+    let annotations = [VIRTUAL_IP, HOST_NAMES].map(|key| (key, annotation(&wanted, key)));
+    if shown(&doc) == shown(&wanted)
+        && annotations
+            .iter()
+            .all(|&(key, value)| annotation(&doc, key) == value)
+    {
         return Ok(());
     }
-    annotate(&mut doc, VIRTUAL_IP, virtual_ip);
+    for (key, value) in annotations {
+        annotate(&mut doc, key, value);
+    }
     if let Some(value) = wanted.root().get(key) {
         let copy = doc.graft(value);
         let top = doc.top();
