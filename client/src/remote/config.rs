@@ -66,7 +66,7 @@ pub struct Config {
     pub proxy_url: Option<String>,
     /// How soon dead servers are noticed.
     pub timings: Timings,
-    /// Whether it polls for new masters every few seconds while it knows fewer than three servers. Too costly for all nodes.
+    /// Whether it watches for new masters, besides polling once a minute.
     pub discovers_eagerly: bool,
 }
 

@@ -2,11 +2,14 @@
 //! that were there when it started: the Endpoints of the service `kubernetes` name every API server that lives.
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::StreamExt;
 use kube::client::Client;
-use seams::{Rng, Seams, Tasks};
+use kube::core::WatchEvent;
+use seams::{Backoff, Rng, Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -24,9 +27,10 @@ const HOST_NAMES: &str = "trireme.io/host-names";
 
 /// Between two looks: masters seldom come, and 5000 nodes ask 80 times a second.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// The same for a client that discovers eagerly, until it knows a cluster that can lose a master.
-const EAGER_INTERVAL: Duration = Duration::from_secs(2);
-const REDUNDANT_SERVERS: usize = 3;
+/// Before each watch of a client that discovers eagerly.
+const WATCH_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(8));
+const WATCH: &str =
+    "/api/v1/namespaces/default/endpoints?watch=true&fieldSelector=metadata.name%3Dkubernetes";
 /// For an answer.
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -132,9 +136,41 @@ async fn poll(
             }
             Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
         }
-        let is_urgent = is_eager && sender.borrow().len() < REDUNDANT_SERVERS;
-        sleep(rng.jitter(if is_urgent { EAGER_INTERVAL } else { INTERVAL })).await;
+        let known = sender.borrow().clone();
+        tokio::select! {
+            biased;
+            () = sleep(rng.jitter(INTERVAL)) => {}
+            () = changed(&client, &known, &*rng), if is_eager => {}
+        }
     }
+}
+
+/// Returns once the Endpoints call for other servers than the `known` ones. The caller sets the deadline.
+async fn changed(client: &Client, known: &[String], rng: &dyn Rng) {
+    let mut backoff = WATCH_BACKOFF;
+    loop {
+        sleep(backoff.next(rng)).await;
+        match watch_once(client, known).await {
+            Ok(true) => return,
+            Ok(false) => {}
+            Err(error) => tracing::debug!(%error, "cannot watch the API server endpoints"),
+        }
+    }
+}
+
+/// False if the watch ended without such a change. Its first event is the current state.
+async fn watch_once(client: &Client, known: &[String]) -> Result<bool, kube::Error> {
+    let request = http::Request::get(WATCH).body(Vec::new());
+    let request = request.map_err(kube::Error::HttpError)?;
+    let mut events = pin!(client.request_events::<Value>(request).await?);
+    while let Some(event) = events.next().await {
+        if let WatchEvent::Added(found) | WatchEvent::Modified(found) = event?
+            && next_servers(known, urls(&found), virtual_url(&found)) != known
+        {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 #[cfg(test)]
@@ -216,5 +252,23 @@ mod tests {
         let client = Client::new(transport(service), "default");
         let known = ["https://a:1".to_string()];
         assert_eq!(look(&client, &known).await.unwrap(), known);
+    }
+
+    #[tokio::test]
+    async fn a_watch_reports_a_new_master() {
+        let one = Server::start().await;
+        let (client, known) = (
+            crate::testing::client(&one),
+            ["https://192.0.2.1:6443".to_string()],
+        );
+        let watched = async {
+            assert!(watch_once(&client, &known).await.unwrap());
+            look(&client, &known).await.unwrap()
+        };
+        let (found, _two) = tokio::join!(
+            timeout(INTERVAL, watched),
+            one.another_at("two", "192.0.2.2:6443")
+        );
+        assert_eq!(found.unwrap()[1..], ["https://192.0.2.2:6443"]);
     }
 }
