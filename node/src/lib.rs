@@ -63,4 +63,5 @@ mod test_node;
 mod tunnel;
 mod volumes;
 
+pub use machine::excess_reservation;
 pub use network::default_node_ips;

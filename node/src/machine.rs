@@ -100,6 +100,23 @@ impl Machine {
     }
 }
 
+/// Describes the first entry of `system_reserved` that exceeds this machine's capacity. Blocks.
+///
+/// # Errors
+/// If the machine's facts cannot be read.
+pub fn excess_reservation(config: &Config) -> io::Result<Option<String>> {
+    let machine = Machine::detect(config)?;
+    Ok(config.system_reserved.iter().find_map(|(name, text)| {
+        let capacity = match name.as_str() {
+            "pid" => machine.max_pids,
+            _ => amount_of(&machine.capacity, name),
+        };
+        let shown = quantity(name, capacity).0;
+        (amount(name, text) > capacity)
+            .then(|| format!("{name}={text} exceeds this machine's capacity of {shown}"))
+    }))
+}
+
 /// Converts a measurement to an amount.
 pub(crate) fn signed(value: u64) -> i64 {
     value.try_into().unwrap_or(i64::MAX)

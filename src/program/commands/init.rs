@@ -50,7 +50,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
     }
     let master = master.inheriting(&Shared::default())?;
     start::check(&arguments.setup)?;
-    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine)?;
+    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine, arguments.checks)?;
     let receipt = match receipt.of_member(&master.dir)? {
         Some(earlier) => {
             if receipt.compare(&earlier) == Repetition::OtherAccess {

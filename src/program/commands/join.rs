@@ -68,7 +68,7 @@ async fn join_master(
     receipt: Receipt,
 ) -> Result<()> {
     let master = init::master(&arguments.machine)?;
-    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine)?;
+    let node = NodeSetup::on_master(&arguments.setup, &arguments.machine, arguments.checks)?;
     let receipt = match receipt.of_member(&master.dir)? {
         Some(earlier) => {
             if receipt.compare(&earlier) == Repetition::OtherAccess {
@@ -117,7 +117,7 @@ async fn join_node(
         .address
         .as_deref()
         .map_or(Ok(()), address::validate)?;
-    let node = NodeSetup::joining(flags, machine)?;
+    let node = NodeSetup::joining(flags, machine, arguments.checks)?;
     let (name, kind) = (node.name().to_string(), node.kind());
     let dir = &absolute(&machine.dir).context("cannot find the current directory")?;
     receipt.ignore("--set");

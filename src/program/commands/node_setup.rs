@@ -18,7 +18,8 @@ use serde_yaml_ng::{Mapping, Value};
 use crate::base::output::complain;
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
-use crate::cli::{MachineArguments, SetupArguments};
+use crate::cli::{MachineArguments, NetworkChecks, SetupArguments};
+use crate::commands::preflight::ensure_local;
 
 const RUNTIME: &str = "container-runtime-endpoint";
 
@@ -43,13 +44,14 @@ impl NodeSetup {
     pub(crate) fn on_master(
         flags: &SetupArguments,
         machine: &MachineArguments,
+        network: NetworkChecks,
     ) -> Result<Option<NodeSetup>> {
         if flags.node {
             let data_dir = match deploy::master::is_complete(&machine.dir) {
                 true => ThisMaster::open(&machine.dir)?.config.store.data_dir,
                 false => absolute(&machine.data_dir)?,
             };
-            return NodeSetup::new(flags, machine, &[], Some(data_dir)).map(Some);
+            return NodeSetup::new(flags, machine, &[], Some(data_dir), network).map(Some);
         }
         let given = [
             ("--node-labels", !flags.node_labels.is_empty()),
@@ -69,7 +71,11 @@ impl NodeSetup {
     }
 
     /// The node of a machine that joins with a node's token. With `--node` it belongs to the master that is there.
-    pub(crate) fn joining(flags: &SetupArguments, machine: &MachineArguments) -> Result<NodeSetup> {
+    pub(crate) fn joining(
+        flags: &SetupArguments,
+        machine: &MachineArguments,
+        network: NetworkChecks,
+    ) -> Result<NodeSetup> {
         let master = flags.node.then(|| ThisMaster::find_in(&machine.dir));
         let data_dir = match master.transpose()? {
             Some(Some(master)) => Some(master.config.store.data_dir),
@@ -80,7 +86,7 @@ impl NodeSetup {
             }
             None => None,
         };
-        NodeSetup::new(flags, machine, &machine.set, data_dir)
+        NodeSetup::new(flags, machine, &machine.set, data_dir, network)
     }
 
     /// The name of the Node.
@@ -119,6 +125,7 @@ impl NodeSetup {
         machine: &MachineArguments,
         set: &[(String, String)],
         master_data_dir: Option<PathBuf>,
+        network: NetworkChecks,
     ) -> Result<NodeSetup> {
         let dir = absolute(&machine.dir).context("cannot find the current directory")?;
         let stored = deploy::node::read_settings(&dir)?;
@@ -132,6 +139,14 @@ impl NodeSetup {
         if let Some((key, flag)) = DERIVED.into_iter().find(|(key, _)| own.contains_key(*key)) {
             return Err(invalid(key, format!("it cannot be set here: use {flag}")));
         }
+        // What an installed node runs with must not block other changes.
+        let is_new = |key: &str| {
+            !is_installed
+                || own
+                    .get(key)
+                    .is_some_and(|value| settings.get(key) != Some(value))
+        };
+        let (has_new_ip, has_new_reservation) = (is_new("node-ip"), is_new("system-reserved"));
         let mut changes = own.clone();
         settings.extend(own);
         let current: NodeConfig = serde_yaml_ng::from_value(Value::Mapping(settings))?;
@@ -143,6 +158,16 @@ impl NodeSetup {
         let text = deploy::node::edited_settings(&dir, &changes)?;
         let config = load(&text)?;
         checks::validate(&config)?;
+        if has_new_ip && config.agent.container_runtime_endpoint.is_some() {
+            // The command checks `--address` itself.
+            let ips = config.agent.node_ip.iter().map(IpAddr::to_string);
+            for ip in ips.filter(|ip| machine.address.as_ref() != Some(ip)) {
+                ensure_local("node-ip", &ip, network)?;
+            }
+        }
+        if has_new_reservation {
+            checks::reservations(&config)?;
+        }
         let is_unchanged = is_installed && stored.as_ref() == Some(&text);
         let setup = NodeSetup { dir, text, config };
         if !flags.hollow && !is_unchanged {

@@ -16,13 +16,18 @@ use crate::roles::{apiserver, validate};
 /// Rejects an `--address` that is not this machine's.
 pub(super) fn own_address(host: &str, checks: NetworkChecks) -> Result<()> {
     address::validate(host)?;
+    ensure_local("--address", host, checks)
+}
+
+/// Rejects the value of a flag or setting unless it is an address of this machine.
+pub(super) fn ensure_local(name: &str, host: &str, checks: NetworkChecks) -> Result<()> {
     let own = address::of_machine().context("cannot list this machine's addresses")?;
     let problem = match address::resolve(host) {
         Ok(found) if found.iter().any(|ip| ip.is_loopback() || own.contains(ip)) => return Ok(()),
         Ok(_) => format!("is not an address of this machine, which has {own:?}"),
         Err(error) => format!("cannot be resolved: {error}"),
     };
-    reject(format!("--address {host} {problem}"), checks)
+    reject(format!("{name} {host} {problem}"), checks)
 }
 
 /// Checks a master whose files have just been written, and prints warnings.

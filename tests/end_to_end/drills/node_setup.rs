@@ -40,6 +40,22 @@ fn invalid_node_flags_and_pools_change_nothing() {
             fails(format!("{init} --node --hollow {flags}"), message);
             fails(format!("{join} --hollow {flags}"), message);
         }
+        for (setting, message) in [
+            (
+                "node-ip=10.0.0.9",
+                "node-ip 10.0.0.9 is not an address of this machine",
+            ),
+            ("system-reserved=memory=1Pi", "memory=1Pi exceeds"),
+            ("system-reserved=cpu=9999", "cpu=9999 exceeds"),
+            ("system-reserved=pid=99999999", "pid=99999999 exceeds"),
+            // These pass, and reach the check of the runtime.
+            ("node-ip=10.0.0.9 --skip-network-checks", "cannot run pods"),
+            ("system-reserved=cpu=500m,pid=100", "cannot run pods"),
+        ] {
+            let flags = format!("--container-runtime-endpoint /absent --node-set {setting}");
+            fails(format!("{init} --node {flags}"), message);
+            fails(format!("{join} {flags}"), message);
+        }
         fails(format!("{join} --node"), "it is for masters");
         for (flags, message) in [
             ("--node-labels a=b", "only with --node"),

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::Result;
+use anyhow::{Context, Result};
 use api::name::{label_key, label_value};
 use apiserver::admission::is_label_forbidden_to_nodes;
 use deploy::config::{Label, NodeConfig};
@@ -37,6 +37,17 @@ pub(super) fn validate(config: &NodeConfig) -> Result<()> {
         parsed.map_err(|why| invalid("client-ca-file", format!("{}: {why}", path.display())))?;
     }
     Ok(())
+}
+
+/// Rejects reservations of a real node that this machine cannot make.
+pub(super) fn reservations(config: &NodeConfig) -> Result<()> {
+    let agent = node::agent::config(config)?;
+    let Some(agent) = agent.filter(|agent| !agent.system_reserved.is_empty()) else {
+        return Ok(());
+    };
+    let excess =
+        ::node::excess_reservation(&agent).context("cannot read this machine's capacity")?;
+    excess.map_or(Ok(()), |why| Err(invalid("system-reserved", why)))
 }
 
 /// The key, value and effect of `KEY=VALUE:EFFECT` or `KEY:EFFECT`.
