@@ -1,8 +1,10 @@
 //! What `init` and `join` check before they set up a master: its settings, and whether they fit this machine.
 
 use std::fmt::Display;
+use std::fs::File;
 use std::io::ErrorKind;
 use std::net::{IpAddr, TcpListener};
+use std::path::Path;
 
 use anyhow::{Context, Result, bail, ensure};
 use api::values::ip::Cidr;
@@ -49,11 +51,47 @@ pub(super) fn new_master(
         if config.store.join.is_empty() {
             service_range_sizes(config, checks)?;
         }
+        if let Some(problem) = audit_log_problem(config) {
+            // A joining master cannot choose the path, and must be able to replace a lost one.
+            ensure!(!config.store.join.is_empty(), "{problem}");
+            warn(problem);
+        }
         warn_of_other_addresses(master, config)?;
         warn_of_host_name(config);
         listeners(config, checks)
     };
     check().map_err(|error| MasterError::Rejected(chain(&error)))
+}
+
+/// Checks the part of the path that exists, since the master creates the rest.
+pub(super) fn unwritable(path: &Path) -> Option<String> {
+    let dir = path.ancestors().find(|dir| dir.exists())?;
+    let error = tempfile::tempfile_in(dir).err()?;
+    Some(format!(
+        "cannot write to the directory {} ({})",
+        dir.display(),
+        error.kind()
+    ))
+}
+
+/// A master runs with an unwritable audit log, and drops the events.
+fn audit_log_problem(config: &ServerConfig) -> Option<String> {
+    // A relative path depends on where the master starts, and `-` is standard output.
+    let path = config
+        .api
+        .audit_log_path
+        .as_deref()
+        .filter(|path| path.is_absolute())?;
+    let why = match path.metadata() {
+        Ok(found) if found.is_file() || found.is_dir() => {
+            let error = File::options().append(true).open(path).err()?;
+            format!("cannot write to {} ({})", path.display(), error.kind())
+        }
+        // Opening a pipe would block.
+        Ok(_) => return None,
+        Err(_) => unwritable(path)?,
+    };
+    Some(format!("audit-log-path: {why}"))
 }
 
 /// Requires 8 addresses, as kube-apiserver does.

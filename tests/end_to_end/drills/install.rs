@@ -31,6 +31,12 @@ fn init_rejects_bad_input_and_writes_nothing() {
                 "--set service-cluster-ip-range=10.43",
                 "service-cluster-ip-range: ",
             ),
+            (
+                "--set audit-log-path=/proc/a/log",
+                "audit-log-path: cannot write to the directory /proc",
+            ),
+            ("--set audit-log-path=/etc/passwd/log", "not a directory"),
+            ("--set audit-log-path=/var", "is a directory"),
             ("--config named.yaml", "use --name"),
             ("--config broken.yaml", "broken.yaml"),
             ("--authorities empty", "empty/ca.crt"),

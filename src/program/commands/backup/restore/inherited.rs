@@ -15,6 +15,7 @@ use services::archive::{self, S3Options, Target};
 use tokio::time::timeout;
 
 use crate::base::output::{chain, complain, say};
+use crate::commands::preflight::unwritable;
 
 /// For a name server or an S3 service. Their failures are only warnings.
 const REMOTE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -152,17 +153,6 @@ fn target_problem(dir: &Path) -> Option<String> {
         complain(&format!("warning: backup-target: {warning}"));
     }
     None
-}
-
-/// Checks the part of the path that exists, since the master creates the rest.
-fn unwritable(path: &Path) -> Option<String> {
-    let dir = path.ancestors().find(|dir| dir.exists())?;
-    let error = tempfile::tempfile_in(dir).err()?;
-    Some(format!(
-        "cannot write to the directory {} ({})",
-        dir.display(),
-        error.kind()
-    ))
 }
 
 /// The paths in the encryption configuration. Abstract sockets have none.
