@@ -1,4 +1,4 @@
-//! What `init` and `join` check before they set up a master: its settings, and whether they fit this machine.
+//! What commands check before they set up a master: its settings, and whether they fit this machine.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -61,6 +61,28 @@ pub(super) fn new_master(
         listeners(config, checks)
     };
     check().map_err(|error| MasterError::Rejected(chain(&error)))
+}
+
+/// The same for a restore or a migration. Only settings that would stop the master are errors: the cluster has lived
+/// with its own, and the address may move to this machine later.
+pub(super) fn restored_master(master: &Master, config: &ServerConfig) -> Result<(), MasterError> {
+    validate::startable(config).map_err(|error| {
+        MasterError::Rejected(format!("{}\nThe master would not start, so nothing was changed. --set KEY=VALUE replaces a setting", chain(&error)))
+    })?;
+    let lenient = NetworkChecks {
+        skip_network_checks: true,
+    };
+    let checked = [
+        own_address(&master.address, lenient),
+        validate::settings(config, Some(config)).map(|found| found.iter().for_each(warn)),
+        listeners(config, lenient),
+    ];
+    let problems = checked
+        .into_iter()
+        .filter_map(|one| Some(chain(&one.err()?)));
+    problems.chain(audit_log_problem(config)).for_each(warn);
+    warn_of_host_name(config);
+    Ok(())
 }
 
 /// Checks the part of the path that exists, since the master creates the rest.

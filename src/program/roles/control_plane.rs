@@ -7,7 +7,7 @@
 mod exited;
 mod extenders;
 mod locality;
-mod pools;
+pub(super) mod pools;
 pub(crate) mod settings;
 mod term;
 #[cfg(test)]
@@ -128,7 +128,7 @@ pub(super) fn validate(config: &ServerConfig, seams: &Seams) -> Result<()> {
     let wanted = &config.control_plane.controllers;
     settings::check(CONTROLLERS, &wanted.controllers)?;
     settings::master_controllers(config, seams)?;
-    pools::validate(config)?;
+    pools::settings(config)?;
     if let (Some(cert), Some(key)) = (
         &wanted.cluster_signing_cert_file,
         &wanted.cluster_signing_key_file,

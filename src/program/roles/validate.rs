@@ -19,14 +19,11 @@ pub(crate) fn settings(
     config: &ServerConfig,
     accepted: Option<&ServerConfig>,
 ) -> Result<Vec<String>> {
-    // The caller may be in a runtime, where another cannot be dropped.
-    let loaded = std::thread::scope(|scope| scope.spawn(|| load_files(config)).join());
-    loaded.map_err(|_| anyhow!("the validation of the settings panicked"))??;
+    startable(config)?;
+    control_plane::pools::validate(config)?;
     let known = accepted.map(network::overlaps).unwrap_or_default();
     let overlaps = network::overlaps(config).into_iter();
-    let (old, mut problems): (Vec<_>, Vec<_>) =
-        overlaps.partition(|overlap| known.contains(overlap));
-    problems.extend(network::port_conflicts(config));
+    let (old, problems): (Vec<_>, Vec<_>) = overlaps.partition(|overlap| known.contains(overlap));
     if !problems.is_empty() {
         return Err(ConfigError::Unusable(problems).into());
     }
@@ -36,6 +33,18 @@ pub(crate) fn settings(
             .map(|one| format!("{}: {}", one.key, one.message)),
     );
     Ok(warnings)
+}
+
+/// The part of [`settings`] that a master cannot start without.
+pub(crate) fn startable(config: &ServerConfig) -> Result<()> {
+    // The caller may be in a runtime, where another cannot be dropped.
+    let loaded = std::thread::scope(|scope| scope.spawn(|| load_files(config)).join());
+    loaded.map_err(|_| anyhow!("the validation of the settings panicked"))??;
+    let conflicts = network::port_conflicts(config);
+    match conflicts.is_empty() {
+        true => Ok(()),
+        false => Err(ConfigError::Unusable(conflicts).into()),
+    }
 }
 
 fn load_files(config: &ServerConfig) -> Result<()> {

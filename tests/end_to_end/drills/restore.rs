@@ -74,6 +74,14 @@ fn one_file_and_one_secret_restore_a_control_plane() {
                 "monday.backup --secret-file backup.secret --set goaway-chance=1",
                 "goaway-chance",
             ),
+            (
+                "monday.backup --secret-file backup.secret --set audit-policy-file=wrong.secret",
+                "would not start",
+            ),
+            (
+                "monday.backup --secret-file backup.secret --api-port 2380",
+                "port 2380 is also",
+            ),
         ] {
             let printed = new.fails(&restore(arguments));
             assert!(printed.contains(error), "{arguments}: {printed}");
@@ -171,7 +179,12 @@ fn a_backup_without_keys_restores_with_a_copy_of_pki() {
         );
         assert!(new.fails(&restore).contains("pass --authorities"));
         assert_untouched(&new);
-        new.sh(&format!("{restore} --authorities old/pki"));
+        // A master starts with these, although `init` rejects them.
+        let odd = "--set load-balancer-pools=10.0.0.0/28 --set audit-log-path=/proc/log";
+        let printed = new.sh(&format!("{restore} --authorities old/pki {odd} 2>&1"));
+        for warning in ["overlaps this master's address", "warning: audit-log-path"] {
+            assert!(printed.contains(warning), "{printed}");
+        }
         new.start();
         new.wait_ready();
         let server = format!("--server=https://{}:6443", new.address);

@@ -33,7 +33,7 @@ use crate::base::output::{complain, say};
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{DEFAULT_MEMBER, MACHINE_DIR, MachineArguments, NewCluster, RestoreArguments};
-use crate::commands::{init, start};
+use crate::commands::{init, preflight, start};
 
 const ENCRYPTION_SETTING: &str = "encryption-provider-config";
 
@@ -219,7 +219,9 @@ fn create_master(
     let created = write(&mut source, fingerprint, &target, cluster).and_then(|written| {
         let missing = source.missing()?.join(" and the ");
         accept((!missing.is_empty()).then_some(missing.as_str()))?;
-        master.create(shared, Start::Restored)?;
+        master.create_validated(shared, Start::Restored, |config| {
+            preflight::restored_master(&master, config)
+        })?;
         Ok(written)
     });
     let (restored, first) = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;

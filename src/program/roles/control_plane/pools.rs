@@ -19,8 +19,7 @@ pub(super) fn settings(config: &ServerConfig) -> Result<Option<Settings>, Config
 }
 
 /// Rejects pools that would give a Service an address that the cluster uses otherwise.
-pub(super) fn validate(config: &ServerConfig) -> Result<(), ConfigError> {
-    settings(config)?;
+pub(crate) fn validate(config: &ServerConfig) -> Result<(), ConfigError> {
     let (api, controllers) = (&config.api, &config.control_plane.controllers);
     let services = api.service_cluster_ip_range.split(',');
     let pods = controllers
