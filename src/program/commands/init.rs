@@ -8,7 +8,7 @@ use std::path::{Path, absolute};
 use anyhow::{Context, Result, bail};
 use deploy::config::{self, ServerConfig, Sources};
 use deploy::join::discovery::Pin;
-use deploy::master::{Master, Ports, RECEIPT_FILE, Shared, Start};
+use deploy::master::{Master, Ports, Shared, Start};
 use deploy::systemd::Unit;
 use node::announcer::Segment;
 
@@ -63,13 +63,10 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
             receipt
         }
     };
-    let (flags, is_repeated) = (&arguments.setup, receipt.is_finished);
-    let services = Services::install(flags, &master.dir, Some(Unit::Master), node, is_repeated)?;
-    if !is_repeated {
-        finish(arguments, &master, &secrets, &services)?;
-        receipt.finish(&master.dir.join(RECEIPT_FILE))?;
-    }
-    runtimes::for_command()?.block_on(services.finish("master"))
+    let last_steps = |services: &Services| finish(arguments, &master, &secrets, services);
+    let (flags, role) = (&arguments.setup, ("master", Unit::Master));
+    let started = start::member(flags, &master.dir, role, node, receipt, last_steps);
+    runtimes::for_command()?.block_on(started)
 }
 
 /// Validates the settings and writes the master's directory, all or nothing.

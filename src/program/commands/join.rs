@@ -14,7 +14,7 @@ use deploy::join::bundle::Bundle;
 use deploy::join::discovery::Found;
 use deploy::join::secret::JoinSecret;
 use deploy::kubeconfig::{self, Credentials, Entry};
-use deploy::master::{Master, RECEIPT_FILE, Shared, Start, address, witness_settings};
+use deploy::master::{Master, Shared, Start, address, witness_settings};
 use deploy::systemd::Unit;
 
 use crate::base::output::{complain, say};
@@ -93,18 +93,17 @@ async fn join_master(
         (_, true) => ("read replica", Unit::Master),
         _ => ("master", Unit::Master),
     };
-    let (flags, is_repeated) = (&arguments.setup, receipt.is_finished);
-    let services = Services::install(flags, &master.dir, Some(unit), node, is_repeated)?;
-    if !is_repeated {
+    let last_steps = |services: &Services| -> Result<()> {
         let start = services.how_to_start();
         say(&format!("{} has joined as a {kind}.{start}", master.name));
         if let Some(path) = &arguments.machine.kubeconfig {
             let master = master.inheriting(&Shared::read(&master.dir)?)?;
             master.administrator()?.merge_into(path)?;
         }
-        receipt.finish(&master.dir.join(RECEIPT_FILE))?;
-    }
-    services.finish(kind).await
+        Ok(())
+    };
+    let flags = &arguments.setup;
+    start::member(flags, &master.dir, (kind, unit), node, receipt, last_steps).await
 }
 
 async fn join_node(

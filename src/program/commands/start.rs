@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
+use deploy::master::RECEIPT_FILE;
 use deploy::systemd::Unit;
 use jiff::Timestamp;
 use seams::{Backoff, RealRng};
@@ -18,7 +19,8 @@ use crate::base::progress::Progress;
 use crate::base::run;
 use crate::cli::SetupArguments;
 use crate::commands::node_setup::NodeSetup;
-use crate::commands::{receipt, systemctl};
+use crate::commands::receipt::{self, Receipt};
+use crate::commands::systemctl;
 use readiness::{MasterProbe, NodeProbe};
 use service::{Service, State};
 
@@ -32,6 +34,23 @@ pub(crate) fn check(flags: &SetupArguments) -> Result<()> {
         "--start needs systemd, which is not running: leave it out, and run the command that is printed then"
     );
     Ok(())
+}
+
+/// Installs and starts the services of a store member. `last_steps` runs unless the receipt is finished.
+pub(super) async fn member(
+    flags: &SetupArguments,
+    dir: &Path,
+    (kind, unit): (&str, Unit),
+    node: Option<NodeSetup>,
+    receipt: Receipt,
+    last_steps: impl FnOnce(&Services) -> Result<()>,
+) -> Result<()> {
+    let services = Services::install(flags, dir, Some(unit), node, receipt.is_finished)?;
+    if !receipt.is_finished {
+        last_steps(&services)?;
+        receipt.finish(&dir.join(RECEIPT_FILE))?;
+    }
+    services.finish(kind).await
 }
 
 /// The installed services of a machine.
