@@ -1,7 +1,8 @@
 //! The operator's commands.
 //!
 //! - Machines: [`init`], [`join`], [`token`], [`address`], [`reset`], [`member`], [`region`], [`upgrade`].
-//! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition.
+//! - For `init` and `join`: [`discovery`] authenticates the cluster, [`receipt`] recognizes a repetition, and
+//!   [`membership`] checks that it still holds.
 //! - A machine's node and services: [`node_setup`], [`start`], [`systemctl`].
 //! - Settings: [`config`].
 //! - Credentials: [`certs`], [`keys`], [`kubeconfig`].
@@ -20,6 +21,7 @@ pub(crate) mod keys;
 pub(crate) mod kubeconfig;
 pub(crate) mod man;
 pub(crate) mod member;
+mod membership;
 pub(crate) mod migrate;
 mod node_setup;
 mod preflight;

@@ -8,11 +8,17 @@ use crate::files;
 
 /// Whether the first certificate of `certificate` is signed by a CA of the bundle. Both are PEM.
 pub fn is_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
-    let Some(leaf) = certificates(certificate).next() else {
-        return false;
-    };
-    let has_signed = |ca: Pem| match (leaf.parse_x509(), ca.parse_x509()) {
-        (Ok(leaf), Ok(ca)) => leaf.verify_signature(Some(ca.public_key())).is_ok(),
+    let leaf = certificates(certificate).next();
+    leaf.is_some_and(|leaf| is_der_issued_by(&leaf.contents, bundle))
+}
+
+/// [`is_issued_by`] for a certificate in DER.
+pub fn is_der_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
+    let has_signed = |ca: Pem| match (
+        x509_parser::parse_x509_certificate(certificate),
+        ca.parse_x509(),
+    ) {
+        (Ok((_, leaf)), Ok(ca)) => leaf.verify_signature(Some(ca.public_key())).is_ok(),
         _ => false,
     };
     certificates(bundle).any(has_signed)

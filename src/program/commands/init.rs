@@ -17,9 +17,9 @@ use crate::base::run;
 use crate::base::runtimes;
 use crate::cli::{InitArguments, MACHINE_DIR, MachineArguments};
 use crate::commands::node_setup::NodeSetup;
-use crate::commands::preflight;
 use crate::commands::receipt::{Receipt, Repetition};
 use crate::commands::start::{self, Services};
+use crate::commands::{membership, preflight};
 use secrets::Secrets;
 
 /// Settings that certificates and checks depend on, and the flags that set them.
@@ -56,6 +56,7 @@ pub(crate) fn run(arguments: &InitArguments) -> Result<()> {
             if receipt.compare(&earlier) == Repetition::OtherAccess {
                 runtimes::for_command()?.block_on(secrets.ensure_registered(&master))?;
             }
+            runtimes::for_command()?.block_on(membership::ensure(&master.dir, None))?;
             earlier
         }
         None => {

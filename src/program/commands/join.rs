@@ -22,12 +22,12 @@ use crate::base::progress::Progress;
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, JoinArguments};
 use crate::commands::discovery::{self, Discovery, get};
-use crate::commands::init;
 use crate::commands::node_setup::NodeSetup;
 use crate::commands::preflight::{new_master, own_address};
 use crate::commands::receipt::{NODE_RECEIPT, Receipt, Repetition};
 use crate::commands::start::{self, Services};
 use crate::commands::status::regions::joining;
+use crate::commands::{init, membership};
 use crate::roles::node::certificate;
 
 /// The settings that make a master a read replica.
@@ -74,6 +74,7 @@ async fn join_master(
             if receipt.compare(&earlier) == Repetition::OtherAccess {
                 repeat::ensure_same_cluster(discovery, &master.dir, &earlier).await?;
             }
+            membership::ensure(&master.dir, Some(&arguments.server)).await?;
             earlier
         }
         None => {

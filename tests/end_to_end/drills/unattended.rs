@@ -248,23 +248,60 @@ fn a_secret_is_replaced_and_stays_revoked() {
 }
 
 #[test]
-fn a_node_does_not_follow_a_reinstalled_first_master() {
+fn machines_do_not_follow_a_reinstalled_first_master() {
     drill(|site: &Site| {
-        let [m1, n1] = hosts(site, ["m1", "n1"]);
+        let [m1, m2, w1, n1] = hosts(site, ["m1", "m2", "w1", "n1"]);
         let join = join_node(FIRST, "nodes");
         m1.sh(INIT);
         start_first(&m1);
         n1.sh(&join);
         n1.sh("rm /etc/trireme/node.pem");
         assert!(n1.sh(&join).contains("has joined"));
+        let by_token = m1.sh("trireme token create --master");
+        let members = [
+            (&m2, by_token.replace("ADDRESS", &m2.address)),
+            (&w1, join_master(FIRST, &w1, "all") + " --witness"),
+        ];
+        for (host, line) in &members {
+            host.sh(line);
+        }
 
         m1.kill();
         m1.sh("find /etc/trireme /var/lib/trireme -mindepth 1 -delete");
         m1.sh(INIT);
         start_first(&m1);
+        for (host, line) in &members {
+            assert_rejected(host, line, "not the cluster that this machine joined");
+        }
         assert_rejected(&n1, &join, "not the cluster that this node joined");
         n1.sh("trireme reset --yes");
         assert!(n1.sh(&join).contains("has joined"));
+    });
+}
+
+#[test]
+fn a_removed_master_does_not_count_as_set_up() {
+    drill(|site: &Site| {
+        let [m1, m2] = hosts(site, ["m1", "m2"]);
+        // The cluster keeps its quorum without a read replica.
+        let join = join_master(FIRST, &m2, "all").replace("--master", "--read-replica");
+        m1.sh(INIT);
+        start_first(&m1);
+        m2.sh(&join);
+        m2.start();
+        m2.wait_ready();
+        until("it is listed", || {
+            m1.succeeds("trireme member list | grep m2")
+        });
+        m2.kill();
+        assert_repeats(&m2, &join);
+        m1.sh("trireme member remove m2");
+        until("the cluster responds in time", || !m2.succeeds(&join));
+
+        m2.start();
+        assert_eq!(m2.wait_exit(), Some(4));
+        m1.kill();
+        assert_rejected(&m2, &join, "was removed from its cluster");
     });
 }
 

@@ -6,12 +6,10 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use client::remote::shown;
 use deploy::config::values::Url;
 use deploy::master::{Ports, Shared};
-use deploy::pki::rotation::is_issued_by;
+use deploy::pki::rotation::is_der_issued_by;
 use futures::future::join_all;
 use raft_store::backup::Source;
 use raft_store::pb::mvccpb::KeyValue;
@@ -95,12 +93,7 @@ impl Original {
         let Ok(shown) = timeout(PROBE_TIMEOUT, shown::certificate(address, &RealNet)).await else {
             return self.probe_silent(address).await;
         };
-        let der = shown.ok()?;
-        let pem = format!(
-            "-----BEGIN CERTIFICATE-----\n{}\n-----END CERTIFICATE-----\n",
-            STANDARD.encode(der)
-        );
-        Some(match is_issued_by(pem.as_bytes(), &self.authorities) {
+        Some(match is_der_issued_by(&shown.ok()?, &self.authorities) {
             true => format!("the original cluster still answers at {address}"),
             false => format!(
                 "a server with other authorities answers at the original's address {address}. If that is the \
