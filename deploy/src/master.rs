@@ -39,7 +39,7 @@ use crate::pki::{API_NAMES, LEAF_LIFE, Pair, PkiError, Request, Usage};
 pub(crate) use authorities::alternative_names;
 pub use create::Start;
 pub(crate) use kubeconfigs::refresh_authorities;
-pub use kubeconfigs::{admin_entry, local_kubeconfig};
+pub use kubeconfigs::{admin_entry, check_local_kubeconfig, local_kubeconfig};
 pub use names::{follow_settings, set_address};
 pub use shared::Shared;
 pub use witness::{WITNESS_FILE, is_witness, witness_settings};
@@ -89,6 +89,11 @@ pub enum MasterError {
     /// The administrator's kubeconfig cannot be used.
     #[error(transparent)]
     Kubeconfig(#[from] KubeconfigError),
+    /// The kubeconfig that records the API's URL is damaged.
+    #[error(
+        "{0}\nDelete it and run `trireme kubeconfig`, which writes it anew and prints the API's URL"
+    )]
+    DamagedRecord(KubeconfigError),
     /// The settings cannot be used.
     #[error("{0}")]
     Config(#[from] ConfigError),
@@ -260,26 +265,34 @@ impl Master {
     }
 }
 
-/// Renews what is due of the certificates that the master with this directory made for itself, and yields
-/// their names. The administrator's kubeconfig, which holds one of them, has the new one from then on.
+/// The result of a renewal.
+#[derive(Debug)]
+pub struct Renewal {
+    /// The certificates that were renewed.
+    pub names: Vec<String>,
+    /// A warning if `admin.kubeconfig` could not be updated. Nothing depends on that file.
+    pub warning: Option<String>,
+}
+
+/// Renews the due certificates that the master in `dir` issued for itself, and updates `admin.kubeconfig`.
 ///
 /// # Errors
 /// If something cannot be renewed; what came before it is.
-pub fn renew(dir: &Path, now: SystemTime) -> Result<Vec<String>, MasterError> {
-    let renewed = Ledger::open(&dir.join("pki"))?.renew(now)?;
+pub fn renew(dir: &Path, now: SystemTime) -> Result<Renewal, MasterError> {
+    let names = Ledger::open(&dir.join("pki"))?.renew(now)?;
     // Every time: an earlier renewal may not have come this far.
-    kubeconfigs::refresh_certificate(dir)?;
-    Ok(renewed)
+    let warning = kubeconfigs::copy_warning(kubeconfigs::refresh_certificate(dir));
+    Ok(Renewal { names, warning })
 }
 
-/// Renews all certificates of the master with this directory, due or not, and returns their names.
+/// Renews all certificates of the master with this directory, due or not.
 ///
 /// # Errors
 /// As [`renew`].
-pub fn renew_all(dir: &Path) -> Result<Vec<String>, MasterError> {
-    let renewed = Ledger::open(&dir.join("pki"))?.reissue()?;
-    kubeconfigs::refresh_certificate(dir)?;
-    Ok(renewed)
+pub fn renew_all(dir: &Path) -> Result<Renewal, MasterError> {
+    let names = Ledger::open(&dir.join("pki"))?.reissue()?;
+    let warning = kubeconfigs::copy_warning(kubeconfigs::refresh_certificate(dir));
+    Ok(Renewal { names, warning })
 }
 
 fn administrator(pki: &Path, server: String) -> Result<Entry, MasterError> {

@@ -103,8 +103,14 @@ fn master_dir(certificate: Option<&Path>) -> Option<&Path> {
 
 fn renew_due(dir: &Path, now: SystemTime) {
     match master::renew(dir, now) {
-        Ok(names) if names.is_empty() => {}
-        Ok(names) => tracing::info!(?names, "renewed certificates"),
+        Ok(master::Renewal { names, warning }) => {
+            if !names.is_empty() {
+                tracing::info!(?names, "renewed certificates");
+            }
+            if let Some(warning) = warning {
+                tracing::warn!("{warning}");
+            }
+        }
         Err(error) => tracing::warn!(error = error_chain(&error), "cannot renew certificates"),
     }
 }

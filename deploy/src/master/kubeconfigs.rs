@@ -16,7 +16,7 @@ use super::{ADMINISTRATOR, KUBECONFIG, MasterError, administrator, entry_name, f
 use crate::config::ServerConfig;
 use crate::config::values::Url;
 use crate::files;
-use crate::kubeconfig::{self, Entry};
+use crate::kubeconfig::{self, Entry, KubeconfigError};
 use crate::pki::Pair;
 
 const LOCAL: &str = "pki/local.kubeconfig";
@@ -42,11 +42,28 @@ pub fn admin_entry(dir: &Path) -> Result<Entry, MasterError> {
     administrator(&dir.join("pki"), api_url(dir, &config)?)
 }
 
+/// Checks the file of [`local_kubeconfig`].
+///
+/// # Errors
+/// If it is unreadable, or damaged, which the error gives the remedy for.
+pub fn check_local_kubeconfig(dir: &Path) -> Result<(), MasterError> {
+    recorded_url(dir).map(drop)
+}
+
+fn recorded_url(dir: &Path) -> Result<Option<String>, MasterError> {
+    server(dir, &local_kubeconfig(dir)).map_err(|error| match error {
+        MasterError::Kubeconfig(damage @ KubeconfigError::Content { .. }) => {
+            MasterError::DamagedRecord(damage)
+        }
+        other => other,
+    })
+}
+
 /// The recorded URL of the API; without a record, the virtual IP or the master itself.
 pub(super) fn api_url(dir: &Path, config: &ServerConfig) -> Result<String, MasterError> {
     let path = local_kubeconfig(dir);
     if path.try_exists().map_err(failed("read", &path))?
-        && let Some(url) = server(dir, &path)?
+        && let Some(url) = recorded_url(dir)?
     {
         return Ok(url);
     }
@@ -119,7 +136,7 @@ pub(super) fn follow_address(
 
 fn redirect(dir: &Path, hosts: &[String], to: &str) -> Result<(), MasterError> {
     let is_former = |url: &str| host(url).is_some_and(|host| hosts.contains(&host));
-    if server(dir, &local_kubeconfig(dir))?.is_some_and(|url| is_former(&url)) {
+    if recorded_url(dir)?.is_some_and(|url| is_former(&url)) {
         record(dir, to)?;
     }
     warn_if_failed(update_copy(dir, |path, url| match is_former(&url) {
@@ -181,13 +198,16 @@ fn update_copy(
 
 /// The operator's copy must not hold up a rotation or a change of address.
 fn warn_if_failed(updated: Result<(), MasterError>) {
-    if let Err(error) = updated {
-        let error = seams::error_chain(&error);
-        tracing::warn!(
-            error,
-            "cannot update {KUBECONFIG}; `trireme kubeconfig` writes it anew"
-        );
+    if let Some(warning) = copy_warning(updated) {
+        tracing::warn!("{warning}");
     }
+}
+
+pub(super) fn copy_warning(updated: Result<(), MasterError>) -> Option<String> {
+    let error = seams::error_chain(&updated.err()?);
+    Some(format!(
+        "cannot update {KUBECONFIG} ({error}); `trireme kubeconfig` writes it anew"
+    ))
 }
 
 /// This cluster's context, since the current one may be another cluster's. `None` if the operator renamed it.

@@ -153,7 +153,7 @@ fn the_administrators_kubeconfig_is_renewed_with_the_certificate() {
     let text = || std::fs::read_to_string(master.kubeconfig()).unwrap();
     let before = text();
     assert_eq!(
-        renew(&master.dir, SystemTime::now()).unwrap(),
+        renew(&master.dir, SystemTime::now()).unwrap().names,
         Vec::<String>::new()
     );
     assert_eq!(text(), before);
@@ -161,6 +161,7 @@ fn the_administrators_kubeconfig_is_renewed_with_the_certificate() {
     assert!(
         renew(&master.dir, later)
             .unwrap()
+            .names
             .contains(&ADMINISTRATOR.into())
     );
     assert_ne!(text(), before);

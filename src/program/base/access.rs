@@ -8,7 +8,7 @@ use anyhow::{Context, Result};
 use api::kubeconfig::{Kubeconfig, Server};
 use client::Identity;
 use client::remote::{Config, Remote, Source, Timings};
-use deploy::master::{KUBECONFIG, local_kubeconfig};
+use deploy::master::{KUBECONFIG, check_local_kubeconfig, local_kubeconfig};
 use seams::{Seams, Tasks};
 
 /// Whose requests these are, to the API server.
@@ -31,6 +31,11 @@ impl Cluster {
     /// A master's local kubeconfig also leads to that master, since its virtual IP or load balancer may be down.
     pub(crate) async fn open(paths: &[PathBuf], context: Option<&str>) -> Result<Cluster> {
         let seams = Seams::real();
+        let owner = match (paths, context) {
+            ([path], None) => owner(path),
+            _ => None,
+        };
+        owner.map(check_local_kubeconfig).transpose()?;
         let file = Kubeconfig::load(paths, |path| seams.disk.read(path))?;
         let names = Vec::from_iter(paths.iter().map(|path| path.display().to_string()));
         let connection = file.connection(context).with_context(|| names.join(":"))?;
@@ -48,9 +53,7 @@ impl Cluster {
             servers,
             tasks,
         };
-        if let ([path], None) = (paths, context)
-            && let Some(url) = owner_url(path)
-        {
+        if let Some(url) = owner.and_then(own_url) {
             cluster.add_server(&url);
         }
         Ok(cluster)
@@ -125,12 +128,13 @@ impl Cluster {
     }
 }
 
-/// The API URL of the master whose local kubeconfig this is.
-fn owner_url(kubeconfig: &Path) -> Option<String> {
-    let dir = kubeconfig
-        .parent()?
-        .parent()
-        .filter(|dir| local_kubeconfig(dir) == kubeconfig)?;
+/// The directory of the master whose local kubeconfig this is.
+fn owner(kubeconfig: &Path) -> Option<&Path> {
+    let dir = kubeconfig.parent()?.parent()?;
+    (local_kubeconfig(dir) == kubeconfig).then_some(dir)
+}
+
+fn own_url(dir: &Path) -> Option<String> {
     let config = deploy::master::settings(dir).ok()?;
     Some(config.api.advertise_api_urls.first()?.to_string())
 }

@@ -7,7 +7,7 @@ use deploy::master;
 use deploy::pki::ledger::Ledger;
 use serde_json::json;
 
-use crate::base::output::{say, table};
+use crate::base::output::{complain, say, table};
 use crate::cli::{CertsArguments, CertsCommand, Format};
 
 /// Runs the command.
@@ -30,9 +30,14 @@ pub(crate) fn run(arguments: &CertsArguments) -> Result<()> {
                 true => master::follow_settings(&master::settings(dir)?)?,
                 false => Vec::new(),
             };
-            match force {
-                true => renewed = master::renew_all(dir)?,
-                false => renewed.extend(master::renew(dir, SystemTime::now())?),
+            let renewal = match force {
+                true => master::renew_all(dir)?,
+                false => master::renew(dir, SystemTime::now())?,
+            };
+            renewed.retain(|name| !renewal.names.contains(name));
+            renewed.extend(renewal.names);
+            if let Some(warning) = renewal.warning {
+                complain(&format!("warning: {warning}"));
             }
             say(&match renewed.as_slice() {
                 [] => "no certificate is due for renewal".to_string(),

@@ -177,3 +177,32 @@ fn masters_with_host_names_are_endpoints() {
         });
     });
 }
+
+#[test]
+fn damaged_kubeconfigs_name_their_remedy() {
+    drill(|site: &Site| {
+        let host = site.host("m1");
+        host.sh("trireme init --address 10.0.0.1 --control-plane https://10.0.0.9:6443");
+        host.sh("echo '[' >/etc/trireme/admin.kubeconfig");
+        for flag in ["", "--force"] {
+            let printed = host.sh(&format!("trireme certs renew {flag} 2>&1"));
+            assert!(printed.contains("`trireme kubeconfig` writes"), "{printed}");
+        }
+        host.sh("trireme kubeconfig");
+
+        let local = "/etc/trireme/pki/local.kubeconfig";
+        for damage in ["[", ""] {
+            host.sh(&format!("echo '{damage}' >{local}"));
+            for command in ["certs renew", "kubeconfig", "token list"] {
+                assert_fails(
+                    &host,
+                    &format!("trireme {command}"),
+                    "Delete it and run `trireme kubeconfig`",
+                );
+            }
+        }
+        host.sh(&format!(
+            "rm {local}; trireme kubeconfig; grep 10.0.0.9 {local}"
+        ));
+    });
+}
