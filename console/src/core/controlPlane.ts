@@ -131,7 +131,8 @@ export function verdictOf({ status, error }: Partial<ConsoleStatus> = {}): Verdi
   const { state, summary, advice } = status.verdict;
   if (state === "Healthy") return { label: state, tone: "good" };
   if (state === "Degraded" && faultsOf(status).length === 0) return { label: "Limited access", tone: "neutral" };
-  if (state === "Degraded" || state === "Warning") return { label: state, tone: "warn" };
+  if (state === "Warning") return { label: state, tone: "warn", reason: advice.join("\n") };
+  if (state === "Degraded") return { label: state, tone: "warn" };
   const reason = [`${summary.charAt(0).toUpperCase()}${summary.slice(1)}.`, ...advice].join("\n");
   return { label: status.quorum.state === "Lost" ? "No quorum" : state, tone: "bad", reason };
 }

@@ -27,6 +27,10 @@ test.each([
   expect(clusterVerdict({ label: "Healthy", tone: "good" }, snapshot).label).toBe(label);
 });
 
+test("a warning does not hide nodes that are down", () => {
+  expect(clusterVerdict({ label: "Warning", tone: "warn" }, nodes("Ready", "NotReady")).label).toBe("Degraded");
+});
+
 test("the worse part decides, and the control plane in a tie", () => {
   const degraded: Verdict = { label: "Degraded", tone: "warn" };
   const lost: Verdict = { label: "No quorum", tone: "bad" };

@@ -103,6 +103,7 @@ function nodesVerdict(nodes: Snapshot): Verdict | undefined {
 /** The worse of the control plane and the nodes. It is `Healthy` only if both are known to be. */
 export function clusterVerdict(controlPlane: Verdict, nodes: Snapshot): Verdict {
   const ofNodes = nodesVerdict(nodes);
+  if (controlPlane.label === "Warning" && ofNodes?.label === "Degraded") return ofNodes;
   const isWorse = ofNodes && (controlPlane.tone === "good" || SEVERITY[ofNodes.tone] < SEVERITY[controlPlane.tone]);
   return isWorse ? ofNodes : controlPlane;
 }

@@ -100,7 +100,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             }
             say(&format!("{}\n", report.verdict(&troubles).text()));
             say(&report.tables().join("\n\n"));
-            report.warnings().iter().for_each(|line| complain(line));
+            for line in report.warnings() {
+                complain(&format!("warning: {line}"));
+            }
             troubles.iter().for_each(|trouble| complain(trouble));
         }
         Format::Json => say(&report.document(&troubles).to_string()),
@@ -345,7 +347,7 @@ impl Report {
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
         let others = self.webhooks.iter().chain(&self.manifests);
         let others = others.chain(&self.settings).cloned();
-        lines.extend(others.chain(layout).map(|one| format!("warning: {one}")));
+        lines.extend(others.chain(layout));
         lines
     }
 
@@ -387,7 +389,13 @@ impl Report {
 
     fn verdict(&self, troubles: &[String]) -> Verdict {
         let is_api_ready = self.masters.iter().map(masters::is_ready).max();
-        Verdict::new(self.quorum(), is_api_ready, self.nodes.as_ref(), troubles)
+        Verdict::new(
+            self.quorum(),
+            is_api_ready,
+            self.nodes.as_ref(),
+            troubles,
+            &self.warnings(),
+        )
     }
 
     /// The exit status. Its message repeats a missing quorum, since the verdict may have scrolled away.

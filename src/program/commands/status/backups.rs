@@ -60,7 +60,7 @@ pub(super) fn row(Report { server, backups }: &Report) -> Vec<String> {
 /// Problems of backups, which do not make the control plane unhealthy.
 pub(super) fn warnings(report: &Report) -> impl Iterator<Item = String> + '_ {
     let warnings = report.backups.warnings.iter();
-    warnings.map(|warning| format!("warning: {}: {warning}", report.server))
+    warnings.map(|warning| format!("{}: {warning}", report.server))
 }
 
 fn span(seconds: u64) -> String {

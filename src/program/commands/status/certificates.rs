@@ -92,7 +92,13 @@ pub(super) fn authority_warning(one: &Certificate, now: SystemTime) -> Option<St
     } else {
         "expires"
     };
-    (one.validity.until < now + AUTHORITY_NOTICE).then(|| format!("warning: {} {verb} at {}: replace it with `trireme certs rotate` and `trireme certs retire`", one.of, until(one)))
+    (one.validity.until < now + AUTHORITY_NOTICE).then(|| {
+        format!(
+            "{} {verb} at {}: replace it with `trireme certs rotate` and `trireme certs retire`",
+            one.of,
+            until(one)
+        )
+    })
 }
 
 pub(super) const HEAD: [&str; 3] = ["CERTIFICATE OF", "EXPIRES", "DAYS LEFT"];

@@ -227,7 +227,7 @@ pub(super) fn troubles(report: &Report) -> Vec<String> {
 /// Faults that leave the server healthy.
 pub(super) fn warnings(report: &Report) -> impl Iterator<Item = String> + '_ {
     let warnings = report.ready.iter().flat_map(|checks| &checks.warnings);
-    warnings.map(|warning| format!("warning: {}: {warning}", report.server.url))
+    warnings.map(|warning| format!("{}: {warning}", report.server.url))
 }
 
 /// The certificates that were shown.
@@ -258,7 +258,7 @@ mod tests {
         };
         assert_eq!(row(&report)[2..], ["yes", "no: etcd, shutdown"]);
         let said = ["https://a:1: /readyz fails: etcd, shutdown; x"];
-        assert!(warnings(&report).eq(["warning: https://a:1: y"]));
+        assert!(warnings(&report).eq(["https://a:1: y"]));
         assert_eq!(troubles(&report), said);
         assert_eq!(document(&report)["readyz"]["failing"][0], "etcd");
         let ready = Ok(Checks::parse("[-]tasks failed: x\nreadyz check passed\n"));

@@ -8,7 +8,7 @@ use super::quorum::{self, Quorum};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) enum State {
     Healthy,
-    /// The control plane is healthy, but not every node is known to be ready.
+    /// The control plane is healthy, but has warnings, or not every node is known to be ready.
     Warning,
     /// The control plane serves, with a fault.
     Degraded,
@@ -31,7 +31,9 @@ impl Verdict {
         is_api_ready: Option<bool>,
         nodes: Option<&nodes::Report>,
         troubles: &[String],
+        warnings: &[String],
     ) -> Verdict {
+        let has_unready_nodes = nodes.is_some_and(|nodes| !nodes.are_ready());
         let state = match quorum.state {
             quorum::State::Unknown => State::Unknown,
             quorum::State::Lost | quorum::State::NoLeader | quorum::State::Unreachable => {
@@ -39,7 +41,7 @@ impl Verdict {
             }
             quorum::State::Held if is_api_ready == Some(false) => State::Unavailable,
             quorum::State::Held if !troubles.is_empty() => State::Degraded,
-            quorum::State::Held if nodes.is_some_and(|nodes| !nodes.are_ready()) => State::Warning,
+            quorum::State::Held if has_unready_nodes || !warnings.is_empty() => State::Warning,
             quorum::State::Held => State::Healthy,
         };
         let (mut parts, mut advice) = (vec![quorum.summary], quorum.advice);
@@ -49,7 +51,7 @@ impl Verdict {
                 false => "no API server that this machine knows is ready".to_string(),
             }));
             if let Some(nodes) = nodes {
-                let at = if state == State::Warning {
+                let at = if state == State::Warning && has_unready_nodes {
                     0
                 } else {
                     parts.len()
@@ -64,6 +66,9 @@ impl Verdict {
                 );
             }
             advice.extend(nodes.and_then(nodes::Report::advice));
+            if let Some(first) = warnings.first().filter(|_| state == State::Warning) {
+                advice.push(format!("Warning 1 of {}: {first}", warnings.len()));
+            }
         }
         Verdict {
             state,
@@ -103,8 +108,34 @@ mod tests {
             (Some(false), Some(true), None, 0, State::Unavailable),
             (None, Some(false), None, 1, State::Unknown),
         ] {
-            let verdict = Verdict::new(Quorum::of_api(store, &[]), api, nodes, &fault[..faults]);
+            let verdict = Verdict::new(
+                Quorum::of_api(store, &[]),
+                api,
+                nodes,
+                &fault[..faults],
+                &[],
+            );
             assert_eq!(verdict.state, state, "{}", verdict.text());
         }
+    }
+
+    #[test]
+    fn a_warning_is_neither_healthy_nor_a_fault() {
+        let lines = ["no backup has succeeded".to_string()];
+        let with = |faults: &[String]| {
+            Verdict::new(
+                Quorum::of_api(Some(true), &[]),
+                Some(true),
+                None,
+                faults,
+                &lines,
+            )
+        };
+        assert_eq!(with(&[]).state, State::Warning);
+        assert_eq!(
+            with(&[]).advice,
+            ["Warning 1 of 1: no backup has succeeded"]
+        );
+        assert_eq!(with(&lines).state, State::Degraded);
     }
 }
