@@ -168,6 +168,13 @@ fn init_checks_the_address_and_everything_uses_it() {
         assert!(join.contains(&format!("https://{VIP}:6443")), "{join}");
         let status = masters[0].sh("trireme upgrade status");
         assert!(status.contains("The format level is 2"), "{status}");
+        masters[0].signal(Signal::SIGSTOP);
+        until("the address expires", || vip.holders().is_empty());
+        masters[0].signal(Signal::SIGCONT);
+        until("the lapse is logged", || {
+            masters[0].log().contains(" lapsed: ")
+        });
+        vip.holder_after(None);
         masters[0].stop();
         assert_eq!(vip.holders(), [0; 0]);
     });

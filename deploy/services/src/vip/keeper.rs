@@ -49,6 +49,8 @@ enum State {
     Holder {
         segment: Segment,
         renewals: u64,
+        /// The end of the address's lifetime. `None` before it is added, and once a lapse has been logged.
+        expires: Option<Instant>,
     },
 }
 
@@ -92,9 +94,13 @@ impl Keeper {
 
     /// Returns the pause before the next step.
     async fn step(&mut self, segment: Option<Segment>) -> Result<Duration> {
+        self.report_lapse();
         self.observe()?;
         let is_own = self.lease.own_revision().is_some();
         let Some(segment) = segment.filter(|_| is_own || !self.api.is_leaving()) else {
+            if matches!(self.state, State::Holder { .. }) && !self.api.is_leaving() {
+                tracing::warn!(address = %self.address, "giving up the virtual IP: this master or its link is not ready");
+            }
             self.release().await;
             return Ok(POLL_INTERVAL);
         };
@@ -146,6 +152,7 @@ impl Keeper {
                 self.state = State::Holder {
                     segment,
                     renewals: 0,
+                    expires: None,
                 };
                 self.is_held.send_replace(true);
                 Ok(Duration::ZERO)
@@ -154,15 +161,26 @@ impl Keeper {
     }
 
     async fn refresh(&mut self, renewal: &Renewal) -> Result<Duration> {
-        let State::Holder { segment, renewals } = &mut self.state else {
+        self.report_lapse();
+        let State::Holder {
+            segment,
+            renewals,
+            expires,
+        } = &mut self.state
+        else {
             return Ok(POLL_INTERVAL);
         };
         let (index, lifetime) = (segment.index(), renewal.lifetime_seconds);
         let added = kernel::add_address(index, self.address, lifetime, renewal.deadline).await;
         if !added.context("cannot add the address, which needs CAP_NET_ADMIN")? {
+            tracing::warn!(address = %self.address, "the virtual IP may have lapsed: this machine was too busy to refresh it in time");
             *renewals = 0;
             self.lease.missed_deadline();
             return Ok(Duration::ZERO);
+        }
+        let end = Instant::now() + Duration::from_secs(lifetime.into());
+        if expires.replace(end).is_none() {
+            tracing::info!(address = %self.address, "the virtual IP is up");
         }
         let is_due = *renewals < FIRST_ANNOUNCEMENTS || *renewals % RENEWALS_PER_ANNOUNCEMENT == 0;
         if is_due && self.announcing.as_ref().is_none_or(JoinHandle::is_finished) {
@@ -177,6 +195,19 @@ impl Keeper {
         }
         *renewals += 1;
         Ok(RENEW_INTERVAL)
+    }
+
+    /// The kernel removes an expired address silently.
+    fn report_lapse(&mut self) {
+        if let State::Holder { expires, .. } = &mut self.state
+            && let Some(end) = expires.take_if(|end| *end < Instant::now())
+        {
+            tracing::warn!(
+                address = %self.address,
+                ago = ?end.elapsed(),
+                "the virtual IP lapsed: its lease was not renewed in time; check the quorum, the disk and the CPU load"
+            );
+        }
     }
 
     /// The address may have expired, and neighbors may have forgotten it.
