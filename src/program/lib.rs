@@ -92,6 +92,8 @@ pub fn main(embedded: Embedded) -> ExitCode {
 
 /// Exits after printing help or a usage error.
 fn parse() -> Cli {
-    let matches = cli::with_groups(Cli::command()).get_matches();
+    // Grouping renders the help, so only a command line that ends in help or an error pays for it.
+    let matches = Cli::command().try_get_matches();
+    let matches = matches.unwrap_or_else(|_| cli::with_groups(Cli::command()).get_matches());
     Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit())
 }
