@@ -53,7 +53,7 @@ pub(crate) async fn run(arguments: RestoreArguments) -> Result<()> {
     let name = machine.name.as_deref().unwrap_or(DEFAULT_MEMBER);
     let target = target(name, &machine.data_dir, cluster)?;
     match owner_of_data(machine)? {
-        Some(master) => replace_data(&mut input, &master, &target, &arguments)?,
+        Some(master) => replace_data(&mut input, &master, &target, &arguments).await?,
         None => member(&mut *input.source, input.fingerprint, &target, cluster)?,
     }
     if input.keys.is_some() {
@@ -82,7 +82,7 @@ fn owner_of_data(machine: &MachineArguments) -> Result<Option<ThisMaster>> {
 }
 
 /// Writes the data of an existing master. It keeps the original's credentials, so the original must be down.
-fn replace_data(
+async fn replace_data(
     input: &mut Input,
     master: &ThisMaster,
     target: &Target,
@@ -91,12 +91,16 @@ fn replace_data(
     let own_url = master.config.api.advertise_api_urls.first();
     let api_port = own_url.map_or(Ports::default().api, |url| url.port);
     let original = Original::new(&Shared::read(&master.dir)?, api_port, arguments.force);
+    original.check().await?;
     let mut source = original.observing(&mut *input.source);
     let (cluster, existed) = (&arguments.cluster, target.data_dir.exists());
-    let (restored, first) = write(&mut source, input.fingerprint, target, cluster)?;
-    wait(original.check()).inspect_err(|error| undo(&target.data_dir, existed, error))?;
-    tell(target, &restored);
-    explain_revision(first, cluster.bump_revision.is_none());
+    let written = write(&mut source, input.fingerprint, target, cluster)?;
+    // The other masters' addresses are in the data.
+    original
+        .check()
+        .await
+        .inspect_err(|error| undo(&target.data_dir, existed, error))?;
+    report(target, written, cluster);
     Ok(())
 }
 
@@ -224,9 +228,8 @@ fn create_master(
         })?;
         Ok(written)
     });
-    let (restored, first) = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;
-    tell(&target, &restored);
-    explain_revision(first, cluster.bump_revision.is_none());
+    let written = created.inspect_err(|error| undo(&master.data_dir, existed, error))?;
+    report(&target, written, cluster);
     Ok(master)
 }
 
@@ -305,10 +308,17 @@ pub(super) fn member(
     target: &Target,
     cluster: &NewCluster,
 ) -> Result<()> {
-    let (restored, first) = write(source, fingerprint, target, cluster)?;
+    report(
+        target,
+        write(source, fingerprint, target, cluster)?,
+        cluster,
+    );
+    Ok(())
+}
+
+fn report(target: &Target, (restored, first): (Restored, FirstRevision), cluster: &NewCluster) {
     tell(target, &restored);
     explain_revision(first, cluster.bump_revision.is_none());
-    Ok(())
 }
 
 fn write(

@@ -30,7 +30,9 @@ impl Followers {
     pub(super) async fn find(peer_urls: &[String], client: &Client) -> Followers {
         let probes = peer_urls.iter().map(async |url| {
             let address = url.parse::<Url>().ok()?.authority();
-            accepts_connections(&address).await.then(|| url.clone())
+            accepts_connections(&address, PROBE_TIMEOUT)
+                .await
+                .then(|| url.clone())
         });
         let (running, list) = tokio::join!(join_all(probes), client.store.members(false));
         let members = list.map(|list| list.members).unwrap_or_default();

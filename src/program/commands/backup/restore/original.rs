@@ -107,14 +107,14 @@ impl Original {
         if self.stable.as_deref() == Some(address) {
             return None;
         }
-        accepts_connections(address).await.then(|| {
+        accepts_connections(address, PROBE_TIMEOUT).await.then(|| {
             format!("the original's address {address} accepts connections but does not respond: its master may only be slow")
         })
     }
 }
 
-pub(super) async fn accepts_connections(address: &str) -> bool {
-    let connected = timeout(PROBE_TIMEOUT, RealNet.connect(address)).await;
+pub(super) async fn accepts_connections(address: &str, limit: Duration) -> bool {
+    let connected = timeout(limit, RealNet.connect(address)).await;
     matches!(connected, Ok(Ok(_)))
 }
 
