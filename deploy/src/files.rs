@@ -5,7 +5,7 @@ pub mod tree;
 use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 /// Mode of files that everyone may read.
 pub const PUBLIC: u32 = 0o644;
@@ -63,7 +63,21 @@ pub fn gone(removed: io::Result<()>) -> io::Result<()> {
     }
 }
 
-fn sibling(path: &Path) -> std::path::PathBuf {
+/// Resolves the symbolic links of a path whose end need not exist.
+///
+/// # Errors
+/// If a directory on the way cannot be read.
+pub fn resolve(path: &Path) -> io::Result<PathBuf> {
+    let path = std::path::absolute(path)?;
+    match (path.canonicalize(), path.parent().zip(path.file_name())) {
+        (Err(error), Some((parent, name))) if error.kind() == io::ErrorKind::NotFound => {
+            Ok(resolve(parent)?.join(name))
+        }
+        (resolved, _) => resolved,
+    }
+}
+
+fn sibling(path: &Path) -> PathBuf {
     let mut name = path.file_name().unwrap_or_default().to_os_string();
     name.push(format!(".{}.tmp", std::process::id()));
     path.with_file_name(name)

@@ -44,7 +44,7 @@ mod target;
 mod tests;
 mod timeline;
 
-pub use disk::{check_durable, resolve, temporary_warning};
+pub use disk::{check_durable, check_new_target};
 pub use error::ArchiveError;
 pub use history::{Change, history};
 pub use listing::{Listing, Position, Window, list};

@@ -186,12 +186,8 @@ pub(super) fn warn_about_backup_target(settings: &[(String, String)]) {
     else {
         return;
     };
-    let hazard = match dir.starts_with("/tmp") || dir.starts_with("/var/tmp") {
-        true => Some(services::archive::temporary_warning(dir)),
-        false => {
-            services::archive::check_durable(dir).unwrap_or_else(|error| Some(error.to_string()))
-        }
-    };
+    let hazard =
+        services::archive::check_new_target(dir).unwrap_or_else(|error| Some(error.to_string()));
     if let Some(hazard) = hazard {
         complain(&format!("warning: backup-target: {hazard}"));
     }

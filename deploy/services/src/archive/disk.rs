@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
 use deploy::config::sibling;
-use deploy::files;
+use deploy::files::{self, resolve};
 use serde::{Deserialize, Serialize};
 
 use super::mounts::{Mounts, fstab_points, unit_point};
@@ -25,6 +25,16 @@ struct LastMount {
 /// If the machine declares a disk for the path, and that is not mounted.
 pub fn check_durable(path: &Path) -> Result<Option<String>> {
     Ok(warning(path, &declared_mounts(path)?))
+}
+
+/// The same for a new `backup-target`, which should not be in a temporary directory either.
+///
+/// # Errors
+/// As [`check_durable`].
+pub fn check_new_target(target: &Path) -> Result<Option<String>> {
+    let mounts = declared_mounts(target)?;
+    let temporary = mounts.is_temporary().then(|| temporary_warning(target));
+    Ok(temporary.or_else(|| warning(target, &mounts)))
 }
 
 /// The same for a master's target, whose disk must also be mounted if it ever was.
@@ -56,7 +66,7 @@ pub(super) fn check_target(target: &Path, data_dir: &Path) -> Result<Option<Stri
 }
 
 /// The warning for a target in `/tmp` or `/var/tmp`.
-pub fn temporary_warning(target: &Path) -> String {
+fn temporary_warning(target: &Path) -> String {
     format!(
         "{} is in a temporary directory, whose files the system may delete",
         target.display()
@@ -105,22 +115,6 @@ fn declared_points() -> Result<Vec<(PathBuf, PathBuf)>> {
         }
     }
     Ok(points)
-}
-
-/// Resolves the symbolic links of a path whose end need not exist.
-///
-/// # Errors
-/// If a directory on the way cannot be read.
-pub fn resolve(path: &Path) -> io::Result<PathBuf> {
-    let path = std::path::absolute(path)?;
-    match (
-        if_present(path.canonicalize())?,
-        path.parent().zip(path.file_name()),
-    ) {
-        (Some(resolved), _) => Ok(resolved),
-        (None, Some((parent, name))) => Ok(resolve(parent)?.join(name)),
-        (None, None) => Err(ErrorKind::NotFound.into()),
-    }
 }
 
 fn read(path: &Path) -> Result<Option<String>> {

@@ -266,17 +266,19 @@ pub(super) async fn download(
 
 /// Whether a file is a scheduled backup that is encrypted as a whole.
 pub fn is_sealed(path: &Path) -> bool {
-    let mut magic = [0; 8];
-    let read = File::open(path).and_then(|mut file| file.read_exact(&mut magic));
-    read.is_ok() && magic == *cipher::MAGIC
+    sealed_head(path, cipher::MAGIC.len()).is_some()
 }
 
 /// The ID of the secret of such a file; `None` for any other, and for an unreadable one.
 pub fn sealed_with(path: &Path) -> Option<String> {
-    let mut head = [0; cipher::ID.end];
+    let head = sealed_head(path, cipher::ID.end)?;
+    Some(String::from_utf8_lossy(&head[cipher::ID]).into_owned())
+}
+
+fn sealed_head(path: &Path, length: usize) -> Option<Vec<u8>> {
+    let mut head = vec![0; length];
     File::open(path).ok()?.read_exact(&mut head).ok()?;
-    let id = String::from_utf8_lossy(&head[cipher::ID]).into_owned();
-    head.starts_with(cipher::MAGIC).then_some(id)
+    head.starts_with(cipher::MAGIC).then_some(head)
 }
 
 /// Decrypts such a file to an ordinary backup file.

@@ -74,8 +74,7 @@ fn owner_of_data(machine: &MachineArguments) -> Result<Option<ThisMaster>> {
         return Ok(None);
     };
     let resolve = |path: &Path| {
-        services::archive::resolve(path)
-            .with_context(|| format!("cannot resolve {}", path.display()))
+        deploy::files::resolve(path).with_context(|| format!("cannot resolve {}", path.display()))
     };
     let is_owner = resolve(&master.config.store.data_dir)? == resolve(&machine.data_dir)?;
     Ok(is_owner.then_some(master))
