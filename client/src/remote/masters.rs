@@ -145,7 +145,7 @@ async fn poll(
     }
 }
 
-/// Returns once the Endpoints call for other servers than the `known` ones. The caller sets the deadline.
+/// Returns once the Endpoints add a server to the `known` ones. The caller sets the deadline.
 async fn changed(client: &Client, known: &[String], rng: &dyn Rng) {
     let mut backoff = WATCH_BACKOFF;
     loop {
@@ -165,7 +165,9 @@ async fn watch_once(client: &Client, known: &[String]) -> Result<bool, kube::Err
     let mut events = pin!(client.request_events::<Value>(request).await?);
     while let Some(event) = events.next().await {
         if let WatchEvent::Added(found) | WatchEvent::Modified(found) = event?
-            && next_servers(known, urls(&found), virtual_url(&found)) != known
+            && next_servers(known, urls(&found), virtual_url(&found))
+                .iter()
+                .any(|url| !known.contains(url))
         {
             return Ok(true);
         }
