@@ -1,6 +1,9 @@
 //! What is counted in a process that uses the API: the depths and times of queues, under the names that
 //! upstream's components have for them, for all queues of the process.
 
+mod health_checks;
+mod requests;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
@@ -9,6 +12,10 @@ use std::time::Duration;
 use seams::lock;
 use seams::metrics::{Counter, Gauge, Histogram, labels, write_series, write_values};
 use tokio::time::Instant;
+
+pub use health_checks::HealthChecks;
+pub(crate) use requests::Attempt;
+pub use requests::measured;
 
 /// The bounds of workqueue_* buckets, in seconds: ten, each ten times the one before.
 const BOUNDS: [f64; 10] = [1e-8, 1e-7, 1e-6, 1e-5, 1e-4, 1e-3, 1e-2, 1e-1, 1.0, 10.0];
@@ -107,6 +114,7 @@ pub struct Metrics {
     queues: Mutex<BTreeMap<String, QueueSeries>>,
     leaders: Mutex<BTreeMap<String, bool>>,
     pages: Mutex<BTreeMap<&'static str, Page>>,
+    requests: requests::Requests,
 }
 
 /// The metrics of this process. They are the one thing that is shared by all its parts: a page of
@@ -184,6 +192,7 @@ impl Metrics {
         let leaders = lock(&self.leaders).clone().into_iter();
         let leaders = leaders.map(|(name, leads)| (named(&name), leads.into()));
         write_values(out, metric, "Whether this process leads.", leaders);
+        self.requests.write(out);
         let pages = lock(&self.pages);
         let pages: Vec<Page> = pages.values().cloned().collect();
         pages.iter().for_each(|page| page(out));

@@ -20,6 +20,7 @@ use tower::BoxError;
 
 use super::Inner;
 use super::link::{Failure, Link, Streamed};
+use crate::metrics::Attempt;
 
 /// A client that finds no server gives up after so long.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -157,6 +158,7 @@ async fn ask(
     patience: Duration,
     gives_up: bool,
 ) -> Result<Response<Streamed>, Failure> {
+    let attempt = Attempt::start(server.authority().as_str(), request.method());
     let place = match server.place().await {
         Ok(place) => place,
         Err(error) => return Err(Failure::Unsent(error, Some(request.into_body()))),
@@ -175,7 +177,10 @@ async fn ask(
         answer = timeout(HEAD_TIMEOUT, response).await;
     }
     waiting.is_answered = answer.is_ok();
-    answer.unwrap_or_else(|_| Err(Failure::Unknown("the server did not answer in time".into())))
+    let answer = answer
+        .unwrap_or_else(|_| Err(Failure::Unknown("the server did not answer in time".into())));
+    attempt.finish(&answer);
+    answer
 }
 
 /// A request that waits for its answer. If it is given up, by whomever, its server is left.

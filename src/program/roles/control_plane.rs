@@ -408,6 +408,6 @@ fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
             }
             None => User::new(&format!("system:{component}"), &[]),
         };
-        transport(InProcess::new(api.clone(), user))
+        client::metrics::measured("in-process", transport(InProcess::new(api.clone(), user)))
     })
 }
