@@ -5,12 +5,14 @@
 //!
 //! - `backend`: one APIService, and the connection to its server
 //! - `identity`: the front proxy's certificate and headers
+//! - `metrics`: the backends' availability
 //! - `resources`: a backend's discovery document
 //!
 //! `streams::aggregated` proxies the requests, and `controllers::api_services` runs the probes.
 
 mod backend;
 mod identity;
+mod metrics;
 pub(crate) mod resources;
 #[cfg(test)]
 mod tests;

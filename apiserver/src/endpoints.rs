@@ -19,6 +19,7 @@ pub mod list;
 mod metrics;
 pub mod options;
 pub mod paths;
+mod process_metrics;
 pub mod resource;
 mod resource_metrics;
 pub mod scale;
@@ -37,3 +38,5 @@ mod zpages;
 
 #[cfg(test)]
 mod tests;
+
+pub use process_metrics::write_process_metrics;

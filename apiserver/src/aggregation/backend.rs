@@ -1,5 +1,6 @@
 //! One APIService that names a Service: its spec, what this server has observed, and connections to it.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use api::at::At;
@@ -35,6 +36,8 @@ pub(crate) struct Spec {
 pub(crate) struct Observed {
     /// The last probe passed.
     pub(crate) is_available: bool,
+    /// How often it became unavailable, by the condition's reason.
+    pub(crate) outages: BTreeMap<&'static str, u64>,
     /// The resources of the last probe that passed, on any server.
     pub(crate) resources: Option<Vec<Served>>,
     pub(crate) openapi: OpenApiDocuments,

@@ -260,6 +260,13 @@ async fn available_is_true_while_any_server_reaches_the_backend() {
     assert_eq!(get(&cut_off, THINGS).await.0, 503);
     assert_eq!(get(&server, THINGS).await.0, 200);
     assert_eq!(get(&server, &path).await.1, before);
+    let has_metric = |server: &Server, sample: &str| {
+        let mut page = String::new();
+        server.api.aggregator.write_metrics(&mut page);
+        page.contains(&format!("aggregator_unavailable_apiservice{sample}\n"))
+    };
+    assert!(has_metric(&server, r#"{name="v1.a.example"} 0"#));
+    assert!(has_metric(&cut_off, r#"{name="v1.a.example"} 1"#));
 
     server
         .ask("DELETE", "/api/v1/namespaces/default/services/things", "")
@@ -267,6 +274,11 @@ async fn available_is_true_while_any_server_reaches_the_backend() {
         .ok();
     until("the condition is false", || async {
         reason(&server).await == "ServiceNotFound"
+    })
+    .await;
+    let outage = r#"_total{name="v1.a.example",reason="ServiceNotFound"} 1"#;
+    until("the outage is counted", || async {
+        has_metric(&server, outage)
     })
     .await;
     backend.stop().await;

@@ -150,6 +150,8 @@ async fn sync(api: &Api, backend: Arc<Backend>, addresses: Addresses) -> (String
         }
         Err(verdict) => {
             if std::mem::take(&mut backend.observed().is_available) {
+                let (_, cause) = verdict.status_and_reason();
+                *backend.observed().outages.entry(cause).or_default() += 1;
                 let reason = verdict.message(&backend);
                 tracing::warn!(name, reason, "the APIService's backend is unavailable");
             }

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use raft_store::metrics::ProcessView;
-use seams::metrics::{labels, write_value, write_values};
+use seams::metrics::{labels, write_values};
 
+use super::write_process_metrics;
 use crate::instance::Api;
 use crate::metrics::OBJECTS;
 use crate::storage::{Collection, keys};
@@ -20,12 +20,8 @@ pub(super) async fn page(api: &Api) -> String {
     let cluster = labels(&["storage_cluster_id"], &["etcd-0"]);
     let stored = stored.map(|bytes| (cluster, bytes as f64));
     write_values(&mut out, name, "Bytes of the store's files.", stored);
-    process(api, &mut out);
-    let tasks = tokio::runtime::Handle::current().metrics();
-    let tasks = tasks.num_alive_tasks() as f64;
-    let help = "Tasks that exist, under the name of those that programs in Go have.";
-    write_value(&mut out, "go_goroutines", help, tasks);
-    built(api, &mut out);
+    write_process_metrics(&mut out, &*api.seams.disk, &api.build);
+    api.aggregator.write_metrics(&mut out);
     api.authenticator.write_metrics(&mut out);
     api.tasks.panics().write_metrics(&mut out);
     (api.more_metrics)(&mut out);
@@ -37,12 +33,6 @@ pub(super) fn indicators(api: &Api) -> String {
     api.metrics.health.write(&mut out);
     api.metrics.healths.write(&mut out);
     out
-}
-
-/// Which version runs, by which clusters are searched for old servers.
-fn built(api: &Api, out: &mut String) {
-    let build = [(api.build.labels().into(), 1.0)];
-    write_values(out, "kubernetes_build_info", "What was built.", build);
 }
 
 /// The metrics of the watch cache, grouped by metric as the format requires.
@@ -121,23 +111,5 @@ fn objects(api: &Api, out: &mut String) {
             .values()
             .map(|collection| value(collection) as f64);
         write_values(out, name, help, series.clone().zip(values));
-    }
-}
-
-/// The process metrics.
-fn process(api: &Api, out: &mut String) {
-    let view = ProcessView::read(&*api.seams.disk);
-    let name = "process_cpu_seconds_total";
-    write_value(out, name, "CPU time used.", view.cpu_seconds);
-    let gauges = [
-        ("process_resident_memory_bytes", view.resident_bytes as f64),
-        ("process_virtual_memory_bytes", view.virtual_bytes as f64),
-        ("process_open_fds", view.open_files as f64),
-        ("process_max_fds", view.max_files as f64),
-        ("process_start_time_seconds", view.start_seconds),
-        ("process_threads", view.threads as f64),
-    ];
-    for (name, value) in gauges {
-        write_value(out, name, "As the kernel says.", value);
     }
 }

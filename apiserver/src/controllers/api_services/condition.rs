@@ -24,7 +24,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    fn status_and_reason(&self) -> (&'static str, &'static str) {
+    pub(super) fn status_and_reason(&self) -> (&'static str, &'static str) {
         match self {
             Self::Passed => ("True", "Passed"),
             Self::Local => ("True", "Local"),
