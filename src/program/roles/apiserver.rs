@@ -353,7 +353,7 @@ fn backends(config: &ApiConfig, seams: &Seams) -> Result<Arc<Backends>> {
 }
 
 /// What was built, of `VERSION (COMMIT DATE)`.
-fn build() -> Build {
+pub(super) fn build() -> Build {
     let long = crate::embedded::version();
     let inner = long.split_once('(').map_or("", |(_, rest)| rest);
     let inner = inner.trim_end_matches(')');

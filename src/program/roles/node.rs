@@ -5,6 +5,7 @@
 pub(crate) mod agent;
 mod authorities;
 pub(crate) mod certificate;
+mod certificate_metrics;
 
 use std::path::Path;
 

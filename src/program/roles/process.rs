@@ -4,14 +4,16 @@ pub(crate) mod https;
 
 use std::future::ready;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use apiserver::endpoints::write_process_metrics;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::get;
 use client::Access;
-use client::metrics::metrics;
+use client::metrics::{HealthChecks, metrics};
 use client::remote::{Config, Remote, Source};
 use deploy::config::ProcessConfig;
 use deploy::kubeconfig;
@@ -85,6 +87,10 @@ async fn alone(
         name = process.name,
         "starting"
     );
+    let (disk, build) = (process.seams.disk.clone(), super::apiserver::build());
+    metrics().add("process", move |out| {
+        write_process_metrics(out, &*disk, &build)
+    });
     for url in &config.listen_metrics_urls {
         serve(&url.authority(), &links).await?;
     }
@@ -161,8 +167,12 @@ fn router(tasks: &Tasks) -> Router {
         counted.panics().write_metrics(&mut text);
         ready(text)
     };
+    let checks = Arc::new(HealthChecks::default());
+    let recorded = checks.clone();
     let readiness = move || {
-        ready(match checked.panics().check() {
+        let result = checked.panics().check();
+        recorded.record("tasks", "readyz", result.is_ok());
+        ready(match result {
             Ok(()) => (StatusCode::OK, "ok".to_string()),
             Err(failure) => (StatusCode::INTERNAL_SERVER_ERROR, failure),
         })
@@ -170,10 +180,15 @@ fn router(tasks: &Tasks) -> Router {
     let mut router = Router::new()
         .route("/metrics", get(figures))
         .route("/readyz", get(readiness));
-    for path in ["/healthz", "/livez"] {
-        router = router.route(path, get(|| async { "ok" }));
+    for endpoint in ["healthz", "livez"] {
+        let checks = checks.clone();
+        let ping = move || {
+            checks.record("ping", endpoint, true);
+            ready("ok")
+        };
+        router = router.route(&format!("/{endpoint}"), get(ping));
     }
-    router
+    router.route("/metrics/slis", get(move || ready(checks.render())))
 }
 
 /// The file with both certificate and key, as a node writes it, if the configuration names one.

@@ -12,6 +12,7 @@ use client::{Identity, errors};
 use deploy::files;
 use deploy::pki::{NodeKey, Validity};
 use kube::Client;
+use seams::metrics::Counter;
 use seams::{Backoff, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep, timeout};
@@ -27,8 +28,9 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 /// Between two looks at the clock, which may jump.
 const LOOK: Duration = Duration::from_secs(60);
-/// Between two attempts to renew, after failures more and more.
-const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(3600));
+/// Between two attempts to renew, after failures more and more. The alert KubeletClientCertificateRenewalErrors needs a
+/// failure in every five minutes.
+const RETRY: (Duration, Duration) = (Duration::from_secs(10), Duration::from_secs(90));
 
 /// Has a new key of a node certified, and keeps both in one file.
 pub(crate) async fn obtain(node: &str, api: &Client, file: &Path) -> Result<()> {
@@ -104,6 +106,7 @@ pub(crate) fn renew(node: &str, kubeconfig: &Path, process: &Process) -> Result<
         api: process.access.client(&Identity::Component, None),
         // Nodes that joined together do not come back together.
         share: 0.7 + 0.2 * seams.rng.below(1000) as f64 / 1000.0,
+        failures: super::certificate_metrics::publish(file.clone(), &seams),
         file,
         kubeconfig: kubeconfig.to_path_buf(),
         tasks: process.tasks.clone(),
@@ -127,6 +130,7 @@ struct Renewal {
     tasks: Tasks,
     /// The part of its life after which a certificate is renewed.
     share: f64,
+    failures: Counter,
     seams: Seams,
 }
 
@@ -140,6 +144,7 @@ impl Renewal {
                     wait
                 }
                 Err(error) => {
+                    self.failures.inc();
                     tracing::warn!(
                         error = chain(&error),
                         "cannot renew the node's client certificate"
