@@ -117,7 +117,13 @@ impl Stats {
         };
         self.blocking(move |inner| {
             let name = &inner.ctx.config.name;
-            summary::render(name, &inner.machine, &sample, storage.as_deref())
+            summary::render(
+                name,
+                &inner.machine,
+                &sample,
+                storage.as_deref(),
+                inner.ctx.now(),
+            )
         })
         .await
     }
@@ -127,11 +133,14 @@ impl Stats {
         resource_metrics::render(&*self.sample(SAMPLE_MAX_AGE).await)
     }
 
-    /// The text of `/metrics/cadvisor`.
+    /// The text of `/metrics/cadvisor`. It bypasses the cached sample: the page reads further counters,
+    /// and Prometheus drops a value that changes under the same timestamp.
     pub(crate) async fn cadvisor_metrics(&self) -> String {
-        let (sample, storage) = tokio::join!(self.sample(SAMPLE_MAX_AGE), self.storage());
-        self.blocking(move |inner| cadvisor::render(&inner.machine, &sample, &storage))
-            .await
+        let storage = self.storage().await;
+        self.blocking(move |inner| {
+            cadvisor::render(&inner.machine, &inner.read_sample(None), &storage)
+        })
+        .await
     }
 
     /// The counters of the node and its active pods, no older than `max_age`.
@@ -141,15 +150,7 @@ impl Stats {
             return sample;
         }
         let previous = cached.as_ref().map(|(_, sample)| sample.clone());
-        let sample = self.blocking(move |inner| {
-            let target = |entry: PodEntry| Target {
-                cgroup: inner.cgroups.parent(&entry.pod),
-                entry,
-            };
-            let targets = inner.active_pods().into_iter().map(target).collect();
-            let (all_pods, now) = (inner.cgroups.all_pods(), inner.ctx.now());
-            Sample::read(&inner.machine, &all_pods, targets, previous.as_deref(), now)
-        });
+        let sample = self.blocking(move |inner| inner.read_sample(previous.as_deref()));
         store(&mut cached, sample.await)
     }
 
@@ -256,6 +257,17 @@ impl Stats {
 }
 
 impl Inner {
+    /// Blocks.
+    fn read_sample(&self, previous: Option<&Sample>) -> Sample {
+        let target = |entry: PodEntry| Target {
+            cgroup: self.cgroups.parent(&entry.pod),
+            entry,
+        };
+        let targets = self.active_pods().into_iter().map(target).collect();
+        let (all_pods, now) = (self.cgroups.all_pods(), self.ctx.now());
+        Sample::read(&self.machine, &all_pods, targets, previous, now)
+    }
+
     fn active_pods(&self) -> Vec<PodEntry> {
         let mut pods = self.pods.list();
         pods.retain(|entry| entry.is_active);

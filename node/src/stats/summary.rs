@@ -18,6 +18,8 @@ const DEFAULT_INTERFACE: &str = "eth0";
 struct Renderer<'a> {
     machine: &'a Machine,
     time: Time,
+    /// Network counters are not part of the sample, but read now.
+    now: Time,
     /// `None` if only CPU and memory are wanted.
     storage: Option<&'a Storage>,
 }
@@ -28,9 +30,11 @@ pub(super) fn render(
     machine: &Machine,
     sample: &Sample,
     storage: Option<&Storage>,
+    now: Timestamp,
 ) -> Vec<u8> {
     let renderer = Renderer {
         machine,
+        now: Time(now),
         time: Time(sample.time),
         storage,
     };
@@ -179,7 +183,7 @@ impl Renderer<'_> {
         };
         let default = interfaces.iter().find(|one| one.name == DEFAULT_INTERFACE);
         let mut network = default.map_or_else(|| json!({ "name": "" }), counters);
-        network["time"] = json!(self.time);
+        network["time"] = json!(self.now);
         network["interfaces"] = interfaces.iter().map(counters).collect();
         network
     }

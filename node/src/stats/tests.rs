@@ -105,3 +105,22 @@ async fn cadvisor_metrics_label_pods_and_containers() {
         assert_has_sample(&page, sample);
     }
 }
+
+#[tokio::test]
+async fn a_changed_cadvisor_value_has_a_new_timestamp() {
+    let node = node().await;
+    let stats = node.stats();
+    let scrape = async |threads: &str| {
+        node.write(POD, "pids.current", threads);
+        let page = stats.cadvisor_metrics().await;
+        let prefix =
+            format!(r#"container_threads{{id="{POD}",namespace="web",pod="a"}} {threads} "#);
+        let time = page.lines().find_map(|line| line.strip_prefix(&prefix));
+        time.unwrap().parse::<i64>().unwrap()
+    };
+    let first = scrape("3").await;
+    while node.ctx.now().as_millisecond() == first {
+        tokio::task::yield_now().await;
+    }
+    assert_ne!(scrape("4").await, first);
+}
