@@ -151,6 +151,7 @@ async fn start_pods(
     let pages = Arc::new(Metrics {
         stats,
         prober: prober.clone(),
+        volumes: volumes.clone(),
     });
     let annotations = server::start(&ctx, runtime.clone(), table.clone(), pages).await?;
     let tunnels = crate::tunnel::start(&ctx, masters, table.clone());
@@ -276,6 +277,7 @@ impl Reclaimer for Reclaim {
 struct Metrics {
     stats: Stats,
     prober: Prober,
+    volumes: Volumes,
 }
 
 #[async_trait]
@@ -290,6 +292,10 @@ impl Pages for Metrics {
 
     async fn cadvisor_metrics(&self) -> String {
         self.stats.cadvisor_metrics().await
+    }
+
+    async fn volume_metrics(&self) -> String {
+        self.volumes.metrics().await
     }
 
     fn probe_metrics(&self) -> String {

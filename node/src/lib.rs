@@ -9,6 +9,7 @@
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
+//! - `metrics`: the counters and histograms that the parts update.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
 //! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
@@ -43,6 +44,7 @@ mod images;
 mod local_path;
 mod logs;
 mod machine;
+mod metrics;
 mod network;
 mod node_objects;
 mod node_selector;

@@ -34,6 +34,7 @@ mod status;
 mod status_patch;
 #[cfg(test)]
 mod stories;
+mod timing;
 pub(crate) mod user_namespaces;
 mod worker;
 mod workers;

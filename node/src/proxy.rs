@@ -3,7 +3,7 @@
 //! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
 //! - `sync`: the loop that feeds `nft`; `conntrack`: stale UDP flows
-//! - `masters`: liveness of the API servers; `health`: HTTP health checks
+//! - `masters`: liveness of the API servers; `health`: HTTP health checks; `timing`: metrics
 
 mod conntrack;
 mod endpoints;
@@ -13,6 +13,7 @@ mod masters;
 mod ruleset;
 mod service;
 mod sync;
+mod timing;
 
 use std::io;
 

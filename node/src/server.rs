@@ -31,6 +31,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use client::metrics::HealthChecks;
 use tokio::sync::watch;
 
 use crate::context::Context;
@@ -47,6 +48,8 @@ pub(crate) trait Pages: Send + Sync {
     async fn summary(&self, only_cpu_and_memory: bool) -> Vec<u8>;
     async fn resource_metrics(&self) -> String;
     async fn cadvisor_metrics(&self) -> String;
+    /// A part of `/metrics`.
+    async fn volume_metrics(&self) -> String;
     fn probe_metrics(&self) -> String;
 }
 
@@ -74,6 +77,7 @@ struct Server {
     pages: Arc<dyn Pages>,
     auth: auth::Auth,
     log_watcher: Watcher,
+    health_checks: HealthChecks,
 }
 
 /// Serves the kubelet API until the agent stops. Returns the Node annotations that describe the
@@ -97,6 +101,7 @@ pub(crate) async fn start(
         pages,
         auth: auth::Auth::new(ctx),
         log_watcher: Watcher::start(&ctx.tasks),
+        health_checks: HealthChecks::default(),
     };
     let accept = connection::accept(Arc::new(server), listener, tls);
     ctx.spawn("kubelet-api", accept);

@@ -12,6 +12,7 @@ mod error;
 pub(crate) mod handles;
 mod host_path;
 mod image;
+mod metrics;
 mod mounts;
 mod ownership;
 mod payload;
@@ -33,6 +34,7 @@ use std::sync::{Arc, Mutex};
 use client::View;
 use k8s_openapi::api::core::v1::Pod;
 use seams::lock;
+use tokio::time::Instant;
 
 use crate::context::{Amounts, Context};
 use crate::objects::Objects;
@@ -104,6 +106,16 @@ impl Volumes {
 
     /// Unmounts and removes a pod's volumes. Its containers must have stopped. Idempotent.
     pub(crate) async fn tear_down(&self, uid: &str) -> Result<(), VolumeError> {
+        let plugins = self.state(uid).map(|state| metrics::plugins(&state));
+        let started = Instant::now();
+        let result = self.remove_volumes(uid).await;
+        for (plugin, _) in plugins.unwrap_or_default() {
+            metrics::observe("volume_unmount", &plugin, started, result.is_ok());
+        }
+        result
+    }
+
+    async fn remove_volumes(&self, uid: &str) -> Result<(), VolumeError> {
         // An empty UID would name the directory of all pods.
         plan::file_name(uid).map_err(|cause| VolumeError::TearDown(io::Error::other(cause)))?;
         let disk = match self.state(uid) {

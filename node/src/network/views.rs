@@ -7,14 +7,18 @@ use std::str::FromStr;
 
 use client::{Index, Informer, Key, View};
 use ipnet::IpNet;
+use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Node, NodeAddress, NodeSpec, Service};
 use k8s_openapi::api::discovery::v1 as discovery;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use serde::{Deserialize, Serialize};
 
+use super::Family;
+
 /// Marks Services and EndpointSlices that proxies ignore.
 pub(crate) const HEADLESS_LABEL: &str = "service.kubernetes.io/headless";
 const SERVICE_LABEL: &str = "kubernetes.io/service-name";
+const TRIGGER_ANNOTATION: &str = "endpoints.kubernetes.io/last-change-trigger-time";
 const ZONE_LABEL: &str = "topology.kubernetes.io/zone";
 const SCALE_DOWN_TAINT: &str = "ToBeDeletedByClusterAutoscaler";
 
@@ -169,6 +173,8 @@ pub(crate) struct SliceView {
     pub(crate) is_headless: bool,
     pub(crate) ports: Box<[Port]>,
     pub(crate) endpoints: Box<[Endpoint]>,
+    /// Its family, and the time of the change to a pod or Service that caused this version.
+    pub(crate) trigger: Option<(Family, Timestamp)>,
 }
 
 client::view!(SliceView, discovery::EndpointSlice);
@@ -214,9 +220,20 @@ impl From<discovery::EndpointSlice> for SliceView {
             is_headless: label(HEADLESS_LABEL).is_some(),
             ports: ports.collect(),
             endpoints: endpoints.filter_map(Endpoint::parse).collect(),
+            trigger: trigger(&slice),
             metadata: identity(slice.metadata),
         }
     }
+}
+
+fn trigger(slice: &discovery::EndpointSlice) -> Option<(Family, Timestamp)> {
+    let family = match slice.address_type.as_str() {
+        "IPv4" => Family::V4,
+        "IPv6" => Family::V6,
+        _ => return None,
+    };
+    let annotations = slice.metadata.annotations.as_ref()?;
+    Some((family, annotations.get(TRIGGER_ANNOTATION)?.parse().ok()?))
 }
 
 impl Endpoint {

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::sleep;
 
+use crate::metrics::{RELIST_INTERVALS, RELISTS, Timer};
 use crate::runtime::{self, Runtime, labels};
 
 /// Exits are seen at once through pidfds; the list finds dead sandboxes and outside changes.
@@ -24,6 +25,7 @@ pub(super) async fn run(
 ) {
     let mut known = States::new();
     loop {
+        let _interval = Timer::start(&RELIST_INTERVALS, &[]);
         if let Ok(states) = list(&*runtime).await
             && states != known
         {
@@ -42,6 +44,7 @@ pub(super) async fn run(
 }
 
 async fn list(runtime: &dyn Runtime) -> runtime::Result<States> {
+    let _timer = Timer::start(&RELISTS, &[]);
     let (sandboxes, containers) =
         tokio::try_join!(runtime.list_sandboxes(None), runtime.list_containers(None))?;
     let sandboxes = sandboxes

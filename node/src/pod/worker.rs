@@ -19,6 +19,7 @@ use super::record::{PendingStart, Record, after, seconds, terminal_phase, until}
 use super::resize::{self, Allocation, PendingResize};
 use super::signals::{Mail, Signals, Source};
 use super::status::{NodeView, status};
+use super::timing::Timing;
 use super::writer::{self, Report};
 use super::{Services, record_file};
 use crate::pod_table::PodEntry;
@@ -66,8 +67,11 @@ impl Worker {
     /// Runs until the pod is gone from its source and from the machine.
     pub(super) async fn run(mut self) {
         let ctx = self.services.ctx.clone();
+        let mut timing = Timing::new(&self.record);
         loop {
+            timing.before_sync();
             let wake_at = self.sync().await;
+            timing.after_sync(&self.record, &self.jobs.running());
             let mut ended = tokio::select! {
                 () = self.signals.posted() => None,
                 () = sleep_until(wake_at) => None,

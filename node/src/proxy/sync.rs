@@ -56,6 +56,7 @@ enum Kernel {
 }
 
 pub(super) async fn run(ctx: Context) {
+    let timing = super::timing::Timing::new(&ctx);
     let nodes = ctx.informers.of::<NodeView>();
     let mut proxy = Proxy {
         changes: ServiceChanges::new(&ctx),
@@ -92,7 +93,8 @@ pub(super) async fn run(ctx: Context) {
     let mut changed = BTreeSet::new();
     loop {
         changed.append(&mut proxy.changes.take());
-        let result = proxy.sync(std::mem::take(&mut changed)).await;
+        let sync = proxy.sync(std::mem::take(&mut changed));
+        let result = timing.measure(sync).await;
         proxy.health.record_sync(result.is_ok());
         if let Err(error) = result {
             tracing::error!(%error, "cannot update the service proxy's rules");

@@ -27,6 +27,7 @@ use super::values::{Limits, MIN_SHARES, container_limits};
 use crate::context::Context;
 use crate::files::if_exists;
 use crate::machine::Machine;
+use crate::metrics::{CGROUP_OPERATIONS, Timer};
 use crate::runtime::CgroupDriver;
 
 /// How long killed processes may take to leave a cgroup.
@@ -149,6 +150,7 @@ impl Cgroups {
             Ok(names)
         });
         for name in existing.await? {
+            let _timer = Timer::start(&CGROUP_OPERATIONS, &["destroy"]);
             if self.driver == CgroupDriver::Systemd {
                 let stopped = systemd::stop(&name.slice()).await;
                 stopped.map_err(systemd_error(&name))?;
@@ -185,6 +187,10 @@ impl Cgroups {
     }
 
     async fn apply(&self, name: &Name, mut limits: Limits) -> Result<()> {
+        let path = name.path();
+        let exists = self.files(move |files| Ok(files.exists(&path))).await?;
+        let operation = if exists { "update" } else { "create" };
+        let _timer = Timer::start(&CGROUP_OPERATIONS, &[operation]);
         if self.driver == CgroupDriver::Systemd {
             limits = systemd::rounded(limits);
             let applied = systemd::apply(&name.slice(), &limits, self.machine.cgroup_v2).await;

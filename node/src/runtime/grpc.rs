@@ -13,6 +13,7 @@ use tonic::{Code, Response, Status};
 use super::cri::image_service_client::ImageServiceClient;
 use super::cri::runtime_service_client::RuntimeServiceClient;
 use super::{Result, Runtime, RuntimeError, cri, labels};
+use crate::metrics::{RUNTIME_CALLS, RUNTIME_DURATIONS, RUNTIME_ERRORS, Timer};
 
 /// The kubelet's `runtimeRequestTimeout`.
 const CALL_TIMEOUT: Duration = Duration::from_secs(120);
@@ -58,14 +59,27 @@ impl From<Status> for RuntimeError {
 
 type Reply<T> = std::result::Result<Response<T>, Status>;
 
-async fn call<T>(reply: impl Future<Output = Reply<T>>) -> Result<T> {
-    call_within(CALL_TIMEOUT, reply).await
+/// `operation` is the kubelet's name for the call in metrics.
+async fn call<T>(operation: &str, reply: impl Future<Output = Reply<T>>) -> Result<T> {
+    call_within(operation, CALL_TIMEOUT, reply).await
 }
 
-async fn call_within<T>(limit: Duration, reply: impl Future<Output = Reply<T>>) -> Result<T> {
+async fn call_within<T>(
+    operation: &str,
+    limit: Duration,
+    reply: impl Future<Output = Reply<T>>,
+) -> Result<T> {
+    let _timer = Timer::start(&RUNTIME_DURATIONS, &[operation]);
+    RUNTIME_CALLS.of(&[operation]).inc();
     let expired = |_| RuntimeError::new(Code::DeadlineExceeded, "context deadline exceeded");
-    let reply = tokio::time::timeout(limit, reply).await.map_err(expired)?;
-    Ok(reply?.into_inner())
+    let reply = tokio::time::timeout(limit, reply).await.map_err(expired);
+    let has_failed = match &reply {
+        // The health check keeps asking older runtimes for optional features.
+        Ok(Err(status)) => status.code() != Code::Unimplemented,
+        other => other.is_err(),
+    };
+    RUNTIME_ERRORS.of(&[operation]).inc_by(has_failed.into());
+    Ok(reply??.into_inner())
 }
 
 fn ignore_not_found(result: Result<cri::Empty>) -> Result<()> {
@@ -97,15 +111,19 @@ fn seconds(duration: Duration) -> i64 {
 impl Runtime for CriRuntime {
     async fn version(&self) -> Result<cri::VersionResponse> {
         let version = "0.1.0".into();
-        call(self.pods().version(cri::VersionRequest { version })).await
+        call(
+            "version",
+            self.pods().version(cri::VersionRequest { version }),
+        )
+        .await
     }
 
     async fn status(&self, verbose: bool) -> Result<cri::StatusResponse> {
-        call(self.pods().status(cri::StatusRequest { verbose })).await
+        call("status", self.pods().status(cri::StatusRequest { verbose })).await
     }
 
     async fn cgroup_driver(&self) -> Result<Option<cri::CgroupDriver>> {
-        match call(self.pods().runtime_config(cri::Empty {})).await {
+        match call("runtime_config", self.pods().runtime_config(cri::Empty {})).await {
             Ok(config) => Ok(config.linux.map(|linux| linux.cgroup_driver())),
             Err(error) if error.code == Code::Unimplemented => Ok(None),
             Err(error) => Err(error),
@@ -117,7 +135,11 @@ impl Runtime for CriRuntime {
         let network_config = Some(cri::NetworkConfig { pod_cidr });
         let runtime_config = Some(cri::RuntimeConfig { network_config });
         let request = cri::UpdateRuntimeConfigRequest { runtime_config };
-        call(self.pods().update_runtime_config(request)).await?;
+        call(
+            "update_runtime_config",
+            self.pods().update_runtime_config(request),
+        )
+        .await?;
         Ok(())
     }
 
@@ -126,15 +148,23 @@ impl Runtime for CriRuntime {
             config: Some(config),
             runtime_handler: handler.into(),
         };
-        Ok(call(self.pods().run_pod_sandbox(request)).await?.id)
+        Ok(call("run_podsandbox", self.pods().run_pod_sandbox(request))
+            .await?
+            .id)
     }
 
     async fn stop_sandbox(&self, id: &str) -> Result<()> {
-        ignore_not_found(call(self.pods().stop_pod_sandbox(by_id(id))).await)
+        ignore_not_found(call("stop_podsandbox", self.pods().stop_pod_sandbox(by_id(id))).await)
     }
 
     async fn remove_sandbox(&self, id: &str) -> Result<()> {
-        ignore_not_found(call(self.pods().remove_pod_sandbox(by_id(id))).await)
+        ignore_not_found(
+            call(
+                "remove_podsandbox",
+                self.pods().remove_pod_sandbox(by_id(id)),
+            )
+            .await,
+        )
     }
 
     async fn sandbox_status(
@@ -142,7 +172,11 @@ impl Runtime for CriRuntime {
         id: &str,
         verbose: bool,
     ) -> Result<cri::PodSandboxStatusResponse> {
-        call(self.pods().pod_sandbox_status(inspect(id, verbose))).await
+        call(
+            "podsandbox_status",
+            self.pods().pod_sandbox_status(inspect(id, verbose)),
+        )
+        .await
     }
 
     async fn list_sandboxes(&self, pod_uid: Option<&str>) -> Result<Vec<cri::PodSandbox>> {
@@ -151,7 +185,11 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ListPodSandboxRequest { filter };
-        Ok(call(self.pods().list_pod_sandbox(request)).await?.items)
+        Ok(
+            call("list_podsandbox", self.pods().list_pod_sandbox(request))
+                .await?
+                .items,
+        )
     }
 
     async fn update_sandbox_resources(
@@ -162,18 +200,27 @@ impl Runtime for CriRuntime {
         let is_unsupported = |error: &RuntimeError| {
             error.code == Code::Unimplemented || error.message.contains("not implemented")
         };
-        match call(self.pods().update_pod_sandbox_resources(request)).await {
+        match call(
+            "update_podsandbox_resources",
+            self.pods().update_pod_sandbox_resources(request),
+        )
+        .await
+        {
             Err(error) if !is_unsupported(&error) => Err(error),
             _ => Ok(()),
         }
     }
 
     async fn create_container(&self, request: cri::CreateContainerRequest) -> Result<String> {
-        Ok(call(self.pods().create_container(request)).await?.id)
+        Ok(
+            call("create_container", self.pods().create_container(request))
+                .await?
+                .id,
+        )
     }
 
     async fn start_container(&self, id: &str) -> Result<()> {
-        call(self.pods().start_container(by_id(id))).await?;
+        call("start_container", self.pods().start_container(by_id(id))).await?;
         Ok(())
     }
 
@@ -183,11 +230,13 @@ impl Runtime for CriRuntime {
             timeout: seconds(grace),
         };
         let limit = CALL_TIMEOUT.saturating_add(grace);
-        ignore_not_found(call_within(limit, self.pods().stop_container(request)).await)
+        ignore_not_found(
+            call_within("stop_container", limit, self.pods().stop_container(request)).await,
+        )
     }
 
     async fn remove_container(&self, id: &str) -> Result<()> {
-        ignore_not_found(call(self.pods().remove_container(by_id(id))).await)
+        ignore_not_found(call("remove_container", self.pods().remove_container(by_id(id))).await)
     }
 
     async fn list_containers(&self, pod_uid: Option<&str>) -> Result<Vec<cri::Container>> {
@@ -196,7 +245,11 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ListContainersRequest { filter };
-        Ok(call(self.pods().list_containers(request)).await?.containers)
+        Ok(
+            call("list_containers", self.pods().list_containers(request))
+                .await?
+                .containers,
+        )
     }
 
     async fn container_status(
@@ -204,7 +257,11 @@ impl Runtime for CriRuntime {
         id: &str,
         verbose: bool,
     ) -> Result<cri::ContainerStatusResponse> {
-        call(self.pods().container_status(inspect(id, verbose))).await
+        call(
+            "container_status",
+            self.pods().container_status(inspect(id, verbose)),
+        )
+        .await
     }
 
     async fn update_container_resources(
@@ -217,17 +274,29 @@ impl Runtime for CriRuntime {
             linux: Some(resources),
             ..Default::default()
         };
-        call(self.pods().update_container_resources(request)).await?;
+        call(
+            "update_container",
+            self.pods().update_container_resources(request),
+        )
+        .await?;
         Ok(())
     }
 
     async fn reopen_container_log(&self, id: &str) -> Result<()> {
-        call(self.pods().reopen_container_log(by_id(id))).await?;
+        call(
+            "reopen_container_log",
+            self.pods().reopen_container_log(by_id(id)),
+        )
+        .await?;
         Ok(())
     }
 
     async fn list_container_stats(&self) -> Result<Vec<cri::ContainerStats>> {
-        let response = call(self.pods().list_container_stats(cri::Empty {})).await?;
+        let response = call(
+            "list_container_stats",
+            self.pods().list_container_stats(cri::Empty {}),
+        )
+        .await?;
         Ok(response.stats)
     }
 
@@ -243,36 +312,49 @@ impl Runtime for CriRuntime {
             timeout: seconds(timeout),
         };
         if timeout.is_zero() {
-            return Ok(self.pods().exec_sync(request).await?.into_inner());
+            return call_within("exec_sync", Duration::MAX, self.pods().exec_sync(request)).await;
         }
         let limit = CALL_TIMEOUT.saturating_add(timeout);
-        call_within(limit, self.pods().exec_sync(request)).await
+        call_within("exec_sync", limit, self.pods().exec_sync(request)).await
     }
 
     async fn exec(&self, request: cri::ExecRequest) -> Result<String> {
-        Ok(call(self.pods().exec(request)).await?.url)
+        Ok(call("exec", self.pods().exec(request)).await?.url)
     }
 
     async fn attach(&self, request: cri::AttachRequest) -> Result<String> {
-        Ok(call(self.pods().attach(request)).await?.url)
+        Ok(call("attach", self.pods().attach(request)).await?.url)
     }
 
     async fn port_forward(&self, request: cri::PortForwardRequest) -> Result<String> {
-        Ok(call(self.pods().port_forward(request)).await?.url)
+        Ok(call("port_forward", self.pods().port_forward(request))
+            .await?
+            .url)
     }
 
     async fn list_images(&self) -> Result<Vec<cri::Image>> {
-        Ok(call(self.images().list_images(cri::Empty {})).await?.images)
+        Ok(
+            call("list_images", self.images().list_images(cri::Empty {}))
+                .await?
+                .images,
+        )
     }
 
     async fn image_status(&self, image: cri::ImageSpec) -> Result<Option<cri::Image>> {
         let request = cri::ImageRequest { image: Some(image) };
-        Ok(call(self.images().image_status(request)).await?.image)
+        Ok(call("image_status", self.images().image_status(request))
+            .await?
+            .image)
     }
 
     async fn pull_image(&self, request: cri::PullImageRequest) -> Result<String> {
-        let response = self.images().pull_image(request).await?;
-        Ok(response.into_inner().image_ref)
+        let response = call_within(
+            "pull_image",
+            Duration::MAX,
+            self.images().pull_image(request),
+        )
+        .await?;
+        Ok(response.image_ref)
     }
 
     async fn remove_image(&self, id: &str) -> Result<()> {
@@ -281,10 +363,10 @@ impl Runtime for CriRuntime {
             ..Default::default()
         });
         let request = cri::ImageRequest { image };
-        ignore_not_found(call(self.images().remove_image(request)).await)
+        ignore_not_found(call("remove_image", self.images().remove_image(request)).await)
     }
 
     async fn image_fs_info(&self) -> Result<cri::ImageFsInfoResponse> {
-        call(self.images().image_fs_info(cri::Empty {})).await
+        call("image_fs_info", self.images().image_fs_info(cri::Empty {})).await
     }
 }

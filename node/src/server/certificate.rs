@@ -68,7 +68,7 @@ pub(super) struct Issued {
     pub(super) key: Arc<CertifiedKey>,
     /// In Unix seconds.
     not_before: i64,
-    not_after: i64,
+    pub(super) not_after: i64,
     /// Whether it names all current addresses of the node.
     pub(super) has_addresses: bool,
 }

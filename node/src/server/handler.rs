@@ -54,7 +54,10 @@ async fn dispatch(
 ) -> Result<Response> {
     let (query, pages) = (Query::of(request.uri()), &server.pages);
     match route {
-        Route::Healthz => Ok(full(TEXT, "ok")),
+        Route::Healthz => {
+            server.health_checks.record("ping", "healthz", true);
+            Ok(full(TEXT, "ok"))
+        }
         Route::Pods => pods::list(server),
         Route::RunningPods => pods::list_running(server).await,
         Route::Configz => json(&configz::render(&server.ctx.config)),
@@ -66,6 +69,7 @@ async fn dispatch(
         Route::ResourceMetrics => Ok(full(PROMETHEUS, pages.resource_metrics().await)),
         Route::CadvisorMetrics => Ok(full(PROMETHEUS, pages.cadvisor_metrics().await)),
         Route::ProbeMetrics => Ok(full(PROMETHEUS, pages.probe_metrics())),
+        Route::SliMetrics => Ok(full(PROMETHEUS, server.health_checks.render())),
         Route::NodeLogs(path) => node_logs::get(&server.ctx, path, request.uri()).await,
         Route::ContainerLogs(target) => container_logs::get(server, &target, &query).await,
         Route::Stream(kind, target) => {

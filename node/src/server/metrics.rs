@@ -52,6 +52,8 @@ pub(super) async fn render(server: &Server) -> String {
     let mut page = String::new();
     client::metrics::metrics().write(&mut page);
     crate::tunnel::write_metrics(&mut page);
+    crate::metrics::write(&mut page, server.ctx.now());
+    page += &server.pages.volume_metrics().await;
 
     let node = labels(&["node"], &[&server.ctx.config.name]);
     let help = "The name of the node.";

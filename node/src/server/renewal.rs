@@ -26,6 +26,7 @@ use super::certificate::{self, CertificateError, Issued, Resolver};
 use crate::config::ClusterKeys;
 use crate::context::Context;
 use crate::files::if_exists;
+use crate::metrics::{SERVING_EXPIRY, SERVING_RENEWAL_ERRORS};
 
 /// Makes API servers verify this node's certificate.
 pub(super) const VERIFIED_ANNOTATION: &str = "trireme.io/verified-serving-certificate";
@@ -125,6 +126,9 @@ impl Renewal {
                 tracing::warn!(error, "cannot obtain a serving certificate");
             }
             last_error = error;
+            SERVING_RENEWAL_ERRORS
+                .of(&[])
+                .inc_by(result.is_err().into());
             if matches!(result, Ok(true)) {
                 backoff.reset();
                 _ = timeout(self.ctx.seams.clock.until_tick(CHECK_INTERVAL), rotated).await;
@@ -146,6 +150,7 @@ impl Renewal {
 
     /// An expired certificate is still served, but no longer announced.
     fn publish(&self) {
+        *seams::lock(&SERVING_EXPIRY) = self.issued.as_ref().map(|issued| issued.not_after);
         let is_valid = |issued: &Issued| issued.is_valid(self.ctx.now());
         let is_verified = self.issued.as_ref().is_some_and(is_valid);
         let value = if is_verified { "true" } else { "" };

@@ -30,6 +30,7 @@ pub(super) enum Route {
     ResourceMetrics,
     CadvisorMetrics,
     ProbeMetrics,
+    SliMetrics,
     /// The decoded path below the node's log directory.
     NodeLogs(String),
     ContainerLogs(Target),
@@ -60,6 +61,7 @@ impl Route {
             ["metrics", "resource"] => Self::ResourceMetrics,
             ["metrics", "cadvisor"] => Self::CadvisorMetrics,
             ["metrics", "probes"] => Self::ProbeMetrics,
+            ["metrics", "slis"] => Self::SliMetrics,
             ["logs", ref rest @ ..] => Self::NodeLogs(rest.join("/")),
             ["containerLogs", namespace, pod, container] => {
                 Self::ContainerLogs(target(namespace, pod, &[], container))
@@ -102,9 +104,11 @@ impl Route {
             Self::Pods | Self::RunningPods => &["pods", "proxy"],
             Self::Configz => &["configz", "proxy"],
             Self::Summary => &["stats"],
-            Self::Metrics | Self::ResourceMetrics | Self::CadvisorMetrics | Self::ProbeMetrics => {
-                &["metrics"]
-            }
+            Self::Metrics
+            | Self::ResourceMetrics
+            | Self::CadvisorMetrics
+            | Self::ProbeMetrics
+            | Self::SliMetrics => &["metrics"],
             Self::NodeLogs(_) => &["log"],
             _ => &["proxy"],
         }
@@ -160,6 +164,7 @@ mod tests {
             ("/configz", "get", "configz proxy"),
             ("/stats/summary", "get", "stats"),
             ("/metrics/cadvisor", "get", "metrics"),
+            ("/metrics/slis", "get", "metrics"),
             ("/logs/pods/a", "get", "log"),
             ("/containerLogs/n/p/c", "get", "proxy"),
             ("/exec/n/p/c", "create", "proxy"),

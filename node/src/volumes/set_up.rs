@@ -8,10 +8,11 @@ use client::View;
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Pod, Volume};
 use seams::lock;
+use tokio::time::Instant;
 
 use super::plan::{self, Medium, Plan};
 use super::state::{PodState, ReadyVolume};
-use super::{Cause, VolumeError, Volumes, directory, host_path};
+use super::{Cause, VolumeError, Volumes, directory, host_path, metrics};
 
 /// The number of one pod's volumes that are set up or refreshed at a time.
 pub(super) const CONCURRENCY: usize = 8;
@@ -71,7 +72,10 @@ impl Volumes {
         volume: &Volume,
     ) -> Result<(), VolumeError> {
         let name = &volume.name;
+        let started = Instant::now();
         let ready = self.prepare(state, pod, volume).await;
+        let plugin = metrics::plugin(pod, volume, ready.as_ref().ok().and_then(Option::as_ref));
+        metrics::observe("volume_mount", &plugin, started, ready.is_ok());
         if let Some(ready) = ready.map_err(VolumeError::set_up(name))? {
             lock(&state.record).volumes.insert(name.clone(), ready);
         }

@@ -55,6 +55,8 @@ pub(super) struct PodState {
     pod: Mutex<Arc<Pod>>,
     disk: Arc<tokio::sync::Mutex<()>>,
     adopted: OnceCell<()>,
+    /// Held while claims are measured, so that a hung file system blocks only one thread.
+    pub(super) measuring: Arc<tokio::sync::Mutex<()>>,
     pub(super) record: Mutex<Record>,
     /// Wakes the task that refreshes projected volumes.
     pub(super) changed: Notify,
@@ -72,6 +74,7 @@ impl PodState {
             pod: Mutex::new(pod.clone()),
             disk: previous.map(|one| one.disk.clone()).unwrap_or_default(),
             adopted: OnceCell::new(),
+            measuring: Arc::default(),
             record: Mutex::default(),
             changed: Notify::new(),
             is_refreshing: AtomicBool::new(false),

@@ -215,6 +215,10 @@ impl Pages for NamedPages {
         "cadvisor".into()
     }
 
+    async fn volume_metrics(&self) -> String {
+        "volumes\n".into()
+    }
+
     fn probe_metrics(&self) -> String {
         "probes".into()
     }

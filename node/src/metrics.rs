@@ -1,0 +1,136 @@
+//! The agent's counters and histograms, with the names, labels and buckets of kubelet and kube-proxy.
+//! Like `client::metrics`, they belong to the process. `server::metrics` renders the page, and adds
+//! the values that are read at each scrape.
+
+use std::sync::{LazyLock, Mutex};
+
+use jiff::Timestamp;
+use seams::lock;
+use seams::metrics::{Counter, Family, Histogram, write_value};
+use tokio::time::Instant;
+
+const OPERATION: &[&str] = &["operation_type"];
+const IP_FAMILY: &[&str] = &["ip_family"];
+
+const DEFAULT_BUCKETS: &[f64] = &[
+    0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0,
+];
+const POD_START_BUCKETS: &[f64] = &[
+    0.5, 1.0, 2.0, 3.0, 4.0, 5.0, 6.0, 8.0, 10.0, 20.0, 30.0, 45.0, 60.0, 120.0, 180.0, 240.0,
+    300.0, 360.0, 480.0, 600.0, 900.0, 1200.0, 1800.0, 2700.0, 3600.0,
+];
+const STORAGE_BUCKETS: &[f64] = &[
+    0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 15.0, 25.0, 50.0, 120.0, 300.0, 600.0,
+];
+const RUNTIME_BUCKETS: &[f64] = &exponential::<14>(0.005, 2.5);
+const PROXY_SYNC_BUCKETS: &[f64] = &exponential::<15>(0.001, 2.0);
+static PROGRAMMING_BUCKETS: LazyLock<Vec<f64>> = LazyLock::new(|| {
+    let whole = (1..60)
+        .chain((60..120).step_by(5))
+        .chain((120..=300).step_by(30));
+    [0.25, 0.5]
+        .into_iter()
+        .chain(whole.map(f64::from))
+        .collect()
+});
+
+/// When the issued serving certificate expires, in Unix seconds.
+pub(crate) static SERVING_EXPIRY: Mutex<Option<i64>> = Mutex::new(None);
+
+/// Declares a static for each metric, from its type, name, labels, buckets and help text.
+macro_rules! families {
+    ($($item:ident: $kind:ty = $name:literal, $labels:expr, $buckets:expr, $help:literal;)*) => {
+        $(#[doc = $help] pub(crate) static $item: LazyLock<Family<$kind>> =
+            LazyLock::new(|| Family::new($name, $help, $labels, $buckets));)*
+
+        fn write_families(out: &mut String) {
+            $($item.write(out);)*
+        }
+    };
+}
+
+families! {
+    POD_STARTS: Histogram = "kubelet_pod_start_duration_seconds", &[], POD_START_BUCKETS,
+        "Time from a pod's admission until it was running.";
+    POD_SYNCS: Histogram = "kubelet_pod_worker_duration_seconds", OPERATION, DEFAULT_BUCKETS,
+        "Time from the wake-up of a pod's worker until its actions had ended.";
+    RELISTS: Histogram = "kubelet_pleg_relist_duration_seconds", &[], DEFAULT_BUCKETS,
+        "Time to list all sandboxes and containers.";
+    RELIST_INTERVALS: Histogram = "kubelet_pleg_relist_interval_seconds", &[], DEFAULT_BUCKETS,
+        "Time between the starts of two relists.";
+    RUNTIME_CALLS: Counter = "kubelet_runtime_operations_total", OPERATION, (),
+        "Calls to the container runtime.";
+    RUNTIME_ERRORS: Counter = "kubelet_runtime_operations_errors_total", OPERATION, (),
+        "Failed calls to the container runtime.";
+    RUNTIME_DURATIONS: Histogram = "kubelet_runtime_operations_duration_seconds", OPERATION,
+        RUNTIME_BUCKETS, "Latency of calls to the container runtime.";
+    CGROUP_OPERATIONS: Histogram = "kubelet_cgroup_manager_duration_seconds", OPERATION,
+        DEFAULT_BUCKETS, "Time to create, update or destroy a cgroup.";
+    VOLUME_OPERATIONS: Histogram = "storage_operation_duration_seconds",
+        &["migrated", "operation_name", "status", "volume_plugin"], STORAGE_BUCKETS,
+        "Time to mount or unmount a volume.";
+    EVICTIONS: Counter = "kubelet_evictions", &["eviction_signal"], (),
+        "Evicted pods.";
+    SERVING_RENEWAL_ERRORS: Counter = "kubelet_server_expiration_renew_errors", &[], (),
+        "Failed renewals of the serving certificate.";
+    PROXY_SYNCS: Histogram = "kubeproxy_sync_proxy_rules_duration_seconds", IP_FAMILY,
+        PROXY_SYNC_BUCKETS, "Time to compute and load the Service rules.";
+    NETWORK_PROGRAMMING: Histogram = "kubeproxy_network_programming_duration_seconds", IP_FAMILY,
+        PROGRAMMING_BUCKETS.as_slice(), "Time from a change of a pod or Service until its rules were loaded.";
+}
+
+/// Observes its own lifetime, so that failed and cancelled operations count too.
+#[must_use]
+pub(crate) struct Timer {
+    histogram: Histogram,
+    started: Instant,
+}
+
+impl Timer {
+    pub(crate) fn start(family: &Family<Histogram>, labels: &[&str]) -> Self {
+        Self {
+            histogram: family.of(labels),
+            started: Instant::now(),
+        }
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        self.histogram.observe(self.started.elapsed().as_secs_f64());
+    }
+}
+
+/// Appends all metrics of this module.
+pub(crate) fn write(out: &mut String, now: Timestamp) {
+    // `rate` misses the first event of a series that did not exist before it.
+    POD_STARTS.of(&[]);
+    SERVING_RENEWAL_ERRORS.of(&[]);
+    write_families(out);
+    let left = lock(&SERVING_EXPIRY).map(|expiry| (expiry - now.as_second()) as f64);
+    let name = "kubelet_certificate_manager_server_ttl_seconds";
+    let help = "Time until the serving certificate expires; infinite while it is self-signed.";
+    write_value(out, name, help, left.unwrap_or(f64::INFINITY));
+}
+
+const fn exponential<const N: usize>(first: f64, factor: f64) -> [f64; N] {
+    let (mut bounds, mut index) = ([first; N], 1);
+    while index < N {
+        bounds[index] = bounds[index - 1] * factor;
+        index += 1;
+    }
+    bounds
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn computed_buckets_equal_upstream_s() {
+        assert_eq!(RUNTIME_BUCKETS[13].to_string(), "745.0580596923828");
+        assert_eq!(PROXY_SYNC_BUCKETS[14].to_string(), "16.384");
+        assert_eq!(PROGRAMMING_BUCKETS.len(), 80);
+        assert!(PROGRAMMING_BUCKETS.is_sorted());
+    }
+}
