@@ -9,7 +9,7 @@ use std::time::Duration;
 use api::values::ip::Cidr;
 use async_trait::async_trait;
 use client::{EventType, Informer, Queue, Recorder, conditions};
-use k8s_openapi::api::core::v1::ObjectReference;
+use k8s_openapi::api::core::v1::{NodeCondition, ObjectReference};
 use kube::Api;
 use kube::api::{Patch, PatchParams};
 use serde_json::json;
@@ -127,10 +127,13 @@ impl RouteController {
                 "RouteController failed to create a route",
             )
         };
-        if node
-            .condition("NetworkUnavailable")
-            .is_some_and(|c| c.status == status)
-        {
+        // Routes do not mend a failure that the node's agent or CNI plugin reports.
+        let stands = |c: &NodeCondition| {
+            c.status == status
+                || (c.status == "True"
+                    && c.reason.as_deref().is_some_and(|it| it != "NoRouteCreated"))
+        };
+        if node.condition("NetworkUnavailable").is_some_and(stands) {
             return;
         }
         let now = self.context.now().to_string();
