@@ -127,10 +127,13 @@ impl Announcer {
 
     /// Opens what is needed on the interfaces whose networks have the addresses.
     fn connect(&mut self) {
-        let interfaces = Interface::all().unwrap_or_else(|error| {
-            tracing::warn!(%error, "cannot list the network interfaces");
-            Vec::new()
-        });
+        let interfaces = match Interface::all() {
+            Ok(interfaces) => interfaces,
+            Err(error) => {
+                tracing::warn!(%error, "cannot list the network interfaces");
+                return;
+            }
+        };
         let held = &self.held;
         let is_needed = |one: &Interface| held.addresses().any(|address| one.reaches(address));
         let needed: Vec<Interface> = interfaces.into_iter().filter(is_needed).collect();

@@ -27,6 +27,8 @@ pub(super) struct Interface {
     pub(super) name: String,
     link: LinkAddr,
     networks: Vec<Cidr>,
+    /// Part of the comparison, so that addresses are announced again when the carrier returns.
+    has_carrier: bool,
 }
 
 impl Interface {
@@ -53,6 +55,7 @@ impl Interface {
             let own = rows.iter().filter(|row| row.interface_name == name);
             Interface {
                 networks: own.filter_map(network).collect(),
+                has_carrier: row.flags.contains(InterfaceFlags::IFF_RUNNING),
                 name,
                 link,
             }
