@@ -3,6 +3,7 @@
 mod health;
 mod machine_host;
 pub mod reset;
+mod runtime_wait;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -63,18 +64,20 @@ pub enum StartError {
 /// # Errors
 /// If the machine cannot be a node.
 pub async fn start(
-    mut config: Config,
+    config: Config,
     client: kube::Client,
     masters: Masters,
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<(), StartError> {
-    if config.node_ips.is_empty() {
-        config.node_ips = network::default_node_ips().map_err(StartError::Address)?;
-    }
+    let node_ips = match config.node_ips.as_slice() {
+        [] => network::default_node_ips().map_err(StartError::Address)?,
+        configured => configured.to_vec(),
+    };
     volumes::prepare_root(&config).map_err(StartError::Directories)?;
     let machine = Machine::detect(&config).map_err(StartError::Machine)?;
     let ctx = Context::new(config, client, seams, tasks);
+    ctx.addresses.send_replace(node_ips);
     network::start(&ctx);
     proxy::start(&ctx);
     dns::start(&ctx);
@@ -96,13 +99,8 @@ async fn start_pods(
     masters: Masters,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
     let runtime: Arc<dyn Runtime> = Arc::new(CriRuntime::new(&ctx.config.runtime_socket));
-    let mut monitor = health::start(&ctx, runtime.clone());
-    let known = monitor
-        .capabilities
-        .wait_for(Option::is_some)
-        .await?
-        .clone();
-    let capabilities = known.unwrap_or_default();
+    let monitor = health::start(&ctx, runtime.clone());
+    let capabilities = runtime_wait::capabilities(&ctx, &machine, &runtime, &monitor).await?;
     let Capabilities {
         name,
         version,

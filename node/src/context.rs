@@ -1,15 +1,18 @@
 //! The handles that all parts of the agent share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::{Informers, Recorder};
+use client::{EventType, Informers, Recorder};
 use jiff::Timestamp;
 use seams::{Seams, Tasks};
+use tokio::sync::watch;
 
 use crate::config::Config;
+use crate::network::PodRange;
 use crate::network::health::NetworkHealth;
+use crate::node_objects::node_reference;
 
 /// Amounts by resource name: CPU in millicores, everything else in units.
 pub(crate) type Amounts = BTreeMap<String, i64>;
@@ -17,8 +20,12 @@ pub(crate) type Amounts = BTreeMap<String, i64>;
 /// Settings, API access and task ownership. Clones are cheap.
 #[derive(Clone)]
 pub(crate) struct Context {
-    /// `node_ips` is resolved: it is never empty.
     pub(crate) config: Arc<Config>,
+    /// The node's current addresses; never empty in a running agent.
+    pub(crate) addresses: watch::Sender<Vec<IpAddr>>,
+    pub(crate) pod_range: watch::Sender<PodRange>,
+    /// The IDs of the sandboxes whose addresses are from an earlier pod range.
+    pub(crate) stale_sandboxes: watch::Sender<BTreeSet<String>>,
     /// Acts as the node.
     pub(crate) client: kube::Client,
     pub(crate) informers: Informers,
@@ -35,6 +42,9 @@ impl Context {
             informers: Informers::new(client.clone(), seams, tasks),
             recorder: Recorder::start(&client, "kubelet", &config.name, seams, tasks),
             network_health: NetworkHealth::default(),
+            addresses: watch::Sender::new(config.node_ips.clone()),
+            pod_range: watch::Sender::new(PodRange::Usable),
+            stale_sandboxes: watch::Sender::default(),
             config: Arc::new(config),
             client,
             seams: seams.clone(),
@@ -46,8 +56,14 @@ impl Context {
         client::clock::now(&*self.seams.clock)
     }
 
-    pub(crate) fn node_ips(&self) -> &[IpAddr] {
-        &self.config.node_ips
+    pub(crate) fn node_ips(&self) -> Vec<IpAddr> {
+        self.addresses.borrow().clone()
+    }
+
+    /// Records an event about the Node.
+    pub(crate) fn node_event(&self, kind: EventType, reason: &str, message: String) {
+        let node = node_reference(&self.config.name);
+        self.recorder.event(&node, kind, reason, message);
     }
 
     /// Runs a loop until the agent stops. A panic in it stops the agent, whose service manager
@@ -61,4 +77,13 @@ impl Context {
         let (stop, task) = (self.tasks.token(), Box::pin(task));
         self.tasks.core(name, stop.run_until_cancelled_owned(task));
     }
+}
+
+/// Stores a value, and wakes the receivers only if it is new.
+pub(crate) fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
+    sender.send_if_modified(|current| {
+        let is_new = *current != value;
+        *current = value;
+        is_new
+    });
 }

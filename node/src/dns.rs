@@ -32,6 +32,7 @@ use tokio::sync::{Notify, watch};
 pub(crate) use self::address::remove;
 use self::resolver::Resolver;
 use crate::context::Context;
+use crate::network::health::Part;
 use crate::network::views::cluster_ips;
 
 pub(crate) const PORT: u16 = 53;
@@ -52,6 +53,7 @@ pub(crate) fn start(ctx: &Context) {
     match Resolver::new(ctx) {
         Ok(resolver) => {
             let resolver = Arc::new(resolver);
+            ctx.network_health.require(Part::Dns);
             ctx.spawn("dns zone", sync::run(ctx.clone(), resolver.zone.clone()));
             let loaded = Arc::new(Notify::new());
             let settings = config_map::run(

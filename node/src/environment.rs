@@ -176,7 +176,7 @@ impl Environment {
             }),
         };
         if let Some(from) = &source.field_ref {
-            let value = downward::field(pod, &from.field_path, self.ctx.node_ips(), pod_ips)?;
+            let value = downward::field(pod, &from.field_path, &self.ctx.node_ips(), pod_ips)?;
             Ok(Some(value))
         } else if let Some(from) = &source.resource_field_ref {
             let value = downward::resource(pod, Some(container), from, &self.allocatable)?;

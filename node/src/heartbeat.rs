@@ -4,11 +4,13 @@
 //! [`plan`] decides what to write and [`reporter`] writes it: on a change, when someone else alters
 //! what the node reported, and otherwise once per report interval. [`lease`] is the heartbeat in
 //! between. [`runtime_sync`] lists images and passes the pod CIDRs to the runtime.
+//! [`shared_fields`] covers what cloud controllers and CNI plugins write too.
 
 mod lease;
 mod plan;
 mod reporter;
 mod runtime_sync;
+mod shared_fields;
 #[cfg(test)]
 mod tests;
 
@@ -21,9 +23,9 @@ use k8s_openapi::api::core::v1::Node;
 use seams::Backoff;
 use tokio::sync::{Notify, watch};
 
-use crate::context::Context;
+use crate::context::{Context, publish};
 use crate::machine::Machine;
-use crate::node_objects::{Pressure, node_reference};
+use crate::node_objects::Pressure;
 use crate::runtime::{Capabilities, Runtime};
 
 /// The deadline of one status update or lease renewal.
@@ -66,12 +68,7 @@ pub(crate) fn own_node(ctx: &Context) -> Informer<Node> {
 
 /// Starts the tasks. None of them needs the API server to be reachable.
 pub(crate) fn start(ctx: &Context, inputs: Inputs) {
-    record(
-        ctx,
-        EventType::Normal,
-        "Starting",
-        "Starting kubelet.".into(),
-    );
+    ctx.node_event(EventType::Normal, "Starting", "Starting kubelet.".into());
     let (registration, registered) = watch::channel(None);
     let (images, listed_images) = watch::channel(None);
     let verify = Arc::new(Notify::new());
@@ -93,11 +90,6 @@ fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(200), Duration::from_secs(2))
 }
 
-fn record(ctx: &Context, kind: EventType, reason: &str, message: String) {
-    let node = node_reference(&ctx.config.name);
-    ctx.recorder.event(&node, kind, reason, message);
-}
-
 /// Runs API requests under [`REQUEST_TIMEOUT`].
 async fn bounded<T>(requests: impl Future<Output = kube::Result<T>>) -> kube::Result<T> {
     let result = tokio::time::timeout(REQUEST_TIMEOUT, requests).await;
@@ -109,13 +101,4 @@ async fn changed<T>(receiver: &mut watch::Receiver<T>) {
     if receiver.changed().await.is_err() {
         std::future::pending().await
     }
-}
-
-/// Stores a value, and wakes the receivers only if it is new.
-fn publish<T: PartialEq>(sender: &watch::Sender<T>, value: T) {
-    sender.send_if_modified(|current| {
-        let is_new = *current != value;
-        *current = value;
-        is_new
-    });
 }

@@ -3,6 +3,7 @@
 //! - `plan`: from Nodes to routes and tunnel peers; `cni`: the runtime's configuration;
 //!   `firewall`: masquerading and forwarding rules
 //! - `links`: the VXLAN device; `routes`; `reconciler`: the loop that applies and repairs it all
+//! - `monitor`: kernel events; `overlap`: ranges that would cut the machine off; `node_address`
 //! - shared: [`views`] of Nodes and EndpointSlices, Service [`changes`], [`netlink`],
 //!   [`netfilter`], [`nft`], [`sysctl`], a TCP [`listener`], the [`health`] of all three
 
@@ -14,9 +15,12 @@ mod firewall;
 pub(crate) mod health;
 mod links;
 pub(crate) mod listener;
+mod monitor;
 pub(crate) mod netfilter;
 pub(crate) mod netlink;
 pub(crate) mod nft;
+mod node_address;
+mod overlap;
 mod plan;
 mod reconciler;
 mod routes;
@@ -24,12 +28,13 @@ pub(crate) mod sysctl;
 pub(crate) mod views;
 
 use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use seams::{Backoff, Tasks};
 
 pub(crate) use self::family::Family;
+use self::health::Part;
 use crate::config::{Config, PodNetwork};
 use crate::context::Context;
 
@@ -39,11 +44,26 @@ pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The packet mark that requests source NAT from the service proxy; kube-proxy uses the same bit.
 pub(crate) const MASQUERADE_MARK: u32 = 0x4000;
 
+/// Whether new sandboxes may get addresses from the CNI configuration.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) enum PodRange {
+    /// The configuration may be that of an earlier run.
+    Unchecked,
+    Usable,
+    /// With the cause.
+    Blocked(String),
+}
+
 /// Starts the pod network, or removes what an earlier run left if it is switched off.
 pub(crate) fn start(ctx: &Context) {
+    ctx.spawn("node address", node_address::run(ctx.clone()));
     match ctx.config.pod_network {
         PodNetwork::None => ctx.spawn("pod network removal", reconciler::remove(ctx.clone())),
-        _ => ctx.spawn("pod network", reconciler::run(ctx.clone())),
+        _ => {
+            ctx.network_health.require(Part::PodNetwork);
+            ctx.pod_range.send_replace(PodRange::Unchecked);
+            ctx.spawn("pod network", reconciler::run(ctx.clone()));
+        }
     }
 }
 
@@ -60,18 +80,10 @@ pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
 /// # Errors
 /// If there is no default route.
 pub fn default_node_ips() -> io::Result<Vec<IpAddr>> {
-    // Connecting a UDP socket looks up a route and sends nothing. These are documentation
-    // addresses, which only a default route covers.
-    let v4 = Ipv4Addr::new(203, 0, 113, 1).into();
-    let v6 = Ipv6Addr::new(0x2001, 0xdb8, 0xffff, 0, 0, 0, 0, 1).into();
-    let source = |destination: IpAddr| {
-        let socket = UdpSocket::bind((Family::of(destination).unspecified(), 0))?;
-        socket.connect((destination, 9))?;
-        io::Result::Ok(vec![socket.local_addr()?.ip()])
-    };
-    source(v4).or_else(|error| {
+    let source = |family| node_address::default_source(family).map(|address| vec![address]);
+    source(Family::V4).or_else(|error| {
         let message = format!("no default route to take the node's address from: {error}");
-        source(v6).map_err(|_| io::Error::new(error.kind(), message))
+        source(Family::V6).map_err(|_| io::Error::new(error.kind(), message))
     })
 }
 

@@ -21,10 +21,12 @@ use seams::Tasks;
 
 use crate::context::Context;
 use crate::network::Family;
+use crate::network::health::Part;
 
 /// Starts the proxy, or removes the rules of an earlier run if it is switched off.
 pub(crate) fn start(ctx: &Context) {
     if ctx.config.service_proxy {
+        ctx.network_health.require(Part::Proxy);
         ctx.spawn("service proxy", sync::run(ctx.clone()));
         return;
     }

@@ -20,15 +20,18 @@ const DOWN_TOLERANCE: Duration = Duration::from_secs(30);
 const FEATURES_CHANGED: &str =
     "the container runtime's cgroup driver or features have changed; start the agent again";
 
-/// Both are `None` until they are known.
+/// Health and capabilities are `None` until they are known.
 pub(super) struct Monitor {
     pub(super) health: watch::Receiver<Option<Health>>,
     pub(super) capabilities: watch::Receiver<Option<Arc<Capabilities>>>,
+    /// The error of the last check that got no response.
+    pub(super) last_error: watch::Receiver<String>,
 }
 
 pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
     let (health_sender, health) = watch::channel(None);
     let (capabilities_sender, capabilities) = watch::channel(None::<Arc<Capabilities>>);
+    let (error_sender, last_error) = watch::channel(String::new());
     let (socket, tasks) = (ctx.config.runtime_socket.clone(), ctx.tasks.clone());
     ctx.spawn("runtime health", async move {
         let mut down_since: Option<Instant> = None;
@@ -61,6 +64,7 @@ pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
                         let socket = socket.display();
                         tracing::warn!(%socket, error, "cannot reach the container runtime; check that it is running with its CRI plugin enabled");
                     }
+                    error_sender.send_replace(error);
                     let since = down_since.get_or_insert_with(Instant::now);
                     (since.elapsed() >= DOWN_TOLERANCE).then(|| Health {
                         runtime_error: Some("container runtime is down".into()),
@@ -77,6 +81,7 @@ pub(super) fn start(ctx: &Context, runtime: Arc<dyn Runtime>) -> Monitor {
     });
     Monitor {
         health,
+        last_error,
         capabilities,
     }
 }

@@ -18,6 +18,7 @@ use crate::environment::{Environment, expand_command};
 use crate::heartbeat::Health;
 use crate::images::{ImageRequest, Images};
 use crate::machine::Machine;
+use crate::network::PodRange;
 use crate::objects::Objects;
 use crate::pod::admit::check_handler;
 use crate::pod::config::{ContainerInputs, SandboxInputs, container_config, sandbox_config};
@@ -33,6 +34,8 @@ use crate::{files, identity, logs};
 
 /// A pod of a new cluster waits this long for the Service `kube-dns`, then starts without it.
 const CLUSTER_DNS_WAIT: Duration = Duration::from_secs(10);
+/// Without a master the pod range stays unchecked, and sandboxes must start all the same.
+const POD_RANGE_WAIT: Duration = Duration::from_secs(5);
 /// A container shows `ErrImagePull` for this long, then `ImagePullBackOff`.
 const PULL_ERROR_SHOWN: Duration = Duration::from_secs(5);
 
@@ -62,6 +65,25 @@ impl MachineHost {
         self.ctx
             .recorder
             .event(&pod.reference(), EventType::Warning, reason, message);
+    }
+
+    async fn pod_range_usable(&self, pod: &Pod) {
+        let mut range = self.ctx.pod_range.subscribe();
+        _ = timeout(
+            POD_RANGE_WAIT,
+            range.wait_for(|it| *it != PodRange::Unchecked),
+        )
+        .await;
+        let current = range.borrow().clone();
+        if let PodRange::Blocked(cause) = current {
+            self.warn(
+                pod,
+                "NetworkNotReady",
+                format!("network is not ready: {cause}"),
+            );
+            // The context holds the sender, so the wait cannot fail.
+            _ = range.wait_for(|it| *it == PodRange::Usable).await;
+        }
     }
 
     /// A missing Secret is reported, and the pull goes on without it.
@@ -235,6 +257,7 @@ impl Host for MachineHost {
             // An error means that the agent is stopping.
             let _ = health.wait_for(|health| error(health).is_none()).await;
         }
+        self.pod_range_usable(pod).await;
         if self.ctx.config.dns {
             let mut servers = self.cluster_dns.clone();
             let _ = timeout(CLUSTER_DNS_WAIT, servers.wait_for(|all| !all.is_empty())).await;

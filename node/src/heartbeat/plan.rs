@@ -2,6 +2,7 @@
 //! and extended resources of other writers are kept.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use jiff::Timestamp;
@@ -11,9 +12,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde_json::{Map, Value, json};
 
 use super::Health;
+use super::shared_fields::{wanted_addresses, wanted_network_condition};
 use crate::config::Config;
 use crate::context::Amounts;
 use crate::machine::Machine;
+use crate::network::health::NetworkState;
 use crate::node_objects::{
     Condition, FEATURES, KUBELET_VERSION, MANAGED_ATTACH, Pressure, architecture, conditions,
 };
@@ -27,6 +30,8 @@ type Quantities = BTreeMap<String, Quantity>;
 pub(super) struct Facts {
     pub(super) config: Arc<Config>,
     pub(super) machine: Arc<Machine>,
+    pub(super) node_ips: Vec<IpAddr>,
+    pub(super) network: NetworkState,
     pub(super) health: Health,
     pub(super) pressure: Pressure,
     pub(super) capabilities: Option<Arc<Capabilities>>,
@@ -39,7 +44,7 @@ impl Facts {
     pub(super) fn new_node(&self, now: Timestamp) -> Result<Node, serde_json::Error> {
         let mut annotations = self.annotations(true);
         annotations.retain(|_, value| !value.is_empty());
-        let status = self.status_changes(&NodeStatus::default(), true, now);
+        let status = self.status_changes(&Node::default(), true, now);
         Ok(Node {
             metadata: ObjectMeta {
                 name: Some(self.config.name.clone()),
@@ -76,8 +81,7 @@ impl Facts {
     /// A merge patch of the status, if it differs or a report `is_due`. It replaces whole lists, so
     /// it applies only to this version of the Node.
     pub(super) fn status_patch(&self, node: &Node, is_due: bool, now: Timestamp) -> Option<Value> {
-        let none = NodeStatus::default();
-        let changes = self.status_changes(node.status.as_ref().unwrap_or(&none), is_due, now);
+        let changes = self.status_changes(node, is_due, now);
         let metadata = json!({ "resourceVersion": node.metadata.resource_version });
         (!changes.is_empty()).then(|| json!({ "metadata": metadata, "status": changes }))
     }
@@ -102,10 +106,14 @@ impl Facts {
     }
 
     /// The fields that differ. Any change also renews the heartbeat of the conditions.
-    fn status_changes(&self, old: &NodeStatus, is_due: bool, now: Timestamp) -> Map<String, Value> {
+    fn status_changes(&self, node: &Node, is_due: bool, now: Timestamp) -> Map<String, Value> {
+        let none = NodeStatus::default();
+        let old = node.status.as_ref().unwrap_or(&none);
         let mut changes = self.descriptive_fields();
         let current = json!(old);
         changes.retain(|field, wanted| !contains(&current[field], wanted));
+        let addresses = wanted_addresses(&self.config, &self.node_ips, node);
+        changes.extend(addresses.map(|all| ("addresses".into(), json!(all))));
         for (field, current, own) in [
             ("capacity", &old.capacity, &self.machine.capacity),
             ("allocatable", &old.allocatable, &self.machine.allocatable),
@@ -114,7 +122,10 @@ impl Facts {
             changes.extend((!patch.is_empty()).then(|| (field.into(), json!(patch))));
         }
         let error = self.error();
-        let wanted = conditions(self.pressure, error.as_deref());
+        let mut wanted = conditions(self.pressure, error.as_deref()).to_vec();
+        // Pressure is not measured before the runtime has responded.
+        wanted.retain(|one| self.capabilities.is_some() || one.kind == "Ready");
+        wanted.extend(wanted_network_condition(&self.network, node));
         let current = old.conditions.as_deref().unwrap_or_default();
         let is_reported = |wanted: &Condition<'_>| current.iter().any(|one| says(one, wanted));
         if is_due || !changes.is_empty() || !wanted.iter().all(is_reported) {
@@ -133,10 +144,6 @@ impl Facts {
     /// The fields of the status that only the node writes.
     fn descriptive_fields(&self) -> Map<String, Value> {
         let (config, machine) = (&self.config, &self.machine);
-        let address = |kind, address: String| json!({ "type": kind, "address": address });
-        let ips = config.node_ips.iter();
-        let addresses = ips.map(|ip| address("InternalIP", ip.to_string()));
-        let hostname = address("Hostname", config.name.clone());
         let mut info = json!({
             "architecture": architecture(),
             "bootID": machine.boot_id,
@@ -151,7 +158,6 @@ impl Facts {
         });
         let mut fields = Map::new();
         let mut set = |name: &str, value| fields.insert(name.into(), value);
-        set("addresses", addresses.chain([hostname]).collect());
         set(
             "daemonEndpoints",
             json!({ "kubeletEndpoint": { "Port": config.port } }),
@@ -248,7 +254,11 @@ fn merged(current: &[NodeCondition], own: &[Condition<'_>], now: Timestamp) -> V
                 }
                 *old = condition;
             }
-            None => all.push(condition),
+            None => {
+                // Scripts take the last condition for `Ready`.
+                let ready = all.iter().position(|one| one.type_ == "Ready");
+                all.insert(ready.unwrap_or(all.len()), condition);
+            }
         }
     }
     all

@@ -13,7 +13,8 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::plan::{Facts, transitions};
-use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish, record};
+use super::shared_fields::network_condition;
+use super::{Inputs, Registration, backoff, bounded, changed, own_node, publish};
 use crate::context::Context;
 use crate::machine::Machine;
 
@@ -54,12 +55,14 @@ impl Reporter {
     pub(super) async fn run(mut self, verify: Arc<Notify>) {
         let node_changed = Arc::new(Notify::new());
         let _subscription = self.subscribe(node_changed.clone());
+        let mut addresses = self.ctx.addresses.subscribe();
         let (mut backoff, mut must_read, mut is_failing) = (backoff(), true, false);
         loop {
             let Some(facts) = self.facts() else {
                 changed(&mut self.inputs.health).await;
                 continue;
             };
+            let network = facts.network.clone();
             if must_read || self.is_outdated(&facts) {
                 if let Err(error) = bounded(self.update(facts)).await {
                     if !is_failing && !client::errors::is_conflict(&error) {
@@ -82,6 +85,8 @@ impl Reporter {
                 () = changed(&mut self.inputs.capabilities) => false,
                 () = changed(&mut self.inputs.annotations) => false,
                 () = changed(&mut self.images) => false,
+                () = changed(&mut addresses) => false,
+                () = self.ctx.network_health.changed_from(&network) => false,
             };
         }
     }
@@ -107,6 +112,8 @@ impl Reporter {
         Some(Facts {
             health: self.inputs.health.borrow_and_update().clone()?,
             config: self.ctx.config.clone(),
+            node_ips: self.ctx.node_ips(),
+            network: self.ctx.network_health.state(),
             machine: self.machine.clone(),
             pressure: *self.inputs.pressure.borrow_and_update(),
             capabilities: self.inputs.capabilities.borrow_and_update().clone(),
@@ -177,11 +184,12 @@ impl Reporter {
         for reason in transitions(old, new) {
             record_status(&self.ctx, &reason);
         }
+        record_network_change(&self.ctx, old, new);
         let boot_id = &self.machine.boot_id;
         let before = old.and_then(|node| node.status.as_ref()?.node_info.as_ref());
         if before.is_some_and(|info| !info.boot_id.is_empty() && info.boot_id != *boot_id) {
             let message = format!("Node {} has been rebooted, boot id: {boot_id}", new.name());
-            record(&self.ctx, EventType::Warning, "Rebooted", message);
+            self.ctx.node_event(EventType::Warning, "Rebooted", message);
         }
     }
 }
@@ -194,7 +202,21 @@ fn registration_of(node: &Node) -> Registration {
     }
 }
 
+fn record_network_change(ctx: &Context, old: Option<&Node>, new: &Node) {
+    let old_reason = old.and_then(network_condition).map(|old| &old.reason);
+    let Some(new) = network_condition(new).filter(|new| old_reason != Some(&new.reason)) else {
+        return;
+    };
+    let kind = if new.status == "True" {
+        EventType::Warning
+    } else {
+        EventType::Normal
+    };
+    let reason = new.reason.as_deref().unwrap_or_default();
+    ctx.node_event(kind, reason, new.message.clone().unwrap_or_default());
+}
+
 fn record_status(ctx: &Context, reason: &str) {
     let message = format!("Node {} status is now: {reason}", ctx.config.name);
-    record(ctx, EventType::Normal, reason, message);
+    ctx.node_event(EventType::Normal, reason, message);
 }

@@ -16,6 +16,7 @@ use tower::ServiceExt;
 use super::plan::Facts;
 use super::*;
 use crate::config::Config;
+use crate::network::health::{NetworkState, Part};
 use crate::node_objects::LEASE_NAMESPACE;
 use crate::resources::fixture::context;
 use crate::runtime::cri;
@@ -210,6 +211,8 @@ async fn a_registered_node_is_complete_and_needs_no_further_write() {
     let facts = Facts {
         config: agent.ctx.config.clone(),
         machine: Arc::new(machine()),
+        node_ips: agent.ctx.node_ips(),
+        network: NetworkState::Working,
         health: Health::default(),
         pressure: Pressure::default(),
         capabilities: capabilities(),
@@ -342,4 +345,41 @@ async fn pod_cidrs_reach_the_runtime() {
         agent.runtime.state().journal == ["set pod CIDRs 10.1.0.0/24,fd00::/64"]
     })
     .await;
+}
+
+#[tokio::test]
+async fn a_network_failure_is_a_condition_and_an_event_on_a_ready_node() {
+    let cluster = Cluster::start().await;
+    let (agent, _) = cluster.healthy_agent().await;
+    for (result, status, reason) in [
+        (Err("busy"), "True", "ServiceProxyFailed"),
+        (Ok(()), "False", "NetworkRecovered"),
+    ] {
+        agent
+            .ctx
+            .network_health
+            .report(Part::Proxy, "load", &result);
+        let is_reported = |node: &Value| condition(node, "NetworkUnavailable")["status"] == status;
+        let node = cluster.node(reason, is_reported).await;
+        assert!(is_ready(&node));
+        assert_eq!(node["status"]["conditions"][4]["type"], "Ready");
+        cluster.wait_for_event(reason).await;
+    }
+}
+
+#[tokio::test]
+async fn a_new_address_is_reported_beside_those_of_others() {
+    let cluster = Cluster::start().await;
+    let (agent, _) = cluster.healthy_agent().await;
+    let external = json!({ "type": "ExternalIP", "address": "192.0.2.1" });
+    cluster
+        .patch_status(json!({ "addresses": [external] }))
+        .await;
+    agent
+        .ctx
+        .addresses
+        .send_replace(vec![[198, 51, 100, 2].into()]);
+    let has_moved = |node: &Value| node["status"]["addresses"][0]["address"] == "198.51.100.2";
+    let node = cluster.node("the new address", has_moved).await;
+    assert_eq!(node["status"]["addresses"][2], external);
 }

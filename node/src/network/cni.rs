@@ -1,8 +1,10 @@
 //! The CNI configuration: `ptp` routes every packet, so Services and hairpin traffic need no
 //! bridge netfilter; `host-local` assigns addresses; `portmap` implements host ports.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io::{self, ErrorKind};
+use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
@@ -12,6 +14,7 @@ use serde_json::json;
 
 use super::Family;
 use crate::config::Config;
+use crate::files::if_exists;
 
 /// Runtimes use the first file by name, so the configuration of any other plugin wins.
 fn path(config: &Config) -> PathBuf {
@@ -52,6 +55,40 @@ pub(super) fn write(config: &Config, conflist: &str) -> io::Result<()> {
     fs::create_dir_all(&config.cni_conf_dir)?;
     RealDisk.write_atomic(&path, conflist.as_bytes())?;
     fs::set_permissions(&path, fs::Permissions::from_mode(0o644))
+}
+
+pub(super) fn exists(config: &Config) -> io::Result<bool> {
+    fs::exists(path(config))
+}
+
+/// `host-local` keeps a file for each assigned address, whose first line is the sandbox's ID.
+fn leases(config: &Config) -> PathBuf {
+    config.run_dir.join("ipam/trireme")
+}
+
+pub(super) fn is_assigned(config: &Config, address: IpAddr) -> bool {
+    leases(config).join(address.to_string()).exists()
+}
+
+/// The sandboxes that got an address outside `pod_cidrs` from this configuration. Those of other
+/// plugins are never among them.
+pub(super) fn sandboxes_outside(
+    config: &Config,
+    pod_cidrs: &[IpNet],
+) -> io::Result<BTreeSet<String>> {
+    let mut sandboxes = BTreeSet::new();
+    for entry in if_exists(fs::read_dir(leases(config)))?
+        .into_iter()
+        .flatten()
+    {
+        let entry = entry?;
+        let address = entry.file_name().to_string_lossy().parse::<IpAddr>();
+        if address.is_ok_and(|address| !pod_cidrs.iter().any(|cidr| cidr.contains(&address))) {
+            let lease = if_exists(fs::read_to_string(entry.path()))?.unwrap_or_default();
+            sandboxes.extend(lease.lines().next().map(String::from));
+        }
+    }
+    Ok(sandboxes)
 }
 
 pub(super) fn remove(config: &Config) -> io::Result<()> {

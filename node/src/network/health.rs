@@ -20,6 +20,7 @@ const MAX_ERROR_CHARS: usize = 400;
 /// A part of the agent that pods need for their traffic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Part {
+    Machine,
     PodNetwork,
     Proxy,
     Dns,
@@ -55,6 +56,7 @@ struct Failure {
 impl Part {
     fn name(self) -> &'static str {
         match self {
+            Self::Machine => "the agent",
             Self::PodNetwork => "the pod network",
             Self::Proxy => "the service proxy",
             Self::Dns => "cluster DNS",

@@ -20,7 +20,7 @@ use super::netlink::{self, LOOPBACK, error};
 use super::plan::{Mac, Plan, Tunnel};
 use super::routes;
 
-const DEVICE: &str = "trireme-vxlan";
+pub(super) const DEVICE: &str = "trireme-vxlan";
 const VXLAN_ID: u32 = 1;
 const VXLAN_PORT: u16 = 4789;
 const ETHERNET_MTU: u32 = 1500;
@@ -28,8 +28,13 @@ const ETHERNET_MTU: u32 = 1500;
 /// The state of the links after [`apply`].
 pub(super) struct Applied {
     pub(super) pod_mtu: u32,
-    /// The indexes of the links that the routes depend on.
-    pub(super) links: Vec<u32>,
+    /// The link that has the node's address.
+    pub(super) underlay: Option<u32>,
+    pub(super) device: Option<u32>,
+    /// The links that depend on router advertisements, if pods use IPv6.
+    pub(super) uplinks: Vec<u32>,
+    /// There are other nodes, and the kernel rejected the routes to all of them.
+    pub(super) is_isolated: bool,
     /// The routes and neighbours that the kernel rejected; all others are in place.
     pub(super) failures: Vec<String>,
 }
@@ -54,17 +59,31 @@ pub(super) async fn apply(handle: Handle, plan: &Plan, node_ip: IpAddr) -> io::R
             // Behind NAT the node's address is on no link.
             None => super::Family::of(node_ip).unspecified(),
         };
-        let index = ensure_device(&handle, tunnel.mac, local, pod_mtu).await?;
+        let index = ensure_device(&handle, tunnel.mac, local, pod_mtu)
+            .await
+            .map_err(|error| {
+                let message = format!("VXLAN device {DEVICE} on UDP port {VXLAN_PORT}: {error}");
+                io::Error::new(error.kind(), message)
+            })?;
         set_addresses(&handle, index, plan).await?;
         set_neighbours(&handle, index, tunnel, &mut failures).await?;
         device = Some(index);
     } else {
         remove_device(&handle).await?;
     }
+    let earlier = failures.len();
     routes::set(&handle, &plan.routes, device, &mut failures).await?;
+    let remote = plan.routes.values().flatten().count();
+    let uplinks = match plan.pod_cidrs.iter().any(|cidr| cidr.addr().is_ipv6()) {
+        true => routes::advertised_links(&handle).await?,
+        false => Vec::new(),
+    };
     Ok(Applied {
         pod_mtu,
-        links: underlay.into_iter().chain(device).collect(),
+        underlay,
+        device,
+        uplinks,
+        is_isolated: remote > 0 && failures.len() - earlier >= remote,
         failures,
     })
 }
@@ -72,6 +91,12 @@ pub(super) async fn apply(handle: Handle, plan: &Plan, node_ip: IpAddr) -> io::R
 pub(super) async fn remove(handle: Handle) -> io::Result<()> {
     remove_device(&handle).await?;
     routes::set(&handle, &Default::default(), None, &mut Vec::new()).await
+}
+
+pub(super) fn name(index: u32) -> io::Result<String> {
+    Ok(nix::net::if_::if_indextoname(index)?
+        .to_string_lossy()
+        .into_owned())
 }
 
 async fn find_device(handle: &Handle) -> io::Result<Option<LinkMessage>> {
@@ -119,9 +144,16 @@ async fn ensure_device(handle: &Handle, mac: Mac, local: IpAddr, mtu: u32) -> io
     };
     let is_usable = |link: &LinkMessage| {
         let has = |setting| vxlan_settings(link).contains(setting);
+        let is_source = |it: &&InfoVxlan| matches!(it, InfoVxlan::Local(_) | InfoVxlan::Local6(_));
+        let is_enslaved = |it: &LinkAttribute| matches!(it, LinkAttribute::Controller(_));
         has(&InfoVxlan::Id(VXLAN_ID))
             && has(&InfoVxlan::Port(VXLAN_PORT))
-            && (local.is_unspecified() || has(&source))
+            && has(&InfoVxlan::Learning(false))
+            && vxlan_settings(link)
+                .iter()
+                .find(is_source)
+                .map_or(local.is_unspecified(), |it| *it == source)
+            && !link.attributes.iter().any(is_enslaved)
             && link
                 .attributes
                 .contains(&LinkAttribute::Address(mac.into()))
@@ -150,10 +182,16 @@ async fn ensure_device(handle: &Handle, mac: Mac, local: IpAddr, mtu: u32) -> io
 }
 
 async fn set_addresses(handle: &Handle, device: u32, plan: &Plan) -> io::Result<()> {
-    let mut missing: BTreeSet<_> = plan.pod_cidrs.iter().map(|cidr| cidr.network()).collect();
+    let routed = plan
+        .pod_cidrs
+        .iter()
+        .filter(|cidr| plan.routes.contains_key(cidr));
+    let mut missing: BTreeSet<_> = routed.map(|cidr| cidr.network()).collect();
     for (address, message) in netlink::addresses(handle).await? {
         let header = &message.header;
-        if header.index == device && header.scope != AddressScope::Link && !missing.remove(&address)
+        if header.index == device
+            && header.scope != AddressScope::Link
+            && !(netlink::is_host_address(&message) && missing.remove(&address))
         {
             let request = handle.address().del(message);
             request.execute().await.map_err(error)?;

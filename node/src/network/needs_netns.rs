@@ -1,5 +1,7 @@
 //! The pod network against the kernel.
 
+mod machine;
+
 use apiserver::testing::until;
 use serde_json::json;
 
@@ -37,6 +39,11 @@ async fn connects_and_repairs(configure: fn(&mut Config), mtu: &str, damage: &[&
 async fn vxlan_connects_pods_and_is_repaired() {
     let damage = [
         "ip route del 10.244.2.0/24",
+        "ip route replace 10.244.2.0/24 via 192.168.7.100",
+        "ip route replace 10.244.2.0/24 via 10.244.2.0 dev eth0 onlink proto 116",
+        "ip route del 10.244.1.2; ip route del fd44:1::2",
+        "ip neighbour replace 10.244.2.0 lladdr 02:00:00:00:00:01 dev trireme-vxlan",
+        "bridge fdb replace 0e:00:0a:f4:02:00 dev trireme-vxlan dst 192.168.7.100",
         "ip link del trireme-vxlan",
         "ip link set trireme-vxlan down",
         "nft flush ruleset",

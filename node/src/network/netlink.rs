@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::Handle;
+use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::{
     AddressAttribute, AddressHeaderFlags, AddressMessage, AddressScope, CacheInfo,
 };
@@ -52,6 +53,18 @@ pub(crate) async fn addresses(handle: &Handle) -> io::Result<Vec<(IpAddr, Addres
         Some((local.max()?.1, message))
     };
     Ok(messages.into_iter().filter_map(with_address).collect())
+}
+
+/// Whether an address puts its link into a network, unlike host and link-local addresses.
+pub(super) fn has_network(address: &AddressMessage) -> bool {
+    let header = &address.header;
+    !is_host_address(address) && !matches!(header.scope, AddressScope::Link | AddressScope::Host)
+}
+
+/// Whether the prefix is /32 or /128.
+pub(super) fn is_host_address(address: &AddressMessage) -> bool {
+    let is_v4 = address.header.family == AddressFamily::Inet;
+    address.header.prefix_len == if is_v4 { 32 } else { 128 }
 }
 
 /// Adds a host address (/32 or /128) that is usable at once. One on `lo` is never selected as the

@@ -38,10 +38,11 @@ pub(super) struct Tunnel {
 /// Returns `None` while the node has no pod CIDR.
 pub(super) fn plan<'a>(
     config: &Config,
+    node_ips: &[IpAddr],
     own: &NodeNetwork,
     others: impl IntoIterator<Item = &'a NodeNetwork>,
 ) -> Option<Plan> {
-    let underlay = Family::of(*config.node_ips.first()?);
+    let underlay = Family::of(*node_ips.first()?);
     let mut tunnel = Tunnel {
         mac: mac(own.pod_cidrs.first()?),
         ..Tunnel::default()
@@ -54,8 +55,8 @@ pub(super) fn plan<'a>(
             let transport = if is_vxlan { underlay } else { family };
             let address = node.addresses.iter().find(|found| transport.has(**found));
             let Some(&address) = address else { continue };
-            let is_remote = !address.is_loopback() && !config.node_ips.contains(&address);
-            if !is_remote || !is_routable(config, own, cidr) || routes.contains_key(cidr) {
+            let is_remote = !address.is_loopback() && !node_ips.contains(&address);
+            if !is_remote || !is_routable(own, cidr) || routes.contains_key(cidr) {
                 continue;
             }
             if is_vxlan {
@@ -75,14 +76,11 @@ pub(super) fn plan<'a>(
     })
 }
 
-/// Whether another node's range is of a family in use here, and captures neither this node's pods
-/// nor its own addresses.
-fn is_routable(config: &Config, own: &NodeNetwork, cidr: &IpNet) -> bool {
+/// Whether another node's range is of a family in use here, and does not capture this node's pods.
+fn is_routable(own: &NodeNetwork, cidr: &IpNet) -> bool {
     let same_family = |own: &IpNet| own.addr().is_ipv4() == cidr.addr().is_ipv4();
     let overlaps = |own: &IpNet| own.contains(cidr) || cidr.contains(own);
-    own.pod_cidrs.iter().any(same_family)
-        && !own.pod_cidrs.iter().any(overlaps)
-        && !config.node_ips.iter().any(|address| cidr.contains(address))
+    own.pod_cidrs.iter().any(same_family) && !own.pod_cidrs.iter().any(overlaps)
 }
 
 /// A locally administered unicast address. IPv6 prefixes are folded into 40 bits, which keeps

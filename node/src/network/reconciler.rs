@@ -1,4 +1,4 @@
-//! Applies the pod network when Nodes change, and repairs it when the kernel's state does.
+//! Applies the pod network when Nodes change, and repairs it when the machine's state does.
 //!
 //! Nothing is touched before the Nodes are listed, and nothing is removed at exit.
 
@@ -7,36 +7,53 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::{Informer, View};
-use futures::StreamExt;
-use rtnetlink::MulticastGroup;
-use rtnetlink::packet_core::NetlinkPayload;
-use rtnetlink::packet_route::RouteNetlinkMessage;
+use client::{EventType, Informer, View};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::health::Part;
+use super::links::Applied;
+use super::monitor::{self, Watched};
+use super::overlap::{self, Overlap, Reserved};
 use super::plan::{Plan, plan};
-use super::views::NodeView;
-use super::{CHECK_INTERVAL, Family, cni, firewall, links, netlink, retry, routes, sysctl};
-use crate::context::Context;
+use super::views::{NodeView, SliceView};
+use super::{CHECK_INTERVAL, Family, PodRange, cni, firewall, links, netlink, retry, sysctl};
+use crate::context::{Context, publish};
 
-/// Repairs what the kernel does not announce: sysctls, the CNI file, a new `FORWARD` policy.
+/// The interval of a full comparison, for changes that no event announced.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Batches the changes of many Nodes, and limits a fight with software that undoes ours.
 const MIN_INTERVAL: Duration = Duration::from_millis(250);
 
+#[derive(Debug, thiserror::Error)]
+enum Error {
+    #[error(transparent)]
+    Io(#[from] io::Error),
+    #[error("the Node has no pod range")]
+    NoRange,
+    #[error("{0}; renumber that, or delete the Node to get another range")]
+    Overlap(Overlap),
+    #[error("no other node is reachable: {0}")]
+    Isolated(String),
+}
+
 struct Reconciler {
     ctx: Context,
     nodes: Informer<NodeView>,
+    slices: Informer<SliceView>,
     /// The body of the nftables table; empty until it is loaded.
     rules: String,
-    /// The links whose changes call for a repair.
-    links: watch::Sender<Vec<u32>>,
+    watched: watch::Sender<Watched>,
+    /// The last event about other nodes' ranges.
+    peer_warning: Option<String>,
 }
 
 pub(super) async fn run(ctx: Context) {
-    let nodes = ctx.informers.of::<NodeView>();
+    let (nodes, slices) = (
+        ctx.informers.of::<NodeView>(),
+        ctx.informers.of::<SliceView>(),
+    );
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     let _subscription = nodes.on_change(move |old, new| {
@@ -45,15 +62,18 @@ pub(super) async fn run(ctx: Context) {
         }
     });
     nodes.synced().await;
-    let (links, watched) = watch::channel(Vec::new());
+    slices.synced().await;
+    let (watched, receiver) = watch::channel(Watched::default());
     let reconciler = Reconciler {
         ctx: ctx.clone(),
         nodes,
+        slices,
         rules: String::new(),
-        links,
+        watched,
+        peer_warning: None,
     };
     let monitor = retry(&ctx, "monitor links and routes", || {
-        monitor(&watched, &changed)
+        monitor::run(&ctx, &receiver, &changed)
     });
     tokio::join!(biased; monitor, reconciler.run(&changed));
 }
@@ -67,24 +87,39 @@ pub(super) async fn remove(ctx: Context) {
 
 impl Reconciler {
     async fn run(mut self, changed: &Notify) {
-        let mut backoff = super::backoff();
+        let (mut backoff, mut addresses) = (super::backoff(), self.ctx.addresses.subscribe());
         loop {
-            let wait = match self.reconcile().await {
-                Ok(()) => {
-                    backoff.reset();
-                    RESYNC_INTERVAL
-                }
-                Err(error) => {
-                    tracing::warn!(%error, "cannot configure the pod network");
-                    backoff.next(&*self.ctx.seams.rng)
-                }
+            let result = self.reconcile().await;
+            self.ctx
+                .network_health
+                .report(Part::PodNetwork, "be configured", &result);
+            if let Err(error) = &result {
+                tracing::warn!(%error, "cannot configure the pod network");
+            }
+            let wait = if result.is_ok() && self.peer_warning.is_none() {
+                backoff.reset();
+                RESYNC_INTERVAL
+            } else {
+                backoff.next(&*self.ctx.seams.rng)
             };
             let deadline = Instant::now() + wait;
             sleep(MIN_INTERVAL).await;
-            tokio::select! {
-                () = changed.notified() => {}
-                () = sleep_until(deadline) => {}
-                () = self.rules_lost() => tracing::warn!("the pod network's rules were removed"),
+            let configured = result.ok().flatten();
+            let mut rules_lost = pin!(self.rules_lost());
+            // The poll runs outside `select!`: a cancelled write could land after a newer one.
+            loop {
+                tokio::select! {
+                    () = changed.notified() => break,
+                    Ok(()) = addresses.changed() => break,
+                    () = sleep_until(deadline) => break,
+                    () = &mut rules_lost => break,
+                    () = sleep(self.ctx.seams.clock.until_tick(CHECK_INTERVAL)) => {}
+                }
+                if let Some((plan, applied)) = &configured
+                    && self.write_settings(plan, applied).await.is_err()
+                {
+                    break;
+                }
             }
         }
     }
@@ -104,80 +139,153 @@ impl Reconciler {
         let own = self.nodes.get("", &config.name)?;
         let nodes = self.nodes.list();
         let others = nodes.iter().filter(|node| node.name() != config.name);
-        plan(config, &own.network, others.map(|node| &node.network))
+        plan(
+            config,
+            &self.ctx.node_ips(),
+            &own.network,
+            others.map(|node| &node.network),
+        )
     }
 
-    async fn reconcile(&mut self) -> io::Result<()> {
-        let Some(plan) = self.plan() else {
+    /// Returns `None` while the node waits for its first pod range.
+    async fn reconcile(&mut self) -> Result<Option<(Plan, Applied)>, Error> {
+        let ctx = self.ctx.clone();
+        let (tasks, config) = (&ctx.tasks, ctx.config.clone());
+        let Some(mut plan) = self.plan() else {
             tracing::info!("waiting for the Node to get a pod CIDR");
-            return Ok(());
+            // Without the file the runtime reports the network as not ready, or uses another plugin.
+            let had_range = tasks.blocking(move || cni::exists(&config)).await?;
+            return self
+                .gate_pods(had_range.then_some(Error::NoRange))
+                .map(|()| None);
         };
-        let (tasks, node_ip) = (&self.ctx.tasks, self.ctx.node_ips()[0]);
-        let mut applied = netlink::connected(|handle| links::apply(handle, &plan, node_ip)).await?;
-        self.links.send_replace(applied.links);
+        let overlaps = self.withhold_overlaps(&mut plan).await?;
+        let is_own = |overlap: &Overlap| plan.pod_cidrs.contains(&overlap.range);
+        let (mut own, others): (Vec<_>, Vec<_>) = overlaps.into_iter().partition(is_own);
+        let usable = own
+            .pop()
+            .map_or(Ok(()), |own| self.gate_pods(Some(Error::Overlap(own))));
+
+        let node_ip = ctx.node_ips()[0];
+        let applied = netlink::connected(|handle| links::apply(handle, &plan, node_ip)).await?;
+        self.watched.send_replace(Watched {
+            underlay: applied.underlay,
+            device: applied.device,
+            ranges: plan.routes.keys().copied().collect(),
+        });
+        let problems = others.iter().map(ToString::to_string);
+        self.warn_of_peers(&Vec::from_iter(problems.chain(applied.failures.clone())));
         let rules = firewall::rules(&plan);
         firewall::TABLE
             .ensure(tasks, &mut self.rules, rules)
             .await?;
+        let mut admitted = Ok(());
         for family in plan.pod_cidrs.iter().map(|cidr| Family::of(cidr.addr())) {
-            self.enable_forwarding(family).await?;
-            if let Err(error) = firewall::allow_forwarding(family).await {
-                applied.failures.push(error.to_string());
-            }
+            admitted = admitted.and(firewall::allow_forwarding(family).await);
         }
-        // Last, because the runtime reports the network as ready once this file exists.
-        let config = self.ctx.config.clone();
-        let conflist = cni::conflist(&config, &plan.pod_cidrs, applied.pod_mtu);
-        let write = move || cni::write(&config, &conflist);
-        tasks.blocking(write).await?;
-        match applied.failures.as_slice() {
-            [] => Ok(()),
-            [only] => Err(io::Error::other(only.clone())),
-            [first, rest @ ..] => Err(io::Error::other(format!(
-                "{first} (and {} more failures)",
-                rest.len()
-            ))),
+        usable?;
+        // Last, because the runtime reports the network as ready once the CNI file exists.
+        self.write_settings(&plan, &applied).await?;
+        self.gate_pods(None)?;
+        admitted?;
+        match applied.failures.last() {
+            Some(failure) if applied.is_isolated => Err(Error::Isolated(failure.clone())),
+            _ => Ok(Some((plan, applied))),
         }
     }
 
-    async fn enable_forwarding(&self, family: Family) -> io::Result<()> {
+    /// Holds new sandboxes back while there is an obstacle, which is returned. Removing the CNI
+    /// file would do that too, but a NotReady node loses its running pods.
+    fn gate_pods(&self, obstacle: Option<Error>) -> Result<(), Error> {
+        let blocked = obstacle
+            .as_ref()
+            .map(|it| PodRange::Blocked(it.to_string()));
+        publish(&self.ctx.pod_range, blocked.unwrap_or(PodRange::Usable));
+        obstacle.map_or(Ok(()), Err)
+    }
+
+    /// Takes the routes that would cut the machine off out of the plan.
+    async fn withhold_overlaps(&self, plan: &mut Plan) -> io::Result<Vec<Overlap>> {
+        let mut reserved = netlink::connected(overlap::reserved_by_machine).await?;
+        reserved.extend(self.ctx.node_ips().into_iter().map(Reserved::Node));
+        if let Some(masters) = self.slices.get("default", "kubernetes") {
+            reserved.extend(
+                masters
+                    .endpoints
+                    .iter()
+                    .map(|it| Reserved::Master(it.address)),
+            );
+        }
+        let cluster = &self.ctx.config.cluster_cidrs;
+        let ranges = plan.routes.keys();
+        let overlaps =
+            Vec::from_iter(ranges.filter_map(|range| overlap::find(*range, cluster, &reserved)));
+        for overlap in &overlaps {
+            plan.routes.remove(&overlap.range);
+        }
+        Ok(overlaps)
+    }
+
+    /// An event and no condition: one misconfigured node must not taint all others.
+    fn warn_of_peers(&mut self, problems: &[String]) {
+        let warning = problems
+            .split_first()
+            .map(|(first, rest)| match rest.len() {
+                0 => first.clone(),
+                more => format!("{first} (and {more} more)"),
+            });
+        if let Some(cause) = warning.as_ref().filter(|_| warning != self.peer_warning) {
+            tracing::warn!(cause, "cannot route to the pods of another node");
+            let message = format!("Cannot route to the pods of another node: {cause}");
+            self.ctx
+                .node_event(EventType::Warning, "FailedPodRoute", message);
+        }
+        self.peer_warning = warning;
+    }
+
+    /// Compares and writes what must be polled: sysctls and the CNI file.
+    async fn write_settings(&self, plan: &Plan, applied: &Applied) -> io::Result<()> {
+        for cidr in &plan.pod_cidrs {
+            self.enable_forwarding(Family::of(cidr.addr()), applied)
+                .await?;
+        }
+        let (config, cidrs) = (self.ctx.config.clone(), plan.pod_cidrs.clone());
+        let conflist = cni::conflist(&config, &cidrs, applied.pod_mtu);
+        let write = move || {
+            cni::write(&config, &conflist).map_err(|error| {
+                let directory = config.cni_conf_dir.display();
+                io::Error::new(
+                    error.kind(),
+                    format!("cannot write to {directory}: {error}"),
+                )
+            })?;
+            cni::sandboxes_outside(&config, &cidrs)
+        };
+        publish(
+            &self.ctx.stale_sandboxes,
+            self.ctx.tasks.blocking(write).await?,
+        );
+        Ok(())
+    }
+
+    async fn enable_forwarding(&self, family: Family, applied: &Applied) -> io::Result<()> {
         let tasks = &self.ctx.tasks;
         if family == Family::V4 {
-            return sysctl::update(tasks, "ipv4/ip_forward", |_| 1).await;
+            sysctl::update(tasks, "ipv4/ip_forward", |_| 1).await?;
+            // IPv4 decides by the incoming link, and the links of new pods copy `default`.
+            sysctl::update(tasks, "ipv4/conf/default/forwarding", |_| 1).await?;
+            for link in applied.underlay.into_iter().chain(applied.device) {
+                let name = format!("ipv4/conf/{}/forwarding", links::name(link)?);
+                sysctl::update(tasks, &name, |_| 1).await?;
+            }
+            return Ok(());
         }
         // A router ignores router advertisements unless accept_ra is 2, and the node would lose
         // its default route.
-        let underlay = self.links.borrow().first().copied();
-        if let Some(name) = underlay.and_then(|index| nix::net::if_::if_indextoname(index).ok()) {
-            let name = format!("ipv6/conf/{}/accept_ra", name.to_string_lossy());
+        for link in applied.underlay.iter().chain(&applied.uplinks) {
+            let name = format!("ipv6/conf/{}/accept_ra", links::name(*link)?);
             sysctl::update(tasks, &name, |value| if value == 1 { 2 } else { value }).await?;
         }
         sysctl::update(tasks, "ipv6/conf/all/forwarding", |_| 1).await
     }
-}
-
-/// Notifies `changed` of kernel events that may have broken the network. Returns only on failure.
-async fn monitor(links: &watch::Receiver<Vec<u32>>, changed: &Notify) -> io::Result<()> {
-    use MulticastGroup::{Ipv4Ifaddr, Ipv4Route, Ipv6Ifaddr, Ipv6Route, Link};
-    use RouteNetlinkMessage::{DelAddress, DelLink, DelRoute, NewAddress, NewLink};
-    let groups = [Link, Ipv4Ifaddr, Ipv6Ifaddr, Ipv4Route, Ipv6Route];
-    let (connection, _handle, events) = rtnetlink::new_multicast_connection(&groups)?;
-    let mut events = pin!(events.take_until(connection));
-    while let Some((event, _)) = events.next().await {
-        let is_watched = |index| links.borrow().contains(&index);
-        let matters = match event.payload {
-            NetlinkPayload::InnerMessage(message) => match message {
-                NewLink(link) | DelLink(link) => is_watched(link.header.index),
-                NewAddress(address) | DelAddress(address) => is_watched(address.header.index),
-                DelRoute(route) => route.header.protocol == routes::PROTOCOL,
-                _ => false,
-            },
-            // Events were lost.
-            _ => true,
-        };
-        if matters {
-            changed.notify_one();
-        }
-    }
-    Err(io::Error::other("the netlink connection closed"))
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use futures::TryStreamExt;
 use ipnet::IpNet;
 use rtnetlink::packet_route::route::{
-    RouteAddress, RouteAttribute, RouteMessage, RouteProtocol, RouteType,
+    RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteType,
 };
 use rtnetlink::{Handle, RouteMessageBuilder};
 
@@ -25,18 +25,14 @@ pub(super) async fn set(
     device: Option<u32>,
     failures: &mut Vec<String>,
 ) -> io::Result<()> {
-    let found = handle.route().get(RouteMessage::default()).execute();
-    let ours = found.try_filter(|route| std::future::ready(route.header.protocol == PROTOCOL));
-    let ours: Vec<_> = ours.try_collect().await.map_err(error)?;
+    let ours = list(handle, |header| header.protocol == PROTOCOL).await?;
     let mut missing = wanted.clone();
     for route in ours {
-        match parse(&route) {
-            Some((destination, gateway)) if wanted.get(&destination) == Some(&gateway) => {
-                missing.remove(&destination);
-            }
+        match destination(&route).and_then(|to| wanted.get_key_value(&to)) {
+            Some((to, via)) if leads_to(&route, *via, device) => _ = missing.remove(to),
             // It is replaced below, without a gap.
-            Some((destination, _)) if wanted.contains_key(&destination) => {}
-            _ => handle.route().del(route).execute().await.map_err(error)?,
+            Some(_) => {}
+            None => handle.route().del(route).execute().await.map_err(error)?,
         }
     }
     for (destination, gateway) in missing {
@@ -46,6 +42,41 @@ pub(super) async fn set(
         }
     }
     Ok(())
+}
+
+/// The gateways of the default routes.
+pub(super) async fn default_gateways(handle: &Handle) -> io::Result<Vec<IpAddr>> {
+    let defaults = list(handle, |header| header.destination_prefix_length == 0).await?;
+    Ok(defaults.iter().filter_map(gateway).collect())
+}
+
+/// The links with routes from router advertisements.
+pub(super) async fn advertised_links(handle: &Handle) -> io::Result<Vec<u32>> {
+    let advertised = list(handle, |header| header.protocol == RouteProtocol::Ra).await?;
+    let attributes = advertised.iter().flat_map(|route| &route.attributes);
+    let links = attributes.filter_map(|found| match found {
+        RouteAttribute::Oif(link) => Some(*link),
+        _ => None,
+    });
+    Ok(links.collect())
+}
+
+async fn list(
+    handle: &Handle,
+    is_wanted: fn(&RouteHeader) -> bool,
+) -> io::Result<Vec<RouteMessage>> {
+    let found = handle.route().get(RouteMessage::default()).execute();
+    let wanted = found.try_filter(|route| std::future::ready(is_wanted(&route.header)));
+    wanted.try_collect().await.map_err(error)
+}
+
+fn leads_to(route: &RouteMessage, via: Option<IpAddr>, device: Option<u32>) -> bool {
+    let is_on = |device| route.attributes.contains(&RouteAttribute::Oif(device));
+    route.header.table == RouteHeader::RT_TABLE_MAIN
+        && match via {
+            Some(_) => gateway(route) == via && device.is_none_or(is_on),
+            None => route.header.kind == RouteType::Unreachable,
+        }
 }
 
 fn message(
@@ -67,21 +98,26 @@ fn message(
     })
 }
 
-/// The destination and the gateway.
-fn parse(route: &RouteMessage) -> Option<(IpNet, Option<IpAddr>)> {
-    let ip = |address: &RouteAddress| match address {
+/// `None` for a default route.
+pub(super) fn destination(route: &RouteMessage) -> Option<IpNet> {
+    let address = route.attributes.iter().find_map(|found| match found {
+        RouteAttribute::Destination(address) => ip(address),
+        _ => None,
+    });
+    IpNet::new(address?, route.header.destination_prefix_length).ok()
+}
+
+fn gateway(route: &RouteMessage) -> Option<IpAddr> {
+    route.attributes.iter().find_map(|found| match found {
+        RouteAttribute::Gateway(address) => ip(address),
+        _ => None,
+    })
+}
+
+fn ip(address: &RouteAddress) -> Option<IpAddr> {
+    match address {
         RouteAddress::Inet(address) => Some(IpAddr::V4(*address)),
         RouteAddress::Inet6(address) => Some(IpAddr::V6(*address)),
         _ => None,
-    };
-    let (mut destination, mut gateway) = (None, None);
-    for attribute in &route.attributes {
-        match attribute {
-            RouteAttribute::Destination(address) => destination = ip(address),
-            RouteAttribute::Gateway(address) => gateway = ip(address),
-            _ => {}
-        }
     }
-    let destination = IpNet::new(destination?, route.header.destination_prefix_length);
-    Some((destination.ok()?, gateway))
 }

@@ -240,7 +240,7 @@ impl Job {
                 container: &member.spec,
                 attempt,
                 sandbox: &sandbox,
-                pod_ips: &status::pod_ips(&self.record, ctx.node_ips()),
+                pod_ips: &status::pod_ips(&self.record, &ctx.node_ips()),
                 target_id: target_id.transpose()?,
             })
             .await?;
@@ -281,7 +281,7 @@ impl Job {
 
     fn target(&self, run: &RunId) -> Option<Target> {
         let ctx = &self.services.ctx;
-        let pod_ips = status::pod_ips(&self.record, ctx.node_ips());
+        let pod_ips = status::pod_ips(&self.record, &ctx.node_ips());
         Some(Target {
             pod: self.record.pod.clone(),
             container: roles::member(&self.record.pod, &run.container)?

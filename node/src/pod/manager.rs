@@ -60,6 +60,8 @@ impl Manager {
     pub(crate) async fn run(self, mut static_pods: watch::Receiver<Option<Vec<StaticPod>>>) {
         let ctx = &self.services.ctx;
         let admission = &self.services.admission;
+        let (mut addresses, mut stale) =
+            (ctx.addresses.subscribe(), ctx.stale_sandboxes.subscribe());
         let mut leftovers = self.adopt().await;
         let changed = self.changed.clone();
         let _pods = admission
@@ -90,6 +92,8 @@ impl Manager {
                 () = self.changed.notified() => {}
                 () = admission.api_pods.synced(), if !sources.has_api => {}
                 Ok(()) = static_pods.changed() => {}
+                Ok(()) = addresses.changed() => self.workers.observe_again(),
+                Ok(()) = stale.changed() => self.workers.observe_again(),
                 Ok(()) = listed.changed() => leftovers.extend(listed.borrow().iter().cloned()),
                 _ = sweep.tick() => leftovers.extend(self.services.host.pod_uids().await),
             }

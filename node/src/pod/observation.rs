@@ -62,7 +62,8 @@ pub(super) async fn observe(
     sandboxes.sort_by_key(|sandbox| sandbox.created_at);
     let mut observation = Observation::default();
     for sandbox in sandboxes {
-        let is_ready = sandbox.state() == PodSandboxState::SandboxReady;
+        let is_ready = sandbox.state() == PodSandboxState::SandboxReady
+            && !ctx.stale_sandboxes.borrow().contains(&sandbox.id);
         let ips = match is_ready && record.sandbox_id.as_ref() != Some(&sandbox.id) {
             true => sandbox_ips(runtime.sandbox_status(&sandbox.id, false).await?),
             false => Vec::new(),

@@ -356,7 +356,7 @@ impl Worker {
             ..
         } = &*self.services;
         let node = NodeView {
-            ips: ctx.node_ips(),
+            ips: &ctx.node_ips(),
             runtime_name,
             has_recursive_read_only: host.has_recursive_read_only(&self.record.pod),
         };

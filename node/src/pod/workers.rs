@@ -46,6 +46,13 @@ impl Workers {
         let _ = signals.is_stopped.subscribe().wait_for(|is| *is).await;
     }
 
+    /// Makes every worker read the runtime and renew its status.
+    pub(super) fn observe_again(&self) {
+        for handle in lock(&self.0).values() {
+            handle.signals.runtime_changed();
+        }
+    }
+
     pub(super) fn signals(&self, uid: &str) -> Option<Arc<Signals>> {
         lock(&self.0).get(uid).map(|handle| handle.signals.clone())
     }

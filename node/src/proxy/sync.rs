@@ -6,6 +6,7 @@
 
 use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use client::{Informer, Key, View};
@@ -35,8 +36,9 @@ struct Proxy {
     masters: Masters,
     health: Health,
     cleaner: Cleaner,
-    /// The zone that the Services were translated for.
+    /// The zone and the node addresses that the Services were translated for.
     zone: Option<String>,
+    node_ips: Vec<IpAddr>,
     tables: [TableState; 2],
 }
 
@@ -65,6 +67,7 @@ pub(super) async fn run(ctx: Context) {
         health: Health::start(&ctx, nodes.clone()),
         cleaner: Cleaner::start(&ctx),
         zone: None,
+        node_ips: ctx.node_ips(),
         tables: Family::ALL.map(|family| TableState {
             family,
             ruleset: Ruleset::new(family),
@@ -118,8 +121,9 @@ impl Proxy {
     async fn sync(&mut self, mut changed: BTreeSet<Key>) -> io::Result<()> {
         let node = self.nodes.get("", &self.ctx.config.name);
         let zone = node.as_ref().and_then(|node| node.zone.clone());
-        if zone != self.zone {
-            self.zone = zone;
+        let node_ips = self.ctx.node_ips();
+        if zone != self.zone || node_ips != self.node_ips {
+            (self.zone, self.node_ips) = (zone, node_ips);
             let services = self.ctx.informers.of::<Service>().list();
             changed.extend(services.iter().map(|service| Key::of(&**service)));
         }
@@ -152,7 +156,7 @@ impl Proxy {
             let locality = Locality {
                 node: &config.name,
                 zone: self.zone.as_deref(),
-                node_ips: &config.node_ips,
+                node_ips: &self.node_ips,
                 serves_dns: config.dns,
             };
             let mut excluded = BTreeSet::new();

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeMap;
 use std::io;
+use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,7 +24,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::certificate::{self, CertificateError, Issued, Resolver};
-use crate::config::ClusterKeys;
+use crate::config::{ClusterKeys, Config};
 use crate::context::Context;
 use crate::files::if_exists;
 use crate::metrics::{SERVING_EXPIRY, SERVING_RENEWAL_ERRORS};
@@ -62,7 +63,8 @@ pub(super) struct Renewal {
     resolver: Arc<Resolver>,
     /// `None` while the self-signed certificate is served.
     issued: Option<Issued>,
-    is_outdated: bool,
+    /// The addresses that `issued` is known to name.
+    addresses: Vec<IpAddr>,
     /// The cluster's keys when `issued` was requested.
     keys: ClusterKeys,
     /// The part of the lifetime after which to renew; random, so that nodes do not renew together.
@@ -76,8 +78,8 @@ pub(super) struct Renewal {
 impl Renewal {
     /// Starts with the stored certificate if it is usable, else with a self-signed one.
     pub(super) async fn load(ctx: &Context) -> Result<Self, CertificateError> {
-        let keys = ctx.config.keys();
-        let issued = stored_certificate(ctx, &keys)
+        let (keys, config) = (ctx.config.keys(), current_config(ctx));
+        let issued = stored_certificate(ctx, &config, &keys)
             .await
             .unwrap_or_else(|error| {
                 tracing::warn!(%error, "cannot use the stored serving certificate");
@@ -85,13 +87,15 @@ impl Renewal {
             });
         let key = match &issued {
             Some(issued) => issued.key.clone(),
-            None => certificate::self_signed(&ctx.config)?,
+            None => certificate::self_signed(&config)?,
         };
         let renewal = Self {
             ctx: ctx.clone(),
             resolver: Arc::new(Resolver::new(key)),
-            // Addresses change only with a restart of the agent.
-            is_outdated: issued.as_ref().is_some_and(|one| !one.has_addresses),
+            addresses: match &issued {
+                Some(issued) if issued.has_addresses => config.node_ips,
+                _ => Vec::new(),
+            },
             issued,
             keys,
             due_percent: 70 + ctx.seams.rng.below(20) as i64,
@@ -114,6 +118,7 @@ impl Renewal {
     pub(super) async fn run(mut self) {
         let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
         let mut last_error = None;
+        let mut addresses = self.ctx.addresses.subscribe();
         loop {
             let rotated = self.ctx.config.key_updates.changed();
             let result = match self.is_due() {
@@ -131,7 +136,11 @@ impl Renewal {
                 .inc_by(result.is_err().into());
             if matches!(result, Ok(true)) {
                 backoff.reset();
-                _ = timeout(self.ctx.seams.clock.until_tick(CHECK_INTERVAL), rotated).await;
+                tokio::select! {
+                    () = sleep(self.ctx.seams.clock.until_tick(CHECK_INTERVAL)) => {}
+                    () = rotated => {}
+                    Ok(()) = addresses.changed() => {}
+                }
             } else {
                 sleep(backoff.next(&*self.ctx.seams.rng)).await;
             }
@@ -143,7 +152,7 @@ impl Renewal {
             issued.is_due(self.ctx.now(), self.due_percent)
                 || (issued.is_early(self.ctx.now()) && Instant::now() >= self.early_retry_at)
         };
-        self.is_outdated
+        self.addresses != self.ctx.node_ips()
             || self.keys != self.ctx.config.keys()
             || self.issued.as_ref().is_none_or(is_due)
     }
@@ -169,14 +178,15 @@ impl Renewal {
         let ctx = &self.ctx;
         let key = next_key(ctx).await?;
         let keys = ctx.config.keys();
-        let request = certificate::request(&ctx.config, &key, &keys.generation)?;
+        let config = current_config(ctx);
+        let request = certificate::request(&config, &key, &keys.generation)?;
         let chain = timeout(API_TIMEOUT, submit(ctx, &request)).await;
         let Some(chain) = chain.map_err(|_| RenewalError::Timeout)?? else {
             return Ok(false);
         };
         let (cluster, key) = (cluster_line(&keys), key.serialize_pem());
         let pem = [cluster.as_bytes(), key.as_bytes(), &chain].concat();
-        let issued = Issued::parse(&pem, &ctx.config, ctx.now())?;
+        let issued = Issued::parse(&pem, &config, ctx.now())?;
         write(ctx, CURRENT_FILE, pem).await?;
         with_file(ctx, NEXT_KEY_FILE, |disk, path| disk.remove_file(&path)).await?;
         match issued.is_early(ctx.now()) {
@@ -184,9 +194,17 @@ impl Renewal {
             false => self.early_backoff.reset(),
         }
         self.resolver.replace(issued.key.clone());
-        (self.issued, self.is_outdated, self.keys) = (Some(issued), false, keys);
+        (self.issued, self.addresses, self.keys) = (Some(issued), config.node_ips, keys);
         tracing::info!(request = request.name(), "serving a new certificate");
         Ok(true)
+    }
+}
+
+/// The settings, with the addresses that the node has now.
+fn current_config(ctx: &Context) -> Config {
+    Config {
+        node_ips: ctx.node_ips(),
+        ..Config::clone(&ctx.config)
     }
 }
 
@@ -217,6 +235,7 @@ async fn submit(
 
 async fn stored_certificate(
     ctx: &Context,
+    config: &Config,
     keys: &ClusterKeys,
 ) -> Result<Option<Issued>, RenewalError> {
     let Some(pem) = read(ctx, CURRENT_FILE).await? else {
@@ -227,7 +246,7 @@ async fn stored_certificate(
             CertificateError::Unusable("is from another cluster, or predates a rotation").into(),
         );
     }
-    Ok(Some(Issued::parse(&pem, &ctx.config, ctx.now())?))
+    Ok(Some(Issued::parse(&pem, config, ctx.now())?))
 }
 
 /// The first line of the stored file. A node that joins another cluster must not announce a

@@ -156,7 +156,7 @@ impl Handler for Session {
         let Shared {
             ctx, pods, started, ..
         } = &*self.shared;
-        while !guard::allows(target.ip(), ctx.node_ips(), &pods.list()) {
+        while !guard::allows(target.ip(), &ctx.node_ips(), &pods.list()) {
             if started.elapsed() >= ADOPTION_GRACE {
                 return Err(DialError::Forbidden);
             }

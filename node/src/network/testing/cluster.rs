@@ -161,12 +161,21 @@ impl Node {
         let start = async move {
             let (client, seams) = (kube::Client::new(user, "default"), Seams::real());
             let ctx = Context::new(config, client, &seams, &seams.tasks());
+            if ctx.config.node_ips.is_empty() {
+                ctx.addresses
+                    .send_replace(crate::network::default_node_ips().unwrap());
+            }
             crate::network::start(&ctx);
             crate::proxy::start(&ctx);
             crate::dns::start(&ctx);
             ctx
         };
         self.agent = Some(self.host.run(start).await);
+    }
+
+    /// The context of the running agent.
+    pub(crate) fn ctx(&self) -> &Context {
+        self.agent.as_ref().unwrap()
     }
 
     pub(crate) async fn cluster_dns(&self) -> Vec<std::net::IpAddr> {

@@ -173,6 +173,26 @@ async fn a_dead_sandbox_is_replaced_and_initialized_again() {
 }
 
 #[tokio::test]
+async fn a_pod_follows_a_new_node_address_and_leaves_an_earlier_pod_range() {
+    let world = World::start().await;
+    world
+        .create("p", json!({ "containers": [{ "name": "c" }] }))
+        .await;
+    let before = world.ready("p").await;
+    let ctx = world.ctx.as_ref().unwrap();
+    ctx.addresses.send_replace(vec![[198, 51, 100, 2].into()]);
+    world
+        .status("p", "the new hostIP", |status| {
+            status["hostIP"] == "198.51.100.2"
+        })
+        .await;
+    assert_eq!(world.count("stop c"), 0);
+    let sandboxes = world.runtime.state().sandboxes.keys().cloned().collect();
+    ctx.stale_sandboxes.send_replace(sandboxes);
+    assert_ne!(world.restarted("p", 1).await["podIP"], before["podIP"]);
+}
+
+#[tokio::test]
 async fn a_runtime_that_is_down_changes_no_status() {
     let world = World::start().await;
     world

@@ -126,6 +126,7 @@ pub(super) struct World {
     pub(super) table: PodTable,
     pub(super) manager: Option<Manager>,
     pub(super) workers: Workers,
+    pub(super) ctx: Option<Context>,
     max_backoff: Duration,
     tasks: Tasks,
 }
@@ -152,6 +153,7 @@ impl World {
             directory: tempfile::tempdir().unwrap(),
             table: PodTable::default(),
             manager: None,
+            ctx: None,
             workers: Workers::default(),
             max_backoff,
             tasks: Seams::real().tasks(),
@@ -217,6 +219,7 @@ impl World {
             manager.clone().run(watch::channel(Some(Vec::new())).1),
         );
         self.manager = Some(manager);
+        self.ctx = Some(ctx);
     }
 
     pub(super) fn pods(&self) -> Api<Pod> {

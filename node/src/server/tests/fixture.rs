@@ -59,6 +59,7 @@ pub(super) struct Fixture {
     pub(super) runtime: Arc<FakeRuntime>,
     pub(super) pods: PodTable,
     pub(super) annotations: watch::Receiver<BTreeMap<String, String>>,
+    pub(super) addresses: watch::Sender<Vec<std::net::IpAddr>>,
     agent: Tasks,
     _dir: tempfile::TempDir,
 }
@@ -77,6 +78,7 @@ impl Fixture {
             runtime: Arc::new(FakeRuntime::start(&Seams::real(), &api.tasks).await),
             pods: PodTable::default(),
             annotations: watch::channel(BTreeMap::new()).1,
+            addresses: watch::Sender::default(),
             agent: api.tasks.child(),
             api,
             client_ca,
@@ -100,6 +102,7 @@ impl Fixture {
         };
         let (runtime, pods) = (self.runtime.clone(), self.pods.clone());
         let started = start(&ctx, runtime, pods, Arc::new(NamedPages)).await;
+        self.addresses = ctx.addresses.clone();
         self.annotations = started.unwrap();
     }
 

@@ -105,6 +105,8 @@ async fn a_new_address_or_old_age_renews_the_certificate() {
     node.issue("second", ALMOST_OVER).await;
     node.restart().await;
     node.issue("third", LONG_LIFE).await;
+    node.addresses.send_replace(vec![[192, 0, 2, 1].into()]);
+    node.issue("fourth", LONG_LIFE).await;
 }
 
 #[tokio::test]

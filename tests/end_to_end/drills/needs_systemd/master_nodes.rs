@@ -61,9 +61,15 @@ fn a_failed_start_says_why_and_can_be_repeated() {
             &["trireme-node.service exited with code 2", "max-pods"],
         );
         m1.sh("rm /etc/trireme/node.env; systemctl stop containerd");
+        fails(&format!("{start} --start-timeout 3s"), &["runtime"]);
+        m1.kubectl().shows(
+            &MASTERS,
+            "{.items[*].status.conditions[-1].reason}",
+            "KubeletNotReady",
+        );
         fails(
-            &format!("{start} --start-timeout 3s"),
-            &["has not registered", "runtime"],
+            &format!("{start} --start-timeout 1s"),
+            &["NotReady: container runtime is down", "containerd.sock"],
         );
         m1.sh(&format!("systemctl start containerd; {start}"));
         assert_eq!(

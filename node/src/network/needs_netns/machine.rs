@@ -1,0 +1,106 @@
+//! The machine's addresses, networks and settings change under the agent.
+
+use apiserver::testing::until;
+use serde_json::json;
+
+use crate::network::PodRange;
+use crate::network::health::NetworkState;
+use crate::network::testing::Cluster;
+
+#[tokio::test]
+async fn a_new_address_is_followed_and_settings_are_repaired() {
+    let cluster = Cluster::start().await;
+    let n1 = cluster.node(1, |config| config.node_ips.clear()).await;
+    let n2 = cluster.node(2, |_| {}).await;
+    let (a, b) = (n1.pod("a").await, n2.pod("b").await);
+    a.reaches_pod(&b, "b").await;
+    let renumber = "ip address del 192.168.7.1/24 dev eth0; ip address add 192.168.7.31/24 dev eth0
+        ip route add default via 192.168.7.100";
+    n1.host.sh(renumber).await;
+    let conflist = n2.config.cni_conf_dir.join("99-trireme.conflist");
+    let intact = std::fs::read(&conflist).unwrap();
+    std::fs::write(&conflist, "{}").unwrap();
+    n2.host
+        .sh("echo 0 >/proc/sys/net/ipv4/conf/trireme-vxlan/forwarding")
+        .await;
+    until("the CNI file is restored", || async {
+        std::fs::read(&conflist).unwrap() == intact
+    })
+    .await;
+    until("the device has the new source", || async {
+        n1.host
+            .sh("ip -details link")
+            .await
+            .contains("local 192.168.7.31")
+    })
+    .await;
+    let addresses = json!([{ "type": "InternalIP", "address": n1.ctx().node_ips()[0] }]);
+    let patch = json!({ "status": { "addresses": addresses } });
+    cluster
+        .write("PATCH", "/api/v1/nodes/n1/status", &patch)
+        .await;
+    a.reaches_pod(&b, "b").await;
+}
+
+#[tokio::test]
+async fn a_network_inside_the_pod_range_stays_reachable() {
+    let cluster = Cluster::start().await;
+    let mut n1 = cluster.node(1, |_| {}).await;
+    let _n2 = cluster.node(2, |_| {}).await;
+    let is_routed =
+        "ip route | grep '10.244.2.0/24 via'; ip route | grep 'unreachable 10.244.1.0/24'";
+    until("both ranges are routed", || async {
+        n1.host.try_sh(is_routed).await.is_ok()
+    })
+    .await;
+    cluster.outside.serve("outside").await;
+    for lan in ["10.244.2", "10.244.1"] {
+        cluster
+            .outside
+            .sh(&format!("ip address add {lan}.100/24 dev br0"))
+            .await;
+        n1.host
+            .sh(&format!("ip address add {lan}.50/24 dev eth0"))
+            .await;
+        n1.host.reaches(&format!("{lan}.100:8080"), "outside").await;
+        let is_blocked = matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_));
+        assert_eq!(is_blocked, lan == "10.244.1");
+    }
+    n1.restart(Some(&cluster)).await;
+    let cause = "10.244.1.0/24 overlaps the network 10.244.1.0/24 of eth0";
+    until("the overlap is reported", || async {
+        let state = n1.ctx().network_health.state();
+        matches!(state, NetworkState::Failed { message, .. } if message.contains(cause))
+    })
+    .await;
+    n1.host.reaches("10.244.1.100:8080", "outside").await;
+    n1.host
+        .sh("ip address flush dev eth0 to 10.244.0.0/16")
+        .await;
+    until("the network works again", || async {
+        n1.ctx().network_health.state() == NetworkState::Working
+            && n1.host.try_sh(is_routed).await.is_ok()
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn sandboxes_of_an_earlier_pod_range_are_stale() {
+    let cluster = Cluster::start().await;
+    let mut n1 = cluster.node(1, |_| {}).await;
+    let _old = n1.pod("old").await;
+    n1.stop().await;
+    cluster.delete("/api/v1/nodes/n1").await;
+    let spec = json!({ "podCIDR": "10.244.9.0/24", "podCIDRs": ["10.244.9.0/24", "fd44:9::/64"] });
+    let node = json!({ "metadata": { "name": "n1" }, "spec": spec });
+    cluster.write("POST", "/api/v1/nodes", &node).await;
+    n1.restart(Some(&cluster)).await;
+    until("the old sandbox is stale", || async {
+        n1.ctx().stale_sandboxes.borrow().contains("old")
+    })
+    .await;
+    assert_eq!(n1.pod("new").await.v4, "10.244.9.2");
+    let cidrs = ["10.244.9.0/24", "fd44:9::/64"].map(|it| it.parse().unwrap());
+    let stale = crate::network::cni::sandboxes_outside(&n1.config, &cidrs);
+    assert_eq!(Vec::from_iter(stale.unwrap()), ["old"]);
+}

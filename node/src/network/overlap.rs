@@ -1,0 +1,103 @@
+//! Finds the pod ranges whose routes and addresses would cut the machine off from its own networks,
+//! its gateway or the masters.
+
+use std::io;
+use std::net::IpAddr;
+
+use ipnet::IpNet;
+use rtnetlink::Handle;
+
+use super::{links, netlink, routes};
+
+/// Without `cluster-cidr`, the cluster's range is taken to hold 256 nodes, as the default does.
+const ASSUMED_NODE_BITS: u8 = 8;
+
+/// Something that the machine must keep reaching.
+#[derive(Debug, Clone, PartialEq, thiserror::Error)]
+pub(super) enum Reserved {
+    #[error("the network {0} of {1}")]
+    Network(IpNet, String),
+    #[error("the node's address {0}")]
+    Node(IpAddr),
+    #[error("the default gateway {0}")]
+    Gateway(IpAddr),
+    #[error("the master {0}")]
+    Master(IpAddr),
+}
+
+/// A pod range that must not be configured.
+#[derive(Debug, PartialEq, thiserror::Error)]
+#[error("the pod range {range} overlaps {reserved}")]
+pub(super) struct Overlap {
+    pub(super) range: IpNet,
+    reserved: Reserved,
+}
+
+/// The networks of the machine's links, and its default gateways.
+pub(super) async fn reserved_by_machine(handle: Handle) -> io::Result<Vec<Reserved>> {
+    let mut reserved = Vec::new();
+    for (address, message) in netlink::addresses(&handle).await? {
+        if netlink::has_network(&message) {
+            let network =
+                IpNet::new(address, message.header.prefix_len).map_err(io::Error::other)?;
+            let link = links::name(message.header.index)?;
+            if link != links::DEVICE {
+                reserved.push(Reserved::Network(network.trunc(), link));
+            }
+        }
+    }
+    let gateways = routes::default_gateways(&handle).await?;
+    reserved.extend(gateways.into_iter().map(Reserved::Gateway));
+    Ok(reserved)
+}
+
+/// A network that is wider than the whole cluster range, such as a flat 10.0.0.0/8, is no overlap:
+/// the range is carved out of it.
+pub(super) fn find(range: IpNet, cluster: &[IpNet], reserved: &[Reserved]) -> Option<Overlap> {
+    let assumed = range.prefix_len().saturating_sub(ASSUMED_NODE_BITS);
+    let cluster = cluster.iter().find(|cluster| cluster.contains(&range));
+    let cluster_bits = cluster.map_or(assumed, IpNet::prefix_len);
+    let found = reserved.iter().find(|reserved| match reserved {
+        Reserved::Network(network, _) => {
+            network.prefix_len() >= cluster_bits
+                && (network.contains(&range) || range.contains(network))
+        }
+        Reserved::Node(address) | Reserved::Gateway(address) | Reserved::Master(address) => {
+            range.contains(address)
+        }
+    });
+    found.cloned().map(|reserved| Overlap { range, reserved })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_range_must_leave_networks_and_vital_addresses_alone() {
+        let network = |text: &str| Reserved::Network(text.parse().unwrap(), "eth0".into());
+        let ip = |text: &str| text.parse::<IpAddr>().unwrap();
+        let range: IpNet = "10.244.1.0/24".parse().unwrap();
+        for (reserved, overlaps) in [
+            (network("10.244.1.0/24"), true),
+            (network("10.244.1.128/25"), true),
+            (network("10.244.0.0/16"), true),
+            (network("10.244.2.0/24"), false),
+            (network("10.0.0.0/8"), false),
+            (network("fd00::/64"), false),
+            (Reserved::Node(ip("10.244.1.7")), true),
+            (Reserved::Gateway(ip("10.244.1.1")), true),
+            (Reserved::Master(ip("10.244.1.9")), true),
+            (Reserved::Master(ip("10.244.2.9")), false),
+        ] {
+            let reserved = [reserved];
+            assert_eq!(
+                find(range, &[], &reserved).is_some(),
+                overlaps,
+                "{reserved:?}"
+            );
+        }
+        let wide = ["10.0.0.0/8".parse().unwrap()];
+        assert!(find(range, &wide, &[network("10.240.0.0/12")]).is_some());
+    }
+}
