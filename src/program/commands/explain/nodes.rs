@@ -6,12 +6,20 @@ use super::report::{Finding, Report, State};
 
 const CHECK_AGENT: &str = "Check that the machine runs and reaches the masters. On it: journalctl -u trireme-node -u kubelet";
 
+const REPAIR_NETWORK: &str = "New pods stay away until the cause is removed; running pods are not evicted. On the node: journalctl -u trireme-node";
+
 pub(super) fn report(facts: &Facts) -> Report {
     let node = &facts.subject;
     let faults = node
         .conditions()
         .filter(|one| one.kind != "Ready" && is_fault(one));
-    let mut findings = Vec::from_iter(faults.map(|one| Finding::new(node, one.to_string())));
+    let mut findings = Vec::from_iter(faults.map(|one| {
+        let finding = Finding::new(node, one.to_string());
+        match one.kind {
+            "NetworkUnavailable" => finding.advise(REPAIR_NETWORK),
+            _ => finding,
+        }
+    }));
     let (state, summary) = match node.condition("Ready") {
         None => {
             findings.push(Finding::new(node, "it has no Ready condition").advise(CHECK_AGENT));

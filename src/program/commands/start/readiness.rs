@@ -104,6 +104,13 @@ impl<'a> NodeProbe<'a> {
             .context("cannot read its Lease")?;
         let node = nodes.get_opt(name).await.context("cannot read its Node")?;
         let node = node.context("it has not registered its Node")?;
+        if let Some(network) = node.condition("NetworkUnavailable") {
+            let cause = network.message.as_deref().unwrap_or("no message");
+            ensure!(
+                network.status != "True",
+                "its network is unavailable: {cause}"
+            );
+        }
         let reason = node
             .condition("Ready")
             .and_then(|ready| ready.message.as_deref());
@@ -117,6 +124,7 @@ impl<'a> NodeProbe<'a> {
         for taint in [
             "node.kubernetes.io/not-ready",
             "node.kubernetes.io/unreachable",
+            "node.kubernetes.io/network-unavailable",
         ] {
             ensure!(
                 !node.has_taint(taint, "NoSchedule"),

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
 use client::errors;
+use controllers::node::Node;
 use http::Request;
 use http::header::ACCEPT;
+use kube::Api;
+use kube::api::ListParams;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tokio::time::timeout;
@@ -19,6 +22,8 @@ const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
 const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 /// For thousands of nodes over a slow link.
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Conditions are only in whole Nodes, which take about 10 kB each.
+const CONDITIONS_MAX: usize = 1000;
 /// The text names this many nodes; JSON has all.
 const NAMED_MAX: usize = 5;
 
@@ -36,6 +41,8 @@ pub(super) struct Nodes {
     ready: usize,
     cordoned: usize,
     not_ready: Vec<String>,
+    /// The nodes with that condition; `None` if the conditions were not read.
+    network_unavailable: Option<Vec<String>>,
     /// From the cache of a server that does not reach the store.
     stale: bool,
 }
@@ -78,7 +85,23 @@ async fn list(cluster: &Cluster, servers: &[masters::Report], has_quorum: bool) 
     let response = response.map_err(|_| anyhow!(masters::late(limit)))?;
     let listed = response.map_err(|error| anyhow!(errors::message(&error)))?;
     anyhow::ensure!(listed.kind == "Table", "the server did not return a table");
-    Ok(count(&listed.rows.unwrap_or_default(), stale))
+    let mut nodes = count(&listed.rows.unwrap_or_default(), stale);
+    if !stale && nodes.total <= CONDITIONS_MAX {
+        nodes.network_unavailable = Some(without_network(client).await?);
+    }
+    Ok(nodes)
+}
+
+async fn without_network(client: kube::Client) -> Result<Vec<String>> {
+    let (api, cached) = (Api::<Node>::all(client), ListParams::default().match_any());
+    let response = timeout(LIST_TIMEOUT, api.list(&cached)).await;
+    let response = response.map_err(|_| anyhow!(masters::late(LIST_TIMEOUT)))?;
+    let nodes = response.map_err(|error| anyhow!(errors::message(&error)))?;
+    let failing = nodes.items.into_iter().filter(|node| {
+        node.condition("NetworkUnavailable")
+            .is_some_and(|one| one.status == "True")
+    });
+    Ok(failing.filter_map(|node| node.metadata.name).collect())
 }
 
 fn count(rows: &[Row], stale: bool) -> Nodes {
@@ -100,9 +123,29 @@ fn count(rows: &[Row], stale: bool) -> Nodes {
     nodes
 }
 
+fn counted(names: &[String]) -> String {
+    let count = names.len();
+    let named = names[..count.min(NAMED_MAX)].join(", ");
+    match count {
+        0 => "0".to_string(),
+        1..=NAMED_MAX => format!("{count}: {named}"),
+        _ => format!("{count}: {named} and {} more", count - NAMED_MAX),
+    }
+}
+
+impl Nodes {
+    fn without_network(&self) -> &[String] {
+        self.network_unavailable.as_deref().unwrap_or_default()
+    }
+
+    fn first_failing(&self) -> Option<&String> {
+        self.not_ready.first().or(self.without_network().first())
+    }
+}
+
 impl Report {
     pub(super) fn are_ready(&self) -> bool {
-        matches!(self, Report::Listed(nodes) if nodes.not_ready.is_empty() && !nodes.stale)
+        matches!(self, Report::Listed(nodes) if nodes.first_failing().is_none() && !nodes.stale)
     }
 
     pub(super) fn summary(&self) -> String {
@@ -111,8 +154,12 @@ impl Report {
                 "the state of the nodes is unknown".into()
             }
             Report::Listed(Nodes { total: 0, .. }) => "there are no nodes".into(),
-            Report::Listed(Nodes { total, ready, .. }) => {
-                format!("{ready} of {total} nodes are ready")
+            Report::Listed(nodes) => {
+                let ready = format!("{} of {} nodes are ready", nodes.ready, nodes.total);
+                match nodes.without_network().len() {
+                    0 => ready,
+                    failing => format!("{ready}, but the network is unavailable on {failing}"),
+                }
             }
         }
     }
@@ -121,7 +168,7 @@ impl Report {
         let Report::Listed(nodes) = self else {
             return None;
         };
-        let first = nodes.not_ready.first().filter(|_| !nodes.stale)?;
+        let first = nodes.first_failing().filter(|_| !nodes.stale)?;
         Some(format!(
             "For the cause on a node: trireme explain node {first}"
         ))
@@ -132,13 +179,6 @@ impl Report {
             Report::Listed(nodes) => nodes,
             Report::Unreadable { error } => return format!("NODES\nunknown: {error}"),
         };
-        let down = nodes.not_ready.len();
-        let named = nodes.not_ready[..down.min(NAMED_MAX)].join(", ");
-        let not_ready = match down {
-            0 => "0".to_string(),
-            1..=NAMED_MAX => format!("{down}: {named}"),
-            _ => format!("{down}: {named} and {} more", down - NAMED_MAX),
-        };
         let title = if nodes.stale {
             "NODES (LAST KNOWN)"
         } else {
@@ -148,9 +188,22 @@ impl Report {
             nodes.total.to_string(),
             nodes.ready.to_string(),
             nodes.cordoned.to_string(),
-            not_ready,
+            counted(&nodes.not_ready),
+            nodes
+                .network_unavailable
+                .as_deref()
+                .map_or("not checked".into(), counted),
         ];
-        table(&[title, "READY", "CORDONED", "NOT READY"], &[row])
+        table(
+            &[
+                title,
+                "READY",
+                "CORDONED",
+                "NOT READY",
+                "NETWORK UNAVAILABLE",
+            ],
+            &[row],
+        )
     }
 }
 
@@ -167,8 +220,8 @@ mod tests {
         let report = Report::Listed(count(&Vec::from_iter((0..5000).map(row)), false));
         assert_eq!(
             report.table(),
-            "NODES  READY  CORDONED  NOT READY\n\
-             5000   2500   1250      2500: n0001, n0003, n0005, n0007, n0009 and 2495 more"
+            "NODES  READY  CORDONED  NOT READY                                              NETWORK UNAVAILABLE\n\
+             5000   2500   1250      2500: n0001, n0003, n0005, n0007, n0009 and 2495 more  not checked"
         );
         assert!(Report::Listed(count(&[row(0)], false)).are_ready());
         assert!(!Report::Listed(count(&[row(0)], true)).are_ready());

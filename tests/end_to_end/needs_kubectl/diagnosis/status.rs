@@ -27,6 +27,21 @@ fn the_verdict_follows_a_cluster_through_an_outage() {
     assert!(healthy.contains("1 of 1 nodes are ready"), "{healthy}");
     assert_eq!(healthy.matches("\nmember https://").count(), 3, "{healthy}");
 
+    let conditions =
+        ["NetworkUnavailable", "Ready"].map(|it| json!({ "type": it, "status": "True" }));
+    let cut = json!({
+        "apiVersion": "v1", "kind": "Node", "metadata": { "name": "cut" },
+        "status": { "conditions": conditions },
+    });
+    dev.kubectl().apply(&cut.to_string());
+    let warning = opens_with(
+        &cluster,
+        "Warning: 2 of 2 nodes are ready, but the network",
+        0,
+    );
+    assert!(warning.contains("trireme explain node cut"), "{warning}");
+    dev.kubectl().must(&["delete", "node", "cut"]);
+
     dev.kubectl()
         .apply("apiVersion: v1\nkind: Node\nmetadata: {name: silent}");
     opens_with(&cluster, "Warning: 1 of 2 nodes are ready", 0);

@@ -84,6 +84,12 @@ fn conditions_decide_the_state() {
         (node, "Ready=True DiskPressure=False", Healthy, "is ready"),
         (
             node,
+            "Ready=True NetworkUnavailable=True",
+            Unhealthy,
+            "New pods stay away",
+        ),
+        (
+            node,
             "Ready=True DiskPressure=True",
             Unhealthy,
             "DiskPressure",
