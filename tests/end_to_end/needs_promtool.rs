@@ -122,18 +122,59 @@ fn alerts_fire_for_their_faults_alone() {
         let series = others.chain([fault]).map(|(name, labels, values)| {
             json!({"series": format!("{name}{{job='trireme',instance='a',{labels}}}"), "values": values})
         });
-        let firing = alerts.iter().map(|alert| json!({"labels": format!("{{alertname='{alert}'}}"), "value": 1}));
-        let query = "count by (alertname) (ALERTS{alertstate='firing'})";
-        json!({
-            "interval": "1m",
-            "input_series": Value::from_iter(series),
-            "promql_expr_test": [{"expr": query, "eval_time": "30m", "exp_samples": Value::from_iter(firing)}],
-        })
+        firing_test(series.collect(), alerts)
     });
     promtool(
         "test",
         &json!({"rule_files": [format!("{DIR}/alerts.yaml")], "tests": tests}),
     );
+}
+
+#[test]
+fn the_alerts_of_the_chart_s_values_fire_for_their_faults_alone() {
+    let values = include_str!("../../deploy/monitoring/kube-prometheus-stack.yaml");
+    let values: Value = serde_yaml_ng::from_str(values).unwrap();
+    let rules = tempfile::NamedTempFile::new().unwrap();
+    fs::write(
+        &rules,
+        values["additionalPrometheusRulesMap"]["trireme"].to_string(),
+    )
+    .unwrap();
+    let names = [
+        "leader_election_master_status{job='apiserver',name='kube-scheduler'}",
+        "leader_election_master_status{job='apiserver',name='kube-controller-manager'}",
+        "etcd_mvcc_db_total_size_in_use_in_bytes{job='kube-etcd'}",
+        "etcd_server_quota_backend_bytes{job='kube-etcd'}",
+    ];
+    let cases = [
+        ([1, 1, 79, 100], None),
+        ([0, 1, 79, 100], Some("KubeSchedulerDown")),
+        ([1, 0, 79, 100], Some("KubeControllerManagerDown")),
+        ([1, 1, 81, 100], Some("TriremeStoreNearQuota")),
+    ];
+    let tests = cases.map(|(values, alert)| {
+        let series = names.iter().zip(values);
+        let series =
+            series.map(|(name, value)| json!({"series": name, "values": format!("{value}x30")}));
+        firing_test(series.collect(), alert.as_slice())
+    });
+    promtool(
+        "test",
+        &json!({"rule_files": [rules.path()], "tests": tests}),
+    );
+}
+
+/// A test that exactly these alerts fire after half an hour.
+fn firing_test(series: Vec<Value>, alerts: &[&str]) -> Value {
+    let firing = alerts
+        .iter()
+        .map(|alert| json!({"labels": format!("{{alertname='{alert}'}}"), "value": 1}));
+    let query = "count by (alertname) (ALERTS{alertstate='firing'})";
+    json!({
+        "interval": "1m",
+        "input_series": series,
+        "promql_expr_test": [{"expr": query, "eval_time": "30m", "exp_samples": Value::from_iter(firing)}],
+    })
 }
 
 #[track_caller]
