@@ -5,6 +5,7 @@ mod clean_up;
 mod cluster;
 mod failures;
 mod joining;
+mod monitoring;
 mod needs_qemu;
 mod outside;
 mod restoring;

@@ -26,6 +26,10 @@ const STORIES: &[Story] = &[
     ("bad-input", bad_input),
     ("egress", egress),
     ("metrics", metrics),
+    (
+        "monitoring",
+        super::monitoring::a_pod_shows_in_the_standard_metrics,
+    ),
 ];
 
 #[test]
@@ -168,7 +172,7 @@ fn streams(kubectl: &Kubectl) {
 }
 
 /// Mounts a volume source at `/NAME`.
-fn mount(pod: &mut serde_json::Value, name: &str, mut source: serde_json::Value) {
+pub(super) fn mount(pod: &mut serde_json::Value, name: &str, mut source: serde_json::Value) {
     let append = |list: &mut serde_json::Value, item| match list.as_array_mut() {
         Some(items) => items.push(item),
         None => *list = json!([item]),

@@ -150,11 +150,10 @@ fn metrics_need_a_permission(dir: &Path, kubectl: &Kubectl) {
     ] {
         let file = |extension: &str| format!("{}/pki/{user}.{extension}", dir.display());
         let certificate = ["--cert", &file("crt"), "--key", &file("key")];
-        assert_eq!(
-            status_code("https://127.0.0.1:10257/metrics", &certificate),
-            code,
-            "{user}"
-        );
+        for path in ["metrics", "metrics/slis"] {
+            let url = format!("https://127.0.0.1:10257/{path}");
+            assert_eq!(status_code(&url, &certificate), code, "{user} at {path}");
+        }
     }
 }
 
