@@ -17,7 +17,7 @@ use rustix::thread::{CapabilitySet, capabilities};
 /// The default sockets of containerd and CRI-O.
 const RUNTIME_SOCKETS: [&str; 2] = ["/run/containerd/containerd.sock", "/run/crio/crio.sock"];
 
-/// The programs of the Service proxy and the `portmap` plugin, with their Debian packages.
+/// The programs for host ports, host firewalls and local clusters, with their Debian packages.
 const NETWORK_PROGRAMS: [(&str, &str); 2] = [("nft", "nftables"), ("iptables", "iptables")];
 
 const NO_CNI_PLUGINS: &str =

@@ -38,7 +38,7 @@ use self::health::Part;
 use crate::config::{Config, PodNetwork};
 use crate::context::Context;
 
-/// The interval at which rules are checked for removal by other software (`nft flush ruleset`).
+/// The interval at which rules are checked for changes by other software.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// The packet mark that requests source NAT from the service proxy; kube-proxy uses the same bit.
@@ -72,7 +72,7 @@ pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
     let config = config.clone();
     tasks.blocking(move || cni::remove(&config)).await?;
     netlink::connected(links::remove).await?;
-    firewall::TABLE.remove(tasks).await
+    firewall::remove(tasks).await
 }
 
 /// The source address of the default route: that of IPv4, or else that of IPv6.

@@ -2,7 +2,8 @@
 //!
 //! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
-//! - `sync`: the loop that feeds `nft`; `conntrack`: stale UDP flows
+//! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale UDP flows
+//! - `overlap`: networks of the machine inside a Service range
 //! - `masters`: liveness of the API servers; `health`: HTTP health checks; `timing`: metrics
 
 mod conntrack;
@@ -10,6 +11,7 @@ mod endpoints;
 mod health;
 mod layout;
 mod masters;
+mod overlap;
 mod ruleset;
 mod service;
 mod sync;

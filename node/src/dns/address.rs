@@ -12,19 +12,19 @@ use crate::config::Config;
 use crate::context::Context;
 use crate::network::Family;
 use crate::network::netlink::{self, LOOPBACK};
-use crate::network::nft::Table;
+use crate::network::nft::{Field, Hook, Loaded, Object, Statement, Table};
+use crate::network::views::Protocol;
 
 const TABLE: Table = Table {
     family: None,
     name: "trireme-dns",
-    sentinel: "output",
 };
 
 /// The addresses that are configured in the kernel.
 #[derive(Default)]
 pub(super) struct LocalAddresses {
     addresses: Vec<IpAddr>,
-    rules: String,
+    rules: Option<Loaded>,
 }
 
 impl LocalAddresses {
@@ -45,7 +45,7 @@ impl LocalAddresses {
 /// Undoes an earlier run, so that the addresses lead to the Service's endpoints.
 pub(super) async fn release(ctx: Context, mut addresses: watch::Receiver<Vec<IpAddr>>) {
     let release = async {
-        if TABLE.is_loaded(&ctx.tasks).await? {
+        if TABLE.exists(&ctx.tasks).await? {
             let known = addresses.wait_for(|known| !known.is_empty()).await;
             let known = known.map(|known| known.clone()).map_err(io::Error::other)?;
             set_on_loopback(&known, &[]).await?;
@@ -88,26 +88,41 @@ async fn set_on_loopback(previous: &[IpAddr], wanted: &[IpAddr]) -> io::Result<(
     .await
 }
 
-fn rules(addresses: &[IpAddr]) -> String {
-    let (mut queries, mut responses) = (String::new(), String::new());
-    for address in addresses {
-        let ip = Family::of(*address);
-        let icmp = if address.is_ipv4() { "icmp" } else { "icmpv6" };
-        let transport = "meta l4proto { tcp, udp } th";
-        queries += &format!("{ip} daddr {address} {transport} dport {PORT} notrack\n");
-        responses += &format!(
-            "{ip} saddr {address} {transport} sport {PORT} notrack
-            {ip} saddr {address} {icmp} type destination-unreachable drop\n"
-        );
+fn rules(addresses: &[IpAddr]) -> Vec<Object> {
+    use Statement::{Is, NoTrack, Within};
+    let (mut queries, mut responses) = (Vec::new(), Vec::new());
+    for &address in addresses {
+        let ip = Family::of(address);
+        let rule = |field, rest: [Statement; 3]| {
+            let mut rule = vec![Statement::family(ip), Within(field, vec![address.into()])];
+            rule.extend(rest);
+            rule
+        };
+        for protocol in [Protocol::Udp, Protocol::Tcp] {
+            let untrack = |port| {
+                [
+                    Statement::protocol(protocol),
+                    Is(port, PORT.into()),
+                    NoTrack,
+                ]
+            };
+            queries.push(rule(
+                Field::Destination(ip),
+                untrack(Field::DestinationPort),
+            ));
+            responses.push(rule(Field::Source(ip), untrack(Field::SourcePort)));
+        }
+        let (icmp, unreachable) = match ip {
+            Family::V4 => (Is(Field::Protocol, 1), Is(Field::IcmpType, 3)),
+            Family::V6 => (Is(Field::Protocol, 58), Is(Field::IcmpType, 1)),
+        };
+        responses.push(rule(
+            Field::Source(ip),
+            [icmp, unreachable, Statement::DROP],
+        ));
     }
-    format!(
-        "chain prerouting {{
-            type filter hook prerouting priority -300
-            {queries}
-        }}
-        chain output {{
-            type filter hook output priority -300
-            {queries}{responses}
-        }}\n"
-    )
+    vec![
+        Hook::Prerouting.filter(-300, queries.clone()),
+        Hook::Output.filter(-300, [queries, responses].concat()),
+    ]
 }

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 
 use ipnet::IpNet;
 
-use crate::network::netlink::{self, LOOPBACK};
+use crate::network::netlink;
 
 #[derive(Debug, thiserror::Error)]
 #[error(
@@ -21,10 +21,7 @@ pub(super) struct Conflict {
 }
 
 pub(super) async fn find(wanted: &[IpAddr]) -> io::Result<Vec<Conflict>> {
-    let assigned = netlink::connected(|handle| async move { netlink::addresses(&handle).await });
-    let networks = (assigned.await?.into_iter())
-        .filter(|(_, message)| message.header.index != LOOPBACK)
-        .filter_map(|(address, message)| IpNet::new(address, message.header.prefix_len).ok())
+    let networks = (netlink::networks().await?.into_iter())
         // kube-proxy in IPVS mode assigns each cluster IP as a host address, which has no neighbours.
         .filter(|network| network.prefix_len() < network.max_prefix_len());
     let mut conflicts = Vec::new();

@@ -14,23 +14,14 @@ use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::message::{self, Answer, Transport};
 use super::tests::{request, summary};
-use crate::network::testing::{Cluster, Host, service_json};
+use crate::network::testing::{Cluster, Host};
 
 const DNS: &str = "10.96.0.10:53";
 const WEB: &str = "web.default.svc.cluster.local.";
 
 async fn cluster() -> Cluster {
     let cluster = Cluster::start().await;
-    let spec = json!({
-        "ipFamilyPolicy": "RequireDualStack",
-        "clusterIP": "10.96.0.10",
-        "clusterIPs": ["10.96.0.10", "fd96::a"],
-        "ports": [{ "name": "http", "port": 53 }, { "name": "echo", "port": 53, "protocol": "UDP" }],
-    });
-    let mut dns = service_json("kube-dns", spec);
-    dns["metadata"]["namespace"] = "kube-system".into();
-    let services = "/api/v1/namespaces/kube-system/services";
-    cluster.write("POST", services, &dns).await;
+    cluster.create_dns_service().await;
     let web = json!({ "clusterIP": "10.96.0.80" });
     cluster.create_service("web", web).await;
     cluster

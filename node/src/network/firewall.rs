@@ -1,76 +1,186 @@
 //! The pod network's packet rules: masquerading, and passage through a host firewall.
 //!
-//! A drop in any table is final, so an accept in ours cannot override the `FORWARD` policy of
-//! Docker or ufw. Our table marks pod traffic, and one rule at the end of that chain accepts the
-//! mark; the administrator's own rules still come first.
+//! A drop in any table is final, so an accept in ours cannot override Docker, ufw or firewalld.
+//! Our table marks pod traffic, and one rule in their chains accepts the mark just before they
+//! block all that remains. The administrator's more specific rules still come first.
+//!
+//! - `placement`: where that rule belongs
+//! - `iptables`, `nftables`: reading and editing each kind of firewall
 
-use std::io::{self, ErrorKind};
+mod iptables;
+mod nftables;
+mod placement;
 
-use super::nft::{Table, list};
+use std::io;
+use std::net::Ipv4Addr;
+
+use ipnet::IpNet;
+use seams::Tasks;
+use tokio::time::sleep;
+
+use super::netlink::LOOPBACK;
+use super::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use super::plan::Plan;
-use super::{Family, MASQUERADE_MARK, command};
+use super::views::Protocol;
+use super::{CHECK_INTERVAL, Family, MASQUERADE_MARK};
 
-pub(super) const TABLE: Table = Table {
+const TABLE: Table = Table {
     family: None,
     name: "trireme-pods",
-    sentinel: "postrouting",
 };
 
-/// The packet mark of forwarded pod and Service traffic. `portmap` uses 0x2000.
-const FORWARD_MARK: u32 = 0x1000;
+/// The packet mark of traffic that host firewalls are to accept. `portmap` uses 0x2000.
+const ADMIT_MARK: u32 = 0x1000;
+/// After iptables' `mangle` table, which may overwrite marks, and before the usual filter chains.
+const MARK_PRIORITY: i32 = -140;
 
-/// The body of [`TABLE`].
-pub(super) fn rules(plan: &Plan) -> String {
-    let mark = format!("meta mark set meta mark | {FORWARD_MARK:#x}");
-    let (mut masquerade, mut forward) = (String::new(), String::new());
+/// The agent's table, and its rules in host firewalls.
+#[derive(Default)]
+pub(super) struct Firewall {
+    loaded: Option<Loaded>,
+    /// The host's firewalls as [`Self::admit`] last found them.
+    seen: Option<nftables::Snapshot>,
+}
+
+/// The traffic that needs a rule in a host firewall.
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Traffic {
+    /// From and to pods, and through Services.
+    Forwarded,
+    /// The pods' queries to cluster DNS, which the node answers itself.
+    Dns,
+}
+
+impl Traffic {
+    const ALL: [Self; 2] = [Self::Forwarded, Self::Dns];
+
+    /// Identifies the agent's rule.
+    fn comment(self) -> &'static str {
+        match self {
+            Self::Forwarded => "trireme-pods",
+            Self::Dns => "trireme-dns",
+        }
+    }
+}
+
+impl Firewall {
+    /// Loads or repairs the agent's table.
+    pub(super) async fn ensure(&mut self, tasks: &Tasks, plan: &Plan) -> io::Result<()> {
+        TABLE.ensure(tasks, &mut self.loaded, rules(plan)).await
+    }
+
+    /// Adds the accept rules that host firewalls lack. A failure in one does not stop the others.
+    pub(super) async fn admit(&mut self, tasks: &Tasks, plan: &Plan) -> io::Result<()> {
+        let snapshot = tasks.blocking(nftables::Snapshot::read).await?;
+        let previous = self.seen.replace(snapshot.clone());
+        let mut filters = snapshot.filters;
+        if previous.is_none_or(|previous| previous.filters != filters) {
+            filters.iter().for_each(nftables::Filter::warn_if_locked);
+        }
+        let mut result = Ok(());
+        for family in Family::ALL {
+            if !plan.pod_cidrs.iter().any(|cidr| family.has(cidr.addr())) {
+                filters.retain(|filter| filter.table().family != Some(family));
+                continue;
+            }
+            let is_in_charge = iptables::admit(tasks, family).await;
+            // A rule in nftables' own form can make the table unreadable to iptables.
+            if !matches!(is_in_charge, Ok(false)) {
+                filters.retain(|filter| !filter.is_of_iptables(family));
+            }
+            result = result.and(is_in_charge.map(drop));
+        }
+        for filter in filters {
+            result = result.and(tasks.blocking(move || filter.admit()).await);
+        }
+        result
+    }
+
+    /// Returns once the agent's table or a host firewall has changed, or cannot be read.
+    pub(super) async fn changed(&self, tasks: &Tasks) {
+        let (mut loaded, mut seen) = (self.loaded, self.seen.clone());
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if let Some(loaded) = &mut loaded
+                && !matches!(loaded.is_intact(tasks).await, Ok(true))
+            {
+                return;
+            }
+            if let Some(snapshot) = seen.take() {
+                match tasks.blocking(move || snapshot.if_current()).await {
+                    Ok(Some(snapshot)) => seen = Some(snapshot),
+                    Ok(None) | Err(_) => return,
+                }
+            }
+        }
+    }
+}
+
+/// Removes the agent's table, and its rules in host firewalls.
+pub(super) async fn remove(tasks: &Tasks) -> io::Result<()> {
+    if !TABLE.exists(tasks).await? {
+        return Ok(());
+    }
+    let mut result = Ok(());
+    for family in Family::ALL {
+        result = result.and(iptables::withdraw(tasks, family).await);
+    }
+    // Without the table nothing sets the mark, so a rule that stays accepts nothing.
+    if let Err(error) = result.and(tasks.blocking(nftables::withdraw).await) {
+        tracing::warn!(%error, "cannot remove the agent's rules from the host firewall");
+    }
+    TABLE.remove(tasks).await
+}
+
+/// The contents of [`TABLE`].
+fn rules(plan: &Plan) -> Vec<Object> {
+    use Statement::{HasAnyBit, HasNoBit, Is, IsNot, Outside, Within};
+    const MARK: Statement = Statement::SetMarkBits(ADMIT_MARK);
+    // `portmap` enables route_localnet, which would expose the node's loopback services to pods.
+    let loopback = IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8);
+    let mut input = vec![vec![
+        Statement::family(Family::V4),
+        Within(Field::Destination(Family::V4), vec![loopback]),
+        IsNot(Field::InputLink, LOOPBACK),
+        HasNoBit(Field::ConnectionStatus, Field::SNAT | Field::DNAT),
+        Statement::DROP,
+    ]];
+    let (mut masquerade, mut forward) = (Vec::new(), Vec::new());
     for cidr in &plan.pod_cidrs {
         let ip = Family::of(cidr.addr());
-        let cluster = list(ip.ranges(&plan.cluster_cidrs));
-        masquerade += &format!(
-            "{ip} saddr {cidr} {ip} daddr != {{ {cluster} }} \
-             fib daddr type != multicast masquerade fully-random\n"
-        );
-        forward += &format!("{ip} saddr {cidr} {mark}\n{ip} daddr {cidr} {mark}\n");
+        let if_pod = |field, rest: &[Statement]| {
+            [&[Statement::family(ip), Within(field, vec![*cidr])], rest].concat()
+        };
+        let leaves_cluster = [
+            Outside(Field::Destination(ip), ip.ranges(&plan.cluster_cidrs)),
+            IsNot(Field::DestinationType, Field::MULTICAST),
+            Statement::Masquerade,
+        ];
+        masquerade.push(if_pod(Field::Source(ip), &leaves_cluster));
+        forward.push(if_pod(Field::Source(ip), &[MARK]));
+        forward.push(if_pod(Field::Destination(ip), &[MARK]));
+        for protocol in [Protocol::Udp, Protocol::Tcp] {
+            // Unlike those to another name server on the node, cluster DNS queries are untracked.
+            let is_query = [
+                Statement::protocol(protocol),
+                Is(Field::DestinationPort, crate::dns::PORT.into()),
+                HasAnyBit(Field::ConnectionState, Field::UNTRACKED),
+                MARK,
+            ];
+            input.push(if_pod(Field::Source(ip), &is_query));
+        }
     }
-    // The input chain: `portmap` enables route_localnet, which would expose the node's loopback
-    // services to pods.
-    format!(
-        "chain postrouting {{
-            type nat hook postrouting priority 110
-            {masquerade}
-        }}
-        chain forward {{
-            type filter hook forward priority -10
-            {forward}
-            meta mark & {MASQUERADE_MARK:#x} != 0 ct mark set ct mark | {FORWARD_MARK:#x}
-            ct mark & {FORWARD_MARK:#x} != 0 {mark}
-        }}
-        chain input {{
-            type filter hook input priority 0
-            ip daddr 127.0.0.0/8 iif != lo ct status & (snat | dnat) == 0 drop
-        }}\n"
-    )
+    forward.push(vec![
+        HasAnyBit(Field::Mark, MASQUERADE_MARK),
+        Statement::SetConnectionMarkBits(ADMIT_MARK),
+    ]);
+    forward.push(vec![HasAnyBit(Field::ConnectionMark, ADMIT_MARK), MARK]);
+    vec![
+        Hook::Postrouting.nat(110, masquerade),
+        Hook::Forward.filter(MARK_PRIORITY, forward),
+        Hook::Input.filter(MARK_PRIORITY, input),
+    ]
 }
 
-/// Appends the accept rule to iptables' `FORWARD` chain if its policy is to drop.
-pub(super) async fn allow_forwarding(family: Family) -> io::Result<()> {
-    let program = match family {
-        Family::V4 => "iptables",
-        Family::V6 => "ip6tables",
-    };
-    let chain = match command::run(program, &["-w", "5", "-S", "FORWARD"], "").await {
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
-        result => result?,
-    };
-    let rule = format!(
-        "-A FORWARD -m mark --mark {FORWARD_MARK:#x}/{FORWARD_MARK:#x} \
-         -m comment --comment trireme-pods -j ACCEPT"
-    );
-    let has = |wanted: &str| chain.lines().any(|line| line == wanted);
-    if has("-P FORWARD DROP") && !has(&rule) {
-        let arguments: Vec<_> = ["-w", "5"].into_iter().chain(rule.split(' ')).collect();
-        command::run(program, &arguments, "").await?;
-        tracing::info!(program, "added an accept rule for pods to FORWARD");
-    }
-    Ok(())
-}
+#[cfg(test)]
+mod needs_netns;

@@ -77,8 +77,6 @@ async fn pods_pass_a_forward_policy_of_drop() {
     a.reaches_pod(&b, "b").await;
     assert_eq!(n1.host.sh("ip -o link show trireme-vxlan").await, device);
 
-    let again = super::firewall::allow_forwarding(super::Family::V4);
-    n1.host.run(again).await.unwrap();
     let chain = n1.host.sh("iptables -S FORWARD").await;
     assert_eq!(chain.matches("trireme-pods").count(), 1, "{chain}");
 }

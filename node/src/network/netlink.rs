@@ -67,6 +67,14 @@ pub(super) fn is_host_address(address: &AddressMessage) -> bool {
     address.header.prefix_len == if is_v4 { 32 } else { 128 }
 }
 
+/// The addresses of all links but `lo`, with their prefix lengths.
+pub(crate) async fn networks() -> io::Result<Vec<IpNet>> {
+    let all = connected(|handle| async move { addresses(&handle).await }).await?;
+    let on_links = all.iter().filter(|(_, it)| it.header.index != LOOPBACK);
+    let networks = on_links.filter_map(|(ip, it)| IpNet::new(*ip, it.header.prefix_len).ok());
+    Ok(networks.collect())
+}
+
 /// Adds a host address (/32 or /128) that is usable at once. One on `lo` is never selected as the
 /// source of other traffic.
 pub(crate) async fn add_address(handle: &Handle, link: u32, address: IpAddr) -> io::Result<()> {

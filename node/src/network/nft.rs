@@ -1,90 +1,152 @@
-//! nftables: scripts go to `nft -f -`, one transaction each.
+//! nftables over netlink, so that nothing depends on the version of the machine's `nft`.
 //!
-//! Scripts are built from addresses, numbers and constants only, never from users' text.
+//! - `rule`, `object`: the contents of a table; `expression`, `transaction`: their encoding
+//! - `read`: the kernel's state; `fingerprint`: its comparison with what was loaded
+//!
+//! Administrators save and restore the whole ruleset with `nft`, so use only what nft 0.9.8 can
+//! list and parse again. Maps that need `typeof` are beyond it.
+
+mod expression;
+mod fingerprint;
+mod object;
+pub(super) mod read;
+mod rule;
+mod transaction;
 
 use std::fmt::{self, Display};
 use std::io;
 
-use netlink_packet_core::DefaultNla;
+use netlink_packet_netfilter::nftables::NfTablesMessageType;
 use seams::Tasks;
 
+use self::fingerprint::Fingerprint;
+pub(crate) use self::fingerprint::digest;
+pub(crate) use self::object::{Chain, Hook, Object, Set, SetKind, Tuple, Value};
+pub(crate) use self::rule::{Field, Rule, Statement, Verdict};
+pub(crate) use self::transaction::Transaction;
+use super::Family;
 use super::netfilter::{Netfilter, Request};
-use super::{Family, command};
 
-/// `NFT_MSG_GETRULE` and its attributes.
-const GET_RULE: u16 = (10 << 8) | 7;
-const RULE_TABLE: u16 = 1;
-const RULE_CHAIN: u16 = 2;
+/// `NFNL_SUBSYS_NFTABLES`.
+const SUBSYSTEM: u16 = 10;
 
-/// Applies a script atomically.
-pub(crate) async fn apply(script: &str) -> io::Result<()> {
-    command::run("nft", &["-f", "-"], script).await.map(drop)
-}
-
-/// Items separated by commas.
-pub(crate) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
-    let items: Vec<_> = items.into_iter().map(|item| item.to_string()).collect();
-    items.join(", ")
-}
-
-/// A table that the agent owns. Displays as its family and name.
+/// Displays as its family and name.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Table {
+pub(crate) struct Table<'a> {
     /// `None` is `inet`.
     pub(crate) family: Option<Family>,
-    pub(crate) name: &'static str,
-    /// A chain that always has rules.
-    pub(crate) sentinel: &'static str,
+    pub(crate) name: &'a str,
 }
 
-impl Table {
-    /// Whether the table exists and was not flushed. It starts no process, so it can be polled.
-    pub(crate) async fn is_loaded(self, tasks: &Tasks) -> io::Result<bool> {
-        let check = move || {
-            let text = |kind, text: &str| DefaultNla::new(kind, format!("{text}\0").into_bytes());
-            let filter = [text(RULE_TABLE, self.name), text(RULE_CHAIN, self.sentinel)];
-            let mut has_rules = false;
-            let request = Request(GET_RULE, self.family);
-            Netfilter::open()?.dump(request, &filter.as_slice(), |_| has_rules = true)?;
-            Ok(has_rules)
-        };
+/// A table as the agent left it in the kernel.
+#[derive(Clone, Copy)]
+pub(crate) struct Loaded {
+    table: Table<'static>,
+    fingerprint: Fingerprint,
+    /// The kernel's count of commits, unless another program has committed since the table was
+    /// last known to be intact.
+    generation: u32,
+}
+
+fn request(kind: NfTablesMessageType, family: Option<Family>) -> Request {
+    Request((SUBSYSTEM << 8) | u16::from(u8::from(kind)), family)
+}
+
+impl Table<'static> {
+    pub(crate) async fn exists(self, tasks: &Tasks) -> io::Result<bool> {
+        let check = move || Ok(read::table_flags(&Netfilter::open()?, self)?.is_some());
         tasks.blocking(check).await
     }
 
-    /// A script that replaces the table, whether it exists or not.
-    pub(crate) fn replacement(self, body: &str) -> String {
-        format!("add table {self}\ndelete table {self}\ntable {self} {{\n{body}}}\n")
-    }
-
-    /// Loads `body` unless it equals `loaded` and is still in the kernel.
+    /// Makes `objects` the table's contents, unless the kernel has exactly those.
     pub(crate) async fn ensure(
         self,
         tasks: &Tasks,
-        loaded: &mut String,
-        body: String,
+        loaded: &mut Option<Loaded>,
+        objects: Vec<Object>,
     ) -> io::Result<()> {
-        if *loaded != body || !self.is_loaded(tasks).await? {
-            loaded.clear();
-            apply(&self.replacement(&body)).await?;
-            *loaded = body;
+        let mut replacement = Transaction::replacing(self);
+        objects.iter().for_each(|object| replacement.add(object));
+        if let Some(loaded) = loaded
+            && loaded.fingerprint == replacement.fingerprint
+        {
+            if loaded.is_intact(tasks).await? {
+                return Ok(());
+            }
+            tracing::warn!(table = %self, "another program changed the rules; restoring them");
         }
+        *loaded = None;
+        *loaded = Some(Loaded::load(tasks, replacement).await?);
         Ok(())
     }
 
-    /// Deletes the table. It needs no `nft` program if there is nothing to delete.
+    /// Deletes the table if it exists.
     pub(crate) async fn remove(self, tasks: &Tasks) -> io::Result<()> {
-        if self.is_loaded(tasks).await? {
-            apply(&format!("delete table {self}\n")).await?;
+        if self.exists(tasks).await? {
+            (tasks.blocking(move || Transaction::deleting(self).commit())).await?;
         }
         Ok(())
     }
 }
 
-impl Display for Table {
+impl Display for Table<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.family {
             Some(family) => write!(f, "{family} {}", self.name),
             None => write!(f, "inet {}", self.name),
         }
+    }
+}
+
+impl Loaded {
+    /// Commits a transaction from [`Transaction::replacing`].
+    pub(crate) async fn load(tasks: &Tasks, replacement: Transaction<'static>) -> io::Result<Self> {
+        let loaded = Self {
+            table: replacement.table,
+            fingerprint: Fingerprint::default(),
+            generation: (tasks.blocking(|| read::generation(&Netfilter::open()?))).await?,
+        };
+        loaded.update(tasks, replacement).await
+    }
+
+    /// Commits changes, if there are any.
+    pub(crate) async fn update(
+        mut self,
+        tasks: &Tasks,
+        changes: Transaction<'static>,
+    ) -> io::Result<Self> {
+        if !changes.is_empty() {
+            let difference = changes.fingerprint;
+            tasks.blocking(move || changes.commit()).await?;
+            self.fingerprint += difference;
+            self.count_own_commit();
+        }
+        Ok(self)
+    }
+
+    /// Records a commit of the agent, to any table, so that it causes no comparison.
+    pub(crate) fn count_own_commit(&mut self) {
+        self.generation = self.generation.wrapping_add(1);
+    }
+
+    /// Whether the kernel has the same chains, rules, sets and elements. It reads them only after
+    /// a commit by another program, so it can be polled.
+    pub(crate) async fn is_intact(&mut self, tasks: &Tasks) -> io::Result<bool> {
+        let expected = *self;
+        let verify = move || {
+            let socket = Netfilter::open()?;
+            let generation = read::generation(&socket)?;
+            let matches = || {
+                let found = fingerprint::in_kernel(&socket, expected.table)?;
+                io::Result::Ok(found == expected.fingerprint)
+            };
+            // Twice, because a dump can skip or repeat entries while the kernel resizes a set or
+            // changes another table.
+            let is_intact = generation == expected.generation || matches()? || matches()?;
+            io::Result::Ok(is_intact.then_some(generation))
+        };
+        let verified = tasks.blocking(verify).await?;
+        self.generation = verified.unwrap_or(self.generation);
+        Ok(verified.is_some())
     }
 }

@@ -11,13 +11,14 @@ use client::{EventType, Informer, View};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::firewall::Firewall;
 use super::health::Part;
 use super::links::Applied;
 use super::monitor::{self, Watched};
 use super::overlap::{self, Overlap, Reserved};
 use super::plan::{Plan, plan};
 use super::views::{NodeView, SliceView};
-use super::{CHECK_INTERVAL, Family, PodRange, cni, firewall, links, netlink, retry, sysctl};
+use super::{CHECK_INTERVAL, Family, PodRange, cni, links, netlink, retry, sysctl};
 use crate::context::{Context, publish};
 
 /// The interval of a full comparison, for changes that no event announced.
@@ -42,8 +43,7 @@ struct Reconciler {
     ctx: Context,
     nodes: Informer<NodeView>,
     slices: Informer<SliceView>,
-    /// The body of the nftables table; empty until it is loaded.
-    rules: String,
+    firewall: Firewall,
     watched: watch::Sender<Watched>,
     /// The last event about other nodes' ranges.
     peer_warning: Option<String>,
@@ -68,7 +68,7 @@ pub(super) async fn run(ctx: Context) {
         ctx: ctx.clone(),
         nodes,
         slices,
-        rules: String::new(),
+        firewall: Firewall::default(),
         watched,
         peer_warning: None,
     };
@@ -105,14 +105,14 @@ impl Reconciler {
             let deadline = Instant::now() + wait;
             sleep(MIN_INTERVAL).await;
             let configured = result.ok().flatten();
-            let mut rules_lost = pin!(self.rules_lost());
+            let mut rules_changed = pin!(self.firewall.changed(&self.ctx.tasks));
             // The poll runs outside `select!`: a cancelled write could land after a newer one.
             loop {
                 tokio::select! {
                     () = changed.notified() => break,
                     Ok(()) = addresses.changed() => break,
                     () = sleep_until(deadline) => break,
-                    () = &mut rules_lost => break,
+                    () = &mut rules_changed => break,
                     () = sleep(self.ctx.seams.clock.until_tick(CHECK_INTERVAL)) => {}
                 }
                 if let Some((plan, applied)) = &configured
@@ -120,16 +120,6 @@ impl Reconciler {
                 {
                     break;
                 }
-            }
-        }
-    }
-
-    async fn rules_lost(&self) {
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let is_loaded = firewall::TABLE.is_loaded(&self.ctx.tasks);
-            if !self.rules.is_empty() && matches!(is_loaded.await, Ok(false)) {
-                return;
             }
         }
     }
@@ -175,14 +165,8 @@ impl Reconciler {
         });
         let problems = others.iter().map(ToString::to_string);
         self.warn_of_peers(&Vec::from_iter(problems.chain(applied.failures.clone())));
-        let rules = firewall::rules(&plan);
-        firewall::TABLE
-            .ensure(tasks, &mut self.rules, rules)
-            .await?;
-        let mut admitted = Ok(());
-        for family in plan.pod_cidrs.iter().map(|cidr| Family::of(cidr.addr())) {
-            admitted = admitted.and(firewall::allow_forwarding(family).await);
-        }
+        self.firewall.ensure(tasks, &plan).await?;
+        let admitted = self.firewall.admit(tasks, &plan).await;
         usable?;
         // Last, because the runtime reports the network as ready once the CNI file exists.
         self.write_settings(&plan, &applied).await?;

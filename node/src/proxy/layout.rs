@@ -1,33 +1,42 @@
 //! The nftables layout: one table per family, in which a Service is only elements of maps.
 //!
 //! ```text
-//! map services            address . protocol . port : goto services-tcp-3
-//! chain services-tcp-3    dnat to address . port . random mod 3 map @services-tcp
-//! map services-tcp        address . port . slot : endpoint address . endpoint port
+//! map services               address . protocol . port : goto services-tcp-2
+//! chain services-tcp-2       random mod 2 == 0 dnat to address . port map @services-tcp-slot-1
+//!                            dnat to address . port map @services-tcp-slot-0
+//! map services-tcp-slot-0    address . port : endpoint address . endpoint port
 //! ```
 //!
 //! Chains are shared by all frontends with the same protocol and number of endpoints. Node ports
-//! and the `Local` external policy have maps and chains of the same shape. Only affinity and source
-//! ranges need chains of their own. A chain's name determines its rules, so chains are created and
-//! deleted but never changed.
+//! and the `Local` external policy have maps and chains of the same shape. Only affinity, source
+//! ranges and long lists of endpoints need chains of their own. A chain's name determines its
+//! rules, so chains are created and deleted but never changed.
 //!
 //! Everything hangs off NAT hooks, so only the first packet of a connection is looked at.
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::net::SocketAddr;
+use std::hash::Hash;
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use ipnet::IpNet;
 
 use super::service::{Affinity, Backend, Frontend, Kind};
-use crate::network::nft::{Table, list};
+use crate::network::nft::Statement::{HasAnyBit, InSet, Is, IsNot, Outside, VerdictByMap, Within};
+use crate::network::nft::{
+    self, Field, Hook, Object, Rule, SetKind, Statement, Table, Tuple, Value, Verdict,
+};
 use crate::network::views::Protocol;
 use crate::network::{Family, MASQUERADE_MARK};
 
-pub(super) fn table(family: Family) -> Table {
+/// A shared chain has a rule and a map per endpoint; beyond this, one lookup in a chain of the
+/// Service's own is cheaper.
+pub(super) const MAX_SHARED_SLOTS: usize = 32;
+
+const MARK: Statement = Statement::SetMarkBits(MASQUERADE_MARK);
+
+pub(super) fn table(family: Family) -> Table<'static> {
     Table {
         family: Some(family),
         name: "trireme-proxy",
-        sentinel: "services",
     }
 }
 
@@ -36,38 +45,12 @@ pub(super) fn table(family: Family) -> Table {
 pub(super) struct Ranges {
     /// Sources that are pods; empty if unknown.
     pub(super) pods: Vec<IpNet>,
+    /// The Service ranges that overlap no network of the machine.
     pub(super) services: Vec<IpNet>,
 }
 
-/// Something in a table that a frontend needs. An object refers only to those that sort before it.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Object {
-    Set {
-        name: String,
-        definition: String,
-    },
-    Chain {
-        /// A chain jumps only to lower levels.
-        level: u8,
-        name: String,
-        rules: Vec<String>,
-    },
-    /// An endpoint in a numbered slot of a frontend.
-    Slot(Element),
-    /// A frontend's entry in a verdict map.
-    Verdict(Element),
-    Hairpin(Element),
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Element {
-    pub(super) set: String,
-    pub(super) key: String,
-    pub(super) value: Option<String>,
-}
-
 /// A verdict map with its endpoint maps and chains.
-#[derive(Clone, Copy, Hash)]
+#[derive(Clone, Copy)]
 struct Lookup {
     is_node_port: bool,
     /// For external clients under `externalTrafficPolicy: Local`, whose address is preserved.
@@ -83,98 +66,97 @@ impl Lookup {
             (true, true) => "local-node-ports",
         }
     }
-
-    /// The packet fields that select an endpoint among `count`.
-    fn slot_selector(self, ip: Family, protocol: Protocol, count: usize) -> String {
-        let port = format!("{protocol} dport . numgen random mod {count}");
-        match self.is_node_port {
-            true => port,
-            false => format!("{ip} daddr . {port}"),
-        }
-    }
 }
 
-fn mark() -> String {
-    format!("meta mark set meta mark | {MASQUERADE_MARK:#x}")
-}
-
-/// The body of a table without Services.
-pub(super) fn base(ip: Family, ranges: &Ranges) -> String {
-    let address = ip.address_type();
-    let mut maps = String::new();
-    for (is_node_port, is_local) in [(false, false), (false, true), (true, false), (true, true)] {
-        let lookup = Lookup {
-            is_node_port,
-            is_local,
-        };
-        let name = lookup.name();
-        let key = match is_node_port {
-            true => "inet_proto . inet_service".into(),
-            false => format!("{address} . inet_proto . inet_service"),
-        };
-        maps += &format!("map {name} {{ type {key} : verdict; }}\n");
-        // One map per protocol: nft 1.0.6 cannot add a rule for an existing map of `th dport`.
-        for protocol in Protocol::ALL {
-            let key = lookup.slot_selector(ip, protocol, 1);
-            let value = format!("{ip} daddr . {protocol} dport");
-            maps += &format!("map {name}-{protocol} {{ typeof {key} : {value}; }}\n");
-        }
-    }
-    let (not_pod, external) = match list(&ranges.pods) {
-        pods if pods.is_empty() => ("fib saddr type local".into(), String::new()),
-        pods => {
-            let not_pod = format!("{ip} saddr != {{ {pods} }}");
-            (not_pod.clone(), not_pod)
-        }
-    };
-    let external = format!("{external} fib saddr type != local");
-    let unknown_service = match list(&ranges.services) {
-        services if services.is_empty() => String::new(),
-        services => format!("{ip} daddr {{ {services} }} goto refuse"),
+/// The contents of a table without Services.
+pub(super) fn base(ip: Family, ranges: &Ranges) -> Vec<Object> {
+    let (source, destination) = (Field::Source(ip), Field::Destination(ip));
+    let port = || vec![Field::Protocol, Field::DestinationPort];
+    let frontend = || [vec![destination], port()].concat();
+    let pods = Some(ranges.pods.clone()).filter(|pods| !pods.is_empty());
+    let not_pod = pods.map(|pods| Outside(source, pods));
+    let if_external = |then| {
+        let rest = [IsNot(Field::SourceType, Field::LOCAL), then];
+        Rule::from_iter(not_pod.clone().into_iter().chain(rest))
     };
     let loopback = match ip {
-        Family::V4 => "127.0.0.0/8",
-        Family::V6 => "::1",
+        Family::V4 => IpNet::new_assert(Ipv4Addr::LOCALHOST.into(), 8),
+        Family::V6 => IpNet::new_assert(Ipv6Addr::LOCALHOST.into(), 128),
     };
-    let (port, mark) = ("meta l4proto . th dport", mark());
-    // The mark is cleared before masquerading, or the VXLAN packet around this one would inherit it.
-    format!(
-        "{maps}
-        map source-ranges {{ type {address} . inet_proto . inet_service : verdict; }}
-        set hairpins {{ type {address} . {address}; }}
-        chain refuse {{
-            meta l4proto tcp reject with tcp reset
-            reject
-        }}
-        chain mark-unless-pod {{
-            {not_pod} {mark}
-        }}
-        chain node-ports {{
-            {external} {port} vmap @local-node-ports
-            {port} vmap @node-ports
-        }}
-        chain services {{
-            {ip} daddr . {port} vmap @source-ranges
-            {external} {ip} daddr . {port} vmap @local-services
-            {ip} daddr . {port} vmap @services
-            {unknown_service}
-            {ip} daddr != {loopback} fib daddr type local goto node-ports
-        }}
-        chain prerouting {{
-            type nat hook prerouting priority -100
-            goto services
-        }}
-        chain output {{
-            type nat hook output priority -100
-            goto services
-        }}
-        chain postrouting {{
-            type nat hook postrouting priority 100
-            ct status dnat {ip} saddr . {ip} daddr @hairpins {mark}
-            meta mark & {MASQUERADE_MARK:#x} != 0 meta mark set meta mark ^ {MASQUERADE_MARK:#x} \
-                masquerade fully-random
-        }}\n"
-    )
+    let refuse = vec![
+        vec![
+            Statement::protocol(Protocol::Tcp),
+            Statement::RejectWithReset,
+        ],
+        vec![Statement::RejectAsUnreachable(ip)],
+    ];
+    let node_ports = vec![
+        if_external(VerdictByMap(port(), "local-node-ports".into())),
+        vec![VerdictByMap(port(), "node-ports".into())],
+    ];
+    let mut services = vec![
+        vec![VerdictByMap(frontend(), "source-ranges".into())],
+        if_external(VerdictByMap(frontend(), "local-services".into())),
+        vec![VerdictByMap(frontend(), "services".into())],
+    ];
+    services.extend(refusals(ip, ranges));
+    services.push(vec![
+        Outside(destination, vec![loopback]),
+        Is(Field::DestinationType, Field::LOCAL),
+        Statement::goto("node-ports"),
+    ]);
+    let postrouting = vec![
+        vec![
+            HasAnyBit(Field::ConnectionStatus, Field::DNAT),
+            InSet(vec![source, destination], "hairpins".into()),
+            MARK,
+        ],
+        // The mark is cleared, or the VXLAN packet around this one would inherit it.
+        vec![
+            HasAnyBit(Field::Mark, MASQUERADE_MARK),
+            Statement::FlipMarkBits(MASQUERADE_MARK),
+            Statement::Masquerade,
+        ],
+    ];
+    let needs_mark = not_pod.unwrap_or(Is(Field::SourceType, Field::LOCAL));
+    vec![
+        Object::set("services", frontend(), SetKind::Verdicts),
+        Object::set("local-services", frontend(), SetKind::Verdicts),
+        Object::set("node-ports", port(), SetKind::Verdicts),
+        Object::set("local-node-ports", port(), SetKind::Verdicts),
+        Object::set("source-ranges", frontend(), SetKind::Verdicts),
+        Object::set("cluster-ips", vec![destination], SetKind::Plain),
+        Object::set("hairpins", vec![source, destination], SetKind::Plain),
+        Object::chain(0, "refuse", refuse),
+        Object::chain(0, "mark-unless-pod", vec![vec![needs_mark, MARK]]),
+        Object::chain(0, "node-ports", node_ports),
+        Object::chain(1, "services", services),
+        Hook::Prerouting.nat(-100, vec![vec![Statement::goto("services")]]),
+        Hook::Output.nat(-100, vec![vec![Statement::goto("services")]]),
+        Hook::Postrouting.nat(100, postrouting),
+    ]
+}
+
+/// The rules for connections into a Service range that match no frontend.
+///
+/// They outlast the agent, and the machine may join or route to a network in the range at any
+/// time. So only pods are refused an address that no Service has.
+fn refusals(ip: Family, ranges: &Ranges) -> Vec<Rule> {
+    if ranges.services.is_empty() {
+        return Vec::new();
+    }
+    let in_range = Within(Field::Destination(ip), ranges.services.clone());
+    let mut rules = vec![vec![
+        in_range.clone(),
+        InSet(vec![Field::Destination(ip)], "cluster-ips".into()),
+        IsNot(Field::DestinationType, Field::LOCAL),
+        Statement::goto("refuse"),
+    ]];
+    if !ranges.pods.is_empty() {
+        let from_pod = Within(Field::Source(ip), ranges.pods.clone());
+        rules.push(vec![from_pod, in_range, Statement::goto("refuse")]);
+    }
+    rules
 }
 
 /// Everything that a frontend adds to its family's table.
@@ -189,11 +171,14 @@ pub(super) fn objects(frontend: Frontend, backend: &Backend) -> Vec<Object> {
     builder.objects
 }
 
+/// Whether several frontends can need the object. The elements of maps belong to one.
+pub(super) fn is_shared(object: &Object) -> bool {
+    !matches!(object, Object::Element(element) if element.value.is_some())
+}
+
 /// A part of a name that stands for a value.
 fn digest(value: impl Hash) -> String {
-    let mut hasher = DefaultHasher::new();
-    value.hash(&mut hasher);
-    format!("{:016x}", hasher.finish())
+    format!("{:016x}", nft::digest(value))
 }
 
 struct Builder<'a> {
@@ -210,75 +195,84 @@ impl Builder<'_> {
             is_node_port,
             is_local,
         };
-        if backend.kind == Kind::ClusterDns {
-            return self.verdict(lookup(false).name(), "accept".into());
+        match backend.kind {
+            Kind::ClusterDns => return self.verdict(lookup(false).name(), Verdict::Accept),
+            Kind::ClusterIp => self.element("cluster-ips", self.address(), None),
+            _ => {}
         }
         self.dispatch(lookup(false), &backend.endpoints);
         if let Some(local) = &backend.local {
             self.dispatch(lookup(true), local);
         }
         if let Some(ranges) = &backend.source_ranges {
-            let rule = match list(ranges.iter()) {
-                ranges if ranges.is_empty() => "drop".into(),
-                ranges => format!("{} saddr != {{ {ranges} }} drop", self.ip),
+            let rule = match ranges.to_vec() {
+                ranges if ranges.is_empty() => vec![Statement::DROP],
+                ranges => vec![Outside(Field::Source(self.ip), ranges), Statement::DROP],
             };
             let chain = self.chain(0, format!("sources-{}", digest(ranges)), vec![rule]);
-            self.verdict("source-ranges", format!("jump {chain}"));
+            self.verdict("source-ranges", Verdict::Jump(chain));
         }
-        self.objects.extend(backend.hairpins.iter().map(|address| {
-            Object::Hairpin(Element {
-                set: "hairpins".into(),
-                key: format!("{address} . {address}"),
-                value: None,
-            })
-        }));
+        for address in backend.hairpins.iter() {
+            self.element("hairpins", Tuple::from(*address).address(*address), None);
+        }
     }
 
     fn dispatch(&mut self, lookup: Lookup, endpoints: &[SocketAddr]) {
         if endpoints.is_empty() {
-            let has_endpoints = self.backend.has_endpoints;
-            let verdict = if has_endpoints { "drop" } else { "goto refuse" };
-            return self.verdict(lookup.name(), verdict.into());
+            let verdict = match self.backend.has_endpoints {
+                true => Verdict::Drop,
+                false => Verdict::Goto("refuse".into()),
+            };
+            return self.verdict(lookup.name(), verdict);
         }
         let mut chain = match self.backend.affinity {
             Some(affinity) => self.sticky_chain(affinity, lookup, endpoints),
-            None => self.random_chain(lookup, endpoints),
+            None if endpoints.len() > MAX_SHARED_SLOTS => self.own_chain(lookup, endpoints),
+            None => self.shared_chain(lookup, endpoints),
         };
         // Under the `Cluster` external policy even a pod is masqueraded: it may be on another node.
         if self.backend.kind != Kind::ClusterIp && self.backend.local.is_none() {
-            let rules = vec![format!("{} goto {chain}", mark())];
+            let rules = vec![vec![MARK, Statement::goto(&chain)]];
             chain = self.chain(2, format!("external-{chain}"), rules);
         }
-        self.verdict(lookup.name(), format!("goto {chain}"));
+        self.verdict(lookup.name(), Verdict::Goto(chain));
     }
 
     /// The first rules of a chain that selects an endpoint.
-    fn preamble(lookup: Lookup) -> Vec<String> {
-        Vec::from_iter((!lookup.is_local).then(|| "jump mark-unless-pod".into()))
+    fn preamble(lookup: Lookup) -> Vec<Rule> {
+        Vec::from_iter((!lookup.is_local).then(|| vec![Statement::jump("mark-unless-pod")]))
     }
 
-    fn random_chain(&mut self, lookup: Lookup, endpoints: &[SocketAddr]) -> String {
-        let Frontend {
-            address,
-            protocol,
-            port,
-        } = self.frontend;
-        let (ip, count) = (self.ip, endpoints.len());
-        let map = format!("{}-{protocol}", lookup.name());
-        for (slot, endpoint) in endpoints.iter().enumerate() {
-            self.objects.push(Object::Slot(Element {
-                set: map.clone(),
-                key: match lookup.is_node_port {
-                    true => format!("{port} . {slot}"),
-                    false => format!("{address} . {port} . {slot}"),
-                },
-                value: Some(format!("{} . {}", endpoint.ip(), endpoint.port())),
-            }));
-        }
-        let selector = lookup.slot_selector(ip, protocol, count);
+    /// A packet that is in this chain during a commit may find a slot empty. It then takes a lower
+    /// one, or is dropped and sent again: it never starts a connection without translation.
+    fn shared_chain(&mut self, lookup: Lookup, endpoints: &[SocketAddr]) -> String {
+        let (ip, Frontend { protocol, port, .. }) = (self.ip, self.frontend);
+        let prefix = format!("{}-{protocol}", lookup.name());
+        let mut fields = Vec::from_iter((!lookup.is_node_port).then_some(Field::Destination(ip)));
+        fields.push(Field::DestinationPort);
         let mut rules = Self::preamble(lookup);
-        rules.push(format!("dnat {ip} to {selector} map @{map}"));
-        self.chain(1, format!("{map}-{count}"), rules)
+        for (slot, endpoint) in endpoints.iter().enumerate().rev() {
+            let map = format!("{prefix}-slot-{slot}");
+            (self.objects).push(Object::set(&map, fields.clone(), SetKind::Endpoints(ip)));
+            self.element(&map, self.address().port(port), Some((*endpoint).into()));
+            let mut rule =
+                Rule::from_iter((slot > 0).then_some(Is(Field::Random(slot as u32 + 1), 0)));
+            rule.push(Statement::protocol(protocol));
+            rule.push(Statement::DnatByMap(ip, fields.clone(), map));
+            rules.push(rule);
+        }
+        rules.push(vec![Statement::DROP]);
+        self.chain(1, format!("{prefix}-{}", endpoints.len()), rules)
+    }
+
+    fn own_chain(&mut self, lookup: Lookup, endpoints: &[SocketAddr]) -> String {
+        let mut rules = Self::preamble(lookup);
+        rules.push(vec![
+            Statement::protocol(self.frontend.protocol),
+            Statement::DnatAtRandom(self.ip, endpoints.to_vec()),
+        ]);
+        rules.push(vec![Statement::DROP]);
+        self.chain(1, format!("endpoints-{}", digest(&rules)), rules)
     }
 
     /// Each endpoint remembers its recent clients in a set, which lives as long as the endpoint.
@@ -288,56 +282,54 @@ impl Builder<'_> {
         lookup: Lookup,
         endpoints: &[SocketAddr],
     ) -> String {
-        let (ip, protocol, seconds) = (self.ip, self.frontend.protocol, affinity.seconds);
+        let (client, protocol) = (Field::Source(self.ip), self.frontend.protocol);
+        let seconds = affinity.seconds;
         let mut rules = Self::preamble(lookup);
-        let mut slots = Vec::new();
-        for (slot, endpoint) in endpoints.iter().enumerate() {
+        let mut choices = Vec::new();
+        for endpoint in endpoints {
             let name = format!("endpoint-{}", digest((affinity, endpoint)));
-            let address = ip.address_type();
-            self.objects.push(Object::Set {
-                name: name.clone(),
-                definition: format!("type {address}; flags dynamic, timeout; timeout {seconds}s;"),
-            });
+            (self.objects).push(Object::set(
+                &name,
+                vec![client],
+                SetKind::Recent { seconds },
+            ));
             // Two rules, so that a full set does not keep the connection from its endpoint.
-            let remember = format!("update @{name} {{ {ip} saddr }}");
-            let translate = format!("meta l4proto {protocol} dnat to {endpoint}");
-            rules.push(format!("{ip} saddr @{name} goto {name}"));
-            slots.push(format!("{slot} : goto {name}"));
-            self.chain(0, name, vec![remember, translate]);
+            let remember = vec![Statement::Remember(client, name.clone())];
+            let translate = vec![Statement::protocol(protocol), Statement::Dnat(*endpoint)];
+            rules.push(vec![
+                InSet(vec![client], name.clone()),
+                Statement::goto(&name),
+            ]);
+            choices.push(Verdict::Goto(self.chain(
+                0,
+                name,
+                vec![remember, translate],
+            )));
         }
-        let (count, slots) = (endpoints.len(), list(slots));
-        rules.push(format!("numgen random mod {count} vmap {{ {slots} }}"));
+        rules.push(vec![Statement::VerdictAtRandom(choices)]);
         self.chain(1, format!("affinity-{}", digest(&rules)), rules)
     }
 
-    fn chain(&mut self, level: u8, name: String, rules: Vec<String>) -> String {
-        self.objects.push(Object::Chain {
-            level,
-            name: name.clone(),
-            rules,
-        });
+    fn chain(&mut self, level: u8, name: String, rules: Vec<Rule>) -> String {
+        self.objects.push(Object::chain(level, &name, rules));
         name
     }
 
-    fn verdict(&mut self, map: &str, verdict: String) {
-        let Frontend {
-            address,
-            protocol,
-            port,
-        } = self.frontend;
-        // By number, since names depend on /etc/protocols.
-        let protocol = match protocol {
-            Protocol::Tcp => 6,
-            Protocol::Udp => 17,
-            Protocol::Sctp => 132,
-        };
-        self.objects.push(Object::Verdict(Element {
-            set: map.into(),
-            key: match self.frontend.is_node_port() {
-                true => format!("{protocol} . {port}"),
-                false => format!("{address} . {protocol} . {port}"),
-            },
-            value: Some(verdict),
-        }));
+    fn element(&mut self, set: &str, key: Tuple, value: Option<Value>) {
+        self.objects.push(Object::element(set, key, value));
+    }
+
+    fn verdict(&mut self, map: &str, verdict: Verdict) {
+        let Frontend { protocol, port, .. } = self.frontend;
+        let key = self.address().protocol(protocol).port(port);
+        self.element(map, key, Some(Value::Verdict(verdict)));
+    }
+
+    /// The start of the frontend's keys, which is empty for a node port.
+    fn address(&self) -> Tuple {
+        match self.frontend.is_node_port() {
+            true => Tuple::default(),
+            false => self.frontend.address.into(),
+        }
     }
 }

@@ -1,20 +1,16 @@
 //! Traffic through the proxy's rules in the kernel.
 
+mod tables;
+
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{ConnectionRefused, TimedOut};
 
-use apiserver::testing::until;
-use client::Key;
-use proptest::prelude::*;
-use proptest::strategy::ValueTree;
-use proptest::test_runner::TestRunner;
+use apiserver::testing::{eventually, until};
 use serde_json::{Value, json};
+use tokio::io::AsyncWriteExt;
 
-use super::layout::Ranges;
-use super::ruleset::Ruleset;
-use super::tests::translated;
-use crate::network::testing::{Cluster, Host, Node, Pod, endpoint, service};
-use crate::network::{Family, nft};
+use super::layout::MAX_SHARED_SLOTS;
+use crate::network::testing::{Cluster, Host, Node, Pod, endpoint};
 
 const WEB: &str = "10.96.0.80:80";
 
@@ -248,11 +244,37 @@ async fn udp_flows_leave_removed_endpoints_only() {
 }
 
 #[tokio::test]
-async fn rules_return_after_a_flush_and_outlast_the_agent() {
+async fn rules_replace_a_saved_ruleset_and_outlast_the_agent() {
     let mut world = World::start().await;
+    world.cluster.create_dns_service().await;
+    let saved = eventually("all tables are loaded", || async {
+        let rules = world.n1.host.sh("nft list ruleset").await;
+        let tables = [
+            "ip trireme-proxy",
+            "ip6 trireme-proxy",
+            "trireme-pods",
+            "notrack",
+        ];
+        tables.iter().all(|it| rules.contains(it)).then_some(rules)
+    })
+    .await;
     world.web(json!({}), &[world.b.endpoint()]).await;
     world.a.host.reaches(WEB, "b").await;
-    world.n1.host.sh("nft flush table ip trireme-proxy").await;
+    let edited = saved.replace("policy accept;", "policy accept; counter;");
+    world
+        .n1
+        .host
+        .sh(&format!("echo 'flush ruleset; {edited}' | nft -f -"))
+        .await;
+    until("all tables are restored", || async {
+        !world
+            .n1
+            .host
+            .sh("nft list ruleset")
+            .await
+            .contains("counter")
+    })
+    .await;
     world.a.host.reaches(WEB, "b").await;
 
     world.n1.restart(None).await;
@@ -289,107 +311,84 @@ async fn a_dead_master_leaves_the_kubernetes_service() {
     spreads(&a.host, "10.96.0.1:443", "bm").await;
 }
 
-fn address(family: Family, network: u8, host: u8) -> std::net::IpAddr {
-    match family {
-        Family::V4 => [10, network, 0, host].into(),
-        Family::V6 => [0xfd00, network.into(), 0, 0, 0, 0, 0, u16::from(host)].into(),
-    }
-}
-
-/// A Service out of few enough addresses that Services conflict and share chains.
-fn any_service(family: Family) -> impl Strategy<Value = Option<(Value, Vec<Value>)>> {
-    let protocol = prop::sample::select(vec![("http", "TCP"), ("echo", "UDP"), ("sctp", "SCTP")]);
-    let endpoints = prop::collection::btree_set(1..6u8, 0..5);
-    let service = (protocol, any::<[bool; 3]>(), 1..3u8, endpoints);
-    prop::option::weighted(0.85, service).prop_map(move |service| {
-        let ((name, protocol), [is_local, is_sticky, is_restricted], n, endpoints) = service?;
-        let spec = json!({
-            "type": "LoadBalancer",
-            "ports": [{ "name": name, "port": 80, "protocol": protocol, "nodePort": 30000 + u16::from(n) }],
-            "externalIPs": [address(family, 1, n)],
-            "externalTrafficPolicy": if is_local { "Local" } else { "Cluster" },
-            "sessionAffinity": if is_sticky { "ClientIP" } else { "None" },
-            "loadBalancerSourceRanges": is_restricted.then(|| [ipnet::IpNet::from(address(family, 2, n)).to_string()]),
-        });
-        let endpoint = |n: u8| endpoint(address(family, 3, n), ["n1", "n2"][usize::from(n % 2)]);
-        Some((spec, endpoints.into_iter().map(endpoint).collect()))
-    })
-}
-
-/// The table's content, regardless of order.
-async fn content(host: &Host) -> Vec<String> {
-    let listing = host.sh("nft list ruleset").await;
-    let parts = listing.split(['\n', ',', '{', '}']);
-    let mut parts: Vec<_> = parts.map(|part| part.trim().to_owned()).collect();
-    parts.retain(|part| !part.is_empty());
-    parts.sort();
-    parts
-}
-
 #[tokio::test]
-async fn diffs_add_up_to_a_full_load() {
-    for family in Family::ALL {
-        compare_diffs_with_full_loads(family).await;
-    }
-}
-
-async fn compare_diffs_with_full_loads(family: Family) {
-    let host = Host::new().await;
-    let apply = async |script: String| {
-        let applied = host.run(async move { nft::apply(&script).await });
-        applied.await.unwrap();
+async fn connections_spread_over_any_number_of_endpoints() {
+    let cluster = Cluster::start().await;
+    let n1 = cluster.node(1, |_| {}).await;
+    cluster
+        .outside
+        .sh("ip route add local 198.51.100.0/24 dev lo")
+        .await;
+    let listener = cluster
+        .outside
+        .run(tokio::net::TcpListener::bind("0.0.0.0:8080"))
+        .await
+        .unwrap();
+    cluster
+        .create_service("web", json!({ "clusterIP": "10.96.0.80" }))
+        .await;
+    let reply_with_own_address = async {
+        loop {
+            let (mut stream, _) = listener.accept().await.unwrap();
+            let own = stream.local_addr().unwrap().ip().to_string();
+            stream.write_all(own.as_bytes()).await.unwrap();
+        }
     };
-    let (mut ruleset, ranges) = (Ruleset::new(family), Ranges::default());
-    apply(ruleset.reload(&ranges).script).await;
-    let mut runner = TestRunner::deterministic();
-    for round in 0..60 {
-        let batch = prop::collection::vec((1..5u8, any_service(family)), 1..3);
-        for (n, change) in batch.new_tree(&mut runner).unwrap().current() {
-            let frontends = change.map(|(mut spec, endpoints)| {
-                spec["clusterIP"] = json!(address(family, 4, n));
-                let mut service = service("web", spec);
-                let ingress =
-                    json!({ "loadBalancer": { "ingress": [{ "ip": address(family, 1, 9) }] } });
-                service.status = client::from_value(ingress).unwrap();
-                translated(&service, &endpoints).frontends
-            });
-            let key = Key::new("default", &format!("s{n}"));
-            ruleset.set(&key, None, &frontends.unwrap_or_default());
+    let reach_all = async {
+        for (first, count) in [(1, MAX_SHARED_SLOTS), (100, MAX_SHARED_SLOTS + 1)] {
+            let all =
+                BTreeSet::from_iter((first..first + count).map(|n| format!("198.51.100.{n}")));
+            let endpoints = Vec::from_iter(all.iter().map(|it| endpoint(it, "other")));
+            cluster.set_endpoints("web", &endpoints).await;
+            until("every endpoint gets connections", || async {
+                let mut reached = BTreeSet::new();
+                for _ in 0..count * 10 {
+                    match n1.host.exchange(WEB, "").await {
+                        Ok(address) => reached.insert(address),
+                        Err(_) => return false,
+                    };
+                }
+                reached == all
+            })
+            .await;
         }
-        apply(ruleset.diff().script).await;
-        if round % 20 == 19 {
-            // Two more transactions that cancel out, and carry the deferred deletions.
-            let idle = service("idle", json!({ "clusterIP": address(family, 4, 9) }));
-            for frontends in [translated(&idle, &[]).frontends, Default::default()] {
-                ruleset.set(&Key::new("default", "idle"), None, &frontends);
-                apply(ruleset.diff().script).await;
-            }
-            let incremental = content(&host).await;
-            apply(ruleset.reload(&ranges).script).await;
-            assert_eq!(incremental, content(&host).await);
-        }
+    };
+    tokio::select! {
+        () = reply_with_own_address => {}
+        () = reach_all => {}
     }
 }
 
 #[tokio::test]
-#[ignore = "a measurement: prints the cost of one change among 10 and among 10 000 Services"]
-async fn measure_one_change() {
-    for count in [10, 10_000] {
-        let host = Host::new().await;
-        let mut ruleset = Ruleset::new(Family::V4);
-        super::tests::fill(&mut ruleset, count);
-        let mut scripts = vec![("load", ruleset.reload(&Ranges::default()).script)];
-        for (name, endpoints) in [("new chain", 6), ("shrink", 5), ("new chain", 4)] {
-            super::tests::set_numbered(&mut ruleset, 3, endpoints);
-            scripts.push((name, ruleset.diff().script));
-        }
-        super::tests::set_numbered(&mut ruleset, count, 5);
-        scripts.push(("create", ruleset.diff().script));
-        for (name, script) in scripts {
-            let began = std::time::Instant::now();
-            let applied = host.run(async move { nft::apply(&script).await });
-            applied.await.unwrap();
-            println!("{count} Services, {name}: {:?}", began.elapsed());
-        }
+async fn a_network_inside_the_service_range_stays_reachable() {
+    let mut world = World::start().await;
+    world.web(json!({}), &[world.b.endpoint()]).await;
+    let World { cluster, n1, a, .. } = &mut world;
+    n1.host.reaches(WEB, "b").await;
+    n1.host.fails("10.96.0.80:81", ConnectionRefused).await;
+    n1.host.serve("n1").await;
+    cluster.outside.serve("outside").await;
+
+    n1.stop().await;
+    n1.host.sh("ip addr add 10.100.0.1/24 dev eth0").await;
+    let lan = "ip addr add 10.100.0.100/24 dev br0; ip addr add 10.101.0.100/24 dev br0";
+    cluster.outside.sh(lan).await;
+    let neighbour_and_routed = ["10.100.0.100:8080", "10.101.0.100:8080"];
+    cluster.outside.reaches("10.100.0.1:8080", "n1").await;
+    for address in neighbour_and_routed {
+        n1.host.reaches(address, "outside").await;
     }
+
+    let on_own_address = json!({ "clusterIP": "10.100.0.1", "ports": [{ "port": 8080 }] });
+    cluster.create_service("own", on_own_address).await;
+    cluster
+        .create_service("neighbour", json!({ "clusterIP": "10.100.0.100" }))
+        .await;
+    n1.restart(Some(cluster)).await;
+    for address in neighbour_and_routed {
+        a.host.reaches(address, "outside").await;
+        n1.host.reaches(address, "outside").await;
+    }
+    cluster.outside.reaches("10.100.0.1:8080", "n1").await;
+    a.host.reaches(WEB, "b").await;
 }

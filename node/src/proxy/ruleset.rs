@@ -1,17 +1,16 @@
-//! The Services of one family, and the `nft` scripts that take the kernel from the previous state
+//! The Services of one family, and the transactions that take the kernel from the previous state
 //! to the current one. The work for a change depends on the changed Services only.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::fmt::Write;
+use std::collections::{BTreeMap, HashMap};
 
 use client::Key;
 use jiff::Timestamp;
 
 use super::endpoints::Endpoints;
-use super::layout::{self, Element, Object, Ranges};
+use super::layout::{self, Ranges};
 use super::service::{Backend, Frontend};
 use crate::network::Family;
-use crate::network::nft::Table;
+use crate::network::nft::{Object, Table, Transaction};
 
 /// A Service's claim on a frontend. Of several, the kind decides, then the Service's age, so that
 /// all nodes agree and a newcomer cannot take over an address.
@@ -22,10 +21,17 @@ struct Claim {
 }
 
 /// A transaction, and the UDP frontends that it changes with the endpoints that still serve them.
-#[derive(Default)]
 pub(super) struct Update {
-    pub(super) script: String,
+    pub(super) transaction: Transaction<'static>,
     pub(super) udp: BTreeMap<Frontend, Endpoints>,
+}
+
+/// An update before it is encoded. The objects are sorted.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct Changes {
+    pub(super) added: Vec<Object>,
+    pub(super) removed: Vec<Object>,
+    udp: BTreeMap<Frontend, Endpoints>,
 }
 
 pub(super) struct Ruleset {
@@ -33,13 +39,10 @@ pub(super) struct Ruleset {
     frontends: HashMap<Key, Vec<Frontend>>,
     /// The winner first; never empty.
     claims: BTreeMap<Frontend, Vec<Claim>>,
-    /// The frontends that were touched since the last script, with the backend that they had then.
+    /// The frontends that were touched since the last update, with the backend that they had then.
     touched: BTreeMap<Frontend, Option<Backend>>,
-    /// The number of users of each chain, set and hairpin address in the kernel.
+    /// The number of users of each shared object in the kernel.
     shared: BTreeMap<Object, isize>,
-    /// Deletions of slots, held back for one transaction: a packet that is between its two lookups
-    /// during a commit still selects among the old number of endpoints.
-    deferred: String,
 }
 
 impl Ruleset {
@@ -50,11 +53,10 @@ impl Ruleset {
             claims: BTreeMap::new(),
             touched: BTreeMap::new(),
             shared: BTreeMap::new(),
-            deferred: String::new(),
         }
     }
 
-    pub(super) fn table(&self) -> Table {
+    pub(super) fn table(&self) -> Table<'static> {
         layout::table(self.family)
     }
 
@@ -110,9 +112,20 @@ impl Ruleset {
         rival
     }
 
-    /// The changes since the last update, which must have been applied. The script is empty if
-    /// there are none.
+    /// The changes since the last update, which must have been applied.
     pub(super) fn diff(&mut self) -> Update {
+        let Changes {
+            added,
+            removed,
+            udp,
+        } = self.take_changes();
+        let mut transaction = Transaction::new(self.table());
+        removed.iter().rev().for_each(|it| transaction.delete(it));
+        added.iter().for_each(|it| transaction.add(it));
+        Update { transaction, udp }
+    }
+
+    pub(super) fn take_changes(&mut self) -> Changes {
         let mut udp = BTreeMap::new();
         let mut delta = BTreeMap::<Object, isize>::new();
         for (frontend, old) in std::mem::take(&mut self.touched) {
@@ -135,44 +148,42 @@ impl Ruleset {
                 (false, _) => {}
             }
         }
-        let script = match added.is_empty() && removed.is_empty() {
-            true => String::new(),
-            false => self.script(&added, &removed),
-        };
-        Update { script, udp }
+        Changes {
+            added,
+            removed,
+            udp,
+        }
     }
 
     /// Replaces the table, whatever state it is in.
     pub(super) fn reload(&mut self, ranges: &Ranges) -> Update {
-        let table = self.table();
-        let mut script = table.replacement(&layout::base(self.family, ranges));
         let mut udp = BTreeMap::new();
         for (frontend, old) in std::mem::take(&mut self.touched) {
             udp.extend(serving(frontend, old.as_ref(), None));
         }
         self.shared.clear();
-        self.deferred.clear();
-        // One command per map: `nft` needs far less time and memory than with one per element.
-        let mut elements = BTreeMap::<String, String>::new();
-        for (frontend, claims) in &self.claims {
-            let backend = &claims[0].backend;
-            udp.extend(serving(*frontend, None, Some(backend)));
-            for object in layout::objects(*frontend, backend) {
-                match object {
-                    Object::Slot(element) | Object::Verdict(element) => {
-                        append(&mut elements, &element);
-                    }
-                    shared => *self.shared.entry(shared).or_default() += 1,
-                }
-            }
+        let winners =
+            (self.claims.iter()).map(|(frontend, claims)| (*frontend, &claims[0].backend));
+        udp.extend((winners.clone()).filter_map(|(it, backend)| serving(it, None, Some(backend))));
+        // Two passes, so that the elements of all Services are held only in their encoded form.
+        let objects = winners.flat_map(|(frontend, backend)| layout::objects(frontend, backend));
+        for object in objects.clone().filter(layout::is_shared) {
+            *self.shared.entry(object).or_default() += 1;
         }
-        script += &additions(table, self.shared.keys(), elements);
-        Update { script, udp }
+        let mut transaction = Transaction::replacing(self.table());
+        let base = layout::base(self.family, ranges);
+        for object in base.iter().chain(self.shared.keys()) {
+            transaction.add(object);
+        }
+        for object in objects.filter(|object| !layout::is_shared(object)) {
+            transaction.add(&object);
+        }
+        Update { transaction, udp }
     }
 
     /// Counts users of an object. Returns whether it thereby appears or disappears.
     fn count(&mut self, object: &Object, step: isize) -> bool {
-        if matches!(object, Object::Slot(_) | Object::Verdict(_)) {
+        if !layout::is_shared(object) {
             return true;
         }
         let before = self.shared.remove(object).unwrap_or(0);
@@ -180,33 +191,6 @@ impl Ruleset {
             self.shared.insert(object.clone(), before + step);
         }
         before == 0 || before + step == 0
-    }
-
-    /// Both lists are sorted.
-    fn script(&mut self, added: &[Object], removed: &[Object]) -> String {
-        let table = self.table();
-        let refilled = added.iter().filter_map(|object| match object {
-            Object::Slot(slot) => Some((&slot.set, &slot.key)),
-            _ => None,
-        });
-        let refilled: BTreeSet<_> = refilled.collect();
-        let mut script = std::mem::take(&mut self.deferred);
-        let mut last = String::new();
-        for object in removed.iter().rev() {
-            let element = |it: &Element| format!("element {table} {} {{ {} }}", it.set, it.key);
-            let (part, what) = match object {
-                Object::Slot(slot) if !refilled.contains(&(&slot.set, &slot.key)) => {
-                    (&mut self.deferred, element(slot))
-                }
-                Object::Slot(it) | Object::Verdict(it) | Object::Hairpin(it) => {
-                    (&mut script, element(it))
-                }
-                Object::Chain { name, .. } => (&mut last, format!("chain {table} {name}")),
-                Object::Set { name, .. } => (&mut last, format!("set {table} {name}")),
-            };
-            let _ = writeln!(part, "delete {what}");
-        }
-        script + &additions(table, added, BTreeMap::new()) + &last
     }
 }
 
@@ -221,41 +205,4 @@ fn serving(
         None => old?.serving.as_ref().map(|_| Endpoints::default())?,
     };
     Some((frontend, endpoints))
-}
-
-fn append(elements: &mut BTreeMap<String, String>, element: &Element) {
-    let text = elements.entry(element.set.clone()).or_default();
-    let _ = match &element.value {
-        Some(value) => writeln!(text, "{} : {value},", element.key),
-        None => writeln!(text, "{},", element.key),
-    };
-}
-
-/// The commands that add sorted `objects`, and then `elements`.
-fn additions<'a>(
-    table: Table,
-    objects: impl IntoIterator<Item = &'a Object>,
-    mut elements: BTreeMap<String, String>,
-) -> String {
-    let mut script = String::new();
-    for object in objects {
-        match object {
-            Object::Set { name, definition } => {
-                let _ = writeln!(script, "add set {table} {name} {{ {definition} }}");
-            }
-            Object::Chain { name, rules, .. } => {
-                let _ = writeln!(script, "add chain {table} {name}");
-                for rule in rules {
-                    let _ = writeln!(script, "add rule {table} {name} {rule}");
-                }
-            }
-            Object::Slot(it) | Object::Verdict(it) | Object::Hairpin(it) => {
-                append(&mut elements, it);
-            }
-        }
-    }
-    for (set, text) in elements {
-        let _ = writeln!(script, "add element {table} {set} {{\n{text}}}");
-    }
-    script
 }

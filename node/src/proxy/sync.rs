@@ -1,13 +1,14 @@
 //! The proxy's loop: one transaction at a time, with whatever changed during the last one.
 //!
 //! Until the informers have synced, the rules of the previous run stay as they are. A table is
-//! replaced whole at the first sync, after an error, when its ranges change and when it has
-//! vanished. The rules stay at exit.
+//! replaced whole at the first sync, after an error, when its ranges change and when another
+//! program has changed it. The rules stay at exit.
 
 use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use client::{Informer, Key, View};
 use ipnet::IpNet;
@@ -21,12 +22,20 @@ use super::endpoints::Locality;
 use super::health::Health;
 use super::layout::Ranges;
 use super::masters::{self, Masters};
+use super::overlap::Overlap;
 use super::ruleset::Ruleset;
-use super::service::{Translation, translate};
+use super::service::{Kind, Translation, translate};
 use crate::context::Context;
 use crate::network::changes::ServiceChanges;
+use crate::network::health::Part;
+use crate::network::nft::Loaded;
 use crate::network::views::{NodeView, parsed};
-use crate::network::{self, CHECK_INTERVAL, Family, nft};
+use crate::network::{self, CHECK_INTERVAL, Family, netlink};
+
+/// While other programs keep committing, comparisons take at most one part in this many of the
+/// time, as far as [`MAX_CHECK_INTERVAL`] allows.
+const CHECK_COST_DIVISOR: u32 = 200;
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 struct Proxy {
     ctx: Context,
@@ -39,6 +48,9 @@ struct Proxy {
     /// The zone and the node addresses that the Services were translated for.
     zone: Option<String>,
     node_ips: Vec<IpAddr>,
+    /// The machine's addresses at the last check.
+    networks: Vec<IpNet>,
+    overlap: Overlap,
     tables: [TableState; 2],
 }
 
@@ -49,12 +61,11 @@ struct TableState {
 }
 
 /// The state of a table in the kernel.
-#[derive(PartialEq)]
 enum Kernel {
     Unknown,
     /// The family is not in use.
     Absent,
-    Loaded(Ranges),
+    Loaded(Ranges, Loaded),
 }
 
 pub(super) async fn run(ctx: Context) {
@@ -68,6 +79,8 @@ pub(super) async fn run(ctx: Context) {
         cleaner: Cleaner::start(&ctx),
         zone: None,
         node_ips: ctx.node_ips(),
+        networks: Vec::new(),
+        overlap: Overlap::default(),
         tables: Family::ALL.map(|family| TableState {
             family,
             ruleset: Ruleset::new(family),
@@ -92,12 +105,23 @@ pub(super) async fn run(ctx: Context) {
     proxy.service_cidrs.synced().await;
 
     let mut backoff = network::backoff();
-    let mut next_check = Instant::now() + CHECK_INTERVAL;
+    let mut next_check = Instant::now();
     let mut changed = BTreeSet::new();
     loop {
+        let now = Instant::now();
+        if now >= next_check {
+            let result = proxy.check().await;
+            (proxy.ctx.network_health).report(Part::Proxy, "check its rules", &result);
+            if let Err(error) = result {
+                tracing::warn!(%error, "cannot check the service proxy's rules");
+            }
+            let pause = now.elapsed() * CHECK_COST_DIVISOR;
+            next_check = Instant::now() + pause.clamp(CHECK_INTERVAL, MAX_CHECK_INTERVAL);
+        }
         changed.append(&mut proxy.changes.take());
         let sync = proxy.sync(std::mem::take(&mut changed));
         let result = timing.measure(sync).await;
+        (proxy.ctx.network_health).report(Part::Proxy, "load its rules", &result);
         proxy.health.record_sync(result.is_ok());
         if let Err(error) = result {
             tracing::error!(%error, "cannot update the service proxy's rules");
@@ -110,8 +134,6 @@ pub(super) async fn run(ctx: Context) {
             () = reconfigured.notified() => {}
             () = proxy.masters.changed() => drop(changed.insert(masters::service_key())),
             () = sleep_until(next_check) => {
-                proxy.check_tables().await;
-                next_check = Instant::now() + CHECK_INTERVAL;
             }
         }
     }
@@ -122,7 +144,15 @@ impl Proxy {
         let node = self.nodes.get("", &self.ctx.config.name);
         let zone = node.as_ref().and_then(|node| node.zone.clone());
         let node_ips = self.ctx.node_ips();
-        if zone != self.zone || node_ips != self.node_ips {
+        let cidrs = self.service_cidrs.list();
+        let cidrs = cidrs
+            .iter()
+            .filter_map(|it| it.spec.as_ref()?.cidrs.as_ref());
+        let mut services: Vec<IpNet> = parsed(cidrs.flatten());
+        let overlap = Overlap::new(&self.networks, &node_ips, &services);
+        if overlap != self.overlap || zone != self.zone || node_ips != self.node_ips {
+            overlap.warn();
+            self.overlap = overlap;
             (self.zone, self.node_ips) = (zone, node_ips);
             let services = self.ctx.informers.of::<Service>().list();
             changed.extend(services.iter().map(|service| Key::of(&**service)));
@@ -133,18 +163,21 @@ impl Proxy {
         }
         let mut pods = self.ctx.config.cluster_cidrs.clone();
         pods.extend(node.iter().flat_map(|node| &node.network.pod_cidrs));
-        let cidrs = self.service_cidrs.list();
-        let cidrs = cidrs
-            .iter()
-            .filter_map(|it| it.spec.as_ref()?.cidrs.as_ref());
-        let services: Vec<IpNet> = parsed(cidrs.flatten());
+        services.retain(|range| !self.overlap.affects(range));
         let mut result = Ok(());
-        for table in &mut self.tables {
+        for index in [0, 1] {
+            let table = &mut self.tables[index];
             let ranges = Ranges {
                 pods: table.family.ranges(&pods),
                 services: table.family.ranges(&services),
             };
-            result = result.and(table.apply(&self.ctx, ranges, &self.cleaner).await);
+            let has_committed = table.apply(&self.ctx, ranges, &self.cleaner).await;
+            if let (Ok(true), Kernel::Loaded(_, other)) =
+                (&has_committed, &mut self.tables[1 - index].kernel)
+            {
+                other.count_own_commit();
+            }
+            result = result.and(has_committed.map(drop));
         }
         result
     }
@@ -166,6 +199,20 @@ impl Proxy {
             translation = translate(&service, &slices, &excluded, &locality);
             created = (service.metadata.creation_timestamp.as_ref()).map(|time| time.0);
         }
+        translation.frontends.retain(|frontend, backend| {
+            // The address of `kubernetes` cannot be changed, and all pods depend on it.
+            let hides_machine = backend.kind == Kind::ClusterIp
+                && self.overlap.is_own_address(frontend.address)
+                && *key != masters::service_key();
+            if hides_machine {
+                tracing::warn!(
+                    service = %key,
+                    "the cluster IP is an address of this machine and is not proxied here; \
+                     create the Service again with another one"
+                );
+            }
+            !hides_machine
+        });
         if translation.is_truncated {
             tracing::warn!(service = %key, "the Service is too large and is proxied in part");
         }
@@ -177,54 +224,60 @@ impl Proxy {
         self.health.set_service(key, translation.health_check);
     }
 
-    async fn check_tables(&mut self) {
+    /// Reads what the kernel does not announce: the machine's networks, and edits of the tables.
+    async fn check(&mut self) -> io::Result<()> {
+        self.networks = netlink::networks().await?;
         for state in &mut self.tables {
-            if !matches!(state.kernel, Kernel::Loaded(_)) {
-                continue;
-            }
-            let table = state.ruleset.table();
-            match table.is_loaded(&self.ctx.tasks).await {
-                Ok(true) => {}
-                Ok(false) => {
-                    tracing::warn!(%table, "the service proxy's rules were removed");
-                    state.kernel = Kernel::Unknown;
-                }
-                Err(error) => tracing::warn!(%error, %table, "cannot check the proxy's rules"),
+            let (table, tasks) = (state.ruleset.table(), &self.ctx.tasks);
+            let is_intact = match &mut state.kernel {
+                Kernel::Unknown => continue,
+                Kernel::Absent => !table.exists(tasks).await?,
+                Kernel::Loaded(_, loaded) => loaded.is_intact(tasks).await?,
+            };
+            if !is_intact {
+                tracing::warn!(%table, "another program changed the rules; restoring them");
+                state.kernel = Kernel::Unknown;
             }
         }
+        Ok(())
     }
 }
 
 impl TableState {
-    async fn apply(&mut self, ctx: &Context, ranges: Ranges, cleaner: &Cleaner) -> io::Result<()> {
+    /// Returns whether it has committed rules.
+    async fn apply(
+        &mut self,
+        ctx: &Context,
+        ranges: Ranges,
+        cleaner: &Cleaner,
+    ) -> io::Result<bool> {
         let table = self.ruleset.table();
         let before = std::mem::replace(&mut self.kernel, Kernel::Unknown);
         // A kernel without IPv6 is fine as long as no Service needs it.
         if self.ruleset.is_empty() && ranges.services.is_empty() {
-            if before != Kernel::Absent {
+            if !matches!(before, Kernel::Absent) {
                 table.remove(&ctx.tasks).await?;
                 cleaner.clean(self.ruleset.diff().udp);
             }
             self.kernel = Kernel::Absent;
-            return Ok(());
+            return Ok(false);
         }
-        let is_current = matches!(&before, Kernel::Loaded(loaded) if *loaded == ranges);
-        let update = match is_current {
-            true => self.ruleset.diff(),
-            false => self.ruleset.reload(&ranges),
+        let (current, update) = match before {
+            Kernel::Loaded(old, loaded) if old == ranges => (Some(loaded), self.ruleset.diff()),
+            _ => (None, self.ruleset.reload(&ranges)),
         };
-        let result = match update.script.as_str() {
-            "" => Ok(()),
-            script => nft::apply(script).await,
+        let has_changes = !update.transaction.is_empty();
+        let result = match current {
+            Some(loaded) => loaded.update(&ctx.tasks, update.transaction).await,
+            None => Loaded::load(&ctx.tasks, update.transaction).await,
         };
         // Also after a failure: the reload that follows does not know of deleted frontends.
         cleaner.clean(update.udp);
-        result?;
-        if !is_current {
+        self.kernel = Kernel::Loaded(ranges, result?);
+        if current.is_none() {
             tracing::info!(%table, "loaded the service proxy's rules");
             conntrack::tune(&ctx.tasks).await;
         }
-        self.kernel = Kernel::Loaded(ranges);
-        Ok(())
+        Ok(has_changes)
     }
 }

@@ -10,10 +10,12 @@ use serde_json::{Value, json};
 
 use super::endpoints::Locality;
 use super::layout::Ranges;
+use super::overlap::Overlap;
 use super::ruleset::Ruleset;
 use super::service::{Frontend, Kind, Translation, translate};
 use super::{conntrack, masters};
 use crate::network::Family;
+use crate::network::nft::{Object, Tuple};
 use crate::network::testing::{endpoint, service, slice};
 use crate::network::views::Protocol;
 
@@ -174,33 +176,65 @@ fn the_older_service_holds_a_contested_address_until_it_is_deleted() {
         Some(Key::new("default", "s1"))
     );
     claim(3, 0, "10.96.0.1");
-    let script = ruleset.reload(&Ranges::default()).script;
-    assert!(script.contains("198.51.100.1 . 80 . 0 : 10.0.0.2 . 8080"));
-    assert!(script.contains("10.96.0.1 . 80 . 0 : 10.0.0.1 . 8080"));
-    assert_eq!(script.matches("198.51.100.1 . 80 . 0").count(), 1);
+    let added = ruleset.take_changes().added;
+    assert!(added.contains(&slot(0, "198.51.100.1", "10.0.0.2")));
+    assert!(added.contains(&slot(0, "10.96.0.1", "10.0.0.1")));
+    assert!(!added.contains(&slot(0, "198.51.100.1", "10.0.0.1")));
 
     ruleset.set(&Key::new("default", "s2"), None, &BTreeMap::new());
-    let script = ruleset.diff().script;
-    assert!(script.contains("198.51.100.1 . 80 . 0 : 10.0.0.1 . 8080"));
+    assert_eq!(
+        ruleset.take_changes().added,
+        [slot(0, "198.51.100.1", "10.0.0.1")]
+    );
+}
+
+/// The element that leads from port 80 of `frontend` to `endpoint`.
+fn slot(n: u8, frontend: &str, endpoint: &str) -> Object {
+    let key = Tuple::default().address(frontend.parse().unwrap()).port(80);
+    let endpoint = SocketAddr::new(endpoint.parse().unwrap(), 8080);
+    Object::element(
+        &format!("services-tcp-slot-{n}"),
+        key,
+        Some(endpoint.into()),
+    )
 }
 
 #[test]
 fn a_diff_does_not_depend_on_the_other_services() {
-    let scripts = [10, 2000].map(|count| {
+    let changes = [10, 2000].map(|count| {
         let mut ruleset = Ruleset::new(Family::V4);
         fill(&mut ruleset, count);
         ruleset.reload(&Ranges::default());
-        [5, 6, 5, 4].map(|endpoints| {
+        [5, 6, 5].map(|endpoints| {
             set_numbered(&mut ruleset, 3, endpoints);
-            ruleset.diff().script
+            ruleset.take_changes()
         })
     });
-    assert_eq!(scripts[0], scripts[1]);
-    let [unchanged, grown, shrunk, next] = &scripts[0];
-    assert_eq!(unchanged, "");
-    let sixth_slot = "10.96.1.3 . 80 . 5";
-    assert!(grown.contains(sixth_slot) && !grown.contains("10.96.1.3 . 80 . 4"));
-    assert!(!shrunk.contains(sixth_slot) && next.contains(sixth_slot));
+    assert_eq!(changes[0], changes[1]);
+    let [unchanged, grown, shrunk] = &changes[0];
+    assert!(unchanged.added.is_empty() && unchanged.removed.is_empty());
+    assert!(grown.added.contains(&slot(5, "10.96.1.3", "10.128.0.53")));
+    assert!(!grown.added.contains(&slot(4, "10.96.1.3", "10.128.0.52")));
+    assert_eq!(shrunk.removed, grown.added);
+}
+
+#[test]
+fn subnets_and_node_addresses_overlap_a_service_range() {
+    let range = "10.96.0.0/12".parse().unwrap();
+    let overlaps = |assigned: &str| {
+        let node_ips = [[10, 100, 0, 9].into()];
+        Overlap::new(&[assigned.parse().unwrap()], &node_ips, &[range]).affects(&range)
+    };
+    assert!(
+        ["10.100.0.2/24", "10.0.0.2/8", "10.100.0.9/32"]
+            .into_iter()
+            .all(overlaps)
+    );
+    assert!(
+        !["10.90.0.2/24", "10.96.0.80/32", "fd00::1/8"]
+            .into_iter()
+            .any(overlaps)
+    );
 }
 
 #[test]

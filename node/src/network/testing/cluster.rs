@@ -122,6 +122,20 @@ impl Cluster {
         self.write("POST", path, &service_json(name, spec)).await;
     }
 
+    /// Creates `kube-dns` at 10.96.0.10 and fd96::a.
+    pub(crate) async fn create_dns_service(&self) {
+        let spec = json!({
+            "ipFamilyPolicy": "RequireDualStack",
+            "clusterIP": "10.96.0.10",
+            "clusterIPs": ["10.96.0.10", "fd96::a"],
+            "ports": [{ "name": "http", "port": 53 }, { "name": "echo", "port": 53, "protocol": "UDP" }],
+        });
+        let mut dns = service_json("kube-dns", spec);
+        dns["metadata"]["namespace"] = "kube-system".into();
+        let services = "/api/v1/namespaces/kube-system/services";
+        self.write("POST", services, &dns).await;
+    }
+
     pub(crate) async fn patch_service(&self, name: &str, patch: Value) {
         let path = format!("/api/v1/namespaces/default/services/{name}");
         self.write("PATCH", &path, &patch).await;

@@ -56,7 +56,7 @@ impl Host {
 
     pub(crate) async fn try_sh(&self, script: &str) -> io::Result<String> {
         let script = script.to_owned();
-        self.run(async move { command::run("sh", &["-ec", &script], "").await })
+        self.run(async move { command::run("sh", &["-ec", &script]).await })
             .await
     }
 

@@ -1,0 +1,88 @@
+//! Pod traffic through host firewalls.
+
+use std::io::ErrorKind::{ConnectionRefused, TimedOut};
+
+use apiserver::testing::until;
+
+use crate::config::PodNetwork;
+use crate::network::testing::Cluster;
+
+/// Each firewall lets the node talk to itself, and blocks port 8081 on purpose.
+const IPTABLES: &str = "for program in iptables ip6tables; do
+    $program -A INPUT -i lo -j ACCEPT
+    $program -A INPUT -p ipv6-icmp -j ACCEPT
+    $program -P INPUT DROP
+    $program -A FORWARD -p tcp --dport 8081 -j DROP
+    $program -A FORWARD -j REJECT
+done";
+
+/// The forward chain has the structure of firewalld's.
+const NFTABLES: &str = "nft -f - <<END
+table inet host {
+    chain zone {
+        tcp dport 22 accept
+        tcp dport 8081 drop
+        counter reject
+    }
+    chain zones {
+        goto zone
+    }
+    chain forward {
+        type filter hook forward priority 10
+        jump zones
+        reject
+    }
+    chain input {
+        type filter hook input priority 10; policy drop
+        iif lo accept
+        meta l4proto 58 accept
+    }
+}
+END";
+
+/// Asks for the address of `cluster.local`.
+const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x07cluster\x05local\0\0\x01\0\x01";
+
+/// The firewall starts while the agent runs. `list` prints its rules.
+async fn pods_pass(firewall: &str, list: &str) {
+    let cluster = Cluster::start().await;
+    cluster.create_dns_service().await;
+    let mut n1 = cluster.node(1, |_| {}).await;
+    let (a, b) = (n1.pod("a").await, n1.pod("b").await);
+    let dns = format!("{}:53", n1.cluster_dns().await[0]);
+    n1.host.serve("n1").await;
+    let forbidden = format!("{}:8081", b.v4);
+    a.host.fails(&forbidden, ConnectionRefused).await;
+
+    n1.host.sh(firewall).await;
+    a.reaches_pod(&b, "b").await;
+    until("cluster DNS answers", || async {
+        a.host.datagram(0, &dns, QUERY).await.is_ok()
+    })
+    .await;
+    n1.restart(Some(&cluster)).await;
+    tokio::join!(
+        a.host.fails(&forbidden, TimedOut),
+        a.host.fails("192.168.7.1:8080", TimedOut)
+    );
+    let rules = n1.host.sh(list).await;
+    assert_eq!(rules.matches("trireme").count(), 2, "{rules}");
+
+    n1.config.pod_network = PodNetwork::None;
+    n1.restart(Some(&cluster)).await;
+    let others = Vec::from_iter(rules.lines().filter(|line| !line.contains("trireme")));
+    until("only the agent's rules are removed", || async {
+        n1.host.sh(list).await.lines().eq(others.iter().copied())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn pods_pass_iptables_with_a_final_reject() {
+    pods_pass(IPTABLES, "iptables -S").await;
+}
+
+#[tokio::test]
+async fn pods_pass_nftables_with_a_final_reject() {
+    pods_pass(NFTABLES, "nft --stateless list table inet host").await;
+}
