@@ -8,4 +8,5 @@ pub(crate) mod fixture;
 pub(crate) mod kernel_files;
 pub(crate) mod master;
 pub(crate) mod thresholds;
+pub(crate) mod totals;
 pub(crate) mod values;

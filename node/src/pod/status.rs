@@ -18,8 +18,8 @@ use super::record::{Exit, Failure, History, Record, Run};
 use super::resize::Allocation;
 use super::roles::{self, Member, Role};
 use crate::conditions::{self, Verdict};
-use crate::context::Amounts;
-use crate::resources::amounts::{pod_limits, pod_requests, qos_class, quantity};
+use crate::resources::amounts::qos_class;
+use crate::resources::totals::{Side, Totals};
 use crate::spec::PodExt;
 
 /// The conditions that only the node writes.
@@ -107,10 +107,10 @@ pub(super) fn status(
         init_container_statuses: list(|role| matches!(role, Role::Init | Role::Sidecar), false),
         container_statuses: list(|role| role == Role::Regular, true),
         ephemeral_container_statuses: list(|role| role == Role::Ephemeral, true),
-        allocated_resources: quantities(pod_requests(pod)),
+        allocated_resources: quantities(Side::Requests.with_overhead(pod)),
         resources: Some(ResourceRequirements {
-            requests: quantities(pod_requests(&applied)),
-            limits: quantities(pod_limits(&applied)),
+            requests: quantities(Side::Requests.with_overhead(&applied)),
+            limits: quantities(Side::Limits.with_overhead(&applied)),
             claims: None,
         }),
         ..outcome
@@ -136,9 +136,11 @@ pub(super) fn pod_ips(record: &Record, node_ips: &[IpAddr]) -> Vec<IpAddr> {
         .collect()
 }
 
-fn quantities(amounts: Amounts) -> Option<BTreeMap<String, Quantity>> {
-    let entry = |(name, amount): (&String, &i64)| (name.clone(), quantity(name, *amount));
-    (!amounts.is_empty()).then(|| amounts.iter().map(entry).collect())
+fn quantities(totals: Totals) -> Option<BTreeMap<String, Quantity>> {
+    let entries = totals
+        .into_iter()
+        .map(|(name, total)| (name, Quantity(total.to_string())));
+    Some(BTreeMap::from_iter(entries)).filter(|all| !all.is_empty())
 }
 
 fn non_empty<T>(list: Vec<T>) -> Option<Vec<T>> {

@@ -8,8 +8,9 @@ use api::values::quantity::{Format, Quantity as Exact};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
+use super::totals::{Side, Totals};
 use crate::context::Amounts;
-use crate::spec::{PodExt, is_sidecar, is_static};
+use crate::spec::{PodExt, is_static};
 
 pub(crate) const CPU: &str = "cpu";
 pub(crate) const MEMORY: &str = "memory";
@@ -44,11 +45,19 @@ impl Qos {
 /// A quantity in millicores for CPU and in units otherwise, rounded up. Malformed and negative
 /// quantities, which validation rejects, are 0.
 pub(crate) fn amount(resource: &str, text: &str) -> i64 {
-    let parsed = Exact::parse(text).map(|exact| match resource {
-        CPU => exact.millis(),
-        _ => exact.units(),
-    });
-    parsed.unwrap_or(0).max(0)
+    Exact::parse(text).map_or(0, |exact| round_up(resource, &exact))
+}
+
+fn round_up(resource: &str, exact: &Exact) -> i64 {
+    match resource {
+        CPU => exact.millis().max(0),
+        _ => exact.units().max(0),
+    }
+}
+
+pub(crate) fn rounded(totals: &Totals) -> Amounts {
+    let entry = |(name, exact): (&String, &Exact)| (name.clone(), round_up(name, exact));
+    totals.iter().map(entry).collect()
 }
 
 pub(crate) fn amounts(list: Option<&BTreeMap<String, Quantity>>) -> Amounts {
@@ -77,13 +86,9 @@ pub(crate) fn quantity(resource: &str, amount: i64) -> Quantity {
 
 /// Adds `more` to `total`.
 pub(crate) fn add(total: &mut Amounts, more: &Amounts) {
-    merge(total, more, i64::saturating_add);
-}
-
-fn merge(total: &mut Amounts, other: &Amounts, combine: fn(i64, i64) -> i64) {
-    for (name, amount) in other {
+    for (name, amount) in more {
         let entry = total.entry(name.clone()).or_default();
-        *entry = combine(*entry, *amount);
+        *entry = entry.saturating_add(*amount);
     }
 }
 
@@ -103,52 +108,14 @@ pub(crate) fn all_containers(pod: &Pod) -> impl Iterator<Item = &Container> {
     init.chain(&pod.pod_spec().containers)
 }
 
-/// The peak over a pod's life of what `select` ([`requests`] or [`limits`]) yields for the
-/// containers that run together.
-pub(crate) fn container_total(
-    pod: &Pod,
-    select: fn(&Option<ResourceRequirements>) -> Amounts,
-) -> Amounts {
-    let (mut running, mut peak) = (Amounts::new(), Amounts::new());
-    for container in pod.init_containers() {
-        let mut step = select(&container.resources);
-        add(&mut step, &running);
-        merge(&mut peak, &step, i64::max);
-        if is_sidecar(container) {
-            running = step;
-        }
-    }
-    for container in &pod.pod_spec().containers {
-        add(&mut running, &select(&container.resources));
-    }
-    merge(&mut peak, &running, i64::max);
-    peak
-}
-
-/// [`container_total`], overridden by pod-level resources. Overhead is not included.
-pub(crate) fn pod_total(
-    pod: &Pod,
-    select: fn(&Option<ResourceRequirements>) -> Amounts,
-) -> Amounts {
-    let mut total = container_total(pod, select);
-    total.extend(select(&pod.pod_spec().resources));
-    total
-}
-
-/// The resources that a pod reserves on its node, overhead included.
+/// [`Side::with_overhead`] of the requests: the resources that a pod reserves on its node.
 pub(crate) fn pod_requests(pod: &Pod) -> Amounts {
-    let mut total = pod_total(pod, requests);
-    add(&mut total, &amounts(pod.pod_spec().overhead.as_ref()));
-    total
+    rounded(&Side::Requests.with_overhead(pod))
 }
 
-/// The total of a pod's limits. Overhead is added to the resources that have one.
+/// [`Side::with_overhead`] of the limits.
 pub(crate) fn pod_limits(pod: &Pod) -> Amounts {
-    let mut total = pod_total(pod, limits);
-    let mut overhead = amounts(pod.pod_spec().overhead.as_ref());
-    overhead.retain(|name, _| amount_of(&total, name) > 0);
-    add(&mut total, &overhead);
-    total
+    rounded(&Side::Limits.with_overhead(pod))
 }
 
 /// The class in the pod's status, which never changes; else the one that its spec implies.

@@ -6,10 +6,11 @@ use std::collections::BTreeMap;
 use k8s_openapi::api::core::v1::{Container, Pod};
 
 use super::amounts::{
-    CPU, HUGEPAGES, MEMORY, Qos, all_containers, amount, amount_of, amounts, container_total,
-    is_critical, limits, pod_limits, pod_requests, pod_total, qos_class, requests,
+    CPU, HUGEPAGES, MEMORY, Qos, all_containers, amount, amount_of, amounts, is_critical, limits,
+    pod_limits, pod_requests, qos_class, requests, rounded,
 };
 use super::master::MAX_POD_SHARES;
+use super::totals::Side;
 use crate::context::Amounts;
 use crate::machine::Machine;
 use crate::runtime::cri;
@@ -196,7 +197,10 @@ pub(crate) fn sandbox_resources(
         let overhead = amounts(Some(overhead));
         cpu_and_memory(&overhead, &overhead)
     });
-    let total = cpu_and_memory(&pod_total(pod, requests), &pod_total(pod, limits));
+    let total = cpu_and_memory(
+        &rounded(&Side::Requests.of_pod(pod)),
+        &rounded(&Side::Limits.of_pod(pod)),
+    );
     (Some(overhead.unwrap_or_default()), Some(total))
 }
 
@@ -224,7 +228,7 @@ fn oom_score_adj(pod: &Pod, container: &Container, memory_capacity: i64) -> i64 
     }
     // The containers share equally what the pod requests beyond their own requests.
     let unassigned = amount_of(&requests(&spec.resources), MEMORY)
-        - amount_of(&container_total(pod, requests), MEMORY);
+        - amount_of(&rounded(&Side::Requests.of_containers(pod)), MEMORY);
     let share = unassigned.max(0) / all_containers(pod).count().max(1) as i64;
     let per_mille = request.saturating_add(share).saturating_mul(1000) / memory_capacity.max(1);
     (1000 - per_mille).clamp(1000 + GUARANTEED_OOM_SCORE, BEST_EFFORT_OOM_SCORE - 1)

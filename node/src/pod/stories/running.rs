@@ -363,3 +363,19 @@ async fn a_critical_pod_preempts() {
         "Preempting"
     );
 }
+
+#[tokio::test]
+async fn the_status_keeps_fractions_and_notation_of_quantities() {
+    let world = World::start().await;
+    for (name, each, total) in [("p", "0.1Gi", "214748364800m"), ("q", "128M", "256M")] {
+        let containers =
+            ["a", "b"].map(|name| json!({ "name": name, "resources": resources("100m", each) }));
+        world
+            .create(name, json!({ "containers": containers }))
+            .await;
+        let status = world.ready(name).await;
+        assert_eq!(status["allocatedResources"]["memory"], total);
+        assert_eq!(status["resources"]["requests"]["memory"], total);
+        assert_eq!(status["resources"]["limits"]["memory"], total);
+    }
+}
