@@ -326,19 +326,20 @@ impl Host for MachineHost {
     }
 
     async fn begin_resize(&self, pod: &Pod, running: &[(String, String)]) -> Result<(), String> {
+        // First, since restarted containers need the room even if the check fails.
         self.cgroups
-            .check_shrink(pod, running)
+            .grow(pod)
             .await
             .map_err(|error| error.to_string())?;
         self.cgroups
-            .grow(pod)
+            .check_shrink(pod, running)
             .await
             .map_err(|error| error.to_string())
     }
 
     async fn end_resize(&self, pod: &Pod) -> Result<(), String> {
         self.cgroups
-            .ensure(pod)
+            .shrink(pod)
             .await
             .map_err(|error| error.to_string())
     }

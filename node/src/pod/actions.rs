@@ -212,7 +212,7 @@ impl Job {
         attempt: u32,
     ) -> Result<Option<cri::CreateContainerRequest>, HostError> {
         let Services { ctx, host, .. } = &*self.services;
-        let pod = self.record.applied_pod();
+        let pod = self.record.applied_to(name).apply_to(&self.record.pod);
         let (Some(member), Some(sandbox_id)) = (roles::member(&pod, name), &self.record.sandbox_id)
         else {
             return Ok(None);

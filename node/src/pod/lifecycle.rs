@@ -257,11 +257,26 @@ impl<'r> Transition<'r> {
     /// Takes in the result of applying `allocation` to the cgroups.
     pub(super) fn resized(&mut self, allocation: Allocation, error: Option<String>) {
         let pod = self.record.pod.clone();
+        for member in roles::members(&pod) {
+            // It starts with the new resources even after an error, or the retry would restart it again.
+            let name = member.name();
+            if self.record.live(name).is_none()
+                && self
+                    .record
+                    .applied_to(name)
+                    .needs_restart(&allocation, &member.spec)
+            {
+                self.record
+                    .restarted_with
+                    .insert(name.into(), allocation.clone());
+            }
+        }
         match &error {
             None => {
-                // After a failed attempt, containers were started again with the old resources.
+                // A resize that follows a failed one has not stopped its containers yet.
                 self.restart_for_resize(&allocation);
                 self.record.applied = allocation;
+                self.record.restarted_with.clear();
                 let message = resize::describe("completed", &pod, None);
                 self.notice(None, EventType::Normal, "ResizeCompleted", message);
             }
@@ -389,7 +404,11 @@ impl<'r> Transition<'r> {
     fn restart_for_resize(&mut self, next: &Allocation) {
         let pod = self.record.pod.clone();
         for member in roles::members(&pod) {
-            if self.record.applied.needs_restart(next, &member.spec) {
+            if self
+                .record
+                .applied_to(member.name())
+                .needs_restart(next, &member.spec)
+            {
                 let name = member.name();
                 self.replace(name, format!("Container {name} resize requires restart"));
             }

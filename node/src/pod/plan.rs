@@ -321,8 +321,8 @@ impl Situation<'_> {
         }
     }
 
-    /// Returns whether containers must wait for the resize. After an error they start with the
-    /// old resources, between the retries.
+    /// Returns whether containers must wait for the resize. After an error they start between
+    /// the retries.
     fn resize(&self, plan: &mut Plan, members: &[Member<'_>]) -> bool {
         let has_failed = self.record.resize_error.is_some();
         let allocated = Allocation::of(&self.record.pod);
@@ -335,7 +335,11 @@ impl Situation<'_> {
                 .live(member.name())
                 .is_some_and(|run| run.kill_deadline.is_some());
             self.is_starting(member.name())
-                || (is_stopping && self.record.applied.needs_restart(&allocated, &member.spec))
+                || (is_stopping
+                    && self
+                        .record
+                        .applied_to(member.name())
+                        .needs_restart(&allocated, &member.spec))
         };
         if !members.iter().any(holds_up) {
             plan.add(Action::Resize);

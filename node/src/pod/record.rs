@@ -31,6 +31,9 @@ pub(super) struct Record {
     pub(super) start_time: Timestamp,
     /// The resources in effect. They differ from the allocated ones during a resize.
     pub(super) applied: Allocation,
+    /// The resources of containers that were restarted for a resize which has not completed.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) restarted_with: BTreeMap<String, Allocation>,
     pub(super) pending_resize: Option<PendingResize>,
     pub(super) resize_error: Option<String>,
     /// The ready sandbox.
@@ -145,6 +148,7 @@ impl Record {
             boot_id: boot_id.into(),
             start_time: status.start_time.as_ref().map_or(now, |time| time.0),
             applied: Allocation::of(&pod),
+            restarted_with: BTreeMap::new(),
             pending_resize: None,
             resize_error: None,
             sandbox_id: None,
@@ -206,7 +210,12 @@ impl Record {
         exit.filter(|exit| member.on_exit(&self.pod, exit.code) == OnExit::Stay)
     }
 
-    /// The pod with the resources in effect, from which containers and cgroups are configured.
+    /// The resources in effect for one container.
+    pub(super) fn applied_to(&self, container: &str) -> &Allocation {
+        self.restarted_with.get(container).unwrap_or(&self.applied)
+    }
+
+    /// The pod with the resources in effect, from which its sandbox and cgroup are configured.
     pub(super) fn applied_pod(&self) -> Arc<Pod> {
         self.applied.apply_to(&self.pod)
     }

@@ -395,7 +395,7 @@ fn container(
             .then(|| run.is_some_and(|run| run.is_started(member))),
         state: Some(state),
         last_state: Some(last.unwrap_or_default()),
-        resources: has_resources.then(|| record.applied.container(member.name())),
+        resources: has_resources.then(|| record.applied_to(member.name()).container(member.name())),
         allocated_resources: allocated.filter(|_| has_resources),
         user: run.and_then(|run| run.user.clone()),
         volume_mounts: non_empty(mounts.map(|mount| mount_status(mount, node)).collect()),

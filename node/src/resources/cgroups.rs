@@ -32,6 +32,7 @@ use crate::runtime::CgroupDriver;
 
 /// How long killed processes may take to leave a cgroup.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
+const REMOVAL_RETRY: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
 
 /// A failed cgroup operation.
 #[derive(Debug, thiserror::Error)]
@@ -110,6 +111,23 @@ impl Cgroups {
         match current.await? {
             Some(current) => self.apply_pod(pod, wanted.at_least(&current)).await,
             None => self.apply_pod(pod, wanted).await,
+        }
+    }
+
+    /// The last step of a resize. cgroup v1 rejects a CPU quota below that of a child, and counts
+    /// a removed child until the kernel has freed it.
+    pub(crate) async fn shrink(&self, pod: &Pod) -> Result<()> {
+        let deadline = Instant::now() + REMOVAL_TIMEOUT;
+        let mut backoff = REMOVAL_RETRY;
+        loop {
+            match self.ensure(pod).await {
+                Err(CgroupError::Io(error))
+                    if error.kind() == io::ErrorKind::InvalidInput && Instant::now() < deadline =>
+                {
+                    sleep(backoff.next(&*self.ctx.seams.rng)).await;
+                }
+                result => return result,
+            }
         }
     }
 
@@ -246,7 +264,7 @@ impl Cgroups {
 
     async fn remove_directories(&self, name: &Name) -> io::Result<()> {
         let deadline = Instant::now() + REMOVAL_TIMEOUT;
-        let mut backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(500));
+        let mut backoff = REMOVAL_RETRY;
         loop {
             let path = name.path();
             let removed = self.files(move |files| files.remove(&path)).await;

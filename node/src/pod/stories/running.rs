@@ -326,6 +326,14 @@ async fn a_resize_waits_for_room_and_obeys_its_policy() {
 
     resize("1500m", "128Mi").await;
     assert_eq!(first(&done("1500m", "128Mi").await)["restartCount"], 1);
+
+    // A resize that fails at first also restarts the container only once.
+    *lock(&world.host.resize_error) = Some("below usage".into());
+    resize("1500m", "96Mi").await;
+    let status = world.restarted("p", 2).await;
+    assert_eq!(first(&status)["resources"], resources("1500m", "96Mi"));
+    *lock(&world.host.resize_error) = None;
+    assert_eq!(first(&done("1500m", "96Mi").await)["restartCount"], 2);
 }
 
 #[tokio::test]
