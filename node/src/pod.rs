@@ -6,7 +6,7 @@
 //! ```
 //!
 //! - Pure: `record` (a pod's state), `roles` (restart policies), `lifecycle`, `plan`, `resize`,
-//!   `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
+//!   `clock_steps`, `status`, `status_patch`, `admit` (admission rules), `config` (CRI messages).
 //! - Per pod: `worker`, its mailbox `signals`, `observation`, `jobs`, `actions`, `writer`,
 //!   `record_file`.
 //! - Per node: `manager`, `workers`, `admission`, `relist`, `static_pods`, `runtime_class`,
@@ -15,6 +15,7 @@
 mod actions;
 mod admission;
 pub(crate) mod admit;
+mod clock_steps;
 pub(crate) mod config;
 mod host;
 mod jobs;

@@ -292,7 +292,7 @@ impl Job {
             started_at: self
                 .record
                 .run(&run.container)?
-                .started_at
+                .running_since()
                 .unwrap_or(ctx.now()),
         })
     }

@@ -9,7 +9,7 @@ use k8s_openapi::api::core::v1::Probe;
 use seams::Backoff;
 
 use super::observation::Observation;
-use super::record::{Exit, Failure, Record, Run, Termination, after, seconds, until};
+use super::record::{Exit, Failure, Record, Run, Termination, after, seconds, shifted, until};
 use super::resize::{self, Allocation};
 use super::roles::{self, Member, OnExit, Role};
 use crate::probes::Kind;
@@ -55,7 +55,10 @@ pub(super) fn lost(now: Timestamp) -> Exit {
 /// The end of `activeDeadlineSeconds`.
 pub(super) fn active_deadline(record: &Record) -> Option<Timestamp> {
     let limit = record.pod.pod_spec().active_deadline_seconds?;
-    Some(after(record.start_time, seconds(limit)))
+    Some(after(
+        shifted(record.start_time, record.start_shift),
+        seconds(limit),
+    ))
 }
 
 pub(super) fn grace_period(record: &Record) -> Duration {
@@ -192,7 +195,7 @@ impl<'r> Transition<'r> {
         };
         let Some(run) = &mut history.run else { return };
         if run
-            .started_at
+            .running_since()
             .is_some_and(|start| until(start, exit.at) >= STABLE_RUN)
         {
             history.backoff = Duration::ZERO;

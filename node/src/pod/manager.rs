@@ -230,7 +230,10 @@ impl Manager {
             Some(record) => record,
             None => self.admitted(pod, signals).await,
         };
-        record.boot_id.clone_from(boot_id);
+        if record.boot_id != *boot_id {
+            record.boot_id.clone_from(boot_id);
+            record.boot_time = None;
+        }
         Worker::new(self.services.clone(), signals.clone(), record)
             .run()
             .await;

@@ -59,7 +59,8 @@ pub(super) async fn observe(
     let uid = Some(record.pod.uid());
     let (mut sandboxes, containers) =
         tokio::try_join!(runtime.list_sandboxes(uid), runtime.list_containers(uid))?;
-    sandboxes.sort_by_key(|sandbox| sandbox.created_at);
+    // Creation times come from the wall clock, which may have been set back.
+    sandboxes.sort_by_key(|sandbox| sandbox.metadata.as_ref().map(|one| one.attempt));
     let mut observation = Observation::default();
     for sandbox in sandboxes {
         let is_ready = sandbox.state() == PodSandboxState::SandboxReady

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use jiff::Timestamp;
+use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{
     ContainerStateTerminated, ContainerStatus, ContainerUser, Pod, PodStatus,
 };
@@ -28,7 +28,13 @@ pub(super) struct Record {
     #[serde(with = "shared")]
     pub(super) pod: Arc<Pod>,
     pub(super) boot_id: String,
+    /// The wall clock minus the uptime; it changes when the clock steps (see `clock_steps`).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) boot_time: Option<Timestamp>,
     pub(super) start_time: Timestamp,
+    /// The sum of the clock's steps since `start_time`.
+    #[serde(default, skip_serializing_if = "SignedDuration::is_zero")]
+    pub(super) start_shift: SignedDuration,
     /// The resources in effect. They differ from the allocated ones during a resize.
     pub(super) applied: Allocation,
     /// The resources of containers that were restarted for a resize which has not completed.
@@ -98,7 +104,13 @@ pub(super) struct Run {
     pub(super) image_id: String,
     pub(super) user: Option<ContainerUser>,
     pub(super) started_at: Option<Timestamp>,
+    /// The sum of the clock's steps since `started_at`.
+    #[serde(default, skip_serializing_if = "SignedDuration::is_zero")]
+    pub(super) start_shift: SignedDuration,
     pub(super) exit: Option<Exit>,
+    /// The sum of the clock's steps since the exit.
+    #[serde(default, skip_serializing_if = "SignedDuration::is_zero")]
+    pub(super) exit_shift: SignedDuration,
     pub(super) ran_post_start: bool,
     pub(super) ran_pre_stop: bool,
     pub(super) passed_startup: bool,
@@ -146,6 +158,8 @@ impl Record {
         let pod_ips = status.pod_ips.iter().flatten();
         Self {
             boot_id: boot_id.into(),
+            boot_time: None,
+            start_shift: SignedDuration::ZERO,
             start_time: status.start_time.as_ref().map_or(now, |time| time.0),
             applied: Allocation::of(&pod),
             restarted_with: BTreeMap::new(),
@@ -286,11 +300,19 @@ impl History {
     /// The end of the restart back-off. A new image clears it.
     pub(super) fn backoff_end(&self, member: &Member<'_>) -> Option<Timestamp> {
         let run = self.run.as_ref().filter(|run| !run.has_old_image(member))?;
-        Some(after(run.exit.as_ref()?.at, self.backoff))
+        Some(after(
+            shifted(run.exit.as_ref()?.at, run.exit_shift),
+            self.backoff,
+        ))
     }
 }
 
 impl Run {
+    /// The start, corrected for later steps of the clock.
+    pub(super) fn running_since(&self) -> Option<Timestamp> {
+        Some(shifted(self.started_at?, self.start_shift))
+    }
+
     pub(super) fn has_old_image(&self, member: &Member<'_>) -> bool {
         self.spec_image
             .as_ref()
@@ -345,6 +367,11 @@ pub(super) fn terminal_phase(pod: &Pod) -> Option<&str> {
 /// Saturates: durations come from specs.
 pub(super) fn after(start: Timestamp, duration: Duration) -> Timestamp {
     start.checked_add(duration).unwrap_or(Timestamp::MAX)
+}
+
+/// Unchanged if the result is out of range.
+pub(super) fn shifted(time: Timestamp, shift: SignedDuration) -> Timestamp {
+    time.checked_add(shift).unwrap_or(time)
 }
 
 /// Zero if `end` has passed.

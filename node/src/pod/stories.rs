@@ -1,5 +1,6 @@
 //! Stories of pods: the real workers between a real API server and a scripted runtime.
 
+mod clock;
 mod ending;
 mod faults;
 mod running;

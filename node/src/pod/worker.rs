@@ -21,7 +21,8 @@ use super::signals::{Mail, Signals, Source};
 use super::status::{NodeView, status};
 use super::timing::Timing;
 use super::writer::{self, Report};
-use super::{Services, record_file};
+use super::{Services, clock_steps, record_file};
+use crate::clock::uptime;
 use crate::pod_table::PodEntry;
 use crate::server::count_terminations;
 use crate::spec::{PodExt, is_static};
@@ -30,7 +31,7 @@ use crate::spec::{PodExt, is_static};
 const OBSERVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a failed observation or a deferred resize is retried.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-/// Wall-clock deadlines are checked at least this often, since the clock may jump.
+/// Deadlines are checked at least this often, since timers stop while the machine is suspended.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) struct Worker {
@@ -96,7 +97,7 @@ impl Worker {
         }
         let source = mail.source.clone();
         self.take_in(mail);
-        let now = self.services.ctx.now();
+        let (now, planned_at) = (self.now(), Instant::now());
         let plan = self.plan(&source, now);
         self.update_status(&source, now);
         self.save().await;
@@ -130,11 +131,18 @@ impl Worker {
         } else {
             RESYNC_INTERVAL
         };
-        let delay = plan.wake_at.map_or(interval, |at| {
-            until(self.services.ctx.now(), at).min(interval)
-        });
-        let wake_at = Instant::now() + delay;
+        let delay = plan
+            .wake_at
+            .map_or(interval, |at| until(now, at).min(interval));
+        let wake_at = planned_at + delay;
         retry_at.map_or(wake_at, |retry_at| retry_at.min(wake_at))
+    }
+
+    /// The wall clock, with the record corrected for its steps.
+    fn now(&mut self) -> Timestamp {
+        let (now, uptime) = (self.services.ctx.now(), uptime());
+        clock_steps::correct(Arc::make_mut(&mut self.record), now, uptime);
+        now
     }
 
     async fn observe(&mut self) {
@@ -264,7 +272,7 @@ impl Worker {
     }
 
     fn ended(&mut self, action: Action, outcome: Outcome) {
-        let now = self.services.ctx.now();
+        let now = self.now();
         self.is_stale |= action.affects_runtime();
         let record = Arc::make_mut(&mut self.record);
         match (action, outcome) {
@@ -321,8 +329,8 @@ impl Worker {
     }
 
     fn change(&mut self, change: impl FnOnce(&mut Transition<'_>)) {
-        let mut transition =
-            Transition::new(Arc::make_mut(&mut self.record), self.services.ctx.now());
+        let now = self.now();
+        let mut transition = Transition::new(Arc::make_mut(&mut self.record), now);
         change(&mut transition);
         for Notice {
             container,

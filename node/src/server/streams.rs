@@ -97,7 +97,9 @@ async fn running_container(
     let running = containers
         .filter(|one| one.state() == cri::ContainerState::ContainerRunning)
         .filter(|one| one.metadata.as_ref().is_some_and(|run| run.name == name));
-    Ok(running.max_by_key(|one| one.created_at).map(|one| one.id))
+    Ok(running
+        .max_by_key(|one| one.metadata.as_ref().map(|run| run.attempt))
+        .map(|one| one.id))
 }
 
 fn runtime_error(error: RuntimeError) -> HttpError {

@@ -2,16 +2,17 @@
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use apiserver::testing::{Server, eventually};
 use apiserver::user::{MASTERS, User};
 use async_trait::async_trait;
 use client::transport::transport;
+use jiff::SignedDuration;
 use k8s_openapi::api::core::v1::{Container, Event, Pod};
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
-use seams::{Seams, Tasks, lock};
+use seams::{Clock, RealClock, Seams, Tasks, lock};
 use serde_json::{Value, json};
 use tokio::sync::watch;
 
@@ -117,7 +118,22 @@ impl Host for FakeHost {
     }
 }
 
+/// The real clocks, with an offset on the wall clock.
+#[derive(Default)]
+pub(super) struct SteppedClock(pub(super) Mutex<SignedDuration>);
+
+impl Clock for SteppedClock {
+    fn now(&self) -> tokio::time::Instant {
+        RealClock.now()
+    }
+
+    fn wall(&self) -> SystemTime {
+        (client::clock::now(&RealClock) + *lock(&self.0)).into()
+    }
+}
+
 pub(super) struct World {
+    pub(super) clock: Arc<SteppedClock>,
     server: Server,
     admin: kube::Client,
     pub(super) runtime: Arc<ScriptedRuntime>,
@@ -148,6 +164,7 @@ impl World {
         let mut world = Self {
             admin: kube::Client::new(admin, "web"),
             server,
+            clock: Arc::default(),
             runtime: Arc::default(),
             host: Arc::default(),
             directory: tempfile::tempdir().unwrap(),
@@ -168,7 +185,10 @@ impl World {
 
     pub(super) async fn restart(&mut self, boot_id: &str, has_api: bool) {
         self.stop_agent().await;
-        let seams = Seams::real();
+        let seams = Seams {
+            clock: self.clock.clone(),
+            ..Seams::real()
+        };
         (self.tasks, self.table, self.workers) =
             (seams.tasks(), PodTable::default(), Workers::default());
         let client = if has_api {
