@@ -104,7 +104,7 @@ impl Follower {
                 return Ok(chunk);
             }
             if let Some(file) = self.successor.take() {
-                lock(&self.source.reader).switch_to(file);
+                lock(&self.source.reader).switch_to(file)?;
                 continue;
             }
             self.successor = self.source.run(|reader| reader.successor()).await?;

@@ -16,6 +16,8 @@ const CHUNK_BYTES: u64 = 64 << 10;
 pub(crate) struct Reader {
     path: PathBuf,
     file: File,
+    /// The newest rotated copy that is older than `file`.
+    predecessor: Option<PathBuf>,
     offset: u64,
     /// Reading stops here, so that a fast writer cannot prolong a request without end.
     end: u64,
@@ -35,6 +37,7 @@ impl Reader {
             None => 0,
         };
         Ok(Self {
+            predecessor: predecessor(&path, &file)?,
             path,
             file,
             offset,
@@ -94,7 +97,7 @@ impl Reader {
             let Some(metadata) = if_exists(fs::metadata(path))? else {
                 break;
             };
-            if metadata.ino() == own.ino() || metadata.modified()? < own.modified()? {
+            if metadata.ino() == own.ino() || Some(path) <= self.predecessor.as_ref() {
                 break;
             }
             next = if_exists(File::open(path))?.or(next);
@@ -102,15 +105,30 @@ impl Reader {
         Ok(next)
     }
 
-    pub(super) fn switch_to(&mut self, file: File) {
+    pub(super) fn switch_to(&mut self, file: File) -> io::Result<()> {
+        self.predecessor = predecessor(&self.path, &file)?;
         self.file = file;
         self.rewind();
+        Ok(())
     }
 
     fn rewind(&mut self) {
         self.offset = 0;
         self.decoder.start_record();
     }
+}
+
+/// `None` also if the file has been removed, since rotation removes older copies first.
+fn predecessor(log: &Path, file: &File) -> io::Result<Option<PathBuf>> {
+    let (inode, mut older) = (file.metadata()?.ino(), None);
+    for path in rotated_files(log)? {
+        if if_exists(fs::metadata(&path))?.is_some_and(|one| one.ino() == inode) {
+            break;
+        }
+        older = Some(path);
+    }
+    let is_linked = file.metadata()?.nlink() > 0;
+    Ok(older.filter(|_| is_linked))
 }
 
 /// The offset of the last `lines` complete records before `end`.
@@ -200,9 +218,15 @@ mod tests {
             fs::rename(&path, rotated(n)).unwrap();
             write(&path, &[&(n + 1).to_string()]);
         }
+        // The clock was set back, and the reader's own file is gone.
+        File::open(rotated(2))
+            .unwrap()
+            .set_modified(std::time::UNIX_EPOCH)
+            .unwrap();
+        fs::remove_file(rotated(1)).unwrap();
         let mut output = drain(&mut reader);
         while let Some(file) = reader.successor().unwrap() {
-            reader.switch_to(file);
+            reader.switch_to(file).unwrap();
             output += &drain(&mut reader);
         }
         assert_eq!(output, "1\n2\n3\n4\n");

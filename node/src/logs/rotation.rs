@@ -9,6 +9,8 @@ use std::time::Duration;
 use client::View;
 use futures::StreamExt;
 use jiff::Timestamp;
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use seams::Tasks;
 use tokio::time::{sleep, timeout};
@@ -25,6 +27,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Short, because a hung container delays the next check of all others.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(10);
 const CONCURRENT_ROTATIONS: usize = 8;
+const SUFFIX_FORMAT: &str = "%Y%m%d-%H%M%S";
 
 /// Keeps logs within `log_max_bytes` and `log_max_files` until the agent stops.
 pub(crate) fn start_rotation(ctx: &Context, runtime: Arc<dyn Runtime>, pods: PodTable) {
@@ -74,21 +77,13 @@ async fn rotate(
     now: Timestamp,
     reopen: impl Future<Output = io::Result<()>>,
 ) -> io::Result<()> {
-    let rotated = PathBuf::from(format!(
-        "{}.{}",
-        log.display(),
-        now.strftime("%Y%m%d-%H%M%S")
-    ));
-    let paths = || (log.to_path_buf(), rotated.clone());
     let (max_bytes, max_files) = (config.log_max_bytes, config.log_max_files);
-
-    let (from, to) = paths();
-    let step = move || rename_if_full(&from, &to, max_bytes);
-    if !tasks.blocking(step).await? {
+    let (from, log) = (log.to_path_buf(), log.to_path_buf());
+    let step = move || rename_if_full(&from, now, max_bytes);
+    let Some(rotated) = tasks.blocking(step).await? else {
         return Ok(());
-    }
+    };
     let reopened = reopen.await;
-    let (log, rotated) = paths();
     let step = move || match reopened {
         Ok(()) => remove_oldest(&log, max_files),
         Err(error) => {
@@ -100,14 +95,31 @@ async fn rotate(
     tasks.blocking(step).await
 }
 
-/// Returns whether the runtime must reopen the log. That includes a missing log: it was deleted, or
-/// the agent stopped in the middle of a rotation.
-fn rename_if_full(log: &Path, rotated: &Path, max_bytes: u64) -> io::Result<bool> {
-    match if_exists(fs::metadata(log))? {
-        Some(metadata) if metadata.len() < max_bytes => Ok(false),
-        Some(_) => rename_new(log, rotated).map(|()| true),
-        None => Ok(true),
+/// Returns the rotated path if the runtime must reopen the log. That includes a missing log: it was
+/// deleted, or the agent stopped in the middle of a rotation.
+fn rename_if_full(log: &Path, now: Timestamp, max_bytes: u64) -> io::Result<Option<PathBuf>> {
+    if if_exists(fs::metadata(log))?.is_some_and(|metadata| metadata.len() < max_bytes) {
+        return Ok(None);
     }
+    let rotated = next_path(log, now)?;
+    if_exists(rename_new(log, &rotated))?;
+    Ok(Some(rotated))
+}
+
+/// Names order the copies, so a new one follows all others even if the clock was set back.
+fn next_path(log: &Path, now: Timestamp) -> io::Result<PathBuf> {
+    let prefix = format!("{}.", log.display());
+    let second_after = |path: &PathBuf| {
+        // The kubelet appends `.gz`.
+        let suffix = path.to_str()?.strip_prefix(&prefix)?.split('.').next()?;
+        let time = DateTime::strptime(SUFFIX_FORMAT, suffix).ok()?;
+        time.checked_add(Duration::from_secs(1)).ok()
+    };
+    let time = rotated_files(log)?
+        .iter()
+        .filter_map(second_after)
+        .fold(Offset::UTC.to_datetime(now), Ord::max);
+    Ok(format!("{prefix}{}", time.strftime(SUFFIX_FORMAT)).into())
 }
 
 /// Renames without replacing a file.
@@ -217,5 +229,16 @@ mod tests {
         let log = dir.path().join("0.log");
         rotate_at(&log, 0, true).await.unwrap();
         assert_eq!(contents(&log), [""]);
+    }
+
+    #[tokio::test]
+    async fn the_newest_copies_are_kept_when_the_clock_is_set_back() {
+        let dir = tempfile::tempdir().unwrap();
+        let log = dir.path().join("0.log");
+        for (second, text) in [(900, "1111"), (910, "2222"), (5, "3333"), (5, "4444")] {
+            fs::write(&log, text).unwrap();
+            rotate_at(&log, second, true).await.unwrap();
+        }
+        assert_eq!(contents(&log), ["3333", "4444", ""]);
     }
 }

@@ -15,6 +15,7 @@ use super::plan::{self, Projection};
 use super::set_up::CONCURRENCY;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, atomic_writer, tokens};
+use crate::clock::uptime;
 use crate::files;
 use crate::objects::require;
 use crate::spec::PodExt;
@@ -94,8 +95,9 @@ impl Volumes {
         let old = lock(&state.record).tokens.get(&key).cloned();
         let now = self.ctx.now().as_second();
         let generation = self.ctx.config.keys().generation;
-        let is_current =
-            |token: &&tokens::Token| now < token.renew_at && token.generation == generation;
+        let is_current = |token: &&tokens::Token| {
+            !token.until_renewal(now, uptime()).is_zero() && token.generation == generation
+        };
         if let Some(token) = old.as_ref().filter(is_current) {
             return Ok(token.value.clone());
         }
@@ -145,10 +147,9 @@ impl Volumes {
             .tokens
             .values()
             .map(|token| match token.generation == generation {
-                true => token.renew_at - now,
-                false => 0,
+                true => token.until_renewal(now, uptime()),
+                false => Duration::ZERO,
             });
-        let waits = waits.map(|seconds| Duration::from_secs(seconds.max(0).unsigned_abs()));
         waits.fold(MAX_WAIT, Duration::min)
     }
 

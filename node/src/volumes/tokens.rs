@@ -1,5 +1,7 @@
 //! Service account tokens that are bound to a pod, and the time to renew them.
 
+use std::time::Duration;
+
 use client::View;
 use k8s_openapi::api::authentication::v1::{BoundObjectReference, TokenRequest, TokenRequestSpec};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccount, ServiceAccountTokenProjection};
@@ -8,6 +10,7 @@ use kube::api::PostParams;
 use serde::{Deserialize, Serialize};
 
 use super::{Cause, requests};
+use crate::clock::uptime;
 use crate::context::Context;
 use crate::spec::PodExt;
 
@@ -24,9 +27,22 @@ pub(super) struct Token {
     pub(super) value: String,
     /// Seconds since the epoch.
     pub(super) renew_at: i64,
+    /// The same moment as an uptime. Tokens are kept on a tmpfs, so it is of this boot.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    renew_at_uptime: Option<Duration>,
     /// The generation of the cluster's keys when it was requested.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) generation: String,
+}
+
+impl Token {
+    /// The earlier of both clocks counts: the wall clock may be set back, and the uptime stops
+    /// while a virtual machine is paused.
+    pub(super) fn until_renewal(&self, now: i64, uptime: Duration) -> Duration {
+        let by_wall = Duration::from_secs((self.renew_at - now).max(0).unsigned_abs());
+        self.renew_at_uptime
+            .map_or(by_wall, |at| at.saturating_sub(uptime).min(by_wall))
+    }
 }
 
 /// Projections of one pod with the same key share a token.
@@ -78,10 +94,11 @@ pub(super) async fn request(
     // The server may grant less than was requested. A slow local clock must not extend the life.
     let lifetime = lifetime(source).min(expiry.0.as_second() - now);
     let jitter = ctx.seams.rng.below(JITTER_SECONDS).cast_signed();
-    let renew_at = now + renewal_age(lifetime) - jitter;
+    let age = renewal_age(lifetime) - jitter;
     Ok(Token {
         value,
-        renew_at,
+        renew_at: now + age,
+        renew_at_uptime: Some(uptime() + Duration::from_secs(age.unsigned_abs())),
         generation,
     })
 }
@@ -95,6 +112,25 @@ mod tests {
         assert_eq!(
             [600, 3600, 1 << 32, -5].map(renewal_age),
             [480, 2880, 86_400, 60]
+        );
+    }
+
+    #[test]
+    fn a_token_is_due_by_either_clock() {
+        let token = Token {
+            value: String::new(),
+            renew_at: 9000,
+            renew_at_uptime: Some(Duration::from_secs(500)),
+            generation: String::new(),
+        };
+        let left = |(now, uptime)| {
+            token
+                .until_renewal(now, Duration::from_secs(uptime))
+                .as_secs()
+        };
+        assert_eq!(
+            [(8900, 400), (0, 400), (0, 501), (9001, 400)].map(left),
+            [100, 100, 0, 0]
         );
     }
 }
