@@ -21,7 +21,7 @@ use api::values::go::quote;
 use client::EventType;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Secret};
 use seams::lock;
-use tokio::sync::Semaphore;
+use tokio::sync::{Notify, Semaphore};
 use tokio::time::Instant;
 
 use crate::checkpoint::Checkpoint;
@@ -91,6 +91,8 @@ struct State {
     backoff: Mutex<PullBackoff>,
     usage: Mutex<Usage>,
     records: Checkpoint<PullRecords>,
+    /// A pull is about to record an intent.
+    new_intent: Notify,
 }
 
 impl State {
@@ -101,6 +103,7 @@ impl State {
             image_locks: Mutex::default(),
             backoff: Mutex::default(),
             usage: Mutex::default(),
+            new_intent: Notify::new(),
             records: Checkpoint::new(ctx, "image-pulls"),
         })
     }
@@ -122,6 +125,7 @@ impl Images {
             state: State::new(ctx, credentials::node_config_paths(&ctx.config.root_dir)),
         };
         ctx.spawn("image gc", images.clone().run_gc());
+        ctx.spawn("image pull intents", images.clone().prune_intents());
         images
     }
 
@@ -173,10 +177,11 @@ impl Images {
         let Some(image) = status.map_err(|error| failed(error.to_string()))? else {
             return Ok(None);
         };
-        let (id, repository) = (image.id.clone(), reference.repository.clone());
+        let (found, repository) = (image.clone(), reference.repository.clone());
         let credentials = self.pod_credentials(request, reference);
         let records = &self.state.records;
-        let allowed = records.update(move |records| records.allows(&id, &repository, &credentials));
+        let allowed =
+            records.update(move |records| records.allows(&found, &repository, &credentials));
         if !allowed.await.map_err(|error| failed(error.to_string()))? {
             return Ok(None);
         }

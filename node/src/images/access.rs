@@ -7,6 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Deserialize, Serialize};
 
 use super::credentials::Credential;
+use super::usage::names;
+use crate::image_reference::Reference;
+use crate::runtime::cri;
 
 /// The bound on credentials per image and repository; others are verified by a pull every time.
 const MAX_CREDENTIALS: usize = 100;
@@ -25,15 +28,48 @@ struct Grant {
 pub(super) struct PullRecords {
     /// By image ID and repository.
     grants: BTreeMap<String, BTreeMap<String, Grant>>,
-    /// By repository, the number of pulls with Secrets whose outcome is not known. An interrupted
-    /// pull may leave an image without a grant, which must not pass for a preloaded one.
+    /// By normalized image name.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    intents: BTreeMap<String, Intent>,
+    /// The intents of earlier releases, which name only the repository.
     pending: BTreeMap<String, u32>,
 }
 
+/// Pulls of one name with Secrets whose outcome is not known. An interrupted pull may leave an
+/// image without a grant, which must not pass for a preloaded one.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Intent {
+    repository: String,
+    count: u32,
+    /// The repository's images before the first of these pulls.
+    earlier_ids: BTreeSet<String>,
+}
+
+impl Intent {
+    /// An image without tags was pulled by digest, or has lost its tag to a later pull.
+    fn may_have_pulled(&self, name: &str, image: &cri::Image) -> bool {
+        let is_untagged = image.repo_tags.is_empty() && is_from(image, &self.repository);
+        !self.earlier_ids.contains(&image.id)
+            && (is_untagged || names(image).any(|one| one.normalized() == name))
+    }
+}
+
+fn is_from(image: &cri::Image, repository: &str) -> bool {
+    names(image).any(|name| name.repository == repository)
+}
+
 impl PullRecords {
-    pub(super) fn allows(&self, id: &str, repository: &str, credentials: &[Credential]) -> bool {
-        let Some(grants) = self.grants.get(id) else {
-            return !self.pending.contains_key(repository);
+    pub(super) fn allows(
+        &self,
+        image: &cri::Image,
+        repository: &str,
+        credentials: &[Credential],
+    ) -> bool {
+        let Some(grants) = self.grants.get(&image.id) else {
+            let mut intents = self.intents.iter();
+            return !self.pending.contains_key(repository)
+                && !intents.any(|(name, intent)| intent.may_have_pulled(name, image));
         };
         let Some(grant) = grants.get(repository) else {
             return grants.values().all(|grant| grant.is_public);
@@ -46,14 +82,26 @@ impl PullRecords {
         grant.is_public || credentials.iter().any(is_known)
     }
 
-    pub(super) fn begin_pull(&mut self, repository: &str) {
-        *self.pending.entry(repository.into()).or_default() += 1;
+    pub(super) fn begin_pull(&mut self, reference: &Reference, present: &[cri::Image]) {
+        let earlier = present
+            .iter()
+            .filter(|image| is_from(image, &reference.repository));
+        let first = Intent {
+            repository: reference.repository.clone(),
+            count: 0,
+            earlier_ids: earlier.map(|image| image.id.clone()).collect(),
+        };
+        self.intents
+            .entry(reference.normalized())
+            .or_insert(first)
+            .count += 1;
     }
 
-    pub(super) fn end_pull(&mut self, repository: &str) {
-        if let Some(count @ 2..) = self.pending.remove(repository) {
-            self.pending.insert(repository.into(), count - 1);
+    pub(super) fn end_pull(&mut self, reference: &Reference) {
+        if let Some(intent) = self.intents.get_mut(&reference.normalized()) {
+            intent.count = intent.count.saturating_sub(1);
         }
+        self.intents.retain(|_, intent| intent.count > 0);
     }
 
     /// Records a successful pull; an anonymous one has no credential.
@@ -71,10 +119,17 @@ impl PullRecords {
         }
     }
 
-    /// Drops the records of images that are gone. No pull may be in progress.
-    pub(super) fn retain(&mut self, ids: &BTreeSet<String>, repositories: &BTreeSet<String>) {
-        self.grants.retain(|id, _| ids.contains(id));
-        self.pending.retain(|name, _| repositories.contains(name));
+    /// Drops the records that apply to no present image. No pull may be in progress.
+    pub(super) fn retain(&mut self, present: &[cri::Image]) {
+        self.grants
+            .retain(|id, _| present.iter().any(|image| image.id == *id));
+        self.intents.retain(|name, intent| {
+            present
+                .iter()
+                .any(|image| intent.may_have_pulled(name, image))
+        });
+        self.pending
+            .retain(|name, _| present.iter().any(|image| is_from(image, name)));
     }
 }
 
@@ -85,6 +140,15 @@ mod tests {
     use super::*;
 
     const REPOSITORY: &str = "a.example/x";
+
+    fn image(id: &str, tag: &str) -> cri::Image {
+        cri::Image {
+            id: id.into(),
+            repo_tags: Vec::from_iter((!tag.is_empty()).then(|| format!("{REPOSITORY}:{tag}"))),
+            repo_digests: vec![format!("{REPOSITORY}@sha256:{}", "0".repeat(64))],
+            ..Default::default()
+        }
+    }
 
     fn login(uid: &str, username: &str) -> Vec<Credential> {
         let mut keyring = Keyring::default();
@@ -97,32 +161,43 @@ mod tests {
     #[test]
     fn a_private_image_needs_the_same_secret_or_the_same_login() {
         let mut records = PullRecords::default();
-        assert!(records.allows("id", REPOSITORY, &[]));
+        assert!(records.allows(&image("id", "1"), REPOSITORY, &[]));
         records.grant("id", REPOSITORY, login("1", "alice").first());
-        assert!(records.allows("id", REPOSITORY, &login("1", "rotated")));
-        assert!(records.allows("id", REPOSITORY, &login("2", "alice")));
-        assert!(!records.allows("id", REPOSITORY, &login("2", "bob")));
-        assert!(!records.allows("id", REPOSITORY, &[]));
-        assert!(!records.allows("id", "b.example/alias", &[]));
+        assert!(records.allows(&image("id", "1"), REPOSITORY, &login("1", "rotated")));
+        assert!(records.allows(&image("id", "1"), REPOSITORY, &login("2", "alice")));
+        assert!(!records.allows(&image("id", "1"), REPOSITORY, &login("2", "bob")));
+        assert!(!records.allows(&image("id", "1"), REPOSITORY, &[]));
+        assert!(!records.allows(&image("id", "1"), "b.example/alias", &[]));
 
         records.grant("id", "b.example/alias", None);
-        assert!(!records.allows("id", REPOSITORY, &[]));
+        assert!(!records.allows(&image("id", "1"), REPOSITORY, &[]));
         records.grant("id", REPOSITORY, None);
-        assert!(records.allows("id", REPOSITORY, &[]));
+        assert!(records.allows(&image("id", "1"), REPOSITORY, &[]));
     }
 
     #[test]
-    fn an_unfinished_pull_does_not_make_an_image_public() {
+    fn an_unfinished_pull_restricts_only_what_it_may_have_pulled() {
+        let reference = Reference::parse("a.example/x:1").unwrap();
+        let preloaded = [image("same tag", "1"), image("by digest", "")];
         let mut records = PullRecords::default();
-        records.begin_pull(REPOSITORY);
-        records.begin_pull(REPOSITORY);
-        records.end_pull(REPOSITORY);
-        assert!(!records.allows("id", REPOSITORY, &[]));
-        assert!(records.allows("other", "a.example/other", &[]));
+        records.begin_pull(&reference, &preloaded);
+        records.begin_pull(&reference, &[image("pulled", "1")]);
+        records.end_pull(&reference);
+        records.retain(&[image("pulled", "1")]);
+        let allows = |image: &cri::Image| records.allows(image, REPOSITORY, &[]);
+        assert!(preloaded.iter().all(allows));
+        assert!(allows(&image("imported later", "2")));
+        assert!(!allows(&image("pulled", "1")));
+        assert!(!allows(&image("pulled", "")));
 
-        records.retain(&BTreeSet::new(), &[REPOSITORY.into()].into());
-        assert!(!records.allows("id", REPOSITORY, &[]));
-        records.retain(&BTreeSet::new(), &BTreeSet::new());
+        records.retain(&preloaded);
         assert_eq!(records, PullRecords::default());
+    }
+
+    #[test]
+    fn the_intent_of_an_earlier_release_still_restricts() {
+        let stored = br#"{"grants":{},"pending":{"a.example/x":1}}"#;
+        let records: PullRecords = client::from_slice(stored).unwrap();
+        assert!(!records.allows(&image("id", "1"), REPOSITORY, &[]));
     }
 }

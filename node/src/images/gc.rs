@@ -1,6 +1,5 @@
 //! Image garbage collection: by disk usage every five minutes, and on demand under disk pressure.
 
-use std::collections::BTreeSet;
 use std::io;
 use std::time::Duration;
 
@@ -15,6 +14,8 @@ use super::{Images, MAX_PARALLEL_PULLS};
 use crate::runtime::{RuntimeError, cri};
 
 const PERIOD: Duration = Duration::from_secs(300);
+/// The time that the runtime gets to end a cancelled pull.
+const CANCEL_DELAY: Duration = Duration::from_secs(2);
 
 #[derive(Debug, thiserror::Error)]
 enum GcError {
@@ -57,6 +58,22 @@ impl Images {
             };
             let recorder = &self.ctx.recorder;
             recorder.event(&node, EventType::Warning, reason, error.to_string());
+        }
+    }
+
+    /// Drops the intents of abandoned pulls ahead of the next collection, so that an image which
+    /// is then imported under the same name counts as preloaded.
+    pub(super) async fn prune_intents(self) {
+        let is_idle = || self.state.slots.available_permits() == MAX_PARALLEL_PULLS as usize;
+        loop {
+            let was_idle = is_idle();
+            sleep(CANCEL_DELAY).await;
+            if was_idle && is_idle() {
+                if let Err(error) = self.list_and_prune_records().await {
+                    warn!(%error, "cannot prune the image pull records");
+                }
+                self.state.new_intent.notified().await;
+            }
         }
     }
 
@@ -134,11 +151,9 @@ impl Images {
         let all_slots = self.state.slots.try_acquire_many(MAX_PARALLEL_PULLS);
         let images = self.runtime.list_images().await?;
         if all_slots.is_ok() {
-            let ids = images.iter().map(|image| image.id.clone()).collect();
-            let names = images.iter().flat_map(usage::names);
-            let repositories: BTreeSet<_> = names.map(|name| name.repository).collect();
+            let present = images.clone();
             let records = &self.state.records;
-            let pruned = records.update(move |records| records.retain(&ids, &repositories));
+            let pruned = records.update(move |records| records.retain(&present));
             if let Err(error) = pruned.await {
                 warn!(%error, "cannot prune the image pull records");
             }

@@ -106,18 +106,21 @@ impl Images {
         request: &ImageRequest<'_>,
         reference: &Reference,
     ) -> Result<cri::Image, String> {
-        let (records, repository) = (&self.state.records, reference.repository.clone());
+        let records = &self.state.records;
         let mut credentials = self.pod_credentials(request, reference);
         let has_secrets = !credentials.is_empty();
         credentials.extend(self.node_credentials(reference).await);
         if has_secrets {
-            let repository = repository.clone();
-            let begun = records.update(move |records| records.begin_pull(&repository));
+            let present = self.runtime.list_images().await;
+            let present = present.map_err(|error| error.to_string())?;
+            let reference = reference.clone();
+            self.state.new_intent.notify_one();
+            let begun = records.update(move |records| records.begin_pull(&reference, &present));
             let begun = begun.await;
             begun.map_err(|error| format!("cannot record the pull: {error}"))?;
         }
 
-        // Only a refused pull or a known image ID settles the pending record.
+        // Only a refused pull or a known image ID settles the intent.
         let pulled = self.try_credentials(request, reference, credentials);
         let pulled = timeout(PULL_TIMEOUT, pulled).await;
         let pulled = pulled.map_err(|_| format!("timed out after {}", in_millis(PULL_TIMEOUT)))?;
@@ -131,12 +134,13 @@ impl Images {
             }
             Err(message) => (Err(message), None),
         };
+        let reference = reference.clone();
         let recorded = records.update(move |records| {
             if has_secrets {
-                records.end_pull(&repository);
+                records.end_pull(&reference);
             }
             if let Some((id, credential)) = grant {
-                records.grant(&id, &repository, credential.as_ref());
+                records.grant(&id, &reference.repository, credential.as_ref());
             }
         });
         if let Err(error) = recorded.await {

@@ -226,3 +226,26 @@ async fn collection_frees_what_is_wanted_and_spares_needed_images() {
         ]
     );
 }
+
+#[tokio::test]
+async fn an_abandoned_pull_blocks_no_preloaded_image() {
+    let (fixture, stalled) = (Fixture::start().await, "private.example/app:stalled");
+    fixture.store.add(PRIVATE);
+    tokio::select! {
+        _ = fixture.ensure("a", stalled, "Always", &["alice"]) => panic!("the pull ended"),
+        _ = eventually("the pull", || async { fixture.pulls().pop() }) => {}
+    }
+    fixture.ensure("b", PRIVATE, "Never", &[]).await.unwrap();
+
+    fixture
+        .node
+        .ctx
+        .spawn("prune", fixture.images.clone().prune_intents());
+    eventually("the removal of the intent", || async {
+        let records = fixture.images.state.records.update(|all| all.clone()).await;
+        (records.unwrap() == PullRecords::default()).then_some(())
+    })
+    .await;
+    fixture.store.add(stalled);
+    fixture.ensure("b", stalled, "Never", &[]).await.unwrap();
+}

@@ -30,12 +30,12 @@ impl ImageStore {
         id
     }
 
-    /// Only `alice` may pull from `private.example`, and pulls from `stalled.example` never end.
+    /// Only `alice` may pull from `private.example`, and pulls of names with `stalled` never end.
     async fn pull(&self, request: cri::PullImageRequest) -> Result<String> {
         let name = request.image.unwrap().image;
         let user = request.auth.unwrap_or_default().username;
         lock(&self.pulls).push(format!("{user}@{name}"));
-        if name.starts_with("stalled.example/") {
+        if name.contains("stalled") {
             std::future::pending::<()>().await;
         }
         if name.starts_with("private.example/") && user != "alice" {
