@@ -1,4 +1,4 @@
-//! The resources of pods: their arithmetic ([`amounts`]), the values sent to the runtime
+//! The resources of pods: their arithmetic ([`amounts`], [`totals`]), the values sent to the runtime
 //! ([`values`]), the [`cgroups`] that enforce them, the eviction [`thresholds`], and the share of a [`master`].
 
 pub(crate) mod amounts;

@@ -104,7 +104,9 @@ impl Follower {
                 return Ok(chunk);
             }
             if let Some(file) = self.successor.take() {
-                lock(&self.source.reader).switch_to(file)?;
+                self.source
+                    .run(move |reader| reader.switch_to(file))
+                    .await?;
                 continue;
             }
             self.successor = self.source.run(|reader| reader.successor()).await?;

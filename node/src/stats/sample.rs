@@ -1,12 +1,14 @@
 //! One reading of the cgroup counters of the node, its pods and their containers.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerStatus, Pod};
 
 use super::network::{Interface, interfaces};
 use super::readable;
+use crate::clock::uptime;
 use crate::machine::Machine;
 use crate::pod_table::PodEntry;
 use crate::resources::cgroups::Hierarchy;
@@ -55,6 +57,7 @@ pub(crate) struct PodSample {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Sample {
     pub(crate) time: Timestamp,
+    uptime: Duration,
     /// Whether CPU rates are relative to a recent sample.
     pub(crate) has_baseline: bool,
     pub(crate) node: Group,
@@ -80,10 +83,14 @@ impl Sample {
         previous: Option<&Sample>,
         now: Timestamp,
     ) -> Self {
-        let previous = previous.filter(|one| now.duration_since(one.time) < BASELINE_MAX_AGE);
+        // The wall clock may have stepped since the previous sample.
+        let uptime = uptime();
+        let age = previous.map_or(Duration::ZERO, |one| uptime.saturating_sub(one.uptime));
+        let since = now.checked_sub(age).unwrap_or(now);
+        let previous = previous.filter(|_| now.duration_since(since) < BASELINE_MAX_AGE);
         let baseline = previous.into_iter().flat_map(|sample| {
             let groups = sample.groups();
-            groups.filter_map(|group| Some((&*group.path, (sample.time, group.cpu?.total))))
+            groups.filter_map(move |group| Some((&*group.path, (since, group.cpu?.total))))
         });
         let reader = Reader {
             files: &machine.hierarchy,
@@ -95,6 +102,7 @@ impl Sample {
         let own = own_cgroup(&own, machine.cgroup_v2).map(|path| reader.group(path, boot));
         Self {
             time: now,
+            uptime,
             has_baseline: previous.is_some(),
             node: reader.group("/", boot),
             all_pods: reader.group(all_pods, boot),
