@@ -200,6 +200,7 @@ async fn start_pods(
         admission,
         table,
     };
+    crate::shutdown::start(&ctx, services.table.clone(), workers.clone());
     ctx.spawn("pods", Manager::new(services, workers).run(static_pods));
     Ok(())
 }

@@ -13,6 +13,9 @@ use tokio::sync::watch;
 /// The resources that `system_reserved` may name.
 pub const RESERVABLE: [&str; 4] = ["cpu", "memory", "ephemeral-storage", "pid"];
 
+/// The priority of `system-cluster-critical`.
+pub const CRITICAL_PRIORITY: i32 = 2_000_000_000;
+
 /// The transport of pod traffic between nodes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum PodNetwork {
@@ -109,6 +112,9 @@ pub struct Config {
     pub image_gc_low_percent: u8,
     /// The cap of the restart back-off.
     pub max_restart_backoff: Duration,
+    /// The time that pods get at the machine's shutdown, by the lowest priority of their group.
+    /// Empty: the shutdown is not delayed.
+    pub shutdown_grace_periods: BTreeMap<i32, Duration>,
     /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
     pub allowed_unsafe_sysctls: Vec<String>,
     /// The size at which a container log is rotated.
@@ -186,6 +192,7 @@ impl Config {
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
             max_restart_backoff: Duration::from_secs(300),
+            shutdown_grace_periods: BTreeMap::new(),
             allowed_unsafe_sysctls: Vec::new(),
             log_max_bytes: 10 << 20,
             log_max_files: 5,

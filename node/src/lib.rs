@@ -8,6 +8,7 @@
 //! - `local_path`: the directories of provisioned volumes.
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
+//! - `shutdown`: graceful node shutdown.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - `metrics`: the counters and histograms that the parts update.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
@@ -59,6 +60,7 @@ mod resources;
 mod run_state;
 mod runtime;
 mod server;
+mod shutdown;
 mod spec;
 mod stats;
 #[cfg(test)]

@@ -33,6 +33,7 @@ pub(super) struct Facts {
     pub(super) node_ips: Vec<IpAddr>,
     pub(super) network: NetworkState,
     pub(super) health: Health,
+    pub(super) is_shutting_down: bool,
     pub(super) pressure: Pressure,
     pub(super) capabilities: Option<Arc<Capabilities>>,
     pub(super) images: Option<Arc<Vec<ContainerImage>>>,
@@ -135,6 +136,9 @@ impl Facts {
     }
 
     fn error(&self) -> Option<String> {
+        if self.is_shutting_down {
+            return Some("node is shutting down".into());
+        }
         match (&self.health.runtime_error, &self.health.network_error) {
             (Some(runtime), Some(network)) => Some(format!("[{runtime}, {network}]")),
             (runtime, network) => runtime.clone().or_else(|| network.clone()),

@@ -55,6 +55,7 @@ impl Reporter {
     pub(super) async fn run(mut self, verify: Arc<Notify>) {
         let node_changed = Arc::new(Notify::new());
         let _subscription = self.subscribe(node_changed.clone());
+        let mut shutdown = self.ctx.is_shutting_down.subscribe();
         let mut addresses = self.ctx.addresses.subscribe();
         let (mut backoff, mut must_read, mut is_failing) = (backoff(), true, false);
         loop {
@@ -86,6 +87,7 @@ impl Reporter {
                 () = changed(&mut self.inputs.annotations) => false,
                 () = changed(&mut self.images) => false,
                 () = changed(&mut addresses) => false,
+                () = changed(&mut shutdown) => false,
                 () = self.ctx.network_health.changed_from(&network) => false,
             };
         }
@@ -115,6 +117,7 @@ impl Reporter {
             node_ips: self.ctx.node_ips(),
             network: self.ctx.network_health.state(),
             machine: self.machine.clone(),
+            is_shutting_down: *self.ctx.is_shutting_down.borrow(),
             pressure: *self.inputs.pressure.borrow_and_update(),
             capabilities: self.inputs.capabilities.borrow_and_update().clone(),
             images: self.images.borrow_and_update().clone(),

@@ -209,6 +209,7 @@ async fn a_registered_node_is_complete_and_needs_no_further_write() {
         false
     );
     let facts = Facts {
+        is_shutting_down: false,
         config: agent.ctx.config.clone(),
         machine: Arc::new(machine()),
         node_ips: agent.ctx.node_ips(),

@@ -59,6 +59,17 @@ impl Admission {
     }
 
     fn try_admit(&self, pod: &Arc<Pod>, node: Option<&Node>) -> Result<(), Denial> {
+        // A rejection is final, and nothing would replace a static pod.
+        if *self.ctx.is_shutting_down.borrow() && !is_static(pod) {
+            let rejection = Rejection {
+                reason: "NodeShutdown".into(),
+                message: "Pod was rejected as the node is shutting down.".into(),
+            };
+            return Err(Denial {
+                rejection,
+                victims: Vec::new(),
+            });
+        }
         if let Some(message) = self.pressure.borrow().rejects(pod) {
             let reason = "Evicted".into();
             let (rejection, victims) = (Rejection { reason, message }, Vec::new());

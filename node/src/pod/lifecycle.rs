@@ -14,7 +14,7 @@ use super::resize::{self, Allocation};
 use super::roles::{self, Member, OnExit, Role};
 use crate::probes::Kind;
 use crate::runtime::cri::ContainerState;
-use crate::spec::PodExt;
+use crate::spec::{PodExt, is_static};
 
 /// The back-off of the second restart; the first has none.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
@@ -107,6 +107,34 @@ impl<'r> Transition<'r> {
         if let Some(phase) = phase {
             termination.phase = Some(phase.into());
         }
+    }
+
+    /// Ends the pod within `limit` because the machine shuts down. No controller replaces a static
+    /// pod, so it is only suspended.
+    pub(super) fn shut_down(&mut self, limit: Duration) {
+        let pod = self.record.pod.clone();
+        if is_static(&pod) && self.record.termination.is_none() {
+            self.record.is_suspended = true;
+            for member in roles::members(&pod) {
+                if let Some(run) = self.record.live_mut(member.name()) {
+                    run.must_restart |= member.policy(&pod) != "Never";
+                }
+            }
+        }
+        let failure = Failure {
+            reason: "Terminated".into(),
+            message: "Pod was terminated in response to imminent node shutdown.".into(),
+            is_disruption: true,
+        };
+        self.terminate(grace_period(self.record).min(limit), Some(failure), None);
+    }
+
+    /// Lets a suspended pod start again.
+    pub(super) fn resume(&mut self) {
+        self.record.termination = None;
+        self.record.is_suspended = false;
+        self.record.is_stopped = false;
+        self.record.is_released = false;
     }
 
     /// Takes in the runtime's state. `is_creating_sandbox` hides a sandbox that is half set up.

@@ -54,6 +54,9 @@ pub(super) struct Record {
     /// Containers are being killed for a `RestartAllContainers` rule.
     pub(super) is_restarting_all: bool,
     pub(super) termination: Option<Termination>,
+    /// A static pod was stopped for the machine's shutdown, and runs again afterwards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_suspended: bool,
     /// Admission failed; `termination` has the reason.
     pub(super) is_rejected: bool,
     /// All containers and sandboxes have stopped for good.
@@ -175,6 +178,7 @@ impl Record {
             containers: containers.collect(),
             is_restarting_all: false,
             termination: None,
+            is_suspended: false,
             is_rejected: false,
             is_stopped: false,
             is_released: false,

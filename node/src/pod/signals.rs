@@ -60,6 +60,8 @@ pub(super) struct Mail {
     pub(super) verdicts: BTreeMap<(RunId, Kind), bool>,
     /// The grace period and the cause.
     pub(super) eviction: Option<(Duration, Failure)>,
+    /// The machine shuts down, which limits the grace period to this.
+    pub(super) shutdown: Option<Duration>,
 }
 
 #[derive(Debug, Default)]
@@ -68,6 +70,10 @@ pub(super) struct Signals {
     wake: Notify,
     /// Whether the pod has stopped for good.
     pub(super) is_stopped: watch::Sender<bool>,
+    /// Whether its volumes are unmounted too.
+    pub(super) is_released: watch::Sender<bool>,
+    /// Whether its terminal status is yet to be written, as long as the API accepts writes.
+    pub(super) is_unreported: watch::Sender<bool>,
 }
 
 impl Signals {
@@ -93,6 +99,10 @@ impl Signals {
 
     pub(super) fn evict(&self, grace: Duration, failure: Failure) {
         self.post(|mail| mail.eviction = Some((grace, failure)));
+    }
+
+    pub(super) fn shut_down(&self, limit: Duration) {
+        self.post(|mail| mail.shutdown = Some(limit));
     }
 
     pub(super) fn take(&self) -> Mail {

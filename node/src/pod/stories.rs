@@ -4,4 +4,5 @@ mod clock;
 mod ending;
 mod faults;
 mod running;
+mod shutdown;
 mod world;

@@ -51,7 +51,10 @@ impl Worker {
     pub(super) fn new(services: Arc<Services>, signals: Arc<Signals>, record: Record) -> Self {
         let (reports, receiver) = watch::channel(None);
         let ctx = &services.ctx;
-        ctx.spawn("pod status", writer::run(ctx.clone(), receiver));
+        ctx.spawn(
+            "pod status",
+            writer::run(ctx.clone(), receiver, signals.is_unreported.clone()),
+        );
         Self {
             services,
             signals,
@@ -165,6 +168,11 @@ impl Worker {
     fn take_in(&mut self, mail: Mail) {
         if let Source::Present { pod, .. } = &mail.source {
             self.take_spec(pod);
+            let is_shutting_down = *self.services.ctx.is_shutting_down.borrow();
+            if self.record.is_suspended && self.record.is_released && !is_shutting_down {
+                self.is_prepared = false;
+                self.change(|next| next.resume());
+            }
         }
         let (grace, is_stale) = (grace_period(&self.record), self.is_stale);
         let is_static = is_static(&self.record.pod);
@@ -185,6 +193,9 @@ impl Worker {
             }
             if let Some((grace, failure)) = mail.eviction {
                 next.terminate(grace, Some(failure), None);
+            }
+            if let Some(limit) = mail.shutdown {
+                next.shut_down(limit);
             }
             for ((run, kind), passed) in mail.verdicts {
                 next.probed(&run.container, &run.id, kind, passed);
@@ -406,7 +417,10 @@ impl Worker {
             });
         }
         self.signals.is_stopped.send_replace(record.is_stopped);
-        let report = source.stored().map(|stored| Report {
+        self.signals.is_released.send_replace(record.is_released);
+        // A mirror pod must not leave a terminal phase, so it never shows a suspension.
+        let stored = source.stored().filter(|_| !record.is_suspended);
+        let report = stored.map(|stored| Report {
             stored: stored.clone(),
             own: record.pod.clone(),
             may_delete: record.is_released && mirror.is_none(),

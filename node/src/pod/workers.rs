@@ -46,8 +46,23 @@ impl Workers {
         let _ = signals.is_stopped.subscribe().wait_for(|is| *is).await;
     }
 
+    /// Stops a pod for the machine's shutdown. Returns once its volumes are unmounted.
+    pub(crate) async fn shut_down(&self, uid: &str, grace_limit: Duration) {
+        if let Some(signals) = self.signals(uid) {
+            signals.shut_down(grace_limit);
+            let _ = signals.is_released.subscribe().wait_for(|is| *is).await;
+        }
+    }
+
+    /// Returns once the API has a pod's terminal status, or has failed to take it.
+    pub(crate) async fn reported(&self, uid: &str) {
+        if let Some(signals) = self.signals(uid) {
+            let _ = signals.is_unreported.subscribe().wait_for(|is| !is).await;
+        }
+    }
+
     /// Makes every worker read the runtime and renew its status.
-    pub(super) fn observe_again(&self) {
+    pub(crate) fn observe_again(&self) {
         for handle in lock(&self.0).values() {
             handle.signals.runtime_changed();
         }

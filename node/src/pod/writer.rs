@@ -12,6 +12,7 @@ use seams::Backoff;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
+use super::record::terminal_phase;
 use super::status_patch;
 use crate::context::Context;
 
@@ -36,11 +37,16 @@ struct Written {
 }
 
 /// Runs until the sender is dropped.
-pub(super) async fn run(ctx: Context, mut reports: watch::Receiver<Option<Report>>) {
+pub(super) async fn run(
+    ctx: Context,
+    mut reports: watch::Receiver<Option<Report>>,
+    is_unreported: watch::Sender<bool>,
+) {
     let mut backoff = Backoff::new(MIN_RETRY, MAX_RETRY);
     let (mut written, mut seen) = (None, 0);
     loop {
         let report = reports.borrow_and_update().clone();
+        is_unreported.send_replace(report.is_some());
         if let Some(report) = report {
             // Only a restore lowers a version, and it undoes the last write too.
             if report.stored.version() < seen {
@@ -56,6 +62,8 @@ pub(super) async fn run(ctx: Context, mut reports: watch::Receiver<Option<Report
             if let Some(error) = error {
                 let pod = client::Key::of(&*report.stored);
                 let delay = backoff.next(&*ctx.seams.rng);
+                // One failure may be a lost connection; after more, a shutdown does not wait.
+                is_unreported.send_replace(delay <= 2 * MIN_RETRY);
                 if delay >= MAX_RETRY / 2 {
                     tracing::warn!(%pod, error, "cannot update the pod's status; retrying");
                 }
@@ -66,6 +74,7 @@ pub(super) async fn run(ctx: Context, mut reports: watch::Receiver<Option<Report
                 continue;
             }
             backoff.reset();
+            is_unreported.send_replace(terminal_phase(&report.own).is_none());
         }
         if reports.changed().await.is_err() {
             return;

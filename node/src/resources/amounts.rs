@@ -9,6 +9,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use super::totals::{Side, Totals};
+use crate::config::CRITICAL_PRIORITY;
 use crate::context::Amounts;
 use crate::spec::{PodExt, is_static};
 
@@ -18,9 +19,6 @@ pub(crate) const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 pub(crate) const PODS: &str = "pods";
 /// The prefix of huge page resources; the page size follows.
 pub(crate) const HUGEPAGES: &str = "hugepages-";
-
-/// The priority of `system-cluster-critical`.
-const CRITICAL_PRIORITY: i32 = 2_000_000_000;
 
 /// A quality of service class.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

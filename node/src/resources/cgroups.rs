@@ -3,7 +3,7 @@
 
 mod hierarchy;
 mod names;
-mod systemd;
+pub(crate) mod systemd;
 #[cfg(test)]
 mod tests;
 pub(crate) mod usage;

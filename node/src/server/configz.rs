@@ -47,6 +47,10 @@ pub(super) fn render(config: &Config) -> Value {
         "clusterDNS": config.cluster_dns,
         "resolvConf": config.resolv_conf.to_string_lossy(),
     });
+    let periods = config.shutdown_grace_periods.iter().map(|(priority, period)| {
+json!({ "priority": priority, "shutdownGracePeriodSeconds": period.as_secs() })
+});
+    settings["shutdownGracePeriodByPodPriority"] = periods.collect();
     if let Some(settings) = settings.as_object_mut() {
         settings.retain(|_, value| !value.is_null());
     }

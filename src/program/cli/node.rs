@@ -118,6 +118,15 @@ struct AgentFlags {
     /// The cap of the container restart back-off [default: 5m]
     #[arg(long, value_name = "TIME", help_heading = "Real node")]
     max_container_restart_period: Option<String>,
+    /// The time that pods get to stop when the machine shuts down; 0 turns that off [default: 0]
+    #[arg(long, value_name = "TIME", help_heading = "Real node")]
+    shutdown_grace_period: Option<String>,
+    /// The last part of it, which is for critical pods [default: 0]
+    #[arg(long, value_name = "TIME", help_heading = "Real node")]
+    shutdown_grace_period_critical_pods: Option<String>,
+    /// Instead of those two, the time of each group of pods, by its lowest priority [default: none]
+    #[arg(long, value_name = "PRIORITY=TIME,...", help_heading = "Real node")]
+    shutdown_grace_period_by_pod_priority: Vec<String>,
     /// Unsafe sysctls that pods may set; a trailing * matches a prefix [default: none]
     #[arg(long, value_name = "NAME,...", help_heading = "Real node")]
     allowed_unsafe_sysctls: Vec<String>,

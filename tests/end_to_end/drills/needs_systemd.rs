@@ -3,5 +3,6 @@
 mod isolation;
 mod lifecycle;
 mod master_nodes;
+mod shutdown;
 mod units;
 mod webhook;

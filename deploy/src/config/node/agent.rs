@@ -51,6 +51,15 @@ pub struct AgentConfig {
     /// The cap of the restart back-off.
     #[serde(with = "text")]
     pub max_container_restart_period: Span,
+    /// The time that pods get to stop when the machine shuts down; 0 turns that off.
+    #[serde(with = "text")]
+    pub shutdown_grace_period: Span,
+    /// The last part of it, which is for critical pods.
+    #[serde(with = "text")]
+    pub shutdown_grace_period_critical_pods: Span,
+    /// Instead of those two, the time of each group of pods, as `PRIORITY=TIME`.
+    #[serde(with = "texts")]
+    pub shutdown_grace_period_by_pod_priority: Vec<Label>,
     /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
     #[serde(with = "texts")]
     pub allowed_unsafe_sysctls: Vec<String>,
@@ -122,6 +131,9 @@ impl Default for AgentConfig {
             image_gc_high_threshold: 85,
             image_gc_low_threshold: 80,
             max_container_restart_period: Span::from_millis(300_000),
+            shutdown_grace_period: Span::from_millis(0),
+            shutdown_grace_period_critical_pods: Span::from_millis(0),
+            shutdown_grace_period_by_pod_priority: Vec::new(),
             allowed_unsafe_sysctls: Vec::new(),
             container_log_max_size: ByteSize::mib(10),
             container_log_max_files: 5,
@@ -195,6 +207,22 @@ impl AgentConfig {
                 "max-container-restart-period",
                 self.max_container_restart_period >= Span::from_millis(1_000),
                 "use 1s or more",
+            ),
+            (
+                "shutdown-grace-period",
+                self.shutdown_grace_period.0.subsec_nanos() == 0,
+                "use whole seconds, such as 30s",
+            ),
+            (
+                "shutdown-grace-period-critical-pods",
+                self.shutdown_grace_period_critical_pods <= self.shutdown_grace_period,
+                "use at most shutdown-grace-period, of which it is a part",
+            ),
+            (
+                "shutdown-grace-period-by-pod-priority",
+                self.shutdown_grace_period_by_pod_priority.is_empty()
+                    || self.shutdown_grace_period.0.is_zero(),
+                "set either this or shutdown-grace-period",
             ),
             (
                 "container-log-max-size",

@@ -97,7 +97,14 @@ pub(super) async fn stop(slice: &str) -> Result<()> {
     .await
 }
 
-async fn with_deadline(operation: impl Future<Output = Result<()>>) -> Result<()> {
+/// Sends SIGHUP to the main process of a unit.
+pub(crate) async fn hang_up(bus: &Connection, unit: &str) -> Result<()> {
+    let body = (unit, "main", rustix::process::Signal::HUP.as_raw());
+    let kill = bus.call_method(SERVICE, MANAGER_PATH, MANAGER, "KillUnit", &body);
+    with_deadline(kill).await.map(drop)
+}
+
+pub(crate) async fn with_deadline<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
     let result = timeout(OPERATION_TIMEOUT, operation).await;
     result.unwrap_or_else(|_| Err(Error::Failure("timed out".into())))
 }

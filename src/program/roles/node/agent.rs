@@ -3,12 +3,13 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::path::Path;
+use std::time::Duration;
 
 use anyhow::{Context, Result};
 use api::values::Quantity;
 use client::remote::{self, Source};
 use deploy::config::{ConfigError, Label, NodeConfig, values};
-use node::config::{Config, PodNetwork, RESERVABLE};
+use node::config::{CRITICAL_PRIORITY, Config, PodNetwork, RESERVABLE};
 use seams::Disk;
 
 use super::{read, taint};
@@ -55,6 +56,10 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         image_gc_high_percent: agent.image_gc_high_threshold,
         image_gc_low_percent: agent.image_gc_low_threshold,
         max_restart_backoff: agent.max_container_restart_period.0,
+        shutdown_grace_periods: read(
+            "shutdown-grace-period-by-pod-priority",
+            shutdown_periods(settings),
+        )?,
         allowed_unsafe_sysctls: agent.allowed_unsafe_sysctls,
         log_max_bytes: agent.container_log_max_size.0,
         log_max_files: agent.container_log_max_files,
@@ -133,6 +138,36 @@ fn threshold(text: &str) -> Result<(String, String), String> {
     Ok((signal.into(), amount.into()))
 }
 
+fn shutdown_periods(settings: &NodeConfig) -> Result<BTreeMap<i32, Duration>, String> {
+    let agent = &settings.agent;
+    let (total, critical) = (
+        agent.shutdown_grace_period.0,
+        agent.shutdown_grace_period_critical_pods.0,
+    );
+    if !total.is_zero() {
+        return Ok([
+            (0, total.saturating_sub(critical)),
+            (CRITICAL_PRIORITY, critical),
+        ]
+        .into());
+    }
+    let group = |label: &Label| {
+        // A bare number would count as milliseconds.
+        let has_unit = label.value.ends_with(char::is_alphabetic);
+        match (label.key.parse(), label.value.parse::<values::Span>()) {
+            (Ok(priority), Ok(period)) if has_unit => Ok((priority, period.0)),
+            _ => Err(format!(
+                "`{label}` is not a priority and a time, such as 1000=30s"
+            )),
+        }
+    };
+    agent
+        .shutdown_grace_period_by_pod_priority
+        .iter()
+        .map(group)
+        .collect()
+}
+
 fn stub_domains(pairs: &[Label]) -> Result<BTreeMap<String, Vec<IpAddr>>, String> {
     let mut domains = BTreeMap::<_, Vec<_>>::new();
     for Label { key, value } in pairs {
@@ -199,10 +234,28 @@ mod tests {
             ("dns-stub-domains", "corp=ns.example"),
             ("node-ip", "192.0.2.1,192.0.2.2"),
             ("root-dir", "relative"),
+            ("shutdown-grace-period", "500ms"),
+            ("shutdown-grace-period-critical-pods", "1s"),
+            ("shutdown-grace-period-by-pod-priority", "0=30"),
+            ("shutdown-grace-period-by-pod-priority", "high=30s"),
             ("hollow", "1"),
         ] {
             let error = from_flags(&[(key, value)]).unwrap_err().to_string();
             assert!(error.contains(&format!("{key}: ")), "{error}");
         }
+    }
+
+    #[test]
+    fn critical_pods_get_the_last_part_of_the_shutdown_grace_period() {
+        let split = [
+            ("shutdown-grace-period", "30s"),
+            ("shutdown-grace-period-critical-pods", "10s"),
+        ];
+        let groups = (
+            "shutdown-grace-period-by-pod-priority",
+            "2000000000=10s,0=20s",
+        );
+        assert_eq!(from_flags(&split).unwrap(), from_flags(&[groups]).unwrap());
+        from_flags(&[split[0], groups]).unwrap_err();
     }
 }

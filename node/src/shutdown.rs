@@ -1,0 +1,112 @@
+//! Graceful node shutdown: delays the machine's power-off or reboot until its pods have stopped.
+//!
+//! `logind` holds the inhibitor lock, and `stages` stops the pods. Stopping the agent alone stops no pod.
+
+mod logind;
+pub(crate) mod stages;
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use client::EventType;
+use seams::Backoff;
+use tokio::time::sleep;
+
+use crate::context::Context;
+use crate::pod::Workers;
+use crate::pod_table::PodTable;
+use logind::{Logind, LogindError};
+use stages::Stages;
+
+const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
+const FAILED: &str = "NodeShutdownSetupFailed";
+
+struct Monitor {
+    ctx: Context,
+    table: PodTable,
+    workers: Workers,
+    backoff: Backoff,
+}
+
+/// Does nothing unless a grace period is set.
+pub(crate) fn start(ctx: &Context, table: PodTable, workers: Workers) {
+    if !ctx.config.shutdown_grace_periods.is_empty() {
+        let monitor = Monitor {
+            ctx: ctx.clone(),
+            table,
+            workers,
+            backoff: RETRY,
+        };
+        ctx.spawn("node shutdown", monitor.run());
+    }
+}
+
+impl Monitor {
+    async fn run(mut self) {
+        loop {
+            let Err(error) = self.follow().await;
+            // The bus stops with the machine.
+            if !*self.ctx.is_shutting_down.borrow() {
+                self.warn(format!(
+                    "Pods will not be stopped before a shutdown: {error}"
+                ));
+            }
+            sleep(self.backoff.next(&*self.ctx.seams.rng)).await;
+        }
+    }
+
+    async fn follow(&mut self) -> Result<Infallible, LogindError> {
+        let mut logind = Logind::connect().await?;
+        let stages = self.negotiate(&logind).await?;
+        loop {
+            // logind grants no lock once a shutdown has begun.
+            let mut lock = None;
+            if !logind.is_shutting_down().await? {
+                self.announce(false);
+                lock = Some(logind.inhibit().await?);
+                self.backoff.reset();
+                logind.shutdown_begun().await?;
+            }
+            self.announce(true);
+            let stop_pods = async {
+                stages.run(&self.ctx, &self.table, &self.workers).await;
+                tracing::info!("letting the machine shut down");
+                drop(lock);
+            };
+            tokio::select! {
+                () = stop_pods => logind.shutdown_cancelled().await?,
+                Ok(()) = logind.shutdown_cancelled() => {}
+            }
+        }
+    }
+
+    /// The configured stages, shortened if logind does not wait that long.
+    async fn negotiate(&self, logind: &Logind) -> Result<Stages, LogindError> {
+        let stages = Stages(self.ctx.config.shutdown_grace_periods.clone());
+        let wanted = stages.total();
+        let granted = logind.raise_delay(&self.ctx.tasks, wanted).await?;
+        if granted < wanted {
+            self.warn(format!("systemd-logind delays a shutdown by {granted:?}, not {wanted:?}; raise InhibitDelayMaxSec"));
+        }
+        Ok(stages.within(granted))
+    }
+
+    fn announce(&self, is_shutting_down: bool) {
+        if self.ctx.is_shutting_down.send_replace(is_shutting_down) == is_shutting_down {
+            return;
+        }
+        let message = match is_shutting_down {
+            true => "The machine is shutting down; stopping its pods",
+            false => "The shutdown was cancelled",
+        };
+        tracing::info!("{message}");
+        self.ctx
+            .node_event(EventType::Normal, "Shutdown", String::from(message));
+        self.workers.observe_again();
+    }
+
+    fn warn(&self, message: String) {
+        tracing::warn!("{message}");
+        self.ctx.node_event(EventType::Warning, FAILED, message);
+    }
+}
