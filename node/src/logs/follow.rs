@@ -68,7 +68,10 @@ struct Source {
 }
 
 impl Source {
-    async fn run<T: Send + 'static>(&self, work: fn(&mut Reader) -> T) -> T {
+    async fn run<T: Send + 'static>(
+        &self,
+        work: impl FnOnce(&mut Reader) -> T + Send + 'static,
+    ) -> T {
         let reader = self.reader.clone();
         self.tasks.blocking(move || work(&mut lock(&reader))).await
     }

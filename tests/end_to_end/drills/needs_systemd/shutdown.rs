@@ -29,9 +29,9 @@ fn soak_pods_stop_before_the_machine_does() {
         ];
         let join = m1.sh("trireme token create");
         node.sh(&format!(
-            "{} --start --set {}",
+            "{} --start --node-set {}",
             join.trim(),
-            settings.join(" --set ")
+            settings.join(" --node-set ")
         ));
         let kubectl = m1.kubectl();
         let run = |name, class| {
