@@ -46,6 +46,7 @@ fn rule(key: &str) -> Option<BareNumber> {
         "corrupt-check-time" | "etcd-compaction-interval" | "node-status-report-frequency" => {
             Millis(5 * SECOND, "5m")
         }
+        "shutdown-grace-period" | "shutdown-grace-period-critical-pods" => Millis(SECOND, "30s"),
         "backup-interval" => Millis(MINUTE, "12h"),
         "backup-history" => Millis(MINUTE, "7d"),
         "cluster-signing-duration" => Millis(10 * MINUTE, "365d"),

@@ -210,8 +210,9 @@ impl AgentConfig {
             ),
             (
                 "shutdown-grace-period",
-                self.shutdown_grace_period.0.subsec_nanos() == 0,
-                "use whole seconds, such as 30s",
+                self.shutdown_grace_period.0.is_zero()
+                    || self.shutdown_grace_period >= Span::from_millis(1_000),
+                "use 0, or 1s or more",
             ),
             (
                 "shutdown-grace-period-critical-pods",
