@@ -17,6 +17,8 @@ pub(crate) struct PodEntry {
     pub(crate) sandbox_id: Option<String>,
     /// Whether it holds resources: it was admitted, and its containers have not all stopped for good.
     pub(crate) is_active: bool,
+    /// Whether the node has evicted it; it may still be stopping.
+    pub(crate) is_evicted: bool,
     /// For a static pod, the UID of its mirror pod.
     pub(crate) mirror_uid: Option<String>,
 }

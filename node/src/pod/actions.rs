@@ -40,6 +40,8 @@ pub(super) enum Outcome {
     Failed,
     StartFailed(HostError),
     HookFailed,
+    /// The process has ended, and the runtime still reports it as running.
+    ExitUnreported,
     Resized(Allocation, Option<String>),
 }
 
@@ -90,7 +92,7 @@ impl Job {
             }
             Action::Probe(run, kind) => self.probe(run, *kind).await,
             Action::AwaitExit(run) => match self.await_exit(&run.id).await {
-                Some(()) => Outcome::Done,
+                Some(outcome) => outcome,
                 // The relist finds the exit.
                 None => std::future::pending().await,
             },
@@ -110,7 +112,14 @@ impl Job {
             Action::RemoveSandbox { id } => {
                 self.cleaned("sandbox", runtime.remove_sandbox(id).await)
             }
-            Action::Release => self.cleaned("volumes and cgroup", host.release(pod.uid()).await),
+            Action::Release => {
+                match self.cleaned("volumes and cgroup", host.release(pod.uid()).await) {
+                    Outcome::Done if self.record.is_evicted() => {
+                        self.cleaned("directories", host.purge(pod.uid()).await)
+                    }
+                    outcome => outcome,
+                }
+            }
             Action::Purge => match self.cleaned("directories", host.purge(pod.uid()).await) {
                 Outcome::Done => self.cleaned("record", record_file::remove(ctx, pod.uid()).await),
                 failed => failed,
@@ -348,7 +357,7 @@ impl Job {
     }
 
     /// Waits on a pidfd of the container's process. `None` if the exit cannot be seen this way.
-    async fn await_exit(&self, id: &str) -> Option<()> {
+    async fn await_exit(&self, id: &str) -> Option<Outcome> {
         let runtime = &self.services.runtime;
         let pid = {
             let info = runtime.container_status(id, true).await.ok()?.info;
@@ -359,6 +368,7 @@ impl Job {
             serde_json::from_str::<Info>(info.get("info")?).ok()?.pid
         };
         let descriptor = Pid::from_raw(pid.max(0)).map(|pid| pidfd_open(pid, PidfdFlags::NONBLOCK));
+        let is_watched = matches!(descriptor, Some(Ok(_)));
         if let Some(Ok(descriptor)) = descriptor {
             // A pipe is tokio's only safe wrapper for the readiness of an arbitrary descriptor.
             let exit = pipe::Receiver::from_owned_fd_unchecked(descriptor).ok()?;
@@ -367,11 +377,11 @@ impl Job {
         for _ in 0..EXIT_POLLS {
             let status = runtime.container_status(id, false).await.ok()?.status?;
             if status.state() == cri::ContainerState::ContainerExited {
-                return Some(());
+                return Some(Outcome::Done);
             }
             sleep(EXIT_POLL).await;
         }
-        None
+        is_watched.then_some(Outcome::ExitUnreported)
     }
 
     async fn resize(&self) -> Outcome {

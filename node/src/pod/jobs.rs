@@ -87,7 +87,9 @@ impl Jobs {
             return std::future::pending().await;
         };
         self.running.remove(&action);
-        if matches!(outcome, Outcome::Failed | Outcome::Resized(_, Some(_))) {
+        // A runtime that cannot record an exit confirms each stop, and still lists the container as running.
+        let is_stop = matches!((&action, &outcome), (Action::Stop { .. }, Outcome::Done));
+        if is_stop || matches!(outcome, Outcome::Failed | Outcome::Resized(_, Some(_))) {
             let retry = self.retries.entry(action.clone()).or_insert_with(|| Retry {
                 backoff: Backoff::new(MIN_RETRY, MAX_RETRY),
                 failures: 0,

@@ -327,6 +327,18 @@ impl<'r> Transition<'r> {
             self.check_end();
         }
         let pod = self.record.pod.clone();
+        // Other pods wait for the exit code, which decides their restarts and phase.
+        if self.record.is_evicted() {
+            for member in roles::members(&pod) {
+                if self
+                    .record
+                    .live(member.name())
+                    .is_some_and(|run| run.is_dead)
+                {
+                    self.exited(&member, lost(self.now));
+                }
+            }
+        }
         if let Some(termination) = &self.record.termination {
             let grace = until(self.now, termination.deadline);
             return self.kill_all(grace, |_| true);

@@ -58,7 +58,7 @@ pub(super) enum Action {
     RemoveSandbox {
         id: String,
     },
-    /// Removes volumes and cgroup.
+    /// Removes volumes and cgroup, and all files of an evicted pod.
     Release,
     /// Removes the files of a pod that is gone from the API.
     Purge,
@@ -170,7 +170,9 @@ impl Situation<'_> {
             container: member.name().into(),
             id: run.id.clone(),
         };
-        plan.add(Action::AwaitExit(id.clone()));
+        if !run.is_dead {
+            plan.add(Action::AwaitExit(id.clone()));
+        }
         if run.is_started(member) && spec.readiness_probe.is_some() {
             plan.add(Action::Probe(id.clone(), Kind::Readiness));
         }
@@ -214,7 +216,8 @@ impl Situation<'_> {
 
     /// Removes all but the last two runs of each container, and sandboxes that none of them is in.
     fn collect_garbage(&self, plan: &mut Plan) {
-        let keeps_history = !(self.is_gone && self.record.is_released);
+        let is_evicted = self.record.is_evicted() && self.record.is_stopped;
+        let keeps_history = !(is_evicted || (self.is_gone && self.record.is_released));
         for container in &self.seen.containers {
             let history = self.record.containers.get(&container.name);
             let mut runs = history

@@ -122,6 +122,9 @@ pub(super) struct Run {
     pub(super) kill_deadline: Option<Timestamp>,
     /// It is replaced whatever the restart policy says.
     pub(super) must_restart: bool,
+    /// Its process has ended, but the runtime did not report an exit, as happens on a full disk.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_dead: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -191,8 +194,18 @@ impl Record {
             pod: self.pod.clone(),
             sandbox_id: self.sandbox_id.clone(),
             is_active: !self.is_stopped && !self.is_rejected,
+            is_evicted: self.is_evicted(),
             mirror_uid: None,
         }
+    }
+
+    /// An evicted pod keeps only its status: neither containers nor logs.
+    pub(super) fn is_evicted(&self) -> bool {
+        let failure = self
+            .termination
+            .as_ref()
+            .and_then(|one| one.failure.as_ref());
+        failure.is_some_and(|failure| failure.reason == "Evicted")
     }
 
     pub(super) fn status(&self) -> Option<&PodStatus> {
@@ -335,7 +348,9 @@ impl Run {
     }
 
     pub(super) fn is_ready(&self, member: &Member<'_>) -> bool {
-        self.is_started(member) && (self.passed_readiness || member.spec.readiness_probe.is_none())
+        !self.is_dead
+            && self.is_started(member)
+            && (self.passed_readiness || member.spec.readiness_probe.is_none())
     }
 }
 

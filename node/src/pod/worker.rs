@@ -327,6 +327,14 @@ impl Worker {
                     run.ran_pre_stop = true;
                 }
             }
+            (Action::AwaitExit(run), Outcome::ExitUnreported) => {
+                if let Some(run) = record
+                    .live_mut(&run.container)
+                    .filter(|live| live.id == run.id)
+                {
+                    run.is_dead = true;
+                }
+            }
             (Action::StopSandbox { id }, Outcome::Done) => {
                 record.stopped_sandboxes.insert(id);
             }

@@ -198,6 +198,7 @@ fn pod() -> PodEntry {
         pod: Arc::new(client::from_value(pod).unwrap()),
         sandbox_id: Some("sandbox".into()),
         is_active: true,
+        is_evicted: false,
         mirror_uid: Some("mirror".into()),
     }
 }
