@@ -260,16 +260,32 @@ impl Reclaimer for Reclaim {
         self.workers.evict(uid, message, grace, false).await;
     }
 
-    async fn reclaim_disk(&self) {
+    async fn reclaim_disk(&self) -> bool {
+        let pods = self.table.list();
+        let mut dead = self
+            .runtime
+            .list_containers(None)
+            .await
+            .unwrap_or_else(|error| {
+                tracing::warn!(%error, "cannot list dead containers");
+                Vec::new()
+            });
         // Their exits are on record, and their logs stay.
-        for entry in self.table.list() {
-            for id in terminated_ids(&entry.pod) {
-                if let Err(error) = self.runtime.remove_container(id).await {
-                    tracing::warn!(id, %error, "cannot remove a dead container");
+        dead.retain(|one| {
+            pods.iter()
+                .any(|entry| terminated_ids(&entry.pod).any(|id| id == one.id))
+        });
+        let mut has_removed = false;
+        for container in dead {
+            match self.runtime.remove_container(&container.id).await {
+                Ok(()) => has_removed = true,
+                Err(error) => {
+                    tracing::warn!(id = container.id, %error, "cannot remove a dead container")
                 }
             }
         }
         self.images.remove_unused().await;
+        has_removed
     }
 }
 

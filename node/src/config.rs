@@ -106,6 +106,16 @@ pub struct Config {
     pub master_data_dir: Option<PathBuf>,
     /// Hard eviction thresholds by signal, as quantities or percentages.
     pub eviction_hard: BTreeMap<String, String>,
+    /// Soft eviction thresholds, in the same form.
+    pub eviction_soft: BTreeMap<String, String>,
+    /// How long each signal must stay below its soft threshold.
+    pub eviction_soft_grace_periods: BTreeMap<String, Duration>,
+    /// The cap of a pod's grace period in a soft eviction; none if negative.
+    pub eviction_max_pod_grace_seconds: i32,
+    /// The amounts beyond their thresholds to which eviction restores signals.
+    pub eviction_minimum_reclaim: BTreeMap<String, String>,
+    /// How long a pressure condition outlasts its cause.
+    pub eviction_transition_period: Duration,
     /// The disk usage in percent at which unused images are removed.
     pub image_gc_high_percent: u8,
     /// The disk usage in percent down to which they are removed.
@@ -189,6 +199,11 @@ impl Config {
             system_reserved: BTreeMap::new(),
             master_data_dir: None,
             eviction_hard: eviction_hard.map(|(k, v)| (k.into(), v.into())).into(),
+            eviction_soft: BTreeMap::new(),
+            eviction_soft_grace_periods: BTreeMap::new(),
+            eviction_max_pod_grace_seconds: 0,
+            eviction_minimum_reclaim: BTreeMap::new(),
+            eviction_transition_period: Duration::from_secs(300),
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
             max_restart_backoff: Duration::from_secs(300),

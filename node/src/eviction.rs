@@ -2,46 +2,49 @@
 //! local storage limits.
 //!
 //! [`pressure`] turns observations into node conditions, [`victim`] ranks pods and [`limits`] checks
-//! storage limits; all three are pure. The two loops here act on them. They are separate, so that a
-//! long directory walk never delays the response to memory pressure. [`master_disk`] is a third loop on
-//! the machine of a master.
+//! storage limits; all three are pure. [`reclaim`] responds to a shortage, with [`force`] and [`reserve`] for
+//! a machine on which the runtime no longer works. Disks, the other signals and storage limits each have a
+//! loop, so that a long directory walk never delays the response to memory pressure. [`master_disk`] is a
+//! fourth loop on the machine of a master.
 
+mod force;
 mod limits;
 mod master_disk;
 mod pressure;
+mod reclaim;
+mod reserve;
 #[cfg(test)]
 mod tests;
 mod victim;
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
+use seams::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
-use pressure::{Shortage, Tracker, shortages};
-use victim::{Candidate, Resource};
+use pressure::{Shortage, Tracker};
+use reserve::Reserve;
+use victim::Resource;
 
 use crate::context::Context;
 use crate::machine::Machine;
 pub(crate) use crate::node_objects::Pressure;
-use crate::node_objects::node_reference;
 use crate::pod_table::{PodEntry, PodTable};
 use crate::resources::amounts::is_critical;
-use crate::resources::thresholds::Thresholds;
 use crate::spec::PodExt;
 use crate::stats::Stats;
 
 const PRESSURE_INTERVAL: Duration = Duration::from_secs(10);
 const STORAGE_LIMIT_INTERVAL: Duration = Duration::from_secs(20);
-/// The grace period of an evicted pod.
+/// The grace period of an evicted pod, unless the threshold is soft.
 const GRACE: Duration = Duration::from_secs(1);
 /// The deadline of stopping a pod, of its clean-up, and of garbage collection.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
-const CLEANUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Frees resources on behalf of eviction. Calls may be cancelled.
 #[async_trait]
@@ -55,14 +58,15 @@ pub(crate) trait Reclaimer: Send + Sync {
         self.evict(uid, message, grace).await;
     }
 
-    /// Removes dead containers and unused images.
-    async fn reclaim_disk(&self);
+    /// Removes dead containers and unused images. Returns whether it removed a container.
+    async fn reclaim_disk(&self) -> bool;
 }
 
 #[derive(Clone)]
 struct Evictor {
     ctx: Context,
-    thresholds: Thresholds,
+    started_at: Instant,
+    reserve: Arc<Mutex<Reserve>>,
     stats: Stats,
     pods: PodTable,
     reclaimer: Arc<dyn Reclaimer>,
@@ -79,7 +83,8 @@ pub(crate) fn start(
     let (sender, receiver) = watch::channel(Pressure::default());
     let evictor = Evictor {
         ctx: ctx.clone(),
-        thresholds: machine.thresholds.clone(),
+        started_at: Instant::now(),
+        reserve: Arc::default(),
         stats,
         pods,
         reclaimer,
@@ -88,74 +93,90 @@ pub(crate) fn start(
         ctx.spawn("master's disk", evictor.clone().guard_master_disk(dir));
     }
     ctx.spawn("storage limits", evictor.clone().enforce_storage_limits());
-    ctx.spawn("pressure eviction", evictor.relieve_pressure(sender));
+    for is_disk in [false, true] {
+        let mut rules = pressure::rules(machine);
+        rules.retain(|rule| Resource::of(rule.signal).is_disk() == is_disk);
+        let monitor = Monitor {
+            is_disk,
+            tracker: Tracker::new(rules, ctx.config.eviction_transition_period),
+            conditions: sender.clone(),
+        };
+        ctx.spawn(
+            "pressure eviction",
+            evictor.clone().relieve_pressure(monitor),
+        );
+    }
     receiver
 }
 
+/// The state of the loop for disks, or of that for the other signals.
+struct Monitor {
+    is_disk: bool,
+    tracker: Tracker,
+    conditions: watch::Sender<Pressure>,
+}
+
 impl Evictor {
-    async fn relieve_pressure(self, conditions: watch::Sender<Pressure>) {
-        let mut tracker = Tracker::default();
+    async fn relieve_pressure(self, mut monitor: Monitor) {
         loop {
-            let observations = self.stats.observe().await;
-            let pressure = tracker.update(&self.thresholds, &observations, Instant::now());
-            conditions.send_if_modified(|old| std::mem::replace(old, pressure) != pressure);
-            let has_evicted = match shortages(&self.thresholds, &observations).first() {
-                Some(shortage) => self.reclaim(*shortage).await,
+            let is_due_again = match self.check(&mut monitor).await {
+                Some(shortage) => tokio::select! {
+                    has_evicted = self.reclaim(shortage) => has_evicted,
+                    () = self.check_until_worse(&mut monitor, shortage) => true,
+                },
                 None => false,
             };
-            if !has_evicted {
+            if !is_due_again {
                 sleep(self.ctx.seams.clock.until_tick(PRESSURE_INTERVAL)).await;
             }
         }
     }
 
-    /// Collects garbage and then, if the shortage lasts, evicts one pod. Returns whether it did.
-    async fn reclaim(&self, mut shortage: Shortage) -> bool {
-        let resource = Resource::of(shortage.signal);
-        let message = format!("Attempting to reclaim {}", resource.name());
-        let (node, reason) = (
-            node_reference(&self.ctx.config.name),
-            "EvictionThresholdMet",
-        );
-        self.ctx
-            .recorder
-            .event(&node, EventType::Warning, reason, message);
-        if resource.is_disk() {
-            bounded("garbage collection", self.reclaimer.reclaim_disk()).await;
-            let mut lasting = shortages(&self.thresholds, &self.stats.observe().await).into_iter();
-            match lasting.find(|one| one.signal == shortage.signal) {
-                Some(current) => shortage = current,
-                None => return false,
-            }
+    /// Updates the conditions, and returns the most urgent shortage.
+    async fn check(&self, monitor: &mut Monitor) -> Option<Shortage> {
+        if monitor.is_disk {
+            self.adjust_reserve().await;
         }
-        let Some(victim) = victim::choose(self.candidates(shortage).await, resource) else {
-            tracing::warn!(signal = ?shortage.signal, "no pod can be evicted to relieve pressure");
-            return false;
-        };
-        let (uid, message) = (victim.pod.uid(), victim.message(shortage));
-        self.announce(&victim.pod, &message);
-        bounded("eviction", self.reclaimer.evict(uid, message, GRACE)).await;
-        // The next observation must show what this pod has freed, or another is evicted in vain.
-        let cleaned_up = async {
-            sleep(CLEANUP_POLL_INTERVAL).await;
-            while self.stats.holds_resources(uid).await {
-                sleep(CLEANUP_POLL_INTERVAL).await;
-            }
-        };
-        bounded("clean-up of an evicted pod", cleaned_up).await;
-        true
+        let observations = self.stats.observe(monitor.tracker.signals()).await;
+        let (own, shortage) = monitor.tracker.update(&observations, Instant::now());
+        monitor.conditions.send_if_modified(|all| {
+            let new = match monitor.is_disk {
+                true => Pressure {
+                    disk: own.disk,
+                    ..*all
+                },
+                false => Pressure {
+                    disk: all.disk,
+                    ..own
+                },
+            };
+            std::mem::replace(all, new) != new
+        });
+        shortage
     }
 
-    async fn candidates(&self, shortage: Shortage) -> Vec<Candidate> {
-        let (pods, signal) = (self.evictable_pods(), shortage.signal);
-        if Resource::of(signal).is_disk() {
-            let storage = self.stats.measure_storage(pods.clone()).await;
-            let candidate = |entry: PodEntry| Candidate::on_disk(entry.pod, &storage, signal);
-            return pods.into_iter().map(candidate).collect();
+    /// Keeps checking during an eviction. Returns if a hard threshold is crossed during a soft one.
+    async fn check_until_worse(&self, monitor: &mut Monitor, current: Shortage) {
+        loop {
+            sleep(PRESSURE_INTERVAL).await;
+            if self
+                .check(monitor)
+                .await
+                .is_some_and(|new| new.is_hard && !current.is_hard)
+            {
+                return;
+            }
         }
-        let sample = self.stats.sample(Duration::ZERO).await;
-        let candidate = |entry: PodEntry| Candidate::in_cgroup(entry.pod, &sample, signal);
-        pods.into_iter().map(candidate).collect()
+    }
+
+    async fn adjust_reserve(&self) {
+        let mut dirs = Vec::from_iter(self.stats.image_dir().await);
+        dirs.push(self.ctx.config.root_dir.clone());
+        let reserve = self.reserve.clone();
+        self.ctx
+            .tasks
+            .blocking(move || lock(&reserve).adjust(&dirs))
+            .await;
     }
 
     async fn enforce_storage_limits(self) {
@@ -196,8 +217,10 @@ impl Evictor {
     }
 }
 
-async fn bounded(step: &str, work: impl Future<Output = ()>) {
-    if timeout(STEP_TIMEOUT, work).await.is_err() {
+async fn bounded<T>(step: &str, work: impl Future<Output = T>) -> Option<T> {
+    let result = timeout(STEP_TIMEOUT, work).await.ok();
+    if result.is_none() {
         tracing::warn!(step, "timed out while reclaiming resources");
     }
+    result
 }

@@ -16,7 +16,7 @@ use crate::resources::kernel_files::{
     at, field, read, read_number, required_field, subdirectories,
 };
 use crate::resources::master;
-use crate::resources::thresholds::{self, Signal, Thresholds};
+use crate::resources::thresholds::{self, Signal, SoftThresholds, Thresholds};
 
 /// The machine that the agent runs on.
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -29,6 +29,8 @@ pub(crate) struct Machine {
     /// Whether a master runs here too.
     pub(crate) has_master: bool,
     pub(crate) thresholds: Thresholds,
+    pub(crate) soft_thresholds: SoftThresholds,
+    pub(crate) minimum_reclaim: Thresholds,
     pub(crate) swap_bytes: u64,
     pub(crate) max_pids: i64,
 
@@ -84,6 +86,13 @@ impl Machine {
             reserved,
             has_master,
             thresholds,
+            soft_thresholds: thresholds::parse_soft(
+                &config.eviction_soft,
+                &config.eviction_soft_grace_periods,
+            )
+            .map_err(invalid)?,
+            minimum_reclaim: thresholds::parse(&config.eviction_minimum_reclaim)
+                .map_err(invalid)?,
             swap_bytes: field(&meminfo, "SwapTotal:").unwrap_or(0) * 1024,
             max_pids: signed(max_pids()?),
             boot_id: read("/proc/sys/kernel/random/boot_id")?.trim().into(),

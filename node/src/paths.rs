@@ -28,9 +28,22 @@ impl Config {
         directory.join(format!("{attempt}.log"))
     }
 
+    /// The parent of a pod's emptyDir volumes.
+    pub(crate) fn empty_dirs(&self, uid: &str) -> PathBuf {
+        self.pod_dir(uid).join("volumes/kubernetes.io~empty-dir")
+    }
+
+    pub(crate) fn hosts_file(&self, uid: &str) -> PathBuf {
+        self.pod_dir(uid).join("etc-hosts")
+    }
+
+    pub(crate) fn termination_logs(&self, uid: &str) -> PathBuf {
+        self.pod_dir(uid).join("containers")
+    }
+
     /// The host file behind the `terminationMessagePath` of one run of a container.
     pub(crate) fn termination_log(&self, uid: &str, container: &str, attempt: u32) -> PathBuf {
-        let directory = self.pod_dir(uid).join("containers").join(container);
+        let directory = self.termination_logs(uid).join(container);
         directory.join(attempt.to_string())
     }
 }

@@ -7,6 +7,7 @@
 mod cadvisor;
 pub(crate) mod disk;
 mod exposition;
+mod layers;
 mod network;
 mod resource_metrics;
 pub(crate) mod sample;
@@ -22,13 +23,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View;
+use k8s_openapi::api::core::v1::Pod;
 use rustix::process::Pid;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-use sample::{Sample, Target};
+use layers::{Directories, Layers, Report, Reports};
+use sample::{Sample, Target, container_id, statuses};
 use signals::Observations;
-use storage::{Layers, PodStorage, RuntimeFilesystems, Storage, Usage};
+use storage::{PodStorage, RuntimeFilesystems, Storage, Usage};
 
 use crate::context::Context;
 use crate::machine::Machine;
@@ -36,6 +39,7 @@ use crate::pod_table::{PodEntry, PodTable};
 use crate::resources::cgroups::Cgroups;
 use crate::resources::thresholds::Signal;
 use crate::runtime::{Runtime, RuntimeError};
+use crate::spec::terminated_ids;
 
 /// How long cgroup counters are served from the cache.
 const SAMPLE_MAX_AGE: Duration = Duration::from_secs(10);
@@ -45,6 +49,9 @@ const STORAGE_MAX_AGE: Duration = Duration::from_secs(60);
 const RATE_WINDOW: Duration = Duration::from_millis(250);
 /// A hung runtime must not hold up eviction or a scrape.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
+/// containerd measures writable layers every 10 s by default.
+const LAYER_REPORT_TIMEOUT: Duration = Duration::from_secs(25);
+const LAYER_REPORT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The mounted volumes of a pod by name, given its UID.
 pub(crate) type VolumePaths = Arc<dyn Fn(&str) -> BTreeMap<String, PathBuf> + Send + Sync>;
@@ -64,7 +71,7 @@ struct Inner {
     volume_paths: VolumePaths,
     sample: Cache<Sample>,
     storage: Cache<Storage>,
-    layers: Cache<Layers>,
+    layers: Cache<Reports>,
     filesystems: Cache<RuntimeFilesystems>,
 }
 
@@ -154,11 +161,14 @@ impl Stats {
         store(&mut cached, sample.await)
     }
 
-    /// The current values of the signals that have a threshold; a few node-level files.
-    pub(crate) async fn observe(&self) -> Observations {
-        let signals = self.inner.machine.thresholds.keys();
-        let signals: Vec<Signal> = signals.copied().collect();
-        let filesystems = self.filesystems().await;
+    /// The current values of some signals; a few node-level files.
+    pub(crate) async fn observe(&self, signals: Vec<Signal>) -> Observations {
+        let needs_runtime =
+            |one: &Signal| matches!(one, Signal::ImageFsBytes | Signal::ImageFsInodes);
+        let filesystems = match signals.iter().any(needs_runtime) {
+            true => self.filesystems().await,
+            false => None,
+        };
         self.blocking(move |inner| {
             let sources = signals::Sources {
                 machine: &inner.machine,
@@ -171,21 +181,66 @@ impl Stats {
         .await
     }
 
-    /// The current disk usage of some pods. Writable layers may be a minute old.
+    /// The current disk usage of some pods. Writable layers that are not mounted overlays may be a minute old.
     pub(crate) async fn measure_storage(&self, pods: Vec<PodEntry>) -> Storage {
-        let (layers, filesystems) = tokio::join!(self.layers(), self.filesystems());
+        let (reports, filesystems) = tokio::join!(self.layer_reports(), self.filesystems());
+        let directories = self.mounted_layers().await;
         self.blocking(move |inner| {
             let config = &inner.ctx.config;
+            let layers = Layers {
+                reports: reports.as_deref(),
+                directories,
+            };
             let measure = |entry: &PodEntry| {
                 let (pod, uid) = (&entry.pod, entry.pod.uid());
                 let volumes = (inner.volume_paths)(uid);
-                let storage = PodStorage::measure(config, pod, &volumes, layers.as_deref());
+                let storage = PodStorage::measure(config, pod, &volumes, &layers);
                 (uid.to_string(), storage)
             };
             let pods = pods.iter().map(measure).collect();
             Storage::new(config, filesystems.as_deref(), pods, inner.ctx.now())
         })
         .await
+    }
+
+    /// Waits until the runtime has measured again those writable layers of some pods that only it can measure.
+    /// Returns whether it has.
+    pub(crate) async fn refresh_layers(&self, pods: &[PodEntry]) -> bool {
+        let mounted = self.mounted_layers().await;
+        let mut ids = Vec::new();
+        for PodEntry { pod, .. } in pods {
+            ids.extend(
+                statuses(pod)
+                    .filter_map(container_id)
+                    .chain(terminated_ids(pod)),
+            );
+        }
+        ids.retain(|id| !mounted.contains_key(*id));
+        let refreshed = async {
+            let first = self.list_layers().await.ok()?;
+            let mut latest = first.clone();
+            loop {
+                let time = |all: &Reports, id: &str| all.get(id).map(|one| one.timestamp);
+                let is_old = ids
+                    .iter()
+                    .any(|id| latest.contains_key(*id) && time(&latest, id) == time(&first, id));
+                store(&mut *self.inner.layers.lock().await, latest);
+                if !is_old {
+                    return Some(());
+                }
+                sleep(LAYER_REPORT_POLL_INTERVAL).await;
+                latest = self.list_layers().await.ok()?;
+            }
+        };
+        ids.is_empty() || matches!(timeout(LAYER_REPORT_TIMEOUT, refreshed).await, Ok(Some(())))
+    }
+
+    /// The directories of a pod's mounted writable layers.
+    pub(crate) async fn layer_dirs(&self, pod: &Pod) -> Vec<PathBuf> {
+        let mut mounted = self.mounted_layers().await;
+        statuses(pod)
+            .filter_map(|one| mounted.remove(container_id(one)?))
+            .collect()
     }
 
     /// The processes of some pods, by UID.
@@ -208,10 +263,9 @@ impl Stats {
         Some(self.filesystems().await?.images.clone())
     }
 
-    /// Whether a pod still has its cgroup, which is removed after its volumes.
-    pub(crate) async fn holds_resources(&self, uid: &str) -> bool {
-        let uids = self.inner.cgroups.pod_uids().await;
-        uids.iter().any(|one| one == uid)
+    /// The UIDs of the pods that have a cgroup.
+    pub(crate) async fn pods_with_cgroup(&self) -> Vec<String> {
+        self.inner.cgroups.pod_uids().await
     }
 
     async fn storage(&self) -> Arc<Storage> {
@@ -227,15 +281,29 @@ impl Stats {
         }
     }
 
-    async fn layers(&self) -> Option<Arc<Layers>> {
-        let list = async {
-            let all = self.inner.runtime.list_container_stats().await?.into_iter();
-            let layers = all.filter_map(|stats| {
-                let usage = Usage::from(stats.writable_layer.as_ref()?);
-                Some((stats.attributes?.id, usage))
-            });
-            Ok(Some(layers.collect()))
+    async fn mounted_layers(&self) -> Directories {
+        let Some(filesystems) = self.filesystems().await else {
+            return Directories::new();
         };
+        self.blocking(move |_| layers::directories(&filesystems.containers))
+            .await
+    }
+
+    async fn list_layers(&self) -> Result<Reports, RuntimeError> {
+        let all = self.inner.runtime.list_container_stats().await?.into_iter();
+        let reports = all.filter_map(|stats| {
+            let layer = stats.writable_layer.as_ref()?;
+            let report = Report {
+                usage: Usage::from(layer),
+                timestamp: layer.timestamp,
+            };
+            Some((stats.attributes?.id, report))
+        });
+        Ok(reports.collect())
+    }
+
+    async fn layer_reports(&self) -> Option<Arc<Reports>> {
+        let list = async { self.list_layers().await.map(Some) };
         from_runtime(&self.inner.layers, "writable layers", list).await
     }
 

@@ -42,6 +42,7 @@ fn rule(key: &str) -> Option<BareNumber> {
         "authentication-token-webhook-cache-ttl"
         | "authorization-webhook-cache-authorized-ttl"
         | "authorization-webhook-cache-unauthorized-ttl"
+        | "eviction-pressure-transition-period"
         | "max-container-restart-period" => Millis(SECOND, "1m"),
         "corrupt-check-time" | "etcd-compaction-interval" | "node-status-report-frequency" => {
             Millis(5 * SECOND, "5m")
@@ -63,7 +64,13 @@ fn rule(key: &str) -> Option<BareNumber> {
 }
 
 /// Settings that list quantities, as `NAME=QUANTITY` or `NAME<QUANTITY`.
-const QUANTITY_LISTS: [&str; 3] = ["system-reserved", "node-capacity", "eviction-hard"];
+const QUANTITY_LISTS: [&str; 5] = [
+    "system-reserved",
+    "node-capacity",
+    "eviction-hard",
+    "eviction-soft",
+    "eviction-minimum-reclaim",
+];
 /// The names in those lists whose quantities are bytes.
 const BYTE_QUANTITIES: [&str; 5] = [
     "memory",

@@ -87,7 +87,7 @@ mod tests {
         let used = PodStorage {
             containers: [("b".into(), container)].into(),
             volumes: [("v".into(), volume)].into(),
-            hosts_file: None,
+            ..PodStorage::default()
         };
         violation(&pod("p", spec), &used, false)
     }

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use client::View;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Pid;
 use tokio::time::{Instant, sleep};
 
 use super::{Evictor, PRESSURE_INTERVAL, bounded};
@@ -24,8 +24,9 @@ use crate::stats::disk::filesystem;
 const GIB: u64 = 1 << 30;
 /// The loss of free space below the floor after which the writers are determined.
 const STEP_BYTES: u64 = 16 << 20;
-/// A slower step is left to node-pressure eviction: over a long time, a pod that only overwrites its files explains it too.
-const MAX_STEP_TIME: Duration = Duration::from_secs(10);
+/// The age at which a baseline is replaced. A slower step is left to node-pressure eviction: over a long time, a pod that
+/// only overwrites its files explains it too.
+const BASELINE_MAX_AGE: Duration = Duration::from_secs(10);
 /// It does not grow with the free space: one `fallocate` takes any amount at once.
 const INTERVAL_ABOVE_FLOOR: Duration = Duration::from_millis(200);
 const INTERVAL_NEAR_FLOOR: Duration = Duration::from_millis(50);
@@ -33,12 +34,15 @@ const INTERVAL_NEAR_FLOOR: Duration = Duration::from_millis(50);
 const MESSAGE: &str = "The node was low on resource: ephemeral-storage. The pod kept writing to a \
     nearly full disk that holds the data of a master. ";
 
-/// The free bytes, and the bytes that each pod has written so far, by UID.
+/// The bytes that each pod with a cgroup has written so far, by UID; `None` if that is unknown.
+type Written = BTreeMap<String, Option<u64>>;
+
+/// It is also kept above the floor: a pod can cross the floor and fill the disk between two checks.
 #[derive(Debug)]
-struct Sample {
+struct Baseline {
     at: Instant,
     free: u64,
-    written: BTreeMap<String, u64>,
+    written: Written,
 }
 
 /// Several times the free space at which a store member gives up its leadership.
@@ -47,20 +51,15 @@ fn floor(capacity: u64) -> u64 {
 }
 
 /// The fewest heavy writers that explain half of the lost space; none if something else took it.
-fn writers(before: &Sample, now: &Sample) -> Vec<String> {
-    if now.at.duration_since(before.at) > MAX_STEP_TIME {
-        return Vec::new();
-    }
-    // A pod without an earlier count may be an old one that was unreadable, or not yet listed after a restart.
-    let totals = now.written.iter();
-    let mut pods =
-        Vec::from_iter(totals.filter_map(|(uid, total)| {
-            Some((uid, total.saturating_sub(*before.written.get(uid)?)))
-        }));
+fn writers(before: &Written, now: &Written, lost: u64) -> Vec<String> {
+    let mut pods = Vec::from_iter(now.iter().filter_map(|(uid, total)| {
+        let earlier = before.get(uid).copied().unwrap_or(Some(0))?;
+        Some((uid, (*total)?.saturating_sub(earlier)))
+    }));
     pods.sort_by_key(|(_, bytes)| Reverse(*bytes));
     let most = pods.first().map_or(0, |(_, bytes)| *bytes);
     pods.retain(|(_, bytes)| *bytes >= most / 4);
-    let (mut unexplained, mut writers) = (before.free.saturating_sub(now.free) / 2, Vec::new());
+    let (mut unexplained, mut writers) = (lost / 2, Vec::new());
     for (uid, bytes) in pods {
         if unexplained > 0 {
             writers.push(uid.clone());
@@ -91,47 +90,67 @@ impl Evictor {
     async fn check_master_disk(
         &self,
         data_dir: &Path,
-        before: &mut Option<Sample>,
+        before: &mut Option<Baseline>,
     ) -> io::Result<Duration> {
-        let (tasks, dir) = (&self.ctx.tasks, data_dir.to_path_buf());
-        let disk = tasks.blocking(move || filesystem(existing(&dir))).await?;
-        let free = disk.available;
-        if let Some(room) = free.checked_sub(floor(disk.capacity)) {
-            *before = None;
-            return Ok(if room < GIB {
-                INTERVAL_NEAR_FLOOR
-            } else {
-                INTERVAL_ABOVE_FLOOR
-            });
+        if before.is_none() && !self.shares_disk(data_dir).await {
+            return Ok(PRESSURE_INTERVAL);
         }
-        match before {
-            Some(sample) if sample.free.abs_diff(free) < STEP_BYTES => {
-                return Ok(INTERVAL_NEAR_FLOOR);
-            }
-            None if !self.shares_disk(data_dir).await => return Ok(PRESSURE_INTERVAL),
-            _ => {}
-        }
-        let pods = self.evictable_pods();
-        let processes = self.stats.processes(pods.clone()).await;
-        let count = |(uid, pids): (String, Vec<Pid>)| (uid, bytes_written(&pids));
-        let written = tasks.blocking(move || BTreeMap::from_iter(processes.into_iter().map(count)));
-        let now = Sample {
-            at: Instant::now(),
-            free,
-            written: written.await,
+        let measure = || {
+            let dir = data_dir.to_path_buf();
+            self.ctx.tasks.blocking(move || filesystem(existing(&dir)))
         };
-        let uids = before
-            .as_ref()
-            .map(|before| writers(before, &now))
-            .unwrap_or_default();
-        *before = Some(now);
-        for entry in pods {
-            if uids.iter().any(|uid| uid == entry.pod.uid()) {
-                self.ctx
-                    .spawn("eviction of a writer", self.clone().kill(entry));
+        let disk = measure().await?;
+        let floor = floor(disk.capacity);
+        let room = disk.available.saturating_sub(floor);
+        let interval = if room < GIB {
+            INTERVAL_NEAR_FLOOR
+        } else {
+            INTERVAL_ABOVE_FLOOR
+        };
+        let is_current = |one: &Baseline| {
+            one.at.elapsed() < BASELINE_MAX_AGE
+                && one.free.abs_diff(disk.available) < STEP_BYTES.max(room / 4)
+        };
+        if before.as_ref().is_some_and(is_current) {
+            return Ok(interval);
+        }
+        // Counters are read before the free space at the start of a step and after it at the end, so they cover the
+        // whole loss wherever this task is delayed.
+        let written = self.written().await;
+        let (at, free) = (Instant::now(), measure().await?.available);
+        let Some(start) = before.replace(Baseline { at, free, written }) else {
+            return Ok(interval);
+        };
+        let lost = start.free.min(floor).saturating_sub(free);
+        if lost >= STEP_BYTES {
+            let uids = writers(&start.written, &self.written().await, lost);
+            for entry in self.evictable_pods() {
+                if uids.iter().any(|uid| uid == entry.pod.uid()) {
+                    self.ctx
+                        .spawn("eviction of a writer", self.clone().kill(entry));
+                }
             }
         }
-        Ok(INTERVAL_NEAR_FLOOR)
+        Ok(interval)
+    }
+
+    async fn written(&self) -> Written {
+        // After a restart, a pod has a cgroup before it is listed.
+        let unknown = self
+            .stats
+            .pods_with_cgroup()
+            .await
+            .into_iter()
+            .map(|uid| (uid, None));
+        let mut written = Written::from_iter(unknown);
+        let processes = self.stats.processes(self.evictable_pods()).await;
+        let count = move || {
+            for (uid, pids) in processes {
+                written.insert(uid, Some(bytes_written(&pids)));
+            }
+            written
+        };
+        self.ctx.tasks.blocking(count).await
     }
 
     async fn shares_disk(&self, data_dir: &Path) -> bool {
@@ -151,13 +170,7 @@ impl Evictor {
         let evicted = self
             .reclaimer
             .evict(pod.uid(), MESSAGE.into(), Duration::ZERO);
-        let killed = async {
-            let processes = self.stats.processes(vec![entry]).await;
-            for pid in processes.into_values().flatten() {
-                // It may have exited, and the eviction ends it in any case.
-                let _ = kill_process(pid, Signal::KILL);
-            }
-        };
+        let killed = self.kill_processes(&entry);
         tokio::join!(bounded("eviction", evicted), killed);
     }
 }
@@ -182,36 +195,28 @@ mod tests {
 
     #[test]
     fn only_the_pods_that_took_the_space_are_chosen() {
-        let at = Instant::now();
-        let sample = |free, written: &[(&str, u64)]| Sample {
-            at,
-            free,
-            written: written
-                .iter()
-                .map(|(uid, bytes)| (uid.to_string(), *bytes))
-                .collect(),
+        let counts = |all: &[(&str, u64)]| {
+            Written::from_iter(
+                all.iter()
+                    .map(|(uid, bytes)| (uid.to_string(), Some(*bytes))),
+            )
         };
-        let before = sample(1000, &[("old", 9000), ("hog", 10), ("new", 0)]);
-        let chosen = |free, written: &[(&str, u64)]| writers(&before, &sample(free, written));
-        assert_eq!(chosen(900, &[("old", 9001), ("hog", 105)]), ["hog"]);
+        let mut before = counts(&[("old", 9000), ("hog", 10)]);
+        before.insert("unlisted".into(), None);
+        let chosen = |now: &[(&str, u64)]| writers(&before, &counts(now), 100);
+        assert_eq!(chosen(&[("old", 9001), ("hog", 105)]), ["hog"]);
         assert_eq!(
-            chosen(900, &[("old", 9020), ("hog", 45), ("new", 45)]),
+            chosen(&[("old", 9020), ("hog", 45), ("new", 45)]),
             ["new", "hog"]
         );
         assert!(
-            chosen(900, &[("old", 9010), ("hog", 20)]).is_empty(),
+            chosen(&[("old", 9010), ("hog", 20)]).is_empty(),
             "an image pull"
         );
-        assert!(chosen(1100, &[("hog", 500)]).is_empty(), "space was freed");
-        assert_eq!(chosen(900, &[("unlisted", 9000), ("hog", 105)]), ["hog"]);
+        assert_eq!(chosen(&[("unlisted", 9000), ("hog", 105)]), ["hog"]);
         assert!(
-            chosen(900, &[("old", 9001), ("hog", 59)]).is_empty(),
+            chosen(&[("old", 9001), ("hog", 59)]).is_empty(),
             "a light writer"
         );
-        let late = Sample {
-            at: at + 2 * MAX_STEP_TIME,
-            ..sample(900, &[("old", 9900)])
-        };
-        assert!(writers(&before, &late).is_empty(), "a slow loss");
     }
 }

@@ -1,9 +1,6 @@
 //! The eviction loops on a node with a fake cgroup tree.
 
-use std::sync::Mutex;
-
 use apiserver::testing::until;
-use seams::lock;
 use serde_json::{Value, json};
 
 use super::*;
@@ -19,7 +16,11 @@ struct Recording {
 
 #[async_trait]
 impl Reclaimer for Recording {
-    async fn evict(&self, uid: &str, message: String, _: Duration) {
+    async fn evict(&self, uid: &str, message: String, grace: Duration) {
+        if grace > GRACE {
+            lock(&self.calls).push(format!("{uid} gets {grace:?}"));
+            sleep(grace).await;
+        }
         let entry = self.node.pods.find("web", uid).unwrap();
         let cgroup = self.node.cgroups.parent(&entry.pod);
         std::fs::remove_dir_all(self.node.cgroup_file(&cgroup, "")).unwrap();
@@ -28,8 +29,9 @@ impl Reclaimer for Recording {
         lock(&self.calls).push(format!("{uid}: {message}"));
     }
 
-    async fn reclaim_disk(&self) {
+    async fn reclaim_disk(&self) -> bool {
         lock(&self.calls).push("garbage collection".into());
+        false
     }
 }
 
@@ -116,4 +118,28 @@ async fn a_pod_over_its_size_limit_is_evicted_without_pressure() {
     let message = "writer: Usage of EmptyDir volume \"data\" exceeds the limit \"1Mi\". ";
     assert_eq!(recording.first_calls(1).await, [message]);
     assert_eq!(*pressure.borrow(), Pressure::default());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_soft_eviction_grants_its_grace_period_until_a_hard_threshold_is_crossed() {
+    let mut node = FakeNode::new().await;
+    Arc::make_mut(&mut node.ctx.config).eviction_max_pod_grace_seconds = 3600;
+    node.machine.thresholds = [(Signal::Memory, Threshold::Absolute(100 << 20))].into();
+    let soft = (Threshold::Absolute(300 << 20), Duration::from_secs(60));
+    node.machine.soft_thresholds = [(Signal::Memory, soft)].into();
+    node.run("large", spec(0), 700).await;
+    node.run("small", spec(0), 50).await;
+    node.set_usage("/", 750);
+    let (recording, pressure) = Recording::start(node);
+    let calls_after = async |simulated_seconds| {
+        sleep(Duration::from_secs(simulated_seconds)).await;
+        lock(&recording.calls).clone()
+    };
+    assert!(calls_after(50).await.is_empty());
+    assert!(pressure.borrow().memory);
+    assert_eq!(calls_after(200).await, ["large gets 3600s"]);
+    recording.node.set_usage("/", 950);
+    let calls = calls_after(60).await;
+    assert_eq!(calls.len(), 2, "{calls:?}");
+    assert!(calls[1].starts_with("large: ") && calls[1].contains("quantity: 100Mi"));
 }

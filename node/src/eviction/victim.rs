@@ -1,13 +1,13 @@
 //! The choice of the pod to evict under pressure, and the message that explains it.
 
 use std::cmp::Reverse;
-use std::sync::Arc;
 
 use client::View;
-use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::ResourceRequirements;
 
 use super::pressure::Shortage;
 use crate::machine::signed;
+use crate::pod_table::PodEntry;
 use crate::resources::amounts::{
     EPHEMERAL_STORAGE, MEMORY, all_containers, amount_of, pod_requests, quantity, requests,
 };
@@ -52,7 +52,7 @@ impl Resource {
 /// A pod with its use of the resource that is short.
 #[derive(Debug, Clone)]
 pub(super) struct Candidate {
-    pub(super) pod: Arc<Pod>,
+    pub(super) entry: PodEntry,
     /// `None` for a pod that has not started or cannot be measured.
     usage: Option<u64>,
     /// Bytes by container name.
@@ -61,9 +61,9 @@ pub(super) struct Candidate {
 
 impl Candidate {
     /// A candidate under memory or PID pressure.
-    pub(super) fn in_cgroup(pod: Arc<Pod>, sample: &Sample, signal: Signal) -> Self {
+    pub(super) fn in_cgroup(entry: PodEntry, sample: &Sample, signal: Signal) -> Self {
         let mut samples = sample.pods.iter();
-        let sample = samples.find(|one| one.entry.pod.uid() == pod.uid());
+        let sample = samples.find(|one| one.entry.pod.uid() == entry.pod.uid());
         let working_set = |group: &Group| Some(group.memory?.working_set);
         let (usage, containers) = match sample {
             Some(sample) if signal == Signal::Pids => (sample.tasks, Vec::new()),
@@ -76,18 +76,18 @@ impl Candidate {
             None => (None, Vec::new()),
         };
         Self {
-            pod,
+            entry,
             usage,
             containers,
         }
     }
 
     /// A candidate under disk pressure. Only its use of the signal's file system counts.
-    pub(super) fn on_disk(pod: Arc<Pod>, storage: &Storage, signal: Signal) -> Self {
-        let used = storage.pods.get(pod.uid());
+    pub(super) fn on_disk(entry: PodEntry, storage: &Storage, signal: Signal) -> Self {
+        let used = storage.pods.get(entry.pod.uid());
         let usage = used.map(|used| match signal {
-            _ if !storage.has_separate_layers => used.ephemeral(),
-            Signal::ImageFsBytes | Signal::ImageFsInodes => used.layers(),
+            _ if !storage.has_separate_layers => used.ephemeral() + used.earlier_layers,
+            Signal::ImageFsBytes | Signal::ImageFsInodes => used.layers() + used.earlier_layers,
             _ => used.logs_and_volumes(),
         });
         let is_bytes = Resource::of(signal) == Resource::Storage;
@@ -98,8 +98,17 @@ impl Candidate {
             containers: containers
                 .map(|(name, one)| (name.clone(), one.total().bytes))
                 .collect(),
-            pod,
+            entry,
         }
+    }
+
+    pub(super) fn used(&self) -> u64 {
+        self.usage.unwrap_or(0)
+    }
+
+    /// Whether its resources will return without a further eviction.
+    pub(super) fn is_leaving(&self) -> bool {
+        self.entry.is_evicted || !self.entry.is_active
     }
 
     /// The message of the pod's status and of the event.
@@ -121,15 +130,15 @@ impl Candidate {
                 );
             }
         };
-        let pod_level = &self.pod.pod_spec().resources;
+        let pod_level = &self.entry.pod.pod_spec().resources;
         if let Some(usage) = self
             .usage
             .filter(|_| requests(pod_level).contains_key(resource))
         {
-            blame(format!("Pod {}", self.pod.name()), usage, pod_level);
+            blame(format!("Pod {}", self.entry.pod.name()), usage, pod_level);
         }
         for (name, usage) in &self.containers {
-            if let Some(container) = all_containers(&self.pod).find(|one| one.name == *name) {
+            if let Some(container) = all_containers(&self.entry.pod).find(|one| one.name == *name) {
                 blame(format!("Container {name}"), *usage, &container.resources);
             }
         }
@@ -137,14 +146,40 @@ impl Candidate {
     }
 }
 
-/// The pod to evict: those above their request first, then the lowest priority, then the largest
+/// The pod to evict, which is one that is already leaving if those hold enough. `is_complete` says that all figures
+/// are current.
+pub(super) fn choose(
+    candidates: Vec<Candidate>,
+    shortage: Shortage,
+    is_complete: bool,
+) -> Option<Candidate> {
+    let (leaving, mut staying): (Vec<_>, Vec<_>) =
+        candidates.into_iter().partition(Candidate::is_leaving);
+    let (stopping, stopped): (Vec<_>, Vec<_>) =
+        leaving.into_iter().partition(|one| one.entry.is_active);
+    // Finished pods keep small logs.
+    let stopped = stopped
+        .into_iter()
+        .filter(|one| shortage.is_significant(one.used()));
+    let leaving = Vec::from_iter(stopping.into_iter().chain(stopped));
+    if leaving.iter().map(Candidate::used).sum::<u64>() >= shortage.deficit() {
+        staying.clear();
+    } else if !is_complete || !leaving.is_empty() {
+        // The cause may be in what is unmeasured or not yet released.
+        staying.retain(|one| shortage.is_significant(one.used()));
+    }
+    let first = first_by_rank(staying, Resource::of(shortage.signal));
+    first.or_else(|| leaving.into_iter().max_by_key(Candidate::used))
+}
+
+/// Pods above their request first, then the lowest priority, then the largest
 /// excess. A pod without statistics counts as above its request.
-pub(super) fn choose(candidates: Vec<Candidate>, resource: Resource) -> Option<Candidate> {
+fn first_by_rank(candidates: Vec<Candidate>, resource: Resource) -> Option<Candidate> {
     candidates.into_iter().min_by_key(|candidate| {
-        let request = amount_of(&pod_requests(&candidate.pod), resource.name());
+        let request = amount_of(&pod_requests(&candidate.entry.pod), resource.name());
         let excess = candidate.usage.map(|usage| signed(usage) - request);
         let is_within_request = resource != Resource::Pids && excess.is_some_and(|one| one <= 0);
-        let priority = candidate.pod.pod_spec().priority.unwrap_or(0);
+        let priority = candidate.entry.pod.pod_spec().priority.unwrap_or(0);
         (is_within_request, priority, Reverse(excess))
     })
 }
@@ -157,14 +192,21 @@ mod tests {
     use crate::resources::amounts::tests::{container, pod};
     use crate::stats::storage::{ContainerStorage, PodStorage, Usage};
 
+    fn entry(name: &str, spec: serde_json::Value) -> PodEntry {
+        PodEntry {
+            pod: pod(name, spec).into(),
+            is_active: true,
+            ..PodEntry::default()
+        }
+    }
+
     fn candidate(name: &str, priority: i32, request: &str, usage: Option<u64>) -> Candidate {
         let container = container("app", json!({ "memory": request }), json!({}));
         Candidate {
-            pod: pod(
+            entry: entry(
                 name,
                 json!({ "containers": [container], "priority": priority }),
-            )
-            .into(),
+            ),
             usage,
             containers: usage
                 .map(|usage| ("app".into(), usage))
@@ -175,8 +217,12 @@ mod tests {
 
     fn order(mut candidates: Vec<Candidate>, resource: Resource) -> Vec<String> {
         let next = || {
-            let name = choose(candidates.clone(), resource)?.pod.name().to_string();
-            candidates.retain(|one| one.pod.name() != name);
+            let name = first_by_rank(candidates.clone(), resource)?
+                .entry
+                .pod
+                .name()
+                .to_string();
+            candidates.retain(|one| one.entry.pod.name() != name);
             Some(name)
         };
         std::iter::from_fn(next).collect()
@@ -204,10 +250,37 @@ mod tests {
     }
 
     #[test]
+    fn a_quiet_pod_is_spared_while_a_victim_is_leaving_or_figures_are_missing() {
+        let shortage = Shortage {
+            signal: Signal::Memory,
+            threshold: 1000,
+            target: 1000,
+            available: 500,
+            is_hard: true,
+        };
+        let chosen = |leaving: Option<u64>, other, is_complete| {
+            let mut all = vec![candidate("other", 0, "0", Some(other))];
+            if leaving.is_some() {
+                all.push(candidate("leaving", 0, "0", leaving));
+                all[1].entry.is_evicted = true;
+            }
+            choose(all, shortage, is_complete).map(|one| one.entry.pod.name().to_string())
+        };
+        assert_eq!(chosen(Some(500), 900, true).unwrap(), "leaving");
+        assert_eq!(chosen(Some(499), 900, true).unwrap(), "other");
+        assert_eq!(chosen(Some(0), 10, true).unwrap(), "leaving");
+        assert_eq!(chosen(None, 10, true).unwrap(), "other");
+        assert_eq!(chosen(None, 10, false), None);
+        assert_eq!(chosen(None, 900, false).unwrap(), "other");
+    }
+
+    #[test]
     fn the_message_names_the_containers_above_their_requests() {
         let shortage = Shortage {
             signal: Signal::Memory,
             threshold: 100 << 20,
+            target: 200 << 20,
+            is_hard: true,
             available: 5 << 10,
         };
         let low =
@@ -236,7 +309,7 @@ mod tests {
                 pods: [("p".into(), used.clone())].into(),
                 ..Storage::default()
             };
-            Candidate::on_disk(pod("p", json!({})).into(), &storage, signal).usage
+            Candidate::on_disk(entry("p", json!({})), &storage, signal).usage
         };
         assert_eq!(usage(false, Signal::ImageFsBytes), Some(120));
         assert_eq!(usage(true, Signal::ImageFsBytes), Some(100));

@@ -46,7 +46,7 @@ pub(crate) async fn hosts_mount(
     content.extend(alias_entries(pod)?.bytes());
 
     let directory = ctx.config.pod_dir(pod.uid());
-    let path = directory.join("etc-hosts");
+    let path = ctx.config.hosts_file(pod.uid());
     let mount = cri::Mount {
         container_path: ETC_HOSTS.into(),
         host_path: path.to_string_lossy().into(),

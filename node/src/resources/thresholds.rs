@@ -1,6 +1,7 @@
-//! Hard eviction thresholds, parsed from the kubelet's notation.
+//! Eviction thresholds, parsed from the kubelet's notation.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use api::values::quantity::Quantity;
 
@@ -25,6 +26,8 @@ pub(crate) enum Threshold {
 }
 
 pub(crate) type Thresholds = BTreeMap<Signal, Threshold>;
+/// Thresholds with their grace periods.
+pub(crate) type SoftThresholds = BTreeMap<Signal, (Threshold, Duration)>;
 
 impl Threshold {
     pub(crate) fn of(self, capacity: u64) -> u64 {
@@ -66,6 +69,26 @@ pub(crate) fn parse(settings: &BTreeMap<String, String>) -> Result<Thresholds, S
                     "eviction threshold {name} must be a quantity or a percentage, not {text:?}"
                 ));
             }
+        }
+    }
+    Ok(thresholds)
+}
+
+/// Like [`parse`]. Each threshold needs a grace period, and none applies to the limit of `kubepods`.
+pub(crate) fn parse_soft(
+    settings: &BTreeMap<String, String>,
+    grace_periods: &BTreeMap<String, Duration>,
+) -> Result<SoftThresholds, String> {
+    let mut thresholds = SoftThresholds::new();
+    for (name, text) in settings {
+        if let Some((signal, threshold)) =
+            parse(&[(name.clone(), text.clone())].into())?.pop_first()
+        {
+            let missing = || format!("the soft eviction threshold {name} has no grace period");
+            thresholds.insert(
+                signal,
+                (threshold, *grace_periods.get(name).ok_or_else(missing)?),
+            );
         }
     }
     Ok(thresholds)

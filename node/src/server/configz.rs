@@ -51,6 +51,15 @@ pub(super) fn render(config: &Config) -> Value {
 json!({ "priority": priority, "shutdownGracePeriodSeconds": period.as_secs() })
 });
     settings["shutdownGracePeriodByPodPriority"] = periods.collect();
+    let periods = config.eviction_soft_grace_periods.iter();
+    settings["evictionSoft"] = json!(config.eviction_soft);
+    settings["evictionSoftGracePeriod"] = periods
+        .map(|(signal, period)| (signal, duration(*period)))
+        .collect();
+    settings["evictionMaxPodGracePeriod"] = config.eviction_max_pod_grace_seconds.into();
+    settings["evictionMinimumReclaim"] = json!(config.eviction_minimum_reclaim);
+    settings["evictionPressureTransitionPeriod"] =
+        duration(config.eviction_transition_period).into();
     if let Some(settings) = settings.as_object_mut() {
         settings.retain(|_, value| !value.is_null());
     }

@@ -38,14 +38,19 @@ pub(crate) fn filesystem(path: &Path) -> io::Result<Filesystem> {
 /// The blocks and inodes of a file or tree, like `du -x`. It follows no symbolic link and counts
 /// hard links once. For a tree that is too large or too deep it returns a lower bound.
 pub(super) fn usage(path: &Path) -> io::Result<Usage> {
+    Ok(measure(path)?.0)
+}
+
+/// Like [`usage`], and whether the whole tree was counted.
+pub(super) fn measure(path: &Path) -> io::Result<(Usage, bool)> {
     walk(path).map_err(|error| at(path)(error.into()))
 }
 
-fn walk(path: &Path) -> Result<Usage, Errno> {
+fn walk(path: &Path) -> Result<(Usage, bool), Errno> {
     let root = rustix::fs::lstat(path)?;
     let mut total = own_usage(&root);
     if !is_directory(&root) {
-        return Ok(total);
+        return Ok((total, true));
     }
     let mut open = vec![Dir::new(rustix::fs::open(path, DIRECTORY, Mode::empty())?)?];
     let mut linked = HashSet::new();
@@ -85,7 +90,7 @@ fn walk(path: &Path) -> Result<Usage, Errno> {
     if !is_complete {
         tracing::warn!(path = %path.display(), "directory is too large to measure completely");
     }
-    Ok(total)
+    Ok((total, is_complete))
 }
 
 /// `None` for an entry that was removed or replaced during the walk.

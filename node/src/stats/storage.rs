@@ -10,11 +10,12 @@ use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
+use super::layers::Layers;
 use super::sample::{container_id, statuses};
 use super::{disk, readable};
 use crate::config::Config;
 use crate::runtime::cri;
-use crate::spec::PodExt;
+use crate::spec::{PodExt, terminated_ids};
 
 /// Used bytes and inodes.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
@@ -65,15 +66,12 @@ impl Filesystem {
     }
 }
 
-/// The usage of writable layers by container ID.
-pub(super) type Layers = BTreeMap<String, Usage>;
-
 /// Where the runtime keeps images and writable layers, and what it uses there.
 #[derive(Debug)]
 pub(super) struct RuntimeFilesystems {
     pub(super) images: PathBuf,
     images_used: Usage,
-    containers: PathBuf,
+    pub(super) containers: PathBuf,
     containers_used: Usage,
 }
 
@@ -154,6 +152,9 @@ pub(crate) struct PodStorage {
     pub(crate) volumes: BTreeMap<String, VolumeStorage>,
     /// The managed `/etc/hosts`, to which containers can write.
     pub(crate) hosts_file: Option<Usage>,
+    pub(crate) termination_logs: Option<Usage>,
+    /// The writable layers of earlier runs, which count against no limit.
+    pub(crate) earlier_layers: Usage,
 }
 
 impl PodStorage {
@@ -162,12 +163,12 @@ impl PodStorage {
         config: &Config,
         pod: &Pod,
         volume_paths: &BTreeMap<String, PathBuf>,
-        layers: Option<&Layers>,
+        layers: &Layers<'_>,
     ) -> Self {
         let logs = config.pod_log_dir(pod);
         let containers = statuses(pod).map(|status| {
             let storage = ContainerStorage {
-                layer: container_id(status).and_then(|id| layers?.get(id).copied()),
+                layer: container_id(status).and_then(|id| layers.usage(id)),
                 logs: readable(disk::usage(&logs.join(&status.name))),
             };
             (status.name.clone(), storage)
@@ -178,13 +179,23 @@ impl PodStorage {
             .iter()
             .flatten()
             .filter_map(|volume| {
-                let storage = measure_volume(pod, volume, volume_paths.get(&volume.name)?)?;
+                // After a restart, the volumes of a pod are not listed until it has been set up again.
+                let empty_dir = volume
+                    .empty_dir
+                    .as_ref()
+                    .map(|_| config.empty_dirs(pod.uid()).join(&volume.name));
+                let path = volume_paths.get(&volume.name).or(empty_dir.as_ref())?;
+                let storage = measure_volume(pod, volume, path)?;
                 Some((volume.name.clone(), storage))
             });
+        let earlier = terminated_ids(pod)
+            .filter(|id| statuses(pod).all(|one| container_id(one) != Some(*id)));
         Self {
             containers: containers.collect(),
             volumes: volumes.collect(),
-            hosts_file: readable(disk::usage(&config.pod_dir(pod.uid()).join("etc-hosts"))),
+            hosts_file: readable(disk::usage(&config.hosts_file(pod.uid()))),
+            termination_logs: readable(disk::usage(&config.termination_logs(pod.uid()))),
+            earlier_layers: earlier.filter_map(|id| layers.usage(id)).sum(),
         }
     }
 
@@ -198,7 +209,10 @@ impl PodStorage {
         let logs = self.containers.values().filter_map(|one| one.logs);
         let volumes = self.volumes.values().filter(|one| one.is_ephemeral);
         let volumes = volumes.map(|one| one.filesystem.used);
-        logs.chain(volumes).chain(self.hosts_file).sum()
+        logs.chain(volumes)
+            .chain(self.hosts_file)
+            .chain(self.termination_logs)
+            .sum()
     }
 
     /// The usage that counts against `ephemeral-storage`.

@@ -109,6 +109,26 @@ struct AgentFlags {
     /// nodefs.available<10%, nodefs.inodesFree<5%, imagefs.available<15%, imagefs.inodesFree<5%]
     #[arg(long, value_name = "SIGNAL<AMOUNT,...", help_heading = "Real node")]
     eviction_hard: Vec<String>,
+    /// Thresholds that evict only after a grace period [default: none]
+    #[arg(long, value_name = "SIGNAL<AMOUNT,...", help_heading = "Real node")]
+    eviction_soft: Vec<String>,
+    /// How long each signal must stay below its soft threshold [default: none]
+    #[arg(long, value_name = "SIGNAL=TIME,...", help_heading = "Real node")]
+    eviction_soft_grace_period: Vec<String>,
+    /// The cap in seconds of a pod's grace period in a soft eviction; no cap if negative [default: 0]
+    #[arg(
+        long,
+        value_name = "SECONDS",
+        allow_negative_numbers = true,
+        help_heading = "Real node"
+    )]
+    eviction_max_pod_grace_period: Option<String>,
+    /// The amounts beyond their thresholds to which eviction restores signals [default: none]
+    #[arg(long, value_name = "SIGNAL=AMOUNT,...", help_heading = "Real node")]
+    eviction_minimum_reclaim: Vec<String>,
+    /// How long a pressure condition outlasts its cause [default: 5m]
+    #[arg(long, value_name = "TIME", help_heading = "Real node")]
+    eviction_pressure_transition_period: Option<String>,
     /// The disk usage at which unused images are removed [default: 85]
     #[arg(long, value_name = "PERCENT", help_heading = "Real node")]
     image_gc_high_threshold: Option<String>,

@@ -27,6 +27,7 @@ pub(super) fn margin(dir: &Path, capacity: u64, master_dir: Option<&Path>) -> u6
     let thresholds = node
         .eviction_hard
         .iter()
+        .chain(&node.eviction_soft)
         .filter_map(|text| text.split_once('<'));
     let applying = thresholds.filter(|(signal, _)| signals.contains(signal));
     applying

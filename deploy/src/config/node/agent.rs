@@ -42,6 +42,21 @@ pub struct AgentConfig {
     /// Hard eviction thresholds, as `SIGNAL<QUANTITY` or `SIGNAL<PERCENT%`.
     #[serde(with = "texts")]
     pub eviction_hard: Vec<String>,
+    /// Thresholds that evict only after a grace period.
+    #[serde(with = "texts")]
+    pub eviction_soft: Vec<String>,
+    /// How long each signal must stay below its soft threshold.
+    #[serde(with = "texts")]
+    pub eviction_soft_grace_period: Vec<Label>,
+    /// The cap in seconds of a pod's grace period in a soft eviction; no cap if negative.
+    #[serde(with = "text")]
+    pub eviction_max_pod_grace_period: i32,
+    /// The amounts beyond their thresholds to which eviction restores signals.
+    #[serde(with = "texts")]
+    pub eviction_minimum_reclaim: Vec<Label>,
+    /// How long a pressure condition outlasts its cause.
+    #[serde(with = "text")]
+    pub eviction_pressure_transition_period: Span,
     /// The disk usage in percent at which unused images are removed.
     #[serde(with = "text")]
     pub image_gc_high_threshold: u8,
@@ -128,6 +143,11 @@ impl Default for AgentConfig {
             system_reserved: Vec::new(),
             master_data_dir: None,
             eviction_hard: eviction_hard.map(String::from).into(),
+            eviction_soft: Vec::new(),
+            eviction_soft_grace_period: Vec::new(),
+            eviction_max_pod_grace_period: 0,
+            eviction_minimum_reclaim: Vec::new(),
+            eviction_pressure_transition_period: Span::from_millis(300_000),
             image_gc_high_threshold: 85,
             image_gc_low_threshold: 80,
             max_container_restart_period: Span::from_millis(300_000),

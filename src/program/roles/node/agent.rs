@@ -36,6 +36,10 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
     let labels = settings.node_labels.iter().cloned();
     let reserved = agent.system_reserved.iter().map(reservation);
     let thresholds = agent.eviction_hard.iter().map(|text| threshold(text));
+    let soft = agent.eviction_soft.iter().map(|text| threshold(text));
+    let eviction_soft = read("eviction-soft", soft.collect())?;
+    let grace_periods = soft_grace_periods(&agent.eviction_soft_grace_period, &eviction_soft);
+    let reclaims = agent.eviction_minimum_reclaim.iter().map(minimum_reclaim);
     Ok(Some(Config {
         name: name.clone(),
         node_ips: agent.node_ip,
@@ -53,6 +57,11 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         system_reserved: read("system-reserved", reserved.collect())?,
         master_data_dir: agent.master_data_dir,
         eviction_hard: read("eviction-hard", thresholds.collect())?,
+        eviction_soft,
+        eviction_soft_grace_periods: read("eviction-soft-grace-period", grace_periods)?,
+        eviction_max_pod_grace_seconds: agent.eviction_max_pod_grace_period,
+        eviction_minimum_reclaim: read("eviction-minimum-reclaim", reclaims.collect())?,
+        eviction_transition_period: agent.eviction_pressure_transition_period.0,
         image_gc_high_percent: agent.image_gc_high_threshold,
         image_gc_low_percent: agent.image_gc_low_threshold,
         max_restart_backoff: agent.max_container_restart_period.0,
@@ -109,6 +118,13 @@ fn is_quantity(text: &str) -> bool {
     Quantity::parse(text).is_ok_and(|quantity| quantity.signum() >= 0)
 }
 
+fn is_amount(text: &str) -> bool {
+    match text.strip_suffix('%') {
+        Some(percent) => percent.parse().is_ok_and(|p| (0.0..=100.0).contains(&p)),
+        None => is_quantity(text),
+    }
+}
+
 fn reservation(Label { key, value }: &Label) -> Result<(String, String), String> {
     if !RESERVABLE.contains(&key.as_str()) {
         return Err(format!("`{key}` is none of: {}", RESERVABLE.join(", ")));
@@ -121,21 +137,50 @@ fn reservation(Label { key, value }: &Label) -> Result<(String, String), String>
 
 /// Parses `SIGNAL<QUANTITY` or `SIGNAL<PERCENT%`.
 fn threshold(text: &str) -> Result<(String, String), String> {
-    let is_amount = |amount: &str| match amount.strip_suffix('%') {
-        Some(percent) => percent.parse().is_ok_and(|p| (0.0..=100.0).contains(&p)),
-        None => is_quantity(amount),
-    };
     let parts = text.split_once('<').filter(|(_, amount)| is_amount(amount));
     let (signal, amount) = parts.ok_or_else(|| {
         format!(
             "`{text}` is not a threshold such as memory.available<100Mi or nodefs.available<10%"
         )
     })?;
+    Ok((eviction_signal(signal)?, amount.into()))
+}
+
+fn eviction_signal(signal: &str) -> Result<String, String> {
     if !EVICTION_SIGNALS.contains(&signal) {
         let known = EVICTION_SIGNALS.join(", ");
         return Err(format!("`{signal}` is none of: {known}"));
     }
-    Ok((signal.into(), amount.into()))
+    Ok(signal.into())
+}
+
+fn minimum_reclaim(Label { key, value }: &Label) -> Result<(String, String), String> {
+    match is_amount(value) {
+        true => Ok((eviction_signal(key)?, value.clone())),
+        false => Err(format!("`{value}` is not an amount such as 500Mi or 5%")),
+    }
+}
+
+fn soft_grace_periods(
+    pairs: &[Label],
+    thresholds: &BTreeMap<String, String>,
+) -> Result<BTreeMap<String, Duration>, String> {
+    let mut periods = BTreeMap::new();
+    for Label { key, value } in pairs {
+        let nanos = api::values::duration::parse(value)
+            .ok()
+            .and_then(|nanos| u64::try_from(nanos).ok());
+        let nanos = nanos.ok_or_else(|| format!("`{value}` is not a duration such as 1m30s"))?;
+        periods.insert(eviction_signal(key)?, Duration::from_nanos(nanos));
+    }
+    for (signal, amount) in thresholds {
+        if !periods.contains_key(signal) && !matches!(amount.as_str(), "0%" | "100%") {
+            return Err(format!(
+                "each signal of eviction-soft needs one, such as {signal}=1m30s"
+            ));
+        }
+    }
+    Ok(periods)
 }
 
 fn shutdown_periods(settings: &NodeConfig) -> Result<BTreeMap<i32, Duration>, String> {
@@ -223,12 +268,32 @@ mod tests {
     }
 
     #[test]
+    fn a_soft_threshold_needs_a_grace_period() {
+        let soft = ("eviction-soft", "memory.available<1Gi");
+        let error = from_flags(&[soft]).unwrap_err().to_string();
+        assert!(error.contains("eviction-soft-grace-period: "), "{error}");
+        let config = from_flags(&[
+            soft,
+            ("eviction-soft-grace-period", "memory.available=1m30s"),
+        ])
+        .unwrap();
+        assert_eq!(
+            config.eviction_soft_grace_periods["memory.available"].as_secs(),
+            90
+        );
+    }
+
+    #[test]
     fn invalid_values_name_their_setting() {
         for (key, value) in [
             ("container-runtime-endpoint", "tcp://localhost:1"),
             ("eviction-hard", "memory.available>1Gi"),
             ("eviction-hard", "memory.free<1Gi"),
             ("eviction-hard", "nodefs.available<101%"),
+            ("eviction-soft", "memory.free<1Gi"),
+            ("eviction-soft-grace-period", "memory.available=90"),
+            ("eviction-soft-grace-period", "memory.available=-1s"),
+            ("eviction-minimum-reclaim", "nodefs.available=much"),
             ("system-reserved", "cpu=-1"),
             ("system-reserved", "ram=1Gi"),
             ("dns-stub-domains", "corp=ns.example"),

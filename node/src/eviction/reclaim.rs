@@ -1,0 +1,213 @@
+//! The response to one shortage: garbage collection, the eviction of one pod, and the wait for what it frees.
+
+use std::time::Duration;
+
+use client::{EventType, View};
+use k8s_openapi::api::core::v1::Pod;
+use tokio::time::{Instant, sleep, timeout, timeout_at};
+
+use super::pressure::Shortage;
+use super::victim::{self, Candidate, Resource};
+use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
+use crate::node_objects::node_reference;
+use crate::pod_table::PodEntry;
+use crate::resources::amounts::is_critical;
+use crate::spec::PodExt;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The time after the grace period at which the runtime is bypassed.
+const FORCE_DELAY: Duration = Duration::from_secs(4);
+/// The runtime deletes the layer of a removed container in the background.
+const LAYER_REMOVAL_WAIT: Duration = Duration::from_secs(10);
+/// The logs of a finished pod are worth more than so little space.
+const KEPT_LOG_BYTES: u64 = 1 << 20;
+
+impl Evictor {
+    /// Returns whether a pod was evicted. It may be cancelled; an eviction then goes on.
+    pub(super) async fn reclaim(&self, shortage: Shortage) -> bool {
+        let resource = Resource::of(shortage.signal);
+        let message = format!("Attempting to reclaim {}", resource.name());
+        let (node, recorder) = (node_reference(&self.ctx.config.name), &self.ctx.recorder);
+        recorder.event(&node, EventType::Warning, "EvictionThresholdMet", message);
+        let Some((victim, shortage)) = self.find_victim(shortage).await else {
+            return false;
+        };
+        let (entry, message) = (&victim.entry, victim.message(shortage));
+        if !victim.is_leaving() {
+            self.announce(&entry.pod, &message);
+        }
+        let grace = match shortage.is_hard {
+            true => GRACE,
+            false => soft_grace(&entry.pod, self.ctx.config.eviction_max_pod_grace_seconds),
+        };
+        self.evict(entry, message, grace, resource).await;
+        // Some file systems report freed blocks only after their next commit.
+        let expects_relief = resource.is_disk() && victim.used() >= shortage.deficit();
+        let wait = if expects_relief {
+            STEP_TIMEOUT
+        } else {
+            POLL_INTERVAL
+        };
+        self.await_relief(shortage, wait).await;
+        true
+    }
+
+    /// The pod to evict, and the shortage as it is after garbage collection.
+    async fn find_victim(&self, shortage: Shortage) -> Option<(Candidate, Shortage)> {
+        self.await_adoption().await;
+        let signal = shortage.signal;
+        let (candidates, is_complete): (Vec<_>, _) = if Resource::of(signal).is_disk() {
+            self.collect_garbage(shortage).await?;
+            let mut pods = self.pods.list();
+            pods.retain(|entry| !is_critical(&entry.pod));
+            let is_complete = self.stats.refresh_layers(&pods).await;
+            let storage = self.stats.measure_storage(pods.clone()).await;
+            let candidate = |entry| Candidate::on_disk(entry, &storage, signal);
+            (pods.into_iter().map(candidate).collect(), is_complete)
+        } else {
+            let (pods, sample) = (
+                self.evictable_pods(),
+                self.stats.sample(Duration::ZERO).await,
+            );
+            let candidate = |entry| Candidate::in_cgroup(entry, &sample, signal);
+            (pods.into_iter().map(candidate).collect(), true)
+        };
+        let shortage = self.recheck(shortage).await?;
+        let victim = victim::choose(candidates, shortage, is_complete);
+        if victim.is_none() {
+            tracing::warn!(?signal, "no pod can be evicted to relieve pressure");
+        }
+        Some((victim?, shortage))
+    }
+
+    /// Just after a restart, the pod that causes the shortage may not be listed yet.
+    async fn await_adoption(&self) {
+        let adopted = async {
+            loop {
+                let (uids, pods) = (self.stats.pods_with_cgroup().await, self.pods.list());
+                if uids
+                    .iter()
+                    .all(|uid| pods.iter().any(|one| one.pod.uid() == uid))
+                {
+                    return;
+                }
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        // Orphans are never listed.
+        let _ = timeout_at(self.started_at + STEP_TIMEOUT, adopted).await;
+    }
+
+    /// Returns the shortage if it lasts.
+    async fn collect_garbage(&self, shortage: Shortage) -> Option<Shortage> {
+        let mut finished = self.pods.list();
+        finished.retain(|entry| !entry.is_active);
+        for (uid, used) in self.stats.measure_storage(finished).await.pods {
+            if used.logs_and_volumes().bytes > KEPT_LOG_BYTES {
+                self.remove_files(&uid, Vec::new()).await;
+            }
+        }
+        let wait = match bounded("garbage collection", self.reclaimer.reclaim_disk()).await {
+            Some(true) => LAYER_REMOVAL_WAIT,
+            _ => POLL_INTERVAL,
+        };
+        self.await_relief(shortage, wait).await
+    }
+
+    /// Returns once the pod has lost its cgroup, which is removed after its volumes, or at a deadline.
+    async fn evict(&self, entry: &PodEntry, message: String, grace: Duration, resource: Resource) {
+        let uid = entry.pod.uid();
+        // They can be found only while the containers run.
+        let layers = match resource.is_disk() {
+            true => Some(self.stats.layer_dirs(&entry.pod).await),
+            false => None,
+        };
+        let released = async {
+            self.reclaimer.evict(uid, message, grace).await;
+            while self
+                .stats
+                .pods_with_cgroup()
+                .await
+                .iter()
+                .any(|one| one == uid)
+            {
+                sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::pin!(released);
+        if timeout(grace.saturating_add(FORCE_DELAY), &mut released)
+            .await
+            .is_ok()
+        {
+            return;
+        }
+        tracing::warn!(uid, "an evicted pod is overdue; bypassing the runtime");
+        let forced = async {
+            while !self.kill_processes(entry).await {
+                sleep(POLL_INTERVAL).await;
+            }
+            if let Some(layers) = layers {
+                self.remove_files(uid, layers).await;
+                self.adjust_reserve().await;
+            }
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            _ = bounded("eviction", released) => {}
+            () = forced => {}
+        }
+    }
+
+    /// Waits for freed resources to show, lest another pod is evicted in vain. Returns the shortage if it has not
+    /// improved for `wait`, or is getting worse.
+    async fn await_relief(&self, mut best: Shortage, wait: Duration) -> Option<Shortage> {
+        sleep(POLL_INTERVAL).await;
+        let mut deadline = Instant::now() + wait.saturating_sub(POLL_INTERVAL);
+        let mut peak = 0;
+        loop {
+            let current = self.recheck(best).await?;
+            peak = current.available.max(peak);
+            // Each extension takes a hundredth of the target, which bounds their number.
+            if current.available > best.available.saturating_add(best.target / 100) {
+                (best, deadline) = (current, Instant::now() + wait);
+            } else if Instant::now() >= deadline || current.is_significant(peak - current.available)
+            {
+                return Some(current);
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// `None` if the shortage has ended, or its signal is unreadable.
+    async fn recheck(&self, shortage: Shortage) -> Option<Shortage> {
+        let observations = self.stats.observe(vec![shortage.signal]).await;
+        let available = observations.get(&shortage.signal)?.available;
+        (available < shortage.target).then_some(Shortage {
+            available,
+            ..shortage
+        })
+    }
+}
+
+/// The pod's own grace period, capped unless `max_seconds` is negative.
+fn soft_grace(pod: &Pod, max_seconds: i32) -> Duration {
+    let own = pod.pod_spec().termination_grace_period_seconds;
+    let limits = own.into_iter().chain([i64::from(max_seconds)]);
+    let seconds = limits.filter_map(|one| u64::try_from(one).ok()).min();
+    Duration::from_secs(seconds.unwrap_or(0)).max(GRACE)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::resources::amounts::tests::pod;
+
+    #[test]
+    fn the_setting_caps_the_grace_period_unless_it_is_negative() {
+        let pod = pod("p", json!({ "terminationGracePeriodSeconds": 60 }));
+        let seconds = [0, 20, 90, -1].map(|max| soft_grace(&pod, max).as_secs());
+        assert_eq!(seconds, [1, 20, 60, 60]);
+    }
+}
