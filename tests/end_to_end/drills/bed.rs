@@ -45,6 +45,13 @@ pub(crate) fn bed(run: impl FnOnce(&Bed)) {
 }
 
 impl Bed {
+    /// Boots a host whose disk has a size such as `512M`.
+    #[track_caller]
+    pub(crate) fn host_with_disk(&self, name: &str, size: &str) -> Host {
+        system("env", &[&format!("BED_DISK={size}"), SCRIPT, "add", name]);
+        Host::of_bed(&self.bridge, &Path::new(HOSTS).join(name), name)
+    }
+
     /// Boots hosts with the next addresses. A name that ends in `:nat` puts its host behind NAT.
     #[track_caller]
     pub(crate) fn hosts<const N: usize>(&self, names: [&str; N]) -> [Host; N] {

@@ -1,5 +1,6 @@
 //! Drills on the test bed: the installed package under systemd, with only the manual's commands.
 
+mod eviction;
 mod isolation;
 mod lifecycle;
 mod master_nodes;

@@ -62,23 +62,52 @@ impl Hogs<'_> {
     pub(crate) fn disk_keeps_free(&self, floor: u64) {
         self.run("modest", "while :; do date >>/volume/dates; sleep 1; done");
         self.shows("modest", "{.status.phase}", "Running");
-        let free =
-            || self.number("df --block-size=1 --output=avail /var/lib/trireme-volumes | tail -n 1");
-        let filler = free() - floor - 32 * MIB;
-        (self.sh)(&format!(
-            "fallocate --length {filler} /var/lib/trireme-volumes/filler"
-        ));
-        self.run("disk", "dd if=/dev/zero of=/volume/zeros bs=1M; sleep 3600");
+        self.fill_to(floor);
+        // Paced, so that the space that is left does not depend on the speed of the disk.
+        self.run("disk", "while dd if=/dev/zero bs=1M count=8 >>/volume/zeros; do usleep 200000; done; sleep 3600");
         self.shows("disk", "{.status.reason}", "Evicted");
         let message = self.kubectl.path(&["pod", "disk"], "{.status.message}");
         assert!(message.contains("the data of a master"), "{message}");
         eprintln!(
             "{} MiB are left of a floor of {}",
-            free() / MIB,
+            self.free() / MIB,
             floor / MIB
         );
-        assert!(free() > floor / 4);
+        assert!(self.free() > floor / 4);
         self.shows("modest", "{.status.phase}", "Running");
+    }
+
+    /// A pod that crosses the floor and stops writing between two checks of the agent is evicted too.
+    pub(crate) fn a_burst_is_noticed(&self, floor: u64) {
+        let write = "dd if=/dev/zero of=zeros bs=1M count=128";
+        self.run(
+            "burst",
+            &format!(
+                "cd /volume; until [ -e go ]; do sleep 1; done; {write}; touch done; sleep 3600"
+            ),
+        );
+        self.shows("burst", "{.status.phase}", "Running");
+        (self.sh)("systemctl kill --signal=STOP trireme-node");
+        self.fill_to(floor);
+        (self.sh)(
+            "cd /var/lib/trireme-volumes; touch go
+            timeout 180 sh -c 'until [ -e done ]; do sleep 0.1; done'
+            systemctl kill --signal=CONT trireme-node",
+        );
+        self.shows("burst", "{.status.reason}", "Evicted");
+        (self.sh)("cd /var/lib/trireme-volumes; rm filler zeros");
+    }
+
+    /// Leaves a little more than `floor` free.
+    fn fill_to(&self, floor: u64) {
+        let filler = self.free() - floor - 32 * MIB;
+        (self.sh)(&format!(
+            "fallocate --length {filler} /var/lib/trireme-volumes/filler"
+        ));
+    }
+
+    fn free(&self) -> u64 {
+        self.number("df --block-size=1 --output=avail /var/lib/trireme-volumes | tail -n 1")
     }
 
     fn run(&self, name: &str, script: &str) {

@@ -34,6 +34,7 @@ fn a_master_is_protected_from_its_pods() {
         let processes = m1.sh(PROCESSES);
         hogs.cpu_is_shared();
         hogs.memory_is_limited();
+        hogs.a_burst_is_noticed(1 << 30);
         hogs.disk_keeps_free(1 << 30);
         kubectl.must(&["create", "configmap", "afterwards"]);
         assert!(m1.sh(&init).contains("nothing was changed"));
