@@ -7,6 +7,7 @@
 //! loop, so that a long directory walk never delays the response to memory pressure. [`master_disk`] is a
 //! fourth loop on the machine of a master.
 
+mod cause;
 mod force;
 mod limits;
 mod master_disk;
@@ -27,6 +28,7 @@ use seams::lock;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use cause::Cause;
 use pressure::{Shortage, Tracker};
 use reserve::Reserve;
 use victim::Resource;
@@ -92,6 +94,7 @@ pub(crate) fn start(
     if let Some(dir) = ctx.config.master_data_dir.clone() {
         ctx.spawn("master's disk", evictor.clone().guard_master_disk(dir));
     }
+    Cause::declare_all();
     ctx.spawn("storage limits", evictor.clone().enforce_storage_limits());
     for is_disk in [false, true] {
         let mut rules = pressure::rules(machine);
@@ -195,8 +198,8 @@ impl Evictor {
         let storage = self.stats.measure_storage(pods.clone()).await;
         let evictions = pods.iter().filter_map(|PodEntry { pod, .. }| {
             let used = storage.pods.get(pod.uid())?;
-            let message = limits::violation(pod, used, storage.has_separate_layers)?;
-            self.announce(pod, &message);
+            let (cause, message) = limits::violation(pod, used, storage.has_separate_layers)?;
+            self.announce(pod, cause, &message);
             let evicted = self.reclaimer.evict_over_limit(pod.uid(), message, GRACE);
             Some(bounded("eviction", evicted))
         });
@@ -209,7 +212,8 @@ impl Evictor {
         pods
     }
 
-    fn announce(&self, pod: &Pod, message: &str) {
+    fn announce(&self, pod: &Pod, cause: Cause, message: &str) {
+        cause.counter().inc();
         let (namespace, name) = (pod.namespace(), pod.name());
         tracing::info!(namespace, pod = name, reason = message, "evicting a pod");
         let recorder = &self.ctx.recorder;

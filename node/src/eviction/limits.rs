@@ -2,6 +2,7 @@
 
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
+use super::cause::Cause;
 use crate::machine::signed;
 use crate::resources::amounts::{
     EPHEMERAL_STORAGE, all_containers, amount, amount_of, limits, pod_limits, quantity,
@@ -26,8 +27,12 @@ pub(super) fn has_limits(pod: &Pod) -> bool {
         || all_containers(pod).any(|one| limits(&one.resources).contains_key(EPHEMERAL_STORAGE))
 }
 
-/// The eviction message of the first limit that a pod exceeds.
-pub(super) fn violation(pod: &Pod, used: &PodStorage, has_separate_layers: bool) -> Option<String> {
+/// The first limit that a pod exceeds, and the eviction message.
+pub(super) fn violation(
+    pod: &Pod,
+    used: &PodStorage,
+    has_separate_layers: bool,
+) -> Option<(Cause, String)> {
     let show = |limit| quantity(EPHEMERAL_STORAGE, limit).0;
     let of_volume = volumes(pod).iter().find_map(|volume| {
         let (name, (text, limit)) = (&volume.name, size_limit(volume)?);
@@ -54,7 +59,10 @@ pub(super) fn violation(pod: &Pod, used: &PodStorage, has_separate_layers: bool)
             })
         })
     };
-    of_volume.or_else(of_pod).or_else(of_container)
+    of_volume
+        .map(|message| (Cause::EmptyDirLimit, message))
+        .or_else(|| Some((Cause::PodLimit, of_pod()?)))
+        .or_else(|| Some((Cause::ContainerLimit, of_container()?)))
 }
 
 #[cfg(test)]
@@ -89,7 +97,7 @@ mod tests {
             volumes: [("v".into(), volume)].into(),
             ..PodStorage::default()
         };
-        violation(&pod("p", spec), &used, false)
+        violation(&pod("p", spec), &used, false).map(|(_, message)| message)
     }
 
     #[test]

@@ -15,10 +15,12 @@ use client::View;
 use rustix::process::Pid;
 use tokio::time::{Instant, sleep};
 
+use super::cause::Cause;
 use super::{Evictor, PRESSURE_INTERVAL, bounded};
 use crate::local_path;
 use crate::pod_table::PodEntry;
 use crate::resources::kernel_files::{field, read};
+use crate::resources::thresholds::Signal;
 use crate::stats::disk::filesystem;
 
 const GIB: u64 = 1 << 30;
@@ -166,7 +168,7 @@ impl Evictor {
     /// An eviction alone would let the pod write for the minimum grace period.
     async fn kill(self, entry: PodEntry) {
         let pod = entry.pod.clone();
-        self.announce(&pod, MESSAGE);
+        self.announce(&pod, Cause::Pressure(Signal::NodeFsBytes), MESSAGE);
         let evicted = self
             .reclaimer
             .evict(pod.uid(), MESSAGE.into(), Duration::ZERO);

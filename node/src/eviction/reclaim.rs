@@ -6,6 +6,7 @@ use client::{EventType, View};
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
+use super::cause::Cause;
 use super::pressure::Shortage;
 use super::victim::{self, Candidate, Resource};
 use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
@@ -34,7 +35,7 @@ impl Evictor {
         };
         let (entry, message) = (&victim.entry, victim.message(shortage));
         if !victim.is_leaving() {
-            self.announce(&entry.pod, &message);
+            self.announce(&entry.pod, Cause::Pressure(shortage.signal), &message);
         }
         let grace = match shortage.is_hard {
             true => GRACE,

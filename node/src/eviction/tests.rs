@@ -117,6 +117,7 @@ async fn a_pod_over_its_size_limit_is_evicted_without_pressure() {
     let (recording, pressure) = Recording::start(node);
     let message = "writer: Usage of EmptyDir volume \"data\" exceeds the limit \"1Mi\". ";
     assert_eq!(recording.first_calls(1).await, [message]);
+    assert!(Cause::EmptyDirLimit.counter().get() > 0);
     assert_eq!(*pressure.borrow(), Pressure::default());
 }
 
