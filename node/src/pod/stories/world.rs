@@ -143,7 +143,6 @@ pub(super) struct World {
     pub(super) manager: Option<Manager>,
     pub(super) ctx: Option<Context>,
     pub(super) workers: Workers,
-    pub(super) ctx: Option<Context>,
     max_backoff: Duration,
     tasks: Tasks,
 }
@@ -171,7 +170,6 @@ impl World {
             directory: tempfile::tempdir().unwrap(),
             table: PodTable::default(),
             manager: None,
-            ctx: None,
             ctx: None,
             workers: Workers::default(),
             max_backoff,
@@ -241,7 +239,6 @@ impl World {
             manager.clone().run(watch::channel(Some(Vec::new())).1),
         );
         self.manager = Some(manager);
-        self.ctx = Some(ctx);
         self.ctx = Some(ctx);
     }
 
