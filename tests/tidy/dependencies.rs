@@ -19,6 +19,7 @@ const ALL: &[&str] = &[
     "controllers",
     "deploy",
     "expression",
+    "go-http",
     "hosts",
     "local",
     "node",
@@ -51,6 +52,11 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
+        name: "go-http",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
         name: "tunnel",
         may: &[],
         tests_may: &[],
@@ -73,7 +79,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "apiserver",
-        may: &["api", "expression", "raft-store", "tunnel"],
+        may: &["api", "expression", "go-http", "raft-store", "tunnel"],
         tests_may: &[],
     },
     Row {
@@ -88,7 +94,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "node",
-        may: &["api", "client", "tunnel"],
+        may: &["api", "client", "go-http", "tunnel"],
         tests_may: &["apiserver", "hosts"],
     },
     Row {
