@@ -10,7 +10,6 @@ mod schedule;
 #[cfg(test)]
 mod tests;
 mod tls;
-mod url;
 
 use std::future;
 use std::net::IpAddr;
@@ -18,6 +17,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use client::EventType;
+use go_http::Address;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Container, Pod, Probe};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
@@ -30,7 +30,6 @@ use crate::spec::PodExt;
 use checks::Outcome;
 use metrics::{Metrics, ProbeResult};
 use schedule::Schedule;
-use url::Address;
 
 /// The bound on the response body or command output that is kept.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
@@ -60,11 +59,12 @@ impl Target {
         };
         let port = u16::try_from(number).ok().filter(|port| *port > 0);
         let port = port.ok_or_else(|| format!("invalid port number: {number}"))?;
-        match (host.filter(|host| !host.is_empty()), self.pod_ip) {
-            (Some(host), _) => Address::new(host, port),
-            (None, Some(ip)) => Address::new(&ip.to_string(), port),
-            (None, None) => Err("the pod has no IP address".into()),
-        }
+        let host = match (host.filter(|host| !host.is_empty()), self.pod_ip) {
+            (Some(host), _) => host.to_string(),
+            (None, Some(ip)) => ip.to_string(),
+            (None, None) => return Err("the pod has no IP address".into()),
+        };
+        Address::new(&host, port).map_err(|error| error.to_string())
     }
 }
 

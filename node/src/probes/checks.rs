@@ -4,11 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::values::go::quote;
+use go_http::{Address, HEAD_BYTES_MAX};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{GRPCAction, HTTPGetAction, Probe, TCPSocketAction};
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use seams::{Net, error_chain};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 use tonic::Code;
 use tonic::transport::{Channel, Endpoint};
 use tonic_health::pb::HealthCheckRequest;
@@ -16,11 +17,12 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::http::{Get, dial};
-use super::url::Address;
 use super::{Prober, Target, exec_output};
 use crate::environment::expand;
 
 const USER_AGENT: &str = "kube-probe/1.36";
+/// How often an HTTP probe is made while its body cannot be read, as upstream.
+const HTTP_ATTEMPTS: usize = 3;
 
 /// The result of a probe that could be made.
 #[derive(Debug, PartialEq, Eq)]
@@ -93,18 +95,37 @@ async fn http(
     limit: Duration,
 ) -> Result<Outcome, String> {
     let get = Get::new(action, target, USER_AGENT)?;
-    let failure = |cause: &str| Outcome::Failure(format!("Get \"{}\": {cause}", get.url));
-    Ok(match timeout(limit, get.send(net)).await {
-        Err(_) => failure("context deadline exceeded"),
-        Ok(Err(error)) => failure(&error.to_string()),
-        Ok(Ok(response)) => match response.status().as_u16() {
-            200..300 => Outcome::Success,
-            300..400 => Outcome::Warning(format!(
-                "Probe terminated redirects, Response body: {}",
-                String::from_utf8_lossy(response.body())
-            )),
-            code => Outcome::Failure(format!("HTTP probe failed with statuscode: {code}")),
-        },
+    for _ in 1..HTTP_ATTEMPTS {
+        if let Ok(outcome) = http_once(net, &get, limit).await {
+            return Ok(outcome);
+        }
+    }
+    http_once(net, &get, limit).await
+}
+
+/// After a good status, a body that breaks off or stalls is an error, not a failure: the kubelet restarts no container for it.
+async fn http_once(net: &dyn Net, get: &Get, limit: Duration) -> Result<Outcome, String> {
+    let deadline = Instant::now() + limit;
+    let describe = |cause: &str| format!("Get \"{}\": {cause}", get.url);
+    let reply = match timeout_at(deadline, get.send(net)).await {
+        Err(_) => return Ok(Outcome::Failure(describe("context deadline exceeded"))),
+        Ok(Err(error)) => return Ok(Outcome::Failure(describe(&error.to_string()))),
+        Ok(Ok(reply)) => reply,
+    };
+    let code = reply.response.status().as_u16();
+    let body = timeout_at(deadline, reply.body()).await;
+    if !(200..400).contains(&code) {
+        let message = format!("HTTP probe failed with statuscode: {code}");
+        return Ok(Outcome::Failure(message));
+    }
+    let body = body.map_err(|_| describe("context deadline exceeded while reading the body"))?;
+    let body = body.map_err(|error| describe(&error.to_string()))?;
+    Ok(match code {
+        200..300 => Outcome::Success,
+        _ => Outcome::Warning(format!(
+            "Probe terminated redirects, Response body: {}",
+            String::from_utf8_lossy(&body)
+        )),
     })
 }
 
@@ -166,6 +187,7 @@ async fn grpc(
 
 async fn connect(net: Arc<dyn Net>, address: Address) -> Result<Channel, tonic::transport::Error> {
     let endpoint = Endpoint::from_shared(format!("http://{address}"))?.user_agent(USER_AGENT)?;
+    let endpoint = endpoint.http2_max_header_list_size(HEAD_BYTES_MAX as u32);
     let connector = tower::service_fn(move |_| {
         let (net, address) = (net.clone(), address.to_string());
         async move { net.connect(&address).await.map(TokioIo::new) }

@@ -5,11 +5,13 @@ use std::time::Duration;
 use api::values::go::quote;
 use client::{EventType, View};
 use http::header::AUTHORIZATION;
+use http_body::Body as _;
 use k8s_openapi::api::core::v1::{HTTPGetAction, LifecycleHandler};
+use seams::Net;
 use tokio::time::sleep;
 
 use super::http::{Get, HttpError};
-use super::{Prober, Target, exec_output};
+use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output};
 use crate::spec::PodExt;
 
 const USER_AGENT: &str = "kube-lifecycle/1.36";
@@ -61,7 +63,8 @@ impl Prober {
     async fn http_hook(&self, target: &Target, action: &HTTPGetAction) -> Result<(), String> {
         let net = &*self.ctx.seams.net;
         let mut get = Get::new(action, target, USER_AGENT)?;
-        let Err(error) = get.send(net).await else {
+        get.offers_http2 = false;
+        let Err(error) = call(&get, net).await else {
             return Ok(());
         };
         let message = format!("Get \"{}\": {error}", get.url);
@@ -71,7 +74,7 @@ impl Prober {
         // Kubelets once ignored the scheme, and manifests still depend on that.
         get.url.is_tls = false;
         get.headers.remove(AUTHORIZATION);
-        get.send(net).await.map_err(|_| message)?;
+        call(&get, net).await.map_err(|_| message)?;
         let message = format!(
             "request to HTTPS lifecycle hook {} got HTTP response, retry with HTTP succeeded",
             get.url.address
@@ -80,4 +83,14 @@ impl Prober {
         recorder.event(&pod, EventType::Warning, "LifecycleHTTPFallback", message);
         Ok(())
     }
+}
+
+/// Waits for the end of a short body, since a server may send the head before it does the hook's work.
+async fn call(get: &Get, net: &dyn Net) -> Result<(), HttpError> {
+    let reply = get.send(net).await?;
+    if reply.response.body().size_hint().lower() <= MAX_OUTPUT_BYTES as u64 {
+        // The server may exit in the middle of it.
+        _ = reply.body().await;
+    }
+    Ok(())
 }

@@ -1,22 +1,24 @@
 //! The HTTP client of probes and hooks: one connection per request, no proxy, no compression, and
 //! redirects on the same host only.
 
-use std::{future, io};
+use std::io;
 
-use bytes::Bytes;
-use http::header::{ACCEPT, CONNECTION, HOST, LOCATION, USER_AGENT};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty};
+use futures::FutureExt;
+use futures::future::{BoxFuture, Fuse};
+use go_http::{Address, Body, Connection, HEAD_BYTES_MAX, REDIRECTS_MAX, Url, UrlError};
+use http::header::{
+    ACCEPT, CONNECTION, CONTENT_LENGTH, HOST, REFERER, TRAILER, TRANSFER_ENCODING, USER_AGENT,
+};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
+use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::{http1, http2};
+use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use seams::{BoxedStream, Net, error_chain};
 
-use super::url::{Address, Url};
 use super::{MAX_OUTPUT_BYTES, Target, tls};
 
-const MAX_REQUESTS: usize = 10;
 /// Well below the size at which a `HeaderMap` panics.
 const MAX_HEADERS: usize = 1000;
 
@@ -32,10 +34,10 @@ pub(super) enum HttpError {
     Protocol(#[from] hyper::Error),
     #[error(transparent)]
     Request(#[from] http::Error),
-    #[error("stopped after {MAX_REQUESTS} redirects")]
+    #[error("stopped after {REDIRECTS_MAX} redirects")]
     TooManyRedirects,
-    #[error("failed to parse Location header")]
-    Location,
+    #[error("failed to parse Location header: {0}")]
+    Location(UrlError),
 }
 
 /// A GET request.
@@ -43,6 +45,13 @@ pub(super) enum HttpError {
 pub(super) struct Get {
     pub(super) url: Url,
     pub(super) headers: HeaderMap,
+    pub(super) offers_http2: bool,
+}
+
+/// A response whose body is unread. Dropping it closes the connection.
+pub(super) struct Reply {
+    pub(super) response: Response<Incoming>,
+    connection: Fuse<BoxFuture<'static, ()>>,
 }
 
 impl Get {
@@ -76,76 +85,113 @@ impl Get {
                 headers.remove(name);
             }
         }
+        // The request has no body, whatever these say.
+        for name in [CONTENT_LENGTH, TRANSFER_ENCODING, TRAILER] {
+            headers.remove(name);
+        }
+        if let Some(first) = headers.get(USER_AGENT).cloned() {
+            headers.insert(USER_AGENT, first);
+        }
         Ok(Self {
+            offers_http2: true,
             url: Url::new(is_tls, address, action.path.as_deref().unwrap_or_default()),
             headers,
         })
     }
 
-    /// Returns the last response, with its body truncated. A redirect to another host is returned
-    /// as it is.
-    pub(super) async fn send(&self, net: &dyn Net) -> Result<Response<Vec<u8>>, HttpError> {
+    /// Returns the last response. A redirect to another host is returned as it is.
+    pub(super) async fn send(&self, net: &dyn Net) -> Result<Reply, HttpError> {
         let mut get = self.clone();
-        for _ in 0..MAX_REQUESTS {
-            let response = get.send_once(net).await?;
-            let Some(location) = redirect_location(&response) else {
-                return Ok(response);
+        for _ in 0..REDIRECTS_MAX {
+            let reply = get.send_once(net).await?;
+            let Some(location) = go_http::redirect_location(&reply.response) else {
+                return Ok(reply);
             };
-            let next = get.url.join(&location).ok_or(HttpError::Location)?;
-            if next.address.host != self.url.address.host {
-                return Ok(response);
-            }
-            if next.address != get.url.address {
+            let next = match get.url.join(&location) {
+                Ok(next) if next.address.host == self.url.address.host => next,
+                Ok(_) | Err(UrlError::Scheme | UrlError::Host(_)) => return Ok(reply),
+                Err(error) => return Err(HttpError::Location(error)),
+            };
+            if go_http::is_absolute(&location) {
                 get.headers.remove(HOST);
+            }
+            if !self.headers.contains_key(REFERER) {
+                match HeaderValue::try_from(get.url.to_string()) {
+                    Ok(previous) if next.is_tls || !get.url.is_tls => {
+                        get.headers.insert(REFERER, previous)
+                    }
+                    _ => get.headers.remove(REFERER),
+                };
             }
             get.url = next;
         }
         Err(HttpError::TooManyRedirects)
     }
 
-    async fn send_once(&self, net: &dyn Net) -> Result<Response<Vec<u8>>, HttpError> {
+    async fn send_once(&self, net: &dyn Net) -> Result<Reply, HttpError> {
         let mut stream = dial(net, &self.url.address).await?;
         let mut is_http2 = false;
         if self.url.is_tls {
-            let secured = tls::connect(stream, &self.url.address.host).await;
+            let secured = tls::connect(stream, &self.url.address.host, self.offers_http2).await;
             (stream, is_http2) =
                 secured.map_err(|error| match tls::is_plaintext_response(&error) {
                     true => HttpError::NotTls,
                     false => HttpError::Tls(error),
                 })?;
         }
-        let (io, request) = (TokioIo::new(stream), self.request(is_http2)?);
+        let request = self.request(is_http2)?;
         if is_http2 {
-            let (mut sender, connection) = http2::handshake(TokioExecutor::new(), io).await?;
-            receive(sender.send_request(request), connection).await
-        } else {
-            let mut builder = http1::Builder::new();
-            let (mut sender, connection) = builder.title_case_headers(true).handshake(io).await?;
-            receive(sender.send_request(request), connection).await
+            return Ok(send_http2(stream, request).await?);
         }
+        let mut connection = Connection::open(stream).await?;
+        let response = connection.send(request).await;
+        Ok(Reply {
+            response: response.map_err(|error| error.into_error())?,
+            connection: connection.boxed().fuse(),
+        })
     }
 
-    fn request(&self, is_http2: bool) -> Result<Request<Empty<Bytes>>, http::Error> {
+    fn request(&self, is_http2: bool) -> Result<Request<Body>, http::Error> {
         let mut headers = self.headers.clone();
+        self.url.authorize(&mut headers);
         let host = match headers.remove(HOST) {
-            Some(host) => host,
-            None => self.url.address.to_string().try_into()?,
+            Some(host) if is_host(host.as_bytes()) => host,
+            // As Go does. Most servers accept that, and reject a malformed host.
+            Some(_) => HeaderValue::from_static(""),
+            None => self.url.authority().try_into()?,
         };
         let mut uri = http::Uri::builder().path_and_query(self.url.path.as_str());
+        let mut request = Request::builder();
         if is_http2 {
             uri = uri.scheme(self.url.scheme()).authority(host.as_bytes());
         } else {
-            headers.insert(HOST, host);
-            headers.insert(CONNECTION, HeaderValue::from_static("close"));
+            request = request.header(HOST, host);
+            headers
+                .entry(CONNECTION)
+                .or_insert(HeaderValue::from_static("close"));
         }
-        let mut request = Request::get(uri.build()?).body(Empty::new())?;
-        *request.headers_mut() = headers;
+        let mut request = request.uri(uri.build()?).body(Body::default())?;
+        request.headers_mut().extend(headers);
         Ok(request)
     }
 }
 
+impl Reply {
+    /// Reads the beginning of the body.
+    pub(super) async fn body(mut self) -> Result<Vec<u8>, HttpError> {
+        let mut body = Vec::new();
+        while body.len() < MAX_OUTPUT_BYTES
+            && let Some(frame) = drive(self.response.body_mut().frame(), &mut self.connection).await
+        {
+            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        body.truncate(MAX_OUTPUT_BYTES);
+        Ok(body)
+    }
+}
+
 pub(super) async fn dial(net: &dyn Net, address: &Address) -> Result<BoxedStream, HttpError> {
-    let stream = net.connect(&address.to_string()).await;
+    let stream = go_http::dial(net, &address.to_string()).await;
     stream.map_err(|error| {
         let text = error.to_string().to_lowercase();
         let cause = text.split(" (os error").next().unwrap_or_default();
@@ -153,42 +199,31 @@ pub(super) async fn dial(net: &dyn Net, address: &Address) -> Result<BoxedStream
     })
 }
 
-/// Reads a response while driving its connection, which closes on return.
-async fn receive(
-    response: impl Future<Output = hyper::Result<Response<Incoming>>>,
-    connection: impl Future<Output = hyper::Result<()>>,
-) -> Result<Response<Vec<u8>>, HttpError> {
-    let read = async {
-        let (parts, mut incoming) = response.await?.into_parts();
-        let mut body = Vec::new();
-        while body.len() < MAX_OUTPUT_BYTES
-            && let Some(frame) = incoming.frame().await
-        {
-            body.extend_from_slice(&frame?.into_data().unwrap_or_default());
-        }
-        body.truncate(MAX_OUTPUT_BYTES);
-        Ok(Response::from_parts(parts, body))
-    };
-    // An error of the connection also fails the response or its body.
-    let drive = async {
-        let _ = connection.await;
-        future::pending().await
-    };
+async fn send_http2(stream: BoxedStream, request: Request<Body>) -> hyper::Result<Reply> {
+    let mut builder = http2::Builder::new(TokioExecutor::new());
+    builder.max_header_list_size(HEAD_BYTES_MAX as u32);
+    let (mut sender, connection) = builder.handshake::<_, Body>(TokioIo::new(stream)).await?;
+    let response = sender.send_request(request);
+    // hyper begins to close the connection when the sender is dropped.
+    let mut connection = connection.map(move |_| drop(sender)).boxed().fuse();
+    let response = drive(response, &mut connection).await?;
+    Ok(Reply {
+        response,
+        connection,
+    })
+}
+
+/// Polls a connection until `read` is done. An error of the connection also fails the read.
+async fn drive<T>(read: impl Future<Output = T>, connection: impl Future<Output = ()>) -> T {
+    tokio::pin!(read);
     tokio::select! {
-        result = read => result,
-        never = drive => never,
+        result = &mut read => result,
+        () = connection => read.await,
     }
 }
 
-fn redirect_location<B>(response: &Response<B>) -> Option<String> {
-    let is_redirect = matches!(
-        response.status(),
-        StatusCode::MOVED_PERMANENTLY
-            | StatusCode::FOUND
-            | StatusCode::SEE_OTHER
-            | StatusCode::TEMPORARY_REDIRECT
-            | StatusCode::PERMANENT_REDIRECT
-    );
-    let location = response.headers().get(LOCATION).filter(|_| is_redirect)?;
-    Some(String::from_utf8_lossy(location.as_bytes()).into_owned())
+fn is_host(value: &[u8]) -> bool {
+    !value
+        .iter()
+        .any(|byte| b" \t\"#/<>?@\\^`{|}".contains(byte))
 }

@@ -5,7 +5,6 @@ mod servers;
 use apiserver::testing::eventually;
 use client::from_value;
 use serde_json::{Value, json};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use super::*;
 use crate::runtime::scripted::ScriptedRuntime;
@@ -120,13 +119,14 @@ async fn http_sends_default_headers_unless_they_are_overridden() {
         .check(with_headers(&[
             ("Host", "a.example"),
             ("Accept", ""),
+            ("Content-Length", "5"),
             ("X", "1"),
             ("X", "2"),
         ]))
         .await;
     let headers = requests.recv().await.unwrap().headers;
     assert_eq!(headers["host"], "a.example");
-    assert!(!headers.contains_key("accept"));
+    assert!(!headers.contains_key("accept") && !headers.contains_key("content-length"));
     assert_eq!(headers.get_all("x").iter().count(), 2);
 
     assert!(
@@ -148,7 +148,7 @@ async fn https_accepts_any_certificate_in_both_protocols() {
     let fixture = Fixture::start().await;
     for (alpn, version) in [("http/1.1", "HTTP/1.1"), ("h2", "HTTP/2.0")] {
         let (port, mut requests) = servers::web(Some(alpn)).await;
-        let probe = json!({ "httpGet": { "port": port, "scheme": "HTTPS" } });
+        let probe = json!({ "httpGet": { "port": port, "scheme": "HTTPS", "path": "/large" } });
         assert_eq!(fixture.check(probe).await, Outcome::Success);
         assert_eq!(
             format!("{:?}", requests.recv().await.unwrap().version),
@@ -158,19 +158,47 @@ async fn https_accepts_any_certificate_in_both_protocols() {
 }
 
 #[tokio::test]
-async fn a_response_that_ends_with_the_connection_succeeds() {
-    let (fixture, (listener, port)) = (Fixture::start().await, servers::listen().await);
-    let respond = async {
-        let (mut stream, mut request) = (listener.accept().await.unwrap().0, Vec::new());
-        while !request.ends_with(b"\r\n\r\n") {
-            request.push(stream.read_u8().await.unwrap());
-        }
-        stream.write_all(b"HTTP/1.0 200 OK\n\nok").await.unwrap();
-    };
-    assert_eq!(
-        tokio::join!(fixture.get(port, "/"), respond).0,
-        Outcome::Success
+async fn responses_count_as_for_the_kubelet() {
+    let fixture = Fixture::start().await;
+    let many = format!("200\nX : a\nY: a\n b{}", "\nZ: a".repeat(200));
+    // `None` is no result.
+    for (head, passes) in [
+        (many.as_str(), Some(true)),
+        ("302\nLocation:", Some(true)),
+        ("302\nLocation: app://login", Some(true)),
+        ("200\nContent-Length: 9", None),
+        ("500\nContent-Length: 9", Some(false)),
+    ] {
+        let port = servers::raw(format!("HTTP/1.0 {head}\n\nok")).await;
+        let action = json!({ "httpGet": { "port": port, "scheme": "HTTPS" } });
+        let outcome = fixture.check_within(action.clone(), LONG).await;
+        let found = outcome
+            .as_ref()
+            .map(|one| !matches!(one, Outcome::Failure(_)));
+        assert_eq!(found.ok(), passes, "{head}: {outcome:?}");
+        assert_eq!(fixture.hook(action).await, Ok(()), "{head}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_relative_redirect_keeps_the_host_header() {
+    let (fixture, (port, mut requests)) = (Fixture::start().await, servers::web(None).await);
+    let (own, headers) = (
+        format!("127.0.0.1:{port}"),
+        json!([{ "name": "Host", "value": "a" }]),
     );
+    for (location, host) in [
+        ("/".to_string(), "a"),
+        (format!("http://{own}/"), own.as_str()),
+    ] {
+        let path = format!("/redirect?{location}");
+        let action = json!({ "port": port, "path": path, "httpHeaders": headers });
+        fixture.check(json!({ "httpGet": action })).await;
+        requests.recv().await.unwrap();
+        let second = requests.recv().await.unwrap().headers;
+        assert_eq!(second["host"], host);
+        assert_eq!(second["referer"], format!("http://{own}{path}"));
+    }
 }
 
 #[tokio::test]

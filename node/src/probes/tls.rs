@@ -12,14 +12,20 @@ use seams::BoxedStream;
 use tokio_rustls::TlsConnector;
 
 /// Performs the handshake; returns the stream and whether the server chose HTTP/2.
-pub(super) async fn connect(stream: BoxedStream, host: &str) -> io::Result<(BoxedStream, bool)> {
+pub(super) async fn connect(
+    stream: BoxedStream,
+    host: &str,
+    offers_http2: bool,
+) -> io::Result<(BoxedStream, bool)> {
     let mut config = ClientConfig::builder_with_provider(Arc::new(ring::default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(Unverified))
         .with_no_client_auth();
-    config.alpn_protocols = vec![b"http/1.1".into(), b"h2".into()];
+    if offers_http2 {
+        config.alpn_protocols = vec![b"h2".into(), b"http/1.1".into()];
+    }
     config.resumption = Resumption::disabled();
     let name = ServerName::try_from(host.to_string()).map_err(io::Error::other)?;
     let stream = TlsConnector::from(Arc::new(config))

@@ -12,6 +12,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto::Builder;
 use rustls_pki_types::PrivateKeyDer;
 use seams::BoxedStream;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
@@ -52,12 +53,29 @@ pub(super) async fn web(alpn: Option<&str>) -> (u16, mpsc::Receiver<http::reques
     (port, requests)
 }
 
+/// Sends these bytes over TLS in response to every request, and closes without `close_notify`.
+pub(super) async fn raw(response: String) -> u16 {
+    let ((listener, port), acceptor) = (listen().await, acceptor("http/1.1"));
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let (mut stream, mut request) = (acceptor.accept(stream).await.unwrap(), Vec::new());
+            while !request.ends_with(b"\r\n\r\n") {
+                request.push(stream.read_u8().await.unwrap());
+            }
+            stream.write_all(response.as_bytes()).await.unwrap();
+            stream.flush().await.unwrap();
+        }
+    });
+    port
+}
+
 fn respond(uri: &http::Uri) -> Response<Full<Bytes>> {
     let (response, query) = (Response::builder(), uri.query().unwrap_or_default());
     let response = match uri.path() {
         "/status" => response.status(query),
         "/redirect" => response.status(302).header("location", query),
         "/loop" => response.status(307).header("location", "loop"),
+        "/large" => response.header("x", "a".repeat(40_000)),
         _ => response,
     };
     response.body("x".repeat(100_000).into()).unwrap()
