@@ -4,8 +4,7 @@ use std::fmt::Write;
 
 use api::doc::{Doc, Kind, Node};
 use api::status::{Cause, Details, Status};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use api::values::base64;
 use bytes::Bytes;
 use seams::Rng;
 use sha2::{Digest, Sha256};
@@ -108,9 +107,7 @@ impl Response {
         let response = field(review.root(), "response", Kind::Object).map_err(invalid)?;
         let response = response.ok_or_else(|| invalid("webhook response was absent".into()))?;
         let get = |key, kind| field(response, key, kind).map_err(invalid);
-        let patch = get("patch", Kind::String)?.and_then(Node::as_str);
-        let patch = STANDARD.decode(patch.unwrap_or_default());
-        let patch = patch.map_err(|error| invalid(format!("response.patch: {error}")))?;
+        let patch = patch_bytes(response).map_err(invalid)?;
         let mut patch_type = get("patchType", Kind::String)?.and_then(Node::as_str);
         if version == "v1" {
             verify_identity(review.root(), uid).map_err(invalid)?;
@@ -149,6 +146,19 @@ fn field<'d>(object: Node<'d>, key: &str, kind: Kind) -> Result<Option<Node<'d>>
         }
         value => Ok(value),
     }
+}
+
+/// Go reads bytes from base64, and from a list of numbers, which kube-rs sends.
+fn patch_bytes(response: Node<'_>) -> Result<Vec<u8>, String> {
+    if let Ok(Some(list)) = field(response, "patch", Kind::List) {
+        let bytes = list
+            .children()
+            .map(|item| u8::try_from(item.as_i64()?).ok());
+        let bytes: Option<Vec<u8>> = bytes.collect();
+        return bytes.ok_or_else(|| "response.patch: an element is not a byte".to_string());
+    }
+    let text = field(response, "patch", Kind::String)?.and_then(Node::as_str);
+    base64::decode(text.unwrap_or_default()).map_err(|error| format!("response.patch: {error}"))
 }
 
 fn verify_identity(review: Node<'_>, uid: &str) -> Result<(), String> {
