@@ -3,7 +3,7 @@
 //! Routes come from the watch cache, so a server that has caught up knows every acknowledged APIService.
 //! Each server routes by its own probes; the `Available` condition is for users only.
 //!
-//! - `backend`: one APIService, and the connection to its server
+//! - `backend`: one APIService, and the connections to its server
 //! - `identity`: the front proxy's certificate and headers
 //! - `metrics`: the backends' availability
 //! - `resources`: a backend's discovery document
@@ -42,7 +42,7 @@ pub(crate) type Backends = BTreeMap<String, Arc<Backend>>;
 pub struct Aggregator {
     objects: Arc<dyn Objects>,
     /// Connects to the backends' Services.
-    pub(crate) dialer: Dialer,
+    dialer: Dialer,
     /// The certificate that backends accept user names from.
     pub(crate) certificate: ProxyCertificate,
     /// The backends, and the version of the collection that they were read from.

@@ -1,14 +1,22 @@
-//! Requests of the server to others: webhooks and identity providers. Every request has a connection
-//! of its own and ends within a time; answers are small. [`backend`] connects to kubelets, pods and
-//! services for streaming requests; `node_identity` verifies the certificates of nodes, and `tunnels`
-//! finds the route to a node or pod.
+//! Requests of the server to others.
+//!
+//! - [`Client`]: webhooks that a kubeconfig names, and identity providers; a connection per request
+//! - [`webhook`]: admission and conversion webhooks
+//! - `call`, `decode`: the redirects, retries and response formats that both accept
+//! - `transport`, `pool`, [`service`]: pooled connections to Services
+//! - [`backend`]: streaming requests to kubelets, pods and services; `node_identity` verifies the certificates of nodes
+//! - `tunnels`: the route to a node or pod
 
 pub mod backend;
-mod connection;
-mod lenient_close;
+mod call;
+mod decode;
+mod error;
 pub(crate) mod node_identity;
-mod redirect;
+mod pool;
 mod review;
+#[cfg(test)]
+mod tests;
+pub(crate) mod transport;
 pub(crate) mod tunnels;
 
 use std::path::PathBuf;
@@ -16,9 +24,11 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use api::tls::{Authorities, Verifier};
+use async_trait::async_trait;
 use bytes::Bytes;
-use http::{Method, Request, Uri, header};
-use http_body_util::Full;
+use go_http::{Body, Url};
+use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
+use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
 use seams::net::BoxedStream;
 use seams::{Disk, Net, Rng};
@@ -29,16 +39,16 @@ pub mod kubeconfig;
 pub mod service;
 pub mod webhook;
 
-use connection::Connection;
-use lenient_close::LenientClose;
+use backend::Exchange;
+use call::{Call, RoundTrip};
+use error::SendError;
 pub use review::ReviewVersion;
 
 const ANSWER_MAX: usize = 4 * 1024 * 1024;
 /// How often a request is tried, and the pause after the first time; it grows by half each time.
 const TRIES: u32 = 5;
 const PAUSE: Duration = Duration::from_millis(500);
-/// Go's limit.
-const REDIRECTS_MAX: usize = 10;
+const USER_AGENT: &str = "trireme";
 
 /// The machine's authorities, read once as in Go. `SSL_CERT_FILE` and `SSL_CERT_DIR` replace them.
 static MACHINE_AUTHORITIES: LazyLock<Arc<Authorities>> = LazyLock::new(|| {
@@ -74,17 +84,6 @@ pub struct Client {
     headers: Vec<(String, String)>,
     server_name: Option<String>,
     patience: Duration,
-}
-
-/// What a server answered.
-#[derive(Debug)]
-pub struct Answer {
-    /// The HTTP status.
-    pub code: u16,
-    /// Its body.
-    pub body: Bytes,
-    /// The `Location` header.
-    pub location: Option<String>,
 }
 
 impl Client {
@@ -130,7 +129,8 @@ impl Client {
     ///
     /// If it does not come to an answer of success in JSON.
     pub async fn post(&self, url: &str, body: &api::doc::Doc) -> Result<api::doc::Doc, String> {
-        parse(self.insist(url, body.to_string()).await?)
+        let answer = self.insist(url, body.to_string()).await?;
+        decode::review(answer).map_err(|error| error.to_string())
     }
 
     /// Sends a JSON text, and yields the answer if its status is 200. Nothing is tried again.
@@ -139,11 +139,8 @@ impl Client {
     ///
     /// If it does not come to such an answer.
     pub async fn post_once(&self, url: &str, body: String) -> Result<String, String> {
-        let answer = self.send(Method::POST, url, body).await?;
-        match answer.code {
-            200 => Ok(String::from_utf8_lossy(&answer.body).into_owned()),
-            code => Err(format!("{url} answered {code}")),
-        }
+        let answer = self.fetch(url, Some(body.into())).await?;
+        Ok(String::from_utf8_lossy(&answer).into_owned())
     }
 
     /// Sends a JSON text, whatever is said to it; tries again what may succeed another time.
@@ -155,16 +152,19 @@ impl Client {
         self.insist(url, body).await.map(drop)
     }
 
-    async fn insist(&self, url: &str, body: String) -> Result<Answer, String> {
+    async fn insist(&self, url: &str, body: String) -> Result<Bytes, String> {
+        let mut call = self.call(url, Some(body.into()))?;
+        call.url = call.url.cleaned();
+        let url = &call.url;
         let mut pause = PAUSE;
         let mut tries = 1;
         loop {
-            let error = match self.send(Method::POST, url, body.clone()).await {
-                Ok(answer) if (200..300).contains(&answer.code) => return Ok(answer),
-                Ok(answer) if !matches!(answer.code, 429 | 500 | 503 | 504) => {
-                    return Err(format!("{url} answered {}", answer.code));
-                }
-                Ok(answer) => format!("{url} answered {}", answer.code),
+            let error = match self.in_time(url, call.send_with_retries(self)).await {
+                Ok(answer) => match answer.status().as_u16() {
+                    200..300 => return Ok(answer.into_body()),
+                    code @ (429 | 500..) => format!("{url} answered {code}"),
+                    code => return Err(format!("{url} answered {code}")),
+                },
                 Err(error) => error,
             };
             if tries == TRIES {
@@ -176,64 +176,61 @@ impl Client {
         }
     }
 
-    /// Reads a JSON document. Only a client without a token or headers follows redirects.
+    /// Reads a JSON document.
     ///
     /// # Errors
     ///
     /// If the answer is no success or no JSON.
     pub async fn get(&self, url: &str) -> Result<api::doc::Doc, String> {
-        let is_anonymous = self.token.is_none() && self.headers.is_empty();
-        let mut url = url.to_string();
-        for _ in 0..=REDIRECTS_MAX {
-            let answer = self.send(Method::GET, &url, String::new()).await?;
-            url = match (answer.code, &answer.location) {
-                (200, _) => return parse(answer),
-                (301..=303 | 307 | 308, Some(location)) if is_anonymous => {
-                    redirect::target(&url, location)?
-                }
-                (code, _) => return Err(format!("{url} answered {code}")),
-            };
+        let answer = self.fetch(url, None).await?;
+        api::codec::json::parse(answer.into()).map_err(|error| error.to_string())
+    }
+
+    async fn fetch(&self, url: &str, body: Option<Bytes>) -> Result<Bytes, String> {
+        let call = self.call(url, body)?;
+        let answer = self.in_time(&call.url, call.send(self)).await?;
+        match answer.status().as_u16() {
+            200 => Ok(answer.into_body()),
+            code => Err(format!("{} answered {code}", call.url)),
         }
-        Err(format!("{url}: stopped after {REDIRECTS_MAX} redirects"))
     }
 
-    async fn send(&self, method: Method, url: &str, body: String) -> Result<Answer, String> {
-        let sent = timeout(self.patience, self.exchange(method, url, body)).await;
-        sent.unwrap_or_else(|_| Err(format!("{url} did not answer in time")))
+    async fn in_time(
+        &self,
+        url: &Url,
+        sending: impl Future<Output = Result<Response<Bytes>, SendError>>,
+    ) -> Result<Response<Bytes>, String> {
+        match timeout(self.patience, sending).await {
+            Ok(sent) => sent.map_err(|error| format!("{url}: {error}")),
+            Err(_) => Err(format!("{url} did not answer in time")),
+        }
     }
 
-    async fn exchange(&self, method: Method, url: &str, body: String) -> Result<Answer, String> {
-        let failed = |error: &dyn std::fmt::Display| format!("{url}: {error}");
-        let uri: Uri = url.parse().map_err(|error| failed(&error))?;
-        let stream = self.connect(&uri).await.map_err(|error| failed(&error))?;
-        let mut request = Request::builder()
-            .method(method)
-            .uri(uri.path_and_query().map_or("/", |path| path.as_str()))
-            .header(
-                header::HOST,
-                uri.authority().map_or("", |host| host.as_str()),
-            )
-            .header(header::ACCEPT, "application/json")
-            .header(header::CONTENT_TYPE, "application/json");
+    fn call(&self, url: &str, body: Option<Bytes>) -> Result<Call, String> {
+        let scheme = if url.contains("://") { "" } else { "https://" };
+        let parsed = Url::parse(&format!("{scheme}{url}"));
+        let url = parsed.map_err(|error| format!("{url}: {error}"))?;
+        Ok(Call {
+            credentials: self
+                .credentials()
+                .map_err(|error| format!("{url}: {error}"))?,
+            url,
+            user_agent: USER_AGENT,
+            body,
+            response_bytes_max: ANSWER_MAX,
+        })
+    }
+
+    fn credentials(&self) -> Result<HeaderMap, http::Error> {
+        let mut headers = HeaderMap::new();
         for (name, value) in &self.headers {
-            request = request.header(name, value);
+            headers.try_append(HeaderName::try_from(name)?, HeaderValue::try_from(value)?)?;
         }
         if let Some(token) = self.token() {
-            request = request.header(header::AUTHORIZATION, format!("Bearer {token}"));
+            let value = HeaderValue::try_from(format!("Bearer {token}"))?;
+            headers.try_append(header::AUTHORIZATION, value)?;
         }
-        let request = request.body(Full::new(Bytes::from(body)));
-        let request = request.map_err(|error| failed(&error))?;
-        let connection = Connection::open(stream).await;
-        let connection = connection.map_err(|error| failed(&error))?;
-        let sent = connection.send(request, ANSWER_MAX).await;
-        let (response, _) = sent.map_err(|error| failed(&error.message()))?;
-        let (head, body) = response.into_parts();
-        let location = head.headers.get(header::LOCATION);
-        Ok(Answer {
-            location: location.and_then(|value| Some(value.to_str().ok()?.to_string())),
-            code: head.status.as_u16(),
-            body,
-        })
+        Ok(headers)
     }
 
     fn token(&self) -> Option<String> {
@@ -247,16 +244,13 @@ impl Client {
             .or_else(|| self.token.clone())
     }
 
-    async fn connect(&self, uri: &Uri) -> Result<BoxedStream, String> {
-        let host = uri.host().ok_or("no host")?;
-        let is_plain = uri.scheme_str() == Some("http");
-        let port = uri.port_u16().unwrap_or(if is_plain { 80 } else { 443 });
-        let stream = self.net.connect(&format!("{host}:{port}")).await;
+    async fn connect(&self, url: &Url) -> Result<BoxedStream, String> {
+        let stream = go_http::dial(&*self.net, &url.address.to_string()).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        if is_plain {
+        if !url.is_tls {
             return Ok(stream);
         }
-        let name = self.server_name.as_deref().unwrap_or(host);
+        let name = self.server_name.as_deref().unwrap_or(&url.address.host);
         let name = name
             .trim_start_matches('[')
             .trim_end_matches(']')
@@ -264,7 +258,15 @@ impl Client {
         let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
         let stream = self.tls.connect(name, stream).await;
         let stream = stream.map_err(|error| error.to_string())?;
-        Ok(Box::new(LenientClose(stream)))
+        Ok(Box::new(stream))
+    }
+}
+
+#[async_trait]
+impl RoundTrip for Client {
+    async fn round_trip(&self, url: &Url, request: Request<Body>) -> Result<Exchange, SendError> {
+        let stream = self.connect(url).await.map_err(SendError::Connect)?;
+        Ok(Exchange::start(stream, request).await?)
     }
 }
 
@@ -286,12 +288,27 @@ pub fn connector(identity: &Identity<'_>, servers: Servers) -> Result<TlsConnect
     let verifier = match (servers, identity.ca) {
         (Servers::Any, _) => Verifier::any_certificate(),
         (Servers::Verified, []) => Verifier::new(MACHINE_AUTHORITIES.clone()),
-        (Servers::Verified, ca) => Verifier::new(Arc::new(Authorities::from_pem(ca)?)),
+        (Servers::Verified, ca) => Verifier::new(Arc::new(usable_authorities(ca)?)),
     };
-    let config = api::tls::client_config(verifier, identity.certificate)?;
+    let mut config = api::tls::client_config(verifier, identity.certificate)?;
+    // As in Go. An OpenSSL server that verifies clients may abort a resumed handshake, and a resumed session reports
+    // the certificate of its first handshake, which a node may have replaced since.
+    config.resumption = Resumption::disabled();
     Ok(TlsConnector::from(Arc::new(config)))
 }
 
-fn parse(answer: Answer) -> Result<api::doc::Doc, String> {
-    api::codec::json::parse(answer.body.to_vec()).map_err(|error| error.to_string())
+/// Skips the malformed blocks of a CA bundle, as Go does. At least one certificate must remain.
+fn usable_authorities(pem: &[u8]) -> Result<Authorities, String> {
+    const BEGIN: &str = "\n-----BEGIN";
+    Authorities::from_pem(pem).or_else(|error| {
+        let text = format!("\n{}", String::from_utf8_lossy(pem));
+        let blocks = text.split(BEGIN).skip(1);
+        let usable = blocks
+            .filter_map(|block| Authorities::from_pem(format!("{BEGIN}{block}\n").as_bytes()).ok());
+        let certificates = Vec::from_iter(usable.flat_map(|one| one.certificates().to_vec()));
+        match certificates.is_empty() {
+            true => Err(error),
+            false => Ok(Authorities::new(certificates)),
+        }
+    })
 }

@@ -8,8 +8,8 @@ use api::doc::Doc;
 use api::metadata;
 use api::values::base64;
 use bytes::Bytes;
-use seams::{BoxedStream, lock};
-use tokio_rustls::TlsConnector;
+use seams::lock;
+use tunnel::Class;
 
 use super::Aggregator;
 use super::identity::KeyPair;
@@ -17,6 +17,7 @@ use crate::catalog::{External, Priority, Served};
 use crate::openapi::Aggregated;
 use crate::outbound::backend::{Location, Peer};
 use crate::outbound::service::ServicePort;
+use crate::outbound::transport::{Destination, Transport};
 use crate::outbound::{self, Identity, Servers};
 
 /// The part of an APIService that routing and discovery depend on.
@@ -38,7 +39,9 @@ pub(crate) struct Observed {
     pub(crate) is_available: bool,
     /// How often it became unavailable, by the condition's reason.
     pub(crate) outages: BTreeMap<&'static str, u64>,
-    /// The resources of the last probe that passed, on any server.
+    /// The last probe passed without a readable list of resources.
+    pub(crate) lacks_discovery: bool,
+    /// The resources that were last discovered, on any server.
     pub(crate) resources: Option<Vec<Served>>,
     pub(crate) openapi: OpenApiDocuments,
 }
@@ -52,12 +55,14 @@ pub(crate) struct OpenApiDocuments {
     pub(crate) v2: Option<(Bytes, String)>,
 }
 
+/// A transport, and the client certificate that its connections present.
+type Connections = (Option<Arc<KeyPair>>, Arc<Transport>);
+
 /// The server behind an APIService.
 pub(crate) struct Backend {
     pub(crate) spec: Spec,
     observed: Mutex<Observed>,
-    /// The TLS configuration, and the client certificate that it was built with.
-    tls: Mutex<Option<(Option<Arc<KeyPair>>, TlsConnector)>>,
+    transport: Mutex<Option<Connections>>,
 }
 
 impl Backend {
@@ -84,7 +89,7 @@ impl Backend {
                 skips_verification: spec.get("insecureSkipTLSVerify").flag(),
             },
             observed: Mutex::default(),
-            tls: Mutex::default(),
+            transport: Mutex::default(),
         })
     }
 
@@ -116,7 +121,7 @@ impl Backend {
             group: self.spec.group.clone().into(),
             version: self.spec.version.clone().into(),
             priority: self.spec.priority,
-            is_stale: !observed.is_available,
+            is_stale: !observed.is_available || observed.lacks_discovery,
             resources: observed.resources.clone().unwrap_or_default(),
         }
     }
@@ -142,22 +147,18 @@ impl Backend {
         }
     }
 
-    /// Connects to a ready endpoint. The caller sets the deadline.
+    /// The connections to the backend. A renewed client certificate replaces them.
     ///
     /// # Errors
     ///
-    /// If no endpoint can be reached or verified.
-    pub(crate) async fn connect(&self, aggregator: &Aggregator) -> Result<BoxedStream, String> {
-        let tls = self.connector(aggregator.certificate.current())?;
-        aggregator.dialer.connect(&self.spec.service, &tls).await
-    }
-
-    fn connector(&self, client: Option<Arc<KeyPair>>) -> Result<TlsConnector, String> {
-        let mut cached = lock(&self.tls);
-        if let Some((built_with, connector)) = &*cached
+    /// If the CA bundle is malformed.
+    pub(crate) fn transport(&self, aggregator: &Aggregator) -> Result<Arc<Transport>, String> {
+        let client = aggregator.certificate.current();
+        let mut cached = lock(&self.transport);
+        if let Some((built_with, transport)) = &*cached
             && *built_with == client
         {
-            return Ok(connector.clone());
+            return Ok(transport.clone());
         }
         let identity = Identity {
             ca: &self.spec.ca_bundle,
@@ -168,8 +169,11 @@ impl Backend {
             true => Servers::Any,
             false => Servers::Verified,
         };
-        let connector = outbound::connector(&identity, servers)?;
-        *cached = Some((client, connector.clone()));
-        Ok(connector)
+        let tls = outbound::connector(&identity, servers)?;
+        let service = Destination::Service(self.spec.service.clone());
+        let dialer = aggregator.dialer.clone();
+        let transport = Arc::new(Transport::new(dialer, service, Class::General, tls));
+        *cached = Some((client, transport.clone()));
+        Ok(transport)
     }
 }

@@ -325,3 +325,19 @@ async fn the_objects_of_an_unreadable_api_service_are_not_reported_missing() {
     server.put_raw(key, "garbage").await;
     assert_eq!(get(&server, THINGS).await.0, 500);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backend_is_served_whatever_its_discovery_document() {
+    let backend = TestBackend::start().await;
+    let server = serving(&backend).await;
+    for (group, is_stale) in [("large.example", false), ("echo.example", true)] {
+        register(&server, &backend, group, "v1").await;
+        let path = format!("/apis/{group}/v1/things");
+        until("the backend is served", || async {
+            get(&server, &path).await.0 == 200
+        })
+        .await;
+        let found = server.api.aggregator.backend(group, "v1").unwrap().unwrap();
+        assert_eq!(found.discovery().is_stale, is_stale, "{group}");
+    }
+}

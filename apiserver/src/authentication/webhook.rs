@@ -55,10 +55,9 @@ impl TokenCheck for Webhook {
             }
         }
         let answer = self.client.post(&self.url, &review).await?;
-        let status = answer
-            .root()
-            .get("status")
-            .ok_or("the answer has no status")?;
+        let Some(status) = answer.root().get("status") else {
+            return Ok(None);
+        };
         let said = status.get("audiences").map(texts).unwrap_or_default();
         let meant = match said.is_empty() {
             true => common(audiences, &self.api_audiences),

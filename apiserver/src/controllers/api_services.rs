@@ -20,7 +20,7 @@ use self::condition::Verdict;
 use crate::aggregation::{Backend, Backends, resources};
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::service::{Endpoint, Unresolved};
+use crate::outbound::service::{Endpoint, Resolver, Unresolved};
 
 /// How often the cache is checked for changed APIServices and endpoints.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,7 +49,7 @@ pub(super) fn start(api: &Arc<Api>) {
             let backends = api.aggregator.backends();
             forget_deleted(&api, &mut probed, &backends).await;
             for (name, backend) in backends.iter() {
-                let addresses = api.aggregator.dialer.addresses(&backend.spec.service);
+                let addresses = api.storage.ready_addresses(&backend.spec.service);
                 let now = api.seams.clock.now();
                 if running.len() < PROBES_MAX
                     && let Some(next) = next_probe(probed.get(name), backend, addresses, now)
@@ -136,12 +136,16 @@ async fn sync(api: &Api, backend: Arc<Backend>, addresses: Addresses) -> (String
             .map_err(Verdict::Failed),
     };
     let published = match &discovered {
-        Ok((document, resources)) => {
+        Ok(found) => {
+            let document = found.as_ref().map(|(document, _)| &document[..]);
             // The condition first: a client that the backend has served must find it true.
             let published = publish_success(api, &backend, document).await;
             let previous = {
                 let mut observed = backend.observed();
-                (observed.is_available, observed.resources) = (true, Some(resources.clone()));
+                (observed.is_available, observed.lacks_discovery) = (true, found.is_none());
+                if let Some((_, resources)) = found {
+                    observed.resources = Some(resources.clone());
+                }
                 observed.openapi.clone()
             };
             let openapi = probe::openapi(api, &backend, previous).await;
@@ -164,10 +168,13 @@ async fn sync(api: &Api, backend: Arc<Backend>, addresses: Addresses) -> (String
     (name, discovered.is_ok() && published.is_ok())
 }
 
-async fn publish_success(api: &Api, backend: &Backend, document: &[u8]) -> Outcome<()> {
+async fn publish_success(api: &Api, backend: &Backend, document: Option<&[u8]>) -> Outcome<()> {
     shared::claim_reachable(api, backend).await?;
     condition::write(api, backend, &Verdict::Passed).await?;
-    shared::save_discovery(api, backend, document).await
+    match document {
+        Some(document) => shared::save_discovery(api, backend, document).await,
+        None => Ok(()),
+    }
 }
 
 async fn publish_failure(api: &Api, backend: &Backend, verdict: &Verdict) -> Outcome<()> {

@@ -4,7 +4,7 @@
 use std::future::Future;
 use std::path::PathBuf;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,26 +12,26 @@ use api::tls::Verifier;
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use futures::stream::{Stream, unfold};
+use go_http::Connection;
 use http::{HeaderValue, Request, Response, Uri};
 use http_body::Body as HttpBody;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
-use hyper::client::conn::http1;
-use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
-use rustls::client::Resumption;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, ServerName};
 use seams::net::BoxedStream;
-use seams::{Clock, Disk, Net, Seams, Tasks};
+use seams::{Clock, Disk, Net, Seams, Tasks, error_chain};
 use tokio::time::{sleep, timeout};
 use tokio_rustls::TlsConnector;
 use tunnel::Class;
 
 use crate::body::{Body, StreamError};
 use crate::outbound::node_identity::NodeIdentity;
+use crate::outbound::pool::Pool;
+use crate::outbound::service::Route;
 use crate::outbound::tunnels::{OnNode, Tunnels};
-use crate::outbound::{self, Identity, Servers};
+use crate::outbound::{self, Identity, Servers, decode};
 use crate::user::common_name;
 
 /// The idle timeout of streams, as upstream.
@@ -96,7 +96,6 @@ pub enum Peer {
 struct Connectors {
     /// The common name of the client certificate.
     client_name: Option<String>,
-    node: TlsConnector,
     kubelet: TlsConnector,
     any_kubelet: TlsConnector,
     anybody: TlsConnector,
@@ -112,13 +111,8 @@ impl Connectors {
             ..Identity::default()
         };
         let any = outbound::connector(&identity(&[]), Servers::Any)?;
-        // A resumed session reports the certificate of its first handshake, which the node may have
-        // replaced since.
-        let mut node = ClientConfig::clone(any.config());
-        node.resumption = Resumption::disabled();
         Ok(Self {
             client_name: client.and_then(|(chain, _)| subject_name(chain)),
-            node: Arc::new(node).into(),
             kubelet: match &contents.authority {
                 None => any.clone(),
                 // An empty file must not mean the machine's authorities.
@@ -190,6 +184,17 @@ impl Location {
             "" => path,
             query => format!("{path}?{query}"),
         }
+    }
+
+    /// Sets a request's target, and its host unless it has one.
+    pub(crate) fn apply<B>(&self, request: &mut Request<B>) -> Result<(), http::Error> {
+        *request.uri_mut() = self.target().parse::<Uri>()?;
+        if !request.headers().contains_key(http::header::HOST) {
+            let host = HeaderValue::from_str(&self.authority())?;
+            request.headers_mut().insert(http::header::HOST, host);
+        }
+        *request.version_mut() = http::Version::HTTP_11;
+        Ok(())
     }
 
     /// The whole URL.
@@ -294,7 +299,7 @@ impl Backends {
 
     /// TLS with the kubelet client certificate, to servers that `verifier` accepts.
     pub(crate) fn client_connector(&self, verifier: Verifier) -> TlsConnector {
-        let mut config = ClientConfig::clone(self.connectors.load().node.config());
+        let mut config = ClientConfig::clone(self.connectors.load().any_kubelet.config());
         config
             .dangerous()
             .set_certificate_verifier(Arc::new(verifier));
@@ -331,9 +336,8 @@ impl Backends {
         };
         let connectors = self.connectors.load();
         let connector = match peer {
-            Peer::Node(_) => &connectors.node,
             Peer::Kubelet => &connectors.kubelet,
-            Peer::AnyKubelet => &connectors.any_kubelet,
+            Peer::Node(_) | Peer::AnyKubelet => &connectors.any_kubelet,
             Peer::Anybody => &connectors.anybody,
         };
         let name = ServerName::try_from(location.host.clone());
@@ -351,18 +355,29 @@ impl Backends {
 
 /// What moves the bytes of a connection; nothing happens unless it is polled. Once it is over it
 /// stays so.
-pub struct Driver(Option<Pin<Box<dyn Future<Output = ()> + Send>>>);
+pub struct Driver {
+    /// Taken on drop.
+    pub(super) connection: Option<Connection>,
+    /// Where the connection is kept if the response was read to its end.
+    pub(super) pool: Option<(Weak<Pool>, Route)>,
+}
 
 impl Future for Driver {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let polled = self.0.as_mut().map(|running| running.as_mut().poll(cx));
-        if polled == Some(Poll::Pending) {
-            return Poll::Pending;
+        let connection = self.connection.as_mut();
+        connection.map_or(Poll::Ready(()), |connection| Pin::new(connection).poll(cx))
+    }
+}
+
+impl Drop for Driver {
+    fn drop(&mut self) {
+        if let Some(((pool, route), connection)) = self.pool.take().zip(self.connection.take())
+            && let Some(pool) = pool.upgrade()
+        {
+            pool.put(route, connection);
         }
-        self.0 = None;
-        Poll::Ready(())
     }
 }
 
@@ -375,7 +390,23 @@ pub struct Exchange {
 }
 
 impl Exchange {
-    /// Reads the whole body. The caller sets the deadline.
+    /// Sends the only request of a connection. The caller sets the deadline.
+    pub(super) async fn start(
+        stream: BoxedStream,
+        request: Request<go_http::Body>,
+    ) -> hyper::Result<Self> {
+        let mut connection = Connection::open(stream).await?;
+        let response = connection.send(request).await;
+        Ok(Self {
+            response: response.map_err(|error| error.into_error())?,
+            driver: Driver {
+                connection: Some(connection),
+                pool: None,
+            },
+        })
+    }
+
+    /// Reads and decompresses the whole body. The caller sets the deadline.
     ///
     /// # Errors
     ///
@@ -384,7 +415,9 @@ impl Exchange {
         let (head, body) = self.response.into_parts();
         let body = Limited::new(Body::pieces(pieces(body, self.driver)), bytes_max);
         let body = body.collect().await.map_err(|error| error.to_string())?;
-        Ok(Response::from_parts(head, body.to_bytes()))
+        let body = decode::decompress(&head.headers, body.to_bytes(), bytes_max);
+        let body = body.map_err(|error| format!("gzip: {error}"))?;
+        Ok(Response::from_parts(head, body))
     }
 }
 
@@ -399,44 +432,20 @@ pub async fn send<B>(
     mut request: Request<B>,
 ) -> Result<Exchange, String>
 where
-    B: HttpBody + Send + 'static,
-    B::Data: Send,
+    B: HttpBody<Data = Bytes> + Send + 'static,
     B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
 {
-    let target: Result<Uri, _> = location.target().parse();
-    *request.uri_mut() = target.map_err(|error| error.to_string())?;
-    if !request.headers().contains_key(http::header::HOST) {
-        let host = HeaderValue::from_str(&location.authority());
-        let host = host.map_err(|error| error.to_string())?;
-        request.headers_mut().insert(http::header::HOST, host);
-    }
-    *request.version_mut() = http::Version::HTTP_11;
-    let handshake = http1::handshake(TokioIo::new(stream)).await;
-    let (mut sender, connection) = handshake.map_err(|error| error.to_string())?;
-    let connection = connection.with_upgrades();
-    let mut driver = Driver(Some(Box::pin(async move {
-        // What went wrong shows in the response or its body.
-        let _ = connection.await;
-    })));
-    let sent = async {
-        let sent = sender.send_request(request);
-        tokio::pin!(sent);
-        let mut is_over = false;
-        loop {
-            tokio::select! {
-                response = &mut sent => return response,
-                () = &mut driver, if !is_over => is_over = true,
-            }
-        }
-    };
-    match timeout(IDLE, sent).await {
-        Ok(Ok(response)) => Ok(Exchange { response, driver }),
-        Ok(Err(error)) => Err(error.to_string()),
+    location
+        .apply(&mut request)
+        .map_err(|error| error.to_string())?;
+    let request = request.map(go_http::body);
+    match timeout(IDLE, Exchange::start(stream, request)).await {
+        Ok(exchange) => exchange.map_err(|error| error_chain(&error)),
         Err(_) => Err("timeout awaiting response headers".to_string()),
     }
 }
 
-/// A body as it comes. Whoever drops it closes the connection.
+/// A body as it comes. Whoever drops it before its end closes the connection.
 pub fn pieces(
     body: Incoming,
     driver: Driver,

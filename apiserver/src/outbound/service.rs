@@ -17,7 +17,7 @@ use tunnel::{Class, Tunnel};
 
 use super::tunnels::{Dialed, OnNode, Tunnels};
 
-pub(super) const HTTPS_PORT: u16 = 443;
+const HTTPS_PORT: u16 = 443;
 /// How long one endpoint may take to connect while there are others to try.
 const ENDPOINT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -83,6 +83,16 @@ pub(super) struct Route {
     tunnel: Option<Tunnel>,
 }
 
+impl Route {
+    /// Completes if the route has a tunnel, and that stops responding.
+    pub(super) async fn stalled(&self) {
+        match &self.tunnel {
+            Some(tunnel) => tunnel.stalled().await,
+            None => std::future::pending().await,
+        }
+    }
+}
+
 /// Why a Service has no address. Each variant holds the Service's name.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Unresolved {
@@ -90,7 +100,7 @@ pub enum Unresolved {
     NoService(String),
     /// The Service has no such port.
     NoPort(String, u16),
-    /// No endpoint is ready.
+    /// No endpoint can be used.
     NoEndpoints(String),
 }
 
@@ -111,6 +121,13 @@ impl fmt::Display for Unresolved {
 /// Looks up the endpoints of Services.
 pub trait Resolver: Send + Sync + 'static {
     /// The ready endpoints, or the external name. Never empty.
+    ///
+    /// # Errors
+    ///
+    /// If there is none.
+    fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved>;
+
+    /// Where the cluster IP leads: to the ready endpoints, or else to terminating ones that still serve. Never empty.
     ///
     /// # Errors
     ///
@@ -147,22 +164,11 @@ impl Dialer {
         self.resolver.addresses(service)
     }
 
-    /// Connects to a ready endpoint. The caller sets the deadline.
-    ///
-    /// # Errors
-    ///
-    /// If no endpoint is ready or none can be reached.
-    pub async fn connect(
-        &self,
-        service: &ServicePort,
-        tls: &TlsConnector,
-    ) -> Result<BoxedStream, String> {
-        let addresses = self.addresses(service).map_err(|error| error.to_string())?;
-        let name = service.server_name();
-        Ok(self
-            .connect_any(addresses, Class::General, &name, tls)
-            .await?
-            .1)
+    /// Whether a connection to the endpoint would have to wait for its node's tunnel.
+    pub(super) fn lacks_tunnel(&self, endpoint: &Endpoint) -> bool {
+        endpoint
+            .node()
+            .is_some_and(|node| self.tunnels.is_missing(node))
     }
 
     /// Whether a pooled connection still leads to one of the endpoints, and not through a tunnel that is unresponsive
@@ -174,7 +180,7 @@ impl Dialer {
     }
 
     /// Tries the endpoints in random order, those that wait for a tunnel last, and returns the first that connects.
-    pub(super) async fn connect_any(
+    pub(super) async fn connect(
         &self,
         mut endpoints: Vec<Endpoint>,
         class: Class,
@@ -208,10 +214,7 @@ impl Dialer {
         while !endpoints.is_empty() {
             let chosen = self.rng.next_u64() % endpoints.len() as u64;
             let endpoint = endpoints.swap_remove(usize::try_from(chosen).unwrap_or_default());
-            match endpoint
-                .node()
-                .is_some_and(|node| self.tunnels.is_missing(node))
-            {
+            match self.lacks_tunnel(&endpoint) {
                 true => deferred.push(endpoint),
                 false => return Some(endpoint),
             }
@@ -227,13 +230,13 @@ impl Dialer {
         tls: &TlsConnector,
     ) -> Result<Dialed, String> {
         let target = on_node.as_ref().map(|(on, port)| (on, *port));
-        let direct = self.net.connect(address);
+        let direct = go_http::dial(&*self.net, address);
         let dialed = self.tunnels.connect(target, class, direct).await;
         let Dialed { stream, tunnel } =
             dialed.map_err(|error| format!("dial tcp {address}: {error}"))?;
         let stream = tls.connect(name, stream).await;
         let stream = stream.map_err(|error| format!("tls: {error}"))?;
-        let stream = Box::new(super::LenientClose(stream));
+        let stream = Box::new(stream);
         Ok(Dialed { stream, tunnel })
     }
 }

@@ -149,6 +149,11 @@ impl Tunnels {
                 direct.await
             });
             return match select(pin!(tunneled), direct).await {
+                // The direct route has had as long. A firewall that drops its packets must not hide the cause.
+                Either::Left((lost @ Err(DialError::Lost), _)) => {
+                    let timed_out = io::Error::new(io::ErrorKind::TimedOut, "i/o timeout");
+                    or_direct(lost, std::future::ready(Err(timed_out))).await
+                }
                 Either::Left((dialed, direct)) => or_direct(dialed, direct).await,
                 Either::Right((Ok(dialed), _)) => Ok(dialed),
                 Either::Right((failed, tunneled)) => {

@@ -1,10 +1,6 @@
 //! The client of admission and conversion webhooks.
-//!
-//! It speaks HTTP/1.1, because one HTTP/2 connection would send every call to one backend. A call
-//! is repeated only if nothing of it was sent.
 
 mod credentials;
-mod pool;
 
 use std::fmt;
 use std::sync::Arc;
@@ -12,20 +8,21 @@ use std::time::Duration;
 
 use api::at::At;
 use api::doc::{Doc, Node};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use api::values::base64;
+use async_trait::async_trait;
 use bytes::Bytes;
-use http::{HeaderValue, Request, Uri, header};
-use http_body_util::Full;
+use go_http::{Body, Url};
+use http::{HeaderMap, Request, header};
 use tokio::sync::Semaphore;
-use tokio_rustls::TlsConnector;
 use tunnel::Class;
 
-use super::connection::{Connection, Failure};
-use super::service::{Dialer, Endpoint, HTTPS_PORT, ServicePort};
-use super::{Identity, Servers, connector};
+use super::backend::Exchange;
+use super::call::{Call, RoundTrip};
+use super::error::SendError;
+use super::service::{Dialer, ServicePort};
+use super::transport::{Destination, Transport};
+use super::{Identity, Servers, connector, decode};
 pub use credentials::{Credential, Credentials};
-use pool::Pool;
 
 /// Calls to one webhook that are in flight at once; further calls wait within their timeout.
 const CALLS_MAX: usize = 256;
@@ -44,23 +41,10 @@ pub struct Webhooks {
 
 /// The client of one webhook, with its connections.
 pub struct Webhook {
-    dialer: Dialer,
-    target: Target,
-    tls: TlsConnector,
-    authorization: Option<HeaderValue>,
+    url: Url,
+    credentials: HeaderMap,
+    transport: Transport,
     calls: Semaphore,
-    pool: Pool,
-}
-
-struct Target {
-    service: Option<ServicePort>,
-    /// The name in the server's certificate.
-    host: String,
-    /// `host:port`.
-    address: String,
-    /// The Host header.
-    authority: String,
-    path: String,
 }
 
 /// Why a call failed.
@@ -110,123 +94,91 @@ impl Webhooks {
     /// If the URL, the bundle or the credentials are malformed.
     pub fn client(&self, client_config: Node<'_>) -> Result<Webhook, String> {
         let config = At::of(client_config);
-        let target = Target::of(config)?;
-        let ca = STANDARD.decode(config.get("caBundle").str());
+        let (url, destination) = target(config)?;
+        let ca = base64::decode(config.get("caBundle").str());
         let ca = ca.map_err(|error| format!("caBundle: {error}"))?;
-        let credential = self.credentials.find(&target.address);
+        let credential = self.credentials.find(&url.address.to_string());
         let certificate = credential.and_then(|credential| credential.certificate.as_ref());
         let identity = Identity {
             ca: &ca,
             certificate: certificate.map(|(chain, key)| (&chain[..], &key[..])),
             ..Identity::default()
         };
+        let tls = connector(&identity, Servers::Verified)?;
+        let authorization = credential.and_then(|credential| credential.authorization.clone());
         Ok(Webhook {
-            dialer: self.dialer.clone(),
-            target,
-            tls: connector(&identity, Servers::Verified)?,
-            authorization: credential.and_then(|credential| credential.authorization.clone()),
+            url,
+            credentials: HeaderMap::from_iter(
+                authorization.map(|value| (header::AUTHORIZATION, value)),
+            ),
+            transport: Transport::new(self.dialer.clone(), destination, Class::Webhook, tls),
             calls: Semaphore::new(CALLS_MAX),
-            pool: Pool::default(),
         })
     }
 }
 
-impl Target {
-    fn of(config: At<'_>) -> Result<Self, String> {
-        let reference = config.get("service");
-        let Some(service) = ServicePort::of(reference) else {
-            return Self::of_url(config.get("url").str());
-        };
-        let (host, path) = (service.server_name(), reference.get("path").str());
-        let url = format!("https://{host}:{}{path}", service.port);
-        Ok(Self {
-            service: Some(service),
-            ..Self::of_url(&url)?
-        })
+fn target(config: At<'_>) -> Result<(Url, Destination), String> {
+    let reference = config.get("service");
+    let (service, path) = (ServicePort::of(reference), reference.get("path").str());
+    let text = match &service {
+        Some(service) => format!("https://{}:{}{path}", service.server_name(), service.port),
+        None => config.get("url").str().to_string(),
+    };
+    let url = Url::parse(text.trim_end_matches('?'));
+    let url = url.map_err(|error| format!("{text:?}: {error}"))?;
+    if !url.is_tls {
+        return Err(format!("{text:?} is not an https URL"));
     }
-
-    fn of_url(url: &str) -> Result<Self, String> {
-        let uri: Uri = url.parse().map_err(|error| format!("{url:?}: {error}"))?;
-        let (Some("https"), Some(authority)) = (uri.scheme_str(), uri.authority()) else {
-            return Err(format!("{url:?} is not an https URL"));
-        };
-        let (host, port) = (authority.host(), uri.port_u16().unwrap_or(HTTPS_PORT));
-        Ok(Self {
-            service: None,
-            host: host.trim_matches(['[', ']']).to_string(),
-            address: format!("{host}:{port}"),
-            authority: authority.to_string(),
-            path: uri.path().to_string(),
-        })
-    }
+    let destination = match service {
+        Some(service) => Destination::Service(service),
+        None => Destination::Address(url.address.clone()),
+    };
+    Ok((url.cleaned(), destination))
 }
 
 impl Webhook {
-    /// Posts a JSON document and returns the JSON response.
+    /// Posts a JSON document and returns the response.
     ///
     /// # Errors
     ///
-    /// If no successful response in JSON arrives within `timeout`.
+    /// If no successful, well-formed response arrives within `timeout`.
     pub async fn post(&self, body: Bytes, timeout: Duration) -> Result<Doc, CallError> {
         let seconds = timeout.as_millis().div_ceil(1000);
-        let path = format!("{}?timeout={seconds}s", self.target.path);
+        let mut call = Call {
+            url: self.url.clone(),
+            user_agent: USER_AGENT,
+            credentials: self.credentials.clone(),
+            response_bytes_max: RESPONSE_BYTES + 2 * body.len(),
+            body: Some(body),
+        };
+        call.url.path = format!("{}?timeout={seconds}s", self.url.path);
         let unavailable = |message: String| CallError { code: 503, message };
-        let exchanged = tokio::time::timeout(timeout, self.exchange(&path, body)).await;
-        let (code, body) = exchanged
-            .unwrap_or_else(|_| Err("context deadline exceeded".to_string()))
-            .map_err(|error| {
-                let authority = &self.target.authority;
-                unavailable(format!("Post \"https://{authority}{path}\": {error}"))
-            })?;
+        let sending = async {
+            let _permit = self.calls.acquire().await;
+            let sent = call.send_with_retries(self).await;
+            sent.map_err(|error| error.to_string())
+        };
+        let response = tokio::time::timeout(timeout, sending)
+            .await
+            .unwrap_or_else(|_| Err(self.transport.explain_timeout("context deadline exceeded")))
+            .map_err(|error| unavailable(format!("Post \"{}\": {error}", call.url)))?;
+        let (code, body) = (response.status().as_u16(), response.into_body());
         if !(200..=206).contains(&code) {
             let message = error_text(code, &body);
             return Err(CallError { code, message });
         }
-        api::codec::json::parse(body.into())
-            .map_err(|error| unavailable(format!("json parse error: {error}")))
+        decode::review(body).map_err(|error| unavailable(format!("json parse error: {error}")))
     }
+}
 
-    async fn exchange(&self, path: &str, body: Bytes) -> Result<(u16, Bytes), String> {
-        let addresses = match &self.target.service {
-            Some(service) => self.dialer.addresses(service),
-            None => Ok(vec![Endpoint::new(self.target.address.clone(), "")]),
-        };
-        let addresses = addresses.map_err(|error| error.to_string())?;
-        let _permit = self.calls.acquire().await;
-        let limit = RESPONSE_BYTES + 2 * body.len();
-        let request = || self.request(path, body.clone());
-        while let Some(connection) = self
-            .pool
-            .take(|route| self.dialer.is_current(route, &addresses))
-        {
-            match self.pool.send(connection, request()?, limit).await {
-                // The server closed the idle connection.
-                Err(Failure::NotSent(_)) => {}
-                Err(Failure::Broken(error)) => return Err(error),
-                Ok(response) => return Ok(response),
-            }
+#[async_trait]
+impl RoundTrip for Webhook {
+    async fn round_trip(&self, url: &Url, request: Request<Body>) -> Result<Exchange, SendError> {
+        if url.address == self.url.address {
+            return self.transport.send(request).await;
         }
-        let host = &self.target.host;
-        let connecting = self
-            .dialer
-            .connect_any(addresses, Class::Webhook, host, &self.tls);
-        let (route, stream) = connecting.await?;
-        let connection = (route, Connection::open(stream).await?);
-        let sent = self.pool.send(connection, request()?, limit).await;
-        sent.map_err(Failure::message)
-    }
-
-    fn request(&self, path: &str, body: Bytes) -> Result<Request<Full<Bytes>>, String> {
-        let mut request = Request::post(path)
-            .header(header::HOST, &self.target.authority)
-            .header(header::USER_AGENT, USER_AGENT)
-            .header(header::ACCEPT, "application/json, */*")
-            .header(header::CONTENT_TYPE, "application/json");
-        if let Some(authorization) = &self.authorization {
-            request = request.header(header::AUTHORIZATION, authorization);
-        }
-        let request = request.body(Full::new(body));
-        request.map_err(|error| error.to_string())
+        let elsewhere = self.transport.redirected(url.address.clone());
+        elsewhere.send(request).await
     }
 }
 

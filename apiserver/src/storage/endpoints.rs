@@ -1,4 +1,4 @@
-//! Resolves Services to their ready endpoints from the watch cache.
+//! Resolves Services to their endpoints from the watch cache.
 //!
 //! Endpoints without pods and external names count, unlike in the service proxy subresource:
 //! only administrators can register the Services that are resolved here.
@@ -10,8 +10,28 @@ use crate::outbound::service::{Endpoint, Resolver, ServicePort, Unresolved};
 
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
+/// Selects endpoints by their conditions.
+type Filter = fn(At<'_>) -> bool;
+
 impl Resolver for Storage {
-    fn addresses(&self, wanted: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
+    fn ready_addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
+        self.select_endpoints(service, is_ready)
+    }
+
+    fn addresses(&self, service: &ServicePort) -> Result<Vec<Endpoint>, Unresolved> {
+        // Ready ones count again, since the cache may change between the two reads.
+        let is_usable: Filter = |conditions| is_ready(conditions) || is_draining(conditions);
+        self.ready_addresses(service)
+            .or_else(|_| self.select_endpoints(service, is_usable))
+    }
+}
+
+impl Storage {
+    fn select_endpoints(
+        &self,
+        wanted: &ServicePort,
+        filter: Filter,
+    ) -> Result<Vec<Endpoint>, Unresolved> {
         let (namespace, name) = (&wanted.namespace, &wanted.name);
         let service = self.get("", "services", namespace, name);
         let service = service.ok_or_else(|| Unresolved::NoService(name.clone()))?;
@@ -28,7 +48,7 @@ impl Resolver for Storage {
         for slice in self.list("discovery.k8s.io", "endpointslices", namespace) {
             let slice = At::root(slice.kept_doc());
             if slice.path(&["metadata", "labels", SERVICE_NAME]).str() == name {
-                addresses.extend(ready(slice, port.get("name").str()));
+                addresses.extend(of_slice(slice, port.get("name").str(), filter));
             }
         }
         match addresses.is_empty() {
@@ -38,15 +58,23 @@ impl Resolver for Storage {
     }
 }
 
-/// The ready endpoints of an EndpointSlice for a named port.
-fn ready(slice: At<'_>, port: &str) -> Vec<Endpoint> {
+fn is_ready(conditions: At<'_>) -> bool {
+    conditions.get("ready").opt_flag() != Some(false)
+}
+
+fn is_draining(conditions: At<'_>) -> bool {
+    conditions.get("terminating").flag() && conditions.get("serving").opt_flag() != Some(false)
+}
+
+/// The endpoints of an EndpointSlice for a named port.
+fn of_slice(slice: At<'_>, port: &str, filter: Filter) -> Vec<Endpoint> {
     let port = slice.get("ports").find("name", port);
     let Some(port) = port.and_then(|port| port.get("port").opt_int()) else {
         return Vec::new();
     };
     let endpoints = slice.get("endpoints").items();
     endpoints
-        .filter(|endpoint| endpoint.path(&["conditions", "ready"]).opt_flag() != Some(false))
+        .filter(|endpoint| filter(endpoint.get("conditions")))
         .filter_map(|endpoint| {
             let address = join(endpoint.get("addresses").items().next()?.str(), port);
             Some(Endpoint::new(address, endpoint.get("nodeName").str()))

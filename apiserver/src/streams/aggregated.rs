@@ -16,7 +16,7 @@ use crate::body::{Body, StreamError};
 use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
-use crate::outbound::backend::{Exchange, pieces, send};
+use crate::outbound::backend::{Exchange, pieces};
 use crate::request::RequestInfo;
 use crate::respond::{Reply, text_reply};
 use crate::user::User;
@@ -82,14 +82,18 @@ pub(crate) async fn answer(
     headers.remove(HOST);
     upgrade::forwarded_for(&mut headers, arrival.peer);
     set_user_headers(&mut headers, user).map_err(Status::internal)?;
-    let mut request = Request::new(arrival.body);
+    let mut request = Request::new(go_http::body(arrival.body));
     *request.method_mut() = arrival.parts.method.clone();
     *request.headers_mut() = headers;
     // The path as it was authorized, not as the client escaped it.
     let location = backend.location(&info.path, arrival.parts.uri.query().unwrap_or_default());
     let exchange = async {
-        let stream = backend.connect(&api.aggregator).await?;
-        send(stream, &location, request).await
+        location
+            .apply(&mut request)
+            .map_err(|error| error.to_string())?;
+        let transport = backend.transport(&api.aggregator)?;
+        let sent = Box::pin(transport.send(request)).await;
+        sent.map_err(|error| error.to_string())
     };
     let exchange = timeout_at(deadline, exchange).await;
     let exchange = exchange.map_err(|_| failure::of_deadline())?;

@@ -141,6 +141,37 @@ async fn a_call_that_was_sent_is_not_repeated_and_later_calls_take_another_endpo
 }
 
 #[tokio::test]
+async fn timeouts_name_the_missing_tunnel() {
+    let fixture = fixture(&["a"], true).await;
+    fixture.set_webhook_timeout(1).await;
+    let master = fixture.master("master", None).await;
+    let (call, dial) = tokio::join!(master.write("a"), master.get("pods/a:82/proxy/"));
+    for error in [call.unwrap_err(), dial.unwrap_err()] {
+        assert!(error.contains("; the node's tunnel is down"), "{error}");
+    }
+}
+
+#[tokio::test]
+async fn aggregated_requests_share_connections_through_the_tunnel() {
+    const THINGS: &str = "/apis/a.example/v1/things";
+    let fixture = fixture(&["a"], true).await;
+    let master = fixture.master("master", None).await;
+    let _agent = fixture.agent("a", master.address, DAY).await;
+    master.wait_for_tunnels(1).await;
+    fixture.create_api_service().await;
+    until("the API is served", || async {
+        master.get(THINGS).await.is_ok()
+    })
+    .await;
+    let before = master.dials("tunnel");
+    for _ in 0..30 {
+        assert_eq!(master.get(THINGS).await.unwrap(), "a");
+    }
+    // A probe may use up to five connections meanwhile.
+    assert!(master.dials("tunnel") <= before + 5);
+}
+
+#[tokio::test]
 async fn nodes_without_a_tunnel_are_dialed_directly() {
     let fixture = fixture(&["a"], false).await;
     fixture.register("rolled-back", true).await;

@@ -135,6 +135,13 @@ impl Tunnel {
         _ = is_late.wait_for(|is_late| *is_late).await;
     }
 
+    /// Completes if the tunnel is lost while the caller waits for a response. A long wait triggers a ping.
+    pub async fn stalled(&self) {
+        sleep(SLOW_REQUEST).await;
+        self.0.ping_now.notify_one();
+        self.lost().await;
+    }
+
     async fn request(
         &self,
         command: Command,
@@ -142,15 +149,10 @@ impl Tunnel {
         let request = command.encode().map_err(|_| DialError::Forbidden)?;
         let sent = self.0.sender.clone().send_request(request, false);
         let (response, send) = sent.map_err(|_| DialError::Lost)?;
-        let probe = async {
-            sleep(SLOW_REQUEST).await;
-            self.0.ping_now.notify_one();
-            self.lost().await;
-        };
         let response = tokio::select! {
             biased;
             response = response => response.map_err(|_| DialError::Lost)?,
-            () = probe => return Err(DialError::Lost),
+            () = self.stalled() => return Err(DialError::Lost),
         };
         DialError::check(&response)?;
         Ok((send, response.into_body()))

@@ -2,7 +2,7 @@
 
 use http_body_util::{BodyExt, Empty};
 use seams::{Disk, RealDisk};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::admission::ConfigFile;
 use crate::admission::testing::*;
@@ -23,6 +23,7 @@ async fn a_bad_response_falls_under_the_failure_policy() {
         "/uid" => Reply::Response(json!({"allowed": true, "uid": "x"})),
         "/type" => Reply::Response(json!({"allowed": "true"})),
         "/untyped" => Reply::Response(json!({"allowed": true, "patch": "W10="})),
+        "/bytes" => Reply::Response(json!({"allowed": true, "patch": [256]})),
         "/patch" => patch(&json!({"op": "add"})),
         _ => Reply::Never,
     })
@@ -41,6 +42,7 @@ async fn a_bad_response_falls_under_the_failure_policy() {
             "untyped",
             "webhook returned response.patch but not response.patchType",
         ),
+        ("bytes", "response.patch: an element is not a byte"),
         ("patch", "received undecodable patch in webhook response"),
         ("never", "/never?timeout=1s\": context deadline exceeded"),
     ] {
@@ -78,11 +80,15 @@ async fn a_certificate_of_another_authority_is_rejected() {
 
 /// Stores an EndpointSlice of the Service `hook`. The API rejects loopback addresses.
 async fn endpoint(server: &Server, name: &str, backend: &Backend, is_ready: bool) {
+    endpoint_with(server, name, backend, json!({"ready": is_ready})).await;
+}
+
+async fn endpoint_with(server: &Server, name: &str, backend: &Backend, conditions: Value) {
     let labels = json!({"kubernetes.io/service-name": "hook"});
     let slice = json!({
         "kind": "EndpointSlice", "apiVersion": "discovery.k8s.io/v1", "addressType": "IPv4",
         "metadata": {"name": name, "namespace": "default", "labels": labels},
-        "endpoints": [{"addresses": ["127.0.0.1"], "conditions": {"ready": is_ready}}],
+        "endpoints": [{"addresses": ["127.0.0.1"], "conditions": conditions}],
         "ports": [{"name": "https", "protocol": "TCP", "port": backend.address.port()}],
     });
     let key = format!("/registry/endpointslices/default/{name}");
@@ -138,6 +144,60 @@ async fn a_service_is_called_at_a_ready_endpoint() {
     configure(&server, VALIDATING, &by_service(good.address.port())).await;
     try_config_map(&server, &json!({})).await.ok();
     assert_eq!(good.take_paths(), ["/x"]);
+}
+
+#[tokio::test]
+async fn a_draining_endpoint_is_called_while_none_is_ready() {
+    let server = Server::start().await;
+    let (old, new) = (
+        Backend::start(|_, _| allow()).await,
+        Backend::start(|_, _| allow()).await,
+    );
+    let service = r#"{"metadata":{"name":"hook"},"spec":{"ports":[{"name":"https","port":443}]}}"#;
+    server
+        .create("/api/v1/namespaces/default/services", service)
+        .await
+        .ok();
+    let service = json!({"namespace": "default", "name": "hook"});
+    let config = json!({"clientConfig": {"service": service, "caBundle": old.ca_bundle}});
+    configure(
+        &server,
+        VALIDATING,
+        &[old.webhook("check", "configmaps", &config)],
+    )
+    .await;
+    for (serving, terminating, code) in [(false, true, 500), (true, false, 500), (true, true, 201)]
+    {
+        let conditions = json!({"ready": false, "serving": serving, "terminating": terminating});
+        endpoint_with(&server, "old", &old, conditions).await;
+        assert_eq!(try_config_map(&server, &json!({})).await.code, code);
+    }
+    endpoint(&server, "new", &new, true).await;
+    try_config_map(&server, &json!({})).await;
+    assert_eq!((old.received().len(), new.connections()), (1, 1));
+}
+
+#[tokio::test]
+async fn a_patch_is_read_as_go_reads_bytes() {
+    let server = Server::start().await;
+    let operations = br#"[{"op":"add","path":"/data","value":{"a":"b"}}]"#;
+    let mut wrapped = String::new();
+    api::values::base64::encode(operations, &mut wrapped);
+    wrapped.insert_str(10, "\r\n");
+    for encoded in [json!(operations.to_vec()), json!(wrapped)] {
+        let response = json!({"allowed": true, "patchType": "JSONPatch", "patch": encoded});
+        let backend = Backend::start(move |_, _| Reply::Response(response.clone())).await;
+        configure(
+            &server,
+            MUTATING,
+            &[backend.webhook("add", "configmaps", &json!({}))],
+        )
+        .await;
+        assert_eq!(
+            value(try_config_map(&server, &json!({})).await)["data"]["a"],
+            "b"
+        );
+    }
 }
 
 #[tokio::test]

@@ -120,6 +120,9 @@ async fn respond(
                 {"name": "things", "kind": "Thing", "namespaced": true, "verbs": ["list"]},
             ]})
         }
+        "/apis/large.example/v1" => {
+            json!({"padding": "x".repeat(2 << 20), "resources": [{"name": "things"}]})
+        }
         "/openapi/v3" => {
             json!({"paths": {"apis/a.example/v1": {"serverRelativeURL": "/openapi/v3/apis/a.example/v1?hash=AB12"}}})
         }

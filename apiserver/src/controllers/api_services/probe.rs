@@ -4,24 +4,25 @@ use std::time::Duration;
 
 use api::codec::json;
 use bytes::Bytes;
+use futures::future::select_ok;
 use http::header::{ACCEPT, ETAG, IF_NONE_MATCH};
 use http::{HeaderValue, Request, Response};
-use http_body_util::Empty;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::aggregation::{Backend, OpenApiDocuments, resources, set_user_headers};
 use crate::catalog::Served;
 use crate::instance::Api;
-use crate::outbound::backend::send;
 use crate::user::{MASTERS, User};
 
 /// For one request, as upstream.
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// A discovery document must fit into one value of the store.
-const DISCOVERY_BYTES_MAX: usize = 1 << 20;
-const OPENAPI_BYTES_MAX: usize = 16 << 20;
+/// A probe passes if one of its requests does, as upstream, so that one bad replica causes no outage.
+const ATTEMPTS: u32 = 5;
+/// The lead of each request over the next.
+const ATTEMPT_INTERVAL: Duration = Duration::from_millis(250);
+const DOCUMENT_BYTES_MAX: usize = 16 << 20;
 
-/// The backend's `APIResourceList`, as it came and parsed.
+/// The backend's `APIResourceList`, as it came and parsed; `None` if it responds with something else.
 ///
 /// # Errors
 ///
@@ -29,23 +30,42 @@ const OPENAPI_BYTES_MAX: usize = 16 << 20;
 pub(super) async fn discovery(
     api: &Api,
     backend: &Backend,
-) -> Result<(Bytes, Vec<Served>), String> {
+) -> Result<Option<(Bytes, Vec<Served>)>, String> {
     let path = format!("/{}", backend.root());
     let url = backend.location(&path, "").url();
-    let fetched = async {
-        let response = get(api, backend, &path, "", DISCOVERY_BYTES_MAX).await?;
-        if !response.status().is_success() {
-            return Err(format!(
-                "bad status from {url}: {}",
-                response.status().as_u16()
-            ));
+    let attempts =
+        Vec::from_iter((0..ATTEMPTS).map(|number| Box::pin(attempt(api, backend, &path, number))));
+    let fetched = select_ok(attempts).await;
+    let (document, _) =
+        fetched.map_err(|error| format!("failing or missing response from {url}: {error}"))?;
+    match resources::parse(&document, &backend.spec.group, &backend.spec.version) {
+        Ok(resources) => Ok(Some((document, resources))),
+        Err(error) => {
+            if !backend.observed().lacks_discovery {
+                tracing::warn!(
+                    url,
+                    error,
+                    "cannot read the APIService's discovery document"
+                );
+            }
+            Ok(None)
         }
-        let document = response.into_body();
-        let resources = resources::parse(&document, &backend.spec.group, &backend.spec.version)?;
-        Ok((document, resources))
+    }
+}
+
+async fn attempt(api: &Api, backend: &Backend, path: &str, number: u32) -> Result<Bytes, String> {
+    sleep(ATTEMPT_INTERVAL * number).await;
+    let error = match get(api, backend, path, "").await {
+        Ok(response) if response.status().is_success() => return Ok(response.into_body()),
+        Ok(response) => {
+            let url = backend.location(path, "").url();
+            format!("bad status from {url}: {}", response.status().as_u16())
+        }
+        Err(error) => error,
     };
-    let fetched: Result<_, String> = fetched.await;
-    fetched.map_err(|error| format!("failing or missing response from {url}: {error}"))
+    // The next request chooses an endpoint anew.
+    backend.transport(&api.aggregator)?.close_idle_connections();
+    Err(error)
 }
 
 /// Refreshes the OpenAPI documents. They are optional: one that cannot be fetched stays as it was.
@@ -54,7 +74,7 @@ pub(super) async fn openapi(
     backend: &Backend,
     mut known: OpenApiDocuments,
 ) -> OpenApiDocuments {
-    if let Ok(index) = get(api, backend, "/openapi/v3", "", DISCOVERY_BYTES_MAX).await
+    if let Ok(index) = get(api, backend, "/openapi/v3", "").await
         && let Ok(index) = json::parse(index.into_body().into())
         && let Some(entry) = index.root().path(&["paths", &backend.root()])
     {
@@ -66,7 +86,7 @@ pub(super) async fn openapi(
             .collect();
     }
     let etag = known.v2.as_ref().map_or("", |(_, etag)| etag);
-    if let Ok(response) = get(api, backend, "/openapi/v2", etag, OPENAPI_BYTES_MAX).await
+    if let Ok(response) = get(api, backend, "/openapi/v2", etag).await
         && response.status().is_success()
     {
         let etag = response
@@ -84,9 +104,8 @@ async fn get(
     backend: &Backend,
     path: &str,
     etag: &str,
-    bytes_max: usize,
 ) -> Result<Response<Bytes>, String> {
-    let mut request = Request::new(Empty::<Bytes>::new());
+    let mut request = Request::new(go_http::Body::default());
     let headers = request.headers_mut();
     headers.insert(ACCEPT, HeaderValue::from_static("application/json"));
     if let Ok(etag) = HeaderValue::from_str(etag)
@@ -95,11 +114,16 @@ async fn get(
         headers.insert(IF_NONE_MATCH, etag);
     }
     set_user_headers(headers, &User::new("system:kube-aggregator", &[MASTERS]))?;
+    let located = backend.location(path, "").apply(&mut request);
+    located.map_err(|error| error.to_string())?;
+    let transport = backend.transport(&api.aggregator)?;
     let fetched = async {
-        let stream = backend.connect(&api.aggregator).await?;
-        let exchange = send(stream, &backend.location(path, ""), request).await?;
-        exchange.collect(bytes_max).await
+        let exchange = transport.send(request).await;
+        let exchange = exchange.map_err(|error| error.to_string())?;
+        exchange.collect(DOCUMENT_BYTES_MAX).await
     };
     let fetched = timeout(TIMEOUT, fetched).await;
-    fetched.unwrap_or_else(|_| Err(format!("no response within {TIMEOUT:?}")))
+    fetched.unwrap_or_else(|_| {
+        Err(transport.explain_timeout(&format!("no response within {TIMEOUT:?}")))
+    })
 }

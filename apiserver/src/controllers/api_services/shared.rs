@@ -22,6 +22,8 @@ use crate::storage::{Along, WriteError};
 
 const DISCOVERY: &str = "discovery";
 const REACHABLE: &str = "reachable";
+/// A larger document may not fit into one value of the store.
+const DISCOVERY_BYTES_MAX: usize = 1 << 20;
 /// Two probe intervals: the key outlives one late probe.
 const REACHABLE_SECONDS: i64 = 60;
 /// For one request to the store.
@@ -53,6 +55,10 @@ pub(super) async fn release_reachable(api: &Api, backend: &Backend) -> Outcome<b
 }
 
 pub(super) async fn save_discovery(api: &Api, backend: &Backend, document: &[u8]) -> Outcome<()> {
+    if document.len() > DISCOVERY_BYTES_MAX {
+        // An older document would understate the resources.
+        return forget(api, backend).await;
+    }
     let key = Key::read(api, backend, DISCOVERY).await?;
     match key.value() == Some(document) {
         true => Ok(()),
@@ -65,7 +71,7 @@ pub(super) async fn load_discovery(api: &Api, backend: &Backend) -> Outcome<Opti
     Ok(key.found.map(|found| found.value))
 }
 
-/// Deletes the discovery of an APIService that is gone; `reachable` expires.
+/// Deletes the saved discovery of an APIService; `reachable` expires.
 pub(super) async fn forget(api: &Api, backend: &Backend) -> Outcome<()> {
     let key = Key::read(api, backend, DISCOVERY).await?;
     match key.found {

@@ -38,6 +38,8 @@ impl Net for PrivateNet {
             (Some((SHARED_IP, "443")), Some(backend)) => {
                 RealNet.connect(&backend.to_string()).await
             }
+            // A firewall drops the packets.
+            (Some((SHARED_IP, "82")), _) => std::future::pending().await,
             (Some((SHARED_IP, _)), Some(_)) => Err(io::ErrorKind::ConnectionRefused.into()),
             _ => Err(io::ErrorKind::NetworkUnreachable.into()),
         }

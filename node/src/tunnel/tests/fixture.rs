@@ -249,6 +249,28 @@ impl Fixture {
         self.create(path, configuration).await;
     }
 
+    pub(super) async fn set_webhook_timeout(&self, seconds: u32) {
+        let path = "/apis/admissionregistration.k8s.io/v1/validatingwebhookconfigurations/hook";
+        let stored = self.server.ask("GET", path, "").await.ok().to_string();
+        let mut configuration: Value = stored.parse().unwrap();
+        configuration["webhooks"][0]["timeoutSeconds"] = seconds.into();
+        self.server
+            .ask("PUT", path, &configuration.to_string())
+            .await
+            .ok();
+    }
+
+    /// Delegates `a.example/v1` to the Service `hook`.
+    pub(super) async fn create_api_service(&self) {
+        let api_service = json!({ "metadata": { "name": "v1.a.example" }, "spec": {
+            "group": "a.example", "version": "v1", "groupPriorityMinimum": 1, "versionPriority": 1,
+            "service": { "namespace": "default", "name": "hook" },
+            "caBundle": STANDARD.encode(self.ca.pem()),
+        }});
+        self.create("/apis/apiregistration.k8s.io/v1/apiservices", api_service)
+            .await;
+    }
+
     async fn create(&self, path: &str, object: Value) {
         self.server.create(path, &object.to_string()).await.ok();
     }

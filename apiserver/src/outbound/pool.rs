@@ -1,16 +1,13 @@
-//! Idle HTTP/1.1 connections of one webhook. No task drives them, so the pool ends with its client.
+//! Idle HTTP/1.1 connections to one Service or URL. No task drives them, so the pool ends with its client.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
-use bytes::Bytes;
-use http::Request;
-use http_body_util::Full;
+use go_http::Connection;
 use seams::lock;
 use tokio::time::Instant;
 
-use crate::outbound::connection::{Connection, Failure};
-use crate::outbound::service::Route;
+use super::service::Route;
 
 const IDLE_MAX: usize = 64;
 /// Go's default for idle connections.
@@ -27,24 +24,19 @@ impl Pool {
         let mut idle = lock(&self.0);
         idle.retain(|(used, route, _)| now - *used < IDLE_TIMEOUT && is_current(route));
         std::iter::from_fn(|| idle.pop()).find_map(|(_, route, mut connection)| {
-            connection.is_ready().then_some((route, connection))
+            connection.is_reusable().then_some((route, connection))
         })
     }
 
-    /// Sends a request and reads a response of at most `limit` bytes, then keeps the connection.
-    pub(super) async fn send(
-        &self,
-        (route, connection): (Route, Connection),
-        request: Request<Full<Bytes>>,
-        limit: usize,
-    ) -> Result<(u16, Bytes), Failure> {
-        let (response, connection) = connection.send(request, limit).await?;
+    /// Keeps a connection if it is idle and there is room, and closes it otherwise.
+    pub(super) fn put(&self, route: Route, connection: Connection) {
         let mut idle = lock(&self.0);
-        if let Some(connection) = connection
-            && idle.len() < IDLE_MAX
-        {
+        if connection.is_idle() && idle.len() < IDLE_MAX {
             idle.push((Instant::now(), route, connection));
         }
-        Ok((response.status().as_u16(), response.into_body()))
+    }
+
+    pub(super) fn clear(&self) {
+        lock(&self.0).clear();
     }
 }

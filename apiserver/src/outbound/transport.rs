@@ -1,0 +1,149 @@
+//! Requests over pooled connections to one Service or address, for webhooks and aggregated API servers.
+//!
+//! It speaks HTTP/1.1, because one HTTP/2 connection would send every request to one endpoint. When a pooled connection
+//! fails, the request is repeated only if nothing of it was sent, or if it is a read.
+
+use std::sync::Arc;
+
+use go_http::{Address, Body, Connection};
+use http::header::UPGRADE;
+use http::{Request, Response};
+use http_body::Body as _;
+use hyper::body::Incoming;
+use tokio_rustls::TlsConnector;
+use tunnel::{Class, DialError};
+
+use super::backend::{Driver, Exchange};
+use super::error::SendError;
+use super::pool::Pool;
+use super::service::{Dialer, Endpoint, Route, ServicePort, Unresolved};
+
+pub(crate) enum Destination {
+    Service(ServicePort),
+    Address(Address),
+}
+
+pub(crate) struct Transport {
+    dialer: Dialer,
+    destination: Destination,
+    class: Class,
+    tls: TlsConnector,
+    /// The name in the server's certificate.
+    server_name: String,
+    pool: Arc<Pool>,
+}
+
+impl Transport {
+    pub(crate) fn new(
+        dialer: Dialer,
+        destination: Destination,
+        class: Class,
+        tls: TlsConnector,
+    ) -> Self {
+        Self {
+            server_name: match &destination {
+                Destination::Service(service) => service.server_name(),
+                Destination::Address(address) => address.host.clone(),
+            },
+            dialer,
+            destination,
+            class,
+            tls,
+            pool: Arc::default(),
+        }
+    }
+
+    /// A transport to the target of a redirect. That of a Service must have the Service's certificate too.
+    pub(super) fn redirected(&self, address: Address) -> Self {
+        let destination = Destination::Address(address);
+        let mut other = Self::new(
+            self.dialer.clone(),
+            destination,
+            self.class,
+            self.tls.clone(),
+        );
+        if matches!(self.destination, Destination::Service(_)) {
+            other.server_name.clone_from(&self.server_name);
+        }
+        other
+    }
+
+    /// Sends a request and waits for the head of the response. The caller sets the deadline.
+    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Exchange, SendError> {
+        let endpoints = self.endpoints()?;
+        let is_upgrade = request.headers().contains_key(UPGRADE);
+        let is_current = |route: &Route| self.dialer.is_current(route, &endpoints);
+        if !is_upgrade && let Some((route, mut connection)) = self.pool.take(is_current) {
+            let replay = copy_of_read(&request);
+            let sent = tokio::select! {
+                biased;
+                sent = connection.send(request) => Some(sent),
+                () = route.stalled(), if replay.is_some() => None,
+            };
+            request = match sent {
+                Some(Ok(response)) => return Ok(self.pooled(response, route, connection)),
+                Some(Err(mut error)) => {
+                    let unsent = error.take_message();
+                    unsent.or(replay).ok_or_else(|| error.into_error())?
+                }
+                None => replay.ok_or_else(|| SendError::Connect(DialError::Lost.to_string()))?,
+            };
+        }
+        let connecting = self
+            .dialer
+            .connect(endpoints, self.class, &self.server_name, &self.tls);
+        let (route, stream) = connecting.await.map_err(SendError::Connect)?;
+        if is_upgrade {
+            return Ok(Exchange::start(stream, request).await?);
+        }
+        let mut connection = Connection::open(stream).await?;
+        let response = connection.send(request).await;
+        let response = response.map_err(|error| error.into_error())?;
+        Ok(self.pooled(response, route, connection))
+    }
+
+    /// Adds the cause to the message of a timeout, if no endpoint has its tunnel.
+    pub(crate) fn explain_timeout(&self, message: &str) -> String {
+        let lacks_tunnel = |endpoint: &Endpoint| self.dialer.lacks_tunnel(endpoint);
+        match self.endpoints() {
+            Ok(all) if all.iter().all(lacks_tunnel) => format!("{message}; {}", DialError::Lost),
+            _ => message.to_string(),
+        }
+    }
+
+    pub(crate) fn close_idle_connections(&self) {
+        self.pool.clear();
+    }
+
+    fn endpoints(&self) -> Result<Vec<Endpoint>, Unresolved> {
+        match &self.destination {
+            Destination::Service(service) => self.dialer.addresses(service),
+            Destination::Address(address) => Ok(vec![Endpoint::new(address.to_string(), "")]),
+        }
+    }
+
+    /// An exchange that returns its connection to the pool when it is dropped.
+    fn pooled(
+        &self,
+        response: Response<Incoming>,
+        route: Route,
+        connection: Connection,
+    ) -> Exchange {
+        let driver = Driver {
+            connection: Some(connection),
+            pool: Some((Arc::downgrade(&self.pool), route)),
+        };
+        Exchange { response, driver }
+    }
+}
+
+/// A copy of a request that is safe to send twice.
+fn copy_of_read(request: &Request<Body>) -> Option<Request<Body>> {
+    (request.method().is_safe() && request.body().is_end_stream()).then(|| {
+        let mut copy = Request::new(Body::default());
+        *copy.method_mut() = request.method().clone();
+        *copy.uri_mut() = request.uri().clone();
+        *copy.headers_mut() = request.headers().clone();
+        copy
+    })
+}
