@@ -74,13 +74,19 @@ impl Firewall {
         let snapshot = tasks.blocking(nftables::Snapshot::read).await?;
         let previous = self.seen.replace(snapshot.clone());
         let mut filters = snapshot.filters;
-        if previous.is_none_or(|previous| previous.filters != filters) {
+        let is_new = previous.is_none_or(|previous| previous.filters != filters);
+        filters.retain(nftables::Filter::may_block);
+        if is_new {
             filters.iter().for_each(nftables::Filter::warn_if_locked);
         }
         let mut result = Ok(());
         for family in Family::ALL {
             if !plan.pod_cidrs.iter().any(|cidr| family.has(cidr.addr())) {
                 filters.retain(|filter| filter.table().family != Some(family));
+                continue;
+            }
+            let may_block = filters.iter().any(|filter| filter.is_of_iptables(family));
+            if !may_block && !iptables::has_legacy_table(tasks, family).await? {
                 continue;
             }
             let is_in_charge = iptables::admit(tasks, family).await;

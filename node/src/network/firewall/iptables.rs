@@ -9,6 +9,9 @@ use super::{ADMIT_MARK, Traffic};
 use crate::network::nft::Verdict;
 use crate::network::{Family, command};
 
+/// ufw needs two rules for one kind of traffic. This bounds a fight with a program that deletes them.
+const MAX_INSERTIONS: usize = 8;
+
 /// Adds the missing rules. Returns false if iptables is not installed, or cannot read the table
 /// because `nft` wrote it.
 pub(super) async fn admit(tasks: &Tasks, family: Family) -> io::Result<bool> {
@@ -19,7 +22,10 @@ pub(super) async fn admit(tasks: &Tasks, family: Family) -> io::Result<bool> {
         };
         is_in_charge = true;
         for traffic in Traffic::ALL {
-            if let Some((chain, index)) = missing(&listing, traffic) {
+            for _ in 0..MAX_INSERTIONS {
+                let Some((chain, index)) = missing(&listing, traffic) else {
+                    break;
+                };
                 edit(program, &["-I", &chain, &(index + 1).to_string()], traffic).await?;
                 tracing::info!(
                     program,
@@ -46,16 +52,21 @@ pub(super) async fn withdraw(tasks: &Tasks, family: Family) -> io::Result<()> {
     Ok(())
 }
 
-/// The default program, and both backends if the legacy one has a table: packets pass both.
-async fn programs(tasks: &Tasks, family: Family) -> io::Result<Vec<&'static str>> {
+/// Whether there are rules in the legacy backend, which nftables does not show.
+pub(super) async fn has_legacy_table(tasks: &Tasks, family: Family) -> io::Result<bool> {
     let path = format!("/proc/thread-self/net/{family}_tables_names");
     let read = move || crate::files::if_exists(std::fs::read_to_string(path));
-    let legacy_tables = tasks.blocking(read).await?.unwrap_or_default();
+    let tables = tasks.blocking(read).await?.unwrap_or_default();
+    Ok(tables.lines().any(|table| table == "filter"))
+}
+
+/// The default program, and both backends if the legacy one has a table: packets pass both.
+async fn programs(tasks: &Tasks, family: Family) -> io::Result<Vec<&'static str>> {
     let mut programs = match family {
         Family::V4 => vec!["iptables", "iptables-legacy", "iptables-nft"],
         Family::V6 => vec!["ip6tables", "ip6tables-legacy", "ip6tables-nft"],
     };
-    if !legacy_tables.lines().any(|table| table == "filter") {
+    if !has_legacy_table(tasks, family).await? {
         programs.truncate(1);
     }
     Ok(programs)
@@ -158,6 +169,18 @@ mod tests {
     #[test]
     fn the_rule_goes_before_the_first_unconditional_block() {
         let cases = [
+            (
+                "-P FORWARD DROP;-N a;-A FORWARD -j a;-A a -i a -j RETURN;-A a -j DROP",
+                Some(("a", 1)),
+            ),
+            (
+                "-P FORWARD DROP;-N a;-A FORWARD -j a;-A a -i a -j RETURN;-A a OWN;-A a -j DROP",
+                Some(("FORWARD", 1)),
+            ),
+            (
+                "-P FORWARD DROP;-A FORWARD -i a -j RETURN;-A FORWARD OWN",
+                None,
+            ),
             ("-A FORWARD -s 10.0.0.1/32 -j DROP", None),
             ("-P INPUT DROP", None),
             (

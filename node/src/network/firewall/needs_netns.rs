@@ -7,10 +7,15 @@ use apiserver::testing::until;
 use crate::config::PodNetwork;
 use crate::network::testing::Cluster;
 
-/// Each firewall lets the node talk to itself, and blocks port 8081 on purpose.
+/// Each firewall lets the node talk to itself, and blocks port 8081 on purpose. The input chain
+/// of this one has the structure of ufw's.
 const IPTABLES: &str = "for program in iptables ip6tables; do
     $program -A INPUT -i lo -j ACCEPT
     $program -A INPUT -p ipv6-icmp -j ACCEPT
+    $program -N not-local
+    $program -A not-local -m addrtype --dst-type LOCAL -j RETURN
+    $program -A not-local -j DROP
+    $program -A INPUT -j not-local
     $program -P INPUT DROP
     $program -A FORWARD -p tcp --dport 8081 -j DROP
     $program -A FORWARD -j REJECT
@@ -44,7 +49,7 @@ END";
 const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x07cluster\x05local\0\0\x01\0\x01";
 
 /// The firewall starts while the agent runs. `list` prints its rules.
-async fn pods_pass(firewall: &str, list: &str) {
+async fn pods_pass(firewall: &str, list: &str, own_rules: usize) {
     let cluster = Cluster::start().await;
     cluster.create_dns_service().await;
     let mut n1 = cluster.node(1, |_| {}).await;
@@ -66,7 +71,7 @@ async fn pods_pass(firewall: &str, list: &str) {
         a.host.fails("192.168.7.1:8080", TimedOut)
     );
     let rules = n1.host.sh(list).await;
-    assert_eq!(rules.matches("trireme").count(), 2, "{rules}");
+    assert_eq!(rules.matches("trireme").count(), own_rules, "{rules}");
 
     n1.config.pod_network = PodNetwork::None;
     n1.restart(Some(&cluster)).await;
@@ -79,10 +84,10 @@ async fn pods_pass(firewall: &str, list: &str) {
 
 #[tokio::test]
 async fn pods_pass_iptables_with_a_final_reject() {
-    pods_pass(IPTABLES, "iptables -S").await;
+    pods_pass(IPTABLES, "iptables -S", 3).await;
 }
 
 #[tokio::test]
 async fn pods_pass_nftables_with_a_final_reject() {
-    pods_pass(NFTABLES, "nft --stateless list table inet host").await;
+    pods_pass(NFTABLES, "nft --stateless list table inet host", 2).await;
 }

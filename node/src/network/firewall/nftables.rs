@@ -90,9 +90,14 @@ impl Filter {
             && matches!(&*self.base, "FORWARD" | "INPUT")
     }
 
+    /// It also holds after iptables has added the accept rule, which only iptables recognizes.
+    pub(super) fn may_block(&self) -> bool {
+        place(&self.chains, &self.base, self.drops).is_some()
+    }
+
     /// This is no failure, since the administrator's own rules may accept pod traffic.
     pub(super) fn warn_if_locked(&self) {
-        if self.is_locked && place(&self.chains, &self.base, self.drops).is_some() {
+        if self.is_locked {
             tracing::warn!(
                 table = %self.table(),
                 chain = self.base,

@@ -15,6 +15,8 @@ pub(super) enum Step {
     Always(Verdict),
     /// It accepts some packets, or sends them to another chain.
     MayPass,
+    /// It returns some packets to the calling chain.
+    MayReturn,
     /// It lets no packet pass, although it may log or block some.
     Other,
 }
@@ -24,20 +26,21 @@ impl Step {
         match (verdict, has_condition) {
             (verdict, false) => Self::Always(verdict),
             (Verdict::Drop, true) => Self::Other,
+            (Verdict::Return, true) => Self::MayReturn,
             (_, true) => Self::MayPass,
         }
     }
 }
 
 /// The chain and the index at which the accept rule is missing, if it is. `drops` is the policy
-/// of the chain `base`.
+/// of the chain `base`. Once the rule is there, it may still be missing at a later point.
 pub(super) fn place<'a>(
     chains: &'a Chains,
     base: &'a str,
     drops: bool,
 ) -> Option<(&'a str, usize)> {
     match follow(chains, base, &mut BTreeSet::new()) {
-        End::Accepted => None,
+        End::Accepted | End::Admitted { .. } => None,
         End::Returned { index } => drops.then_some((base, index)),
         End::Blocked { chain, index, .. } => Some((chain, index)),
     }
@@ -46,6 +49,10 @@ pub(super) fn place<'a>(
 /// The end of a packet that matches no condition.
 enum End<'a> {
     Accepted,
+    /// By the agent's rule, which some packets may not reach.
+    Admitted {
+        may_return: bool,
+    },
     Returned {
         index: usize,
     },
@@ -60,7 +67,7 @@ fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str
     // The walk gets to a chain again only if that chain has returned.
     let steps = chains.get(chain).filter(|_| visited.insert(chain));
     let steps = steps.map_or(&[][..], Vec::as_slice);
-    let mut may_pass = false;
+    let (mut may_pass, mut may_return) = (false, false);
     for (index, step) in steps.iter().enumerate() {
         let blocked_here = End::Blocked {
             chain,
@@ -68,13 +75,19 @@ fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str
             may_pass,
         };
         match step {
-            Step::Own | Step::Always(Verdict::Accept) => return End::Accepted,
+            Step::Own => return End::Admitted { may_return },
+            Step::Always(Verdict::Accept) => return End::Accepted,
             Step::Always(Verdict::Drop) => return blocked_here,
             Step::Always(Verdict::Return) => return End::Returned { index },
             Step::Always(call @ (Verdict::Jump(target) | Verdict::Goto(target))) => {
                 match follow(chains, target, visited) {
-                    End::Returned { .. } if matches!(call, Verdict::Jump(_)) => may_pass = true,
+                    End::Returned { .. } | End::Admitted { may_return: true }
+                        if matches!(call, Verdict::Jump(_)) =>
+                    {
+                        may_pass = true
+                    }
                     End::Returned { .. } => return End::Returned { index },
+                    End::Admitted { may_return: false } => return End::Admitted { may_return },
                     // Specific rules share a chain that only logs and blocks. An accept rule in it
                     // would disable them.
                     End::Blocked {
@@ -84,6 +97,7 @@ fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str
                 }
             }
             Step::MayPass => may_pass = true,
+            Step::MayReturn => (may_pass, may_return) = (true, true),
             Step::Other => {}
         }
     }
