@@ -34,6 +34,9 @@ const ADMIT_MARK: u32 = 0x1000;
 /// After iptables' `mangle` table, which may overwrite marks, and before the usual filter chains.
 const MARK_PRIORITY: i32 = -140;
 
+/// Bounds a fight with a program that deletes the accept rules.
+const MAX_PASSES: usize = 8;
+
 /// The agent's table, and its rules in host firewalls.
 #[derive(Default)]
 pub(super) struct Firewall {
@@ -71,7 +74,24 @@ impl Firewall {
 
     /// Adds the accept rules that host firewalls lack. A failure in one does not stop the others.
     pub(super) async fn admit(&mut self, tasks: &Tasks, plan: &Plan) -> io::Result<()> {
-        let snapshot = tasks.blocking(nftables::Snapshot::read).await?;
+        // Until nothing changes: a firewall may need a second rule, and after a reload it looks
+        // exactly as it did before the first.
+        for _ in 0..MAX_PASSES {
+            let snapshot = tasks.blocking(nftables::Snapshot::read).await?;
+            self.admit_once(tasks, plan, snapshot.clone()).await?;
+            if tasks.blocking(|| snapshot.if_current()).await?.is_some() {
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    async fn admit_once(
+        &mut self,
+        tasks: &Tasks,
+        plan: &Plan,
+        snapshot: nftables::Snapshot,
+    ) -> io::Result<()> {
         let previous = self.seen.replace(snapshot.clone());
         let mut filters = snapshot.filters;
         let is_new = previous.is_none_or(|previous| previous.filters != filters);

@@ -5,12 +5,9 @@ use std::io::{self, ErrorKind};
 use seams::Tasks;
 
 use super::placement::{Chains, Step, place};
-use super::{ADMIT_MARK, Traffic};
+use super::{ADMIT_MARK, MAX_PASSES, Traffic};
 use crate::network::nft::Verdict;
 use crate::network::{Family, command};
-
-/// ufw needs two rules for one kind of traffic. This bounds a fight with a program that deletes them.
-const MAX_INSERTIONS: usize = 8;
 
 /// Adds the missing rules. Returns false if iptables is not installed, or cannot read the table
 /// because `nft` wrote it.
@@ -22,7 +19,7 @@ pub(super) async fn admit(tasks: &Tasks, family: Family) -> io::Result<bool> {
         };
         is_in_charge = true;
         for traffic in Traffic::ALL {
-            for _ in 0..MAX_INSERTIONS {
+            for _ in 0..MAX_PASSES {
                 let Some((chain, index)) = missing(&listing, traffic) else {
                     break;
                 };

@@ -1,11 +1,16 @@
 //! Pod traffic through host firewalls.
 
 use std::io::ErrorKind::{ConnectionRefused, TimedOut};
+use std::time::Duration;
 
 use apiserver::testing::until;
+use seams::Seams;
+use tokio::time::timeout;
 
+use super::Firewall;
 use crate::config::PodNetwork;
-use crate::network::testing::Cluster;
+use crate::network::plan::Plan;
+use crate::network::testing::{Cluster, Host};
 
 /// Each firewall lets the node talk to itself, and blocks port 8081 on purpose. The input chain
 /// of this one has the structure of ufw's.
@@ -90,4 +95,19 @@ async fn pods_pass_iptables_with_a_final_reject() {
 #[tokio::test]
 async fn pods_pass_nftables_with_a_final_reject() {
     pods_pass(NFTABLES, "nft --stateless list table inet host", 2).await;
+}
+
+#[tokio::test]
+async fn a_reload_right_after_the_rules_were_added_is_noticed() {
+    let host = Host::new().await;
+    host.sh(NFTABLES).await;
+    let admit = async {
+        let (mut firewall, tasks) = (Firewall::default(), Seams::real().tasks());
+        firewall.admit(&tasks, &Plan::default()).await.unwrap();
+        (firewall, tasks)
+    };
+    let (firewall, tasks) = host.run(admit).await;
+    host.sh(&format!("nft flush ruleset; {NFTABLES}")).await;
+    let changed = async move { timeout(Duration::from_secs(60), firewall.changed(&tasks)).await };
+    host.run(changed).await.unwrap();
 }
