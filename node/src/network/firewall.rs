@@ -92,13 +92,9 @@ impl Firewall {
         plan: &Plan,
         snapshot: nftables::Snapshot,
     ) -> io::Result<()> {
-        let previous = self.seen.replace(snapshot.clone());
+        self.seen = Some(snapshot.clone());
         let mut filters = snapshot.filters;
-        let is_new = previous.is_none_or(|previous| previous.filters != filters);
         filters.retain(nftables::Filter::may_block);
-        if is_new {
-            filters.iter().for_each(nftables::Filter::warn_if_locked);
-        }
         let mut result = Ok(());
         for family in Family::ALL {
             if !plan.pod_cidrs.iter().any(|cidr| family.has(cidr.addr())) {
@@ -120,6 +116,17 @@ impl Firewall {
             result = result.and(tasks.blocking(move || filter.admit()).await);
         }
         result
+    }
+
+    /// Describes a firewall that needs an accept rule and cannot get one. This is no failure,
+    /// since the administrator's own rules may accept pod traffic.
+    pub(super) fn warning(&self) -> Option<String> {
+        let mut filters = self.seen.as_ref()?.filters.iter();
+        let table = filters.find(|it| it.is_locked && it.may_block())?.table();
+        Some(format!(
+            "The nftables table {table} is locked and blocks traffic by default. Pods work only \
+             if it accepts the cluster's pod range (firewalld: add it to the zone `trusted`)"
+        ))
     }
 
     /// Returns once the agent's table or a host firewall has changed, or cannot be read.

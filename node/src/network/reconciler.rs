@@ -166,7 +166,7 @@ impl Reconciler {
         let problems = others.iter().map(ToString::to_string);
         self.warn_of_peers(&Vec::from_iter(problems.chain(applied.failures.clone())));
         self.firewall.ensure(tasks, &plan).await?;
-        let admitted = self.firewall.admit(tasks, &plan).await;
+        let admitted = self.pass_host_firewalls(&plan).await;
         usable?;
         // Last, because the runtime reports the network as ready once the CNI file exists.
         self.write_settings(&plan, &applied).await?;
@@ -176,6 +176,19 @@ impl Reconciler {
             Some(failure) if applied.is_isolated => Err(Error::Isolated(failure.clone())),
             _ => Ok(Some((plan, applied))),
         }
+    }
+
+    async fn pass_host_firewalls(&mut self, plan: &Plan) -> io::Result<()> {
+        let before = self.firewall.warning();
+        let result = self.firewall.admit(&self.ctx.tasks, plan).await;
+        if let Some(warning) = self.firewall.warning()
+            && before.as_ref() != Some(&warning)
+        {
+            tracing::warn!("{warning}");
+            self.ctx
+                .node_event(EventType::Warning, "HostFirewallLocked", warning);
+        }
+        result
     }
 
     /// Holds new sandboxes back while there is an obstacle, which is returned. Removing the CNI

@@ -28,7 +28,7 @@ pub(super) struct Filter {
     traffic: Traffic,
     drops: bool,
     /// Only the program that created the table may change it.
-    is_locked: bool,
+    pub(super) is_locked: bool,
     chains: Chains,
     /// The handle of each rule in `chains`.
     handles: BTreeMap<String, Vec<u64>>,
@@ -93,18 +93,6 @@ impl Filter {
     /// It also holds after iptables has added the accept rule, which only iptables recognizes.
     pub(super) fn may_block(&self) -> bool {
         place(&self.chains, &self.base, self.drops).is_some()
-    }
-
-    /// This is no failure, since the administrator's own rules may accept pod traffic.
-    pub(super) fn warn_if_locked(&self) {
-        if self.is_locked {
-            tracing::warn!(
-                table = %self.table(),
-                chain = self.base,
-                "the host firewall blocks traffic by default and its table is locked; pods work \
-                 only if it accepts the pod ranges (firewalld: add them to the zone `trusted`)"
-            );
-        }
     }
 
     /// Adds the accept rule if it is missing.
