@@ -183,8 +183,19 @@ impl Stats {
 
     /// The current disk usage of some pods. Writable layers that are not mounted overlays may be a minute old.
     pub(crate) async fn measure_storage(&self, pods: Vec<PodEntry>) -> Storage {
+        self.measure(pods, self.mounted_layers().await).await
+    }
+
+    /// Like `measure_storage`, but it waits for current figures of all layers, and returns whether it got them.
+    pub(crate) async fn measure_for_ranking(&self, pods: Vec<PodEntry>) -> (Storage, bool) {
+        // Listed once: the directory of a container that exits meanwhile can still be measured.
+        let mounted = self.mounted_layers().await;
+        let is_complete = self.refresh_layers(&pods, &mounted).await;
+        (self.measure(pods, mounted).await, is_complete)
+    }
+
+    async fn measure(&self, pods: Vec<PodEntry>, directories: Directories) -> Storage {
         let (reports, filesystems) = tokio::join!(self.layer_reports(), self.filesystems());
-        let directories = self.mounted_layers().await;
         self.blocking(move |inner| {
             let config = &inner.ctx.config;
             let layers = Layers {
@@ -205,8 +216,7 @@ impl Stats {
 
     /// Waits until the runtime has measured again those writable layers of some pods that only it can measure.
     /// Returns whether it has.
-    pub(crate) async fn refresh_layers(&self, pods: &[PodEntry]) -> bool {
-        let mounted = self.mounted_layers().await;
+    async fn refresh_layers(&self, pods: &[PodEntry], mounted: &Directories) -> bool {
         let mut ids = Vec::new();
         for PodEntry { pod, .. } in pods {
             ids.extend(

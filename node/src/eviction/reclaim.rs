@@ -61,8 +61,7 @@ impl Evictor {
             self.collect_garbage(shortage).await?;
             let mut pods = self.pods.list();
             pods.retain(|entry| !is_critical(&entry.pod));
-            let is_complete = self.stats.refresh_layers(&pods).await;
-            let storage = self.stats.measure_storage(pods.clone()).await;
+            let (storage, is_complete) = self.stats.measure_for_ranking(pods.clone()).await;
             let candidate = |entry| Candidate::on_disk(entry, &storage, signal);
             (pods.into_iter().map(candidate).collect(), is_complete)
         } else {
@@ -104,7 +103,12 @@ impl Evictor {
         let mut finished = self.pods.list();
         finished.retain(|entry| !entry.is_active);
         for (uid, used) in self.stats.measure_storage(finished).await.pods {
-            if used.logs_and_volumes().bytes > KEPT_LOG_BYTES {
+            let used = used.logs_and_volumes();
+            let short = match Resource::of(shortage.signal) {
+                Resource::Inodes => used.inodes,
+                _ => used.bytes,
+            };
+            if used.bytes > KEPT_LOG_BYTES || shortage.is_significant(short) {
                 self.remove_files(&uid, Vec::new()).await;
             }
         }

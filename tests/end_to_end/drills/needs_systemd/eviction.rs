@@ -200,3 +200,25 @@ fn soak_memory_pids_and_a_soft_threshold_each_evict_their_culprit() {
         );
     });
 }
+
+#[test]
+#[ignore = "waits for the runtime's retries: make soak"]
+fn soak_a_dead_container_is_unready_while_the_disk_stays_full() {
+    with_node(&["'eviction-hard=pid.available<1'"], |node| {
+        node.start("job", "Never", "exit 0");
+        node.host.sh("systemctl stop trireme-node
+            systemd-run --unit=filler sh -c 'while :; do cat /dev/zero >>/var/lib/fill; echo >/var/lib/fill$(date +%N); sleep 0.1; done 2>/dev/null'");
+        until("the disk is full", || {
+            node.host.succeeds("[ $(stat -f -c %a /var/lib) = 0 ]")
+        });
+        node.host.sh("systemctl start trireme-node");
+        until("the agent watches both containers", || {
+            node.host.succeeds("[ $(ls -l /proc/$(systemctl show -P MainPID trireme-node)/fd | grep -c pidfd) -ge 2 ]")
+        });
+        node.trigger("job");
+        node.shows("job", "{.status.containerStatuses[0].ready}", "false");
+        node.host.sh("systemctl stop filler; rm /var/lib/fill*");
+        node.shows("job", "{.status.phase}", "Succeeded");
+        node.assert_recovers();
+    });
+}
