@@ -1,5 +1,7 @@
 //! `trireme reset` on masters and nodes in each state.
 
+use nix::sys::signal::Signal;
+
 use super::{Host, Load, Site, drill};
 use crate::support::until;
 
@@ -167,5 +169,18 @@ fn soak_a_cluster_is_taken_apart_and_set_up_again() {
         m3.kill();
         m3.sh("trireme reset --yes --force");
         assert_eq!(m3.sh(FILES), "");
+    });
+}
+
+#[test]
+fn a_leaving_master_waits_for_a_stalled_one() {
+    drill(|site: &Site| {
+        let masters = site.cluster(3, "");
+        masters[2].signal(Signal::SIGSTOP);
+        let reset = masters[1].spawn("trireme reset --yes 2>&1");
+        reset.read_to("retrying");
+        masters[2].signal(Signal::SIGCONT);
+        reset.read_to("This machine is reset");
+        masters[0].wait_voters(2);
     });
 }

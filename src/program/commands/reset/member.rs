@@ -12,17 +12,20 @@ use raft_store::backup::recover;
 use raft_store::member::Identity;
 use raft_store::pb::etcdserverpb;
 use raft_store::wal::{Wal, WalConfig};
-use seams::Seams;
+use seams::{Backoff, Seams};
 use tokio::time::{Instant, sleep};
 
 use super::{delete, entries, list};
 use crate::base::client::Client;
-use crate::base::output::say;
+use crate::base::output::{complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::Connection;
 
 /// How long a removed member may take to notice it and exit.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a removal is retried while other voters do not respond.
+const REMOVE_TIMEOUT: Duration = Duration::from_secs(15);
+const REMOVE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(4));
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The kind of the log records that hold a membership.
 const MEMBERSHIP_KIND: u8 = 2;
@@ -213,7 +216,7 @@ impl Member {
         let Cluster::Shared { client, id, .. } = &self.cluster else {
             return Ok(());
         };
-        let Err(error) = client.store.member_remove(*id).await else {
+        let Err(error) = remove(client, *id).await else {
             return Ok(());
         };
         // The member may have exited before it responded.
@@ -269,6 +272,21 @@ impl Member {
 /// The member's records outside the master's directory.
 pub(super) fn records(store: &StoreConfig) -> Vec<PathBuf> {
     crate::roles::store::record(store, None).files
+}
+
+/// The leader gives each voter about a second to respond, so it takes a busy one for dead.
+async fn remove(client: &Client, id: u64) -> Result<(), raft_store::Error> {
+    use raft_store::Error::{NotEnoughStartedMembers, Unhealthy};
+    let (deadline, mut backoff) = (Instant::now() + REMOVE_TIMEOUT, REMOVE_BACKOFF);
+    loop {
+        match client.store.member_remove(id).await {
+            Err(NotEnoughStartedMembers | Unhealthy) if Instant::now() < deadline => {
+                complain("too few of the other masters respond; retrying");
+                sleep(backoff.next_exact()).await;
+            }
+            result => return result.map(drop),
+        }
+    }
 }
 
 /// The log has no client URLs, so the other members are assumed to use this master's client port.
