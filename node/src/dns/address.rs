@@ -35,10 +35,11 @@ impl LocalAddresses {
 
     /// Adds what is missing, and removes the addresses of earlier calls that are not `wanted`.
     pub(super) async fn ensure(&mut self, ctx: &Context, wanted: &[IpAddr]) -> io::Result<()> {
-        (TABLE.ensure(&ctx.tasks, &mut self.rules, rules(wanted))).await?;
+        let loaded = (TABLE.ensure(&ctx.tasks, &mut self.rules, rules(wanted))).await;
+        // Also without rules: DNS still works, and a conflicting address must go.
         set_on_loopback(&self.addresses, wanted).await?;
         self.addresses = wanted.to_vec();
-        Ok(())
+        loaded
     }
 }
 
