@@ -83,7 +83,7 @@ fn a_joined_machine_runs_pods() {
         kubectl.prints(&["get", "serviceaccounts"], "default");
         kubectl.apply(&pod("greeter", "echo hello; exec sleep 3600").to_string());
         kubectl.prints(&["logs", "greeter"], "hello");
-        super::monitoring::new_certificates_have_a_year_left(&kubectl, "real");
+        super::monitoring::the_client_certificate_expires_soon(&kubectl, "real");
         // A second agent cannot have the port, and must not pretend to run.
         let error = failure(&on_node(&lender, &start).output().unwrap());
         assert!(error.contains("10250"), "{error}");

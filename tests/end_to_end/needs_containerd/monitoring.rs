@@ -50,6 +50,8 @@ pub(super) fn a_pod_shows_in_the_standard_metrics(kubectl: &Kubectl) {
         figure("inodes_free") + figure("inodes_used"),
         figure("inodes")
     );
+    let left = value(&page, "kubelet_certificate_manager_server_ttl_seconds").unwrap();
+    assert_eq!((left / 86_400.0).round(), 365.0);
     // Alerts on their rates need them before the first event.
     for counter in [
         r#"kubelet_evictions{eviction_signal="memory.available"}"#,
@@ -67,12 +69,11 @@ pub(super) fn a_pod_shows_in_the_standard_metrics(kubectl: &Kubectl) {
     });
 }
 
-pub(super) fn new_certificates_have_a_year_left(kubectl: &Kubectl, node: &str) {
-    for kind in ["client", "server"] {
-        let name = format!("kubelet_certificate_manager_{kind}_ttl_seconds");
-        let days = value(&page_with(kubectl, node, &name), &name).unwrap() / 86_400.0;
-        assert_eq!(days.round(), 365.0, "{name}");
-    }
+/// For a node of a master that signs certificates for a minute.
+pub(super) fn the_client_certificate_expires_soon(kubectl: &Kubectl, node: &str) {
+    let name = "kubelet_certificate_manager_client_ttl_seconds";
+    let seconds = value(&page_with(kubectl, node, name), name).unwrap();
+    assert!(seconds <= 60.0, "{seconds}");
 }
 
 /// Waits for a node's page on which each line of `samples` starts a sample that is positive and finite.
