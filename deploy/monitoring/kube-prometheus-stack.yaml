@@ -47,6 +47,14 @@ additionalPrometheusRulesMap:
             annotations:
               summary: No master runs the controllers.
               description: Workloads are not reconciled. Run `trireme status` on a master.
+          # A stopped master leaves the Service and is no longer a target, so etcdMembersDown misses it.
+          - alert: TriremeMemberUnreachable
+            expr: sum by (To) (rate(etcd_network_peer_sent_failures_total{job="kube-etcd"}[2m])) > 0.01
+            for: 10m
+            labels: {severity: warning}
+            annotations:
+              summary: A master or witness is down or cut off.
+              description: Another failure may cost the quorum. Run `trireme status` on a master.
           - alert: TriremeStoreNearQuota
             expr: etcd_mvcc_db_total_size_in_use_in_bytes{job="kube-etcd"} / etcd_server_quota_backend_bytes{job="kube-etcd"} > 0.8
             for: 10m

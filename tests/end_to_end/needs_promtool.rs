@@ -145,12 +145,20 @@ fn the_alerts_of_the_chart_s_values_fire_for_their_faults_alone() {
         "leader_election_master_status{job='apiserver',name='kube-controller-manager'}",
         "etcd_mvcc_db_total_size_in_use_in_bytes{job='kube-etcd'}",
         "etcd_server_quota_backend_bytes{job='kube-etcd'}",
+        "etcd_network_peer_sent_failures_total{job='kube-etcd',To='a'}",
     ];
     let cases = [
-        ([1, 1, 79, 100], None),
-        ([0, 1, 79, 100], Some("KubeSchedulerDown")),
-        ([1, 0, 79, 100], Some("KubeControllerManagerDown")),
-        ([1, 1, 81, 100], Some("TriremeStoreNearQuota")),
+        (["1", "1", "79", "100", "7"], None),
+        (["0", "1", "79", "100", "7"], Some("KubeSchedulerDown")),
+        (
+            ["1", "0", "79", "100", "7"],
+            Some("KubeControllerManagerDown"),
+        ),
+        (["1", "1", "81", "100", "7"], Some("TriremeStoreNearQuota")),
+        (
+            ["1", "1", "79", "100", "0+60"],
+            Some("TriremeMemberUnreachable"),
+        ),
     ];
     let tests = cases.map(|(values, alert)| {
         let series = names.iter().zip(values);
