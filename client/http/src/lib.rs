@@ -6,6 +6,7 @@
 //! - `connection`: an HTTP/1.1 connection that its owner polls
 //! - `stream`: the adapter between hyper and the socket
 //! - `head`: rewrites a response head to the form that hyper parses
+//! - `tests`: scripted servers in memory
 
 mod connection;
 mod dial;
