@@ -61,7 +61,8 @@ impl Stages {
                 }
             }
             let finished = table.list().into_iter().map(|one| async move {
-                workers.shut_down(one.pod.uid(), Duration::ZERO).await;
+                // For latecomers. Zero would repeat a stop that is about to end, and delay its SIGKILL.
+                workers.shut_down(one.pod.uid(), FINAL_TIMEOUT / 2).await;
                 workers.reported(one.pod.uid()).await;
             });
             if timeout(FINAL_TIMEOUT, join_all(finished)).await.is_err() {
