@@ -12,6 +12,25 @@ use tokio::time::{Instant, timeout, timeout_at};
 use crate::context::Context;
 use crate::files;
 
+/// The DNS files carry the version of their format.
+pub(crate) const DNS_ADDRESSES: &str = "dns-addresses.v1.json";
+pub(crate) const DNS_SETTINGS: &str = "dns-settings.v1.json";
+pub(crate) const DNS_ZONE: &str = "dns-zone.v1.json";
+pub(crate) const IPAM: &str = "ipam";
+pub(crate) const SERVICE_LINKS: &str = "service-links.json";
+pub(crate) const VOLUMES: &str = "volumes";
+/// All that the agent keeps in `run_dir`, and a reset removes. Copies of objects are under their resource's name.
+const ENTRIES: [&str; 8] = [
+    "configmaps",
+    "secrets",
+    DNS_ADDRESSES,
+    DNS_SETTINGS,
+    DNS_ZONE,
+    IPAM,
+    SERVICE_LINKS,
+    VOLUMES,
+];
+
 /// A new informer gets this long before a saved copy is used instead. It counts from the
 /// informer's start, so an outage delays only the first readers.
 const SYNC_GRACE: Duration = Duration::from_secs(1);
@@ -24,6 +43,13 @@ pub(crate) enum Source<T> {
     Informer,
     Saved(T),
     Unavailable,
+}
+
+/// Whether an entry of `run_dir` is the agent's, in any version or as a temporary file.
+pub(crate) fn is_own(entry: &Path) -> bool {
+    ENTRIES
+        .iter()
+        .any(|own| Path::new(own).file_prefix() == entry.file_prefix())
 }
 
 /// Prefers an informer that was started at `started`, and falls back on the copy that `load` reads.
@@ -66,4 +92,16 @@ pub(crate) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
     let temporary = path.with_extension("tmp");
     files::write(&temporary, &serde_json::to_vec(value)?, 0o600)?;
     std::fs::rename(temporary, path)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_are_recognized_up_to_their_first_dot() {
+        let is_own = |name: &str| is_own(&Path::new("/run/node").join(name));
+        assert!(is_own("dns-settings.v1.json") && is_own("dns-zone.v2.json.tmp"));
+        assert!(!is_own("dns-notes.json") && !is_own("volumes-old"));
+    }
 }

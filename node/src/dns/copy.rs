@@ -9,11 +9,9 @@ use tokio::sync::watch;
 
 use crate::context::Context;
 use crate::network::retry;
-
-/// File names carry the version of their format.
-pub(super) const ADDRESSES: &str = "dns-addresses.v1.json";
-pub(super) const SETTINGS: &str = "dns-settings.v1.json";
-pub(super) const ZONE: &str = "dns-zone.v1.json";
+pub(super) use crate::run_state::{
+    DNS_ADDRESSES as ADDRESSES, DNS_SETTINGS as SETTINGS, DNS_ZONE as ZONE,
+};
 
 /// Returns `None`, for "not known yet", if there is no readable copy.
 pub(super) async fn load<T>(ctx: &Context, name: &str) -> Option<T>

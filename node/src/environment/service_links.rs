@@ -143,7 +143,7 @@ impl ServiceLinks {
     }
 
     fn path(&self) -> PathBuf {
-        self.ctx.config.run_dir.join("service-links.json")
+        self.ctx.config.run_dir.join(run_state::SERVICE_LINKS)
     }
 
     async fn save_changes(self) {

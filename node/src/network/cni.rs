@@ -15,6 +15,7 @@ use serde_json::json;
 use super::Family;
 use crate::config::Config;
 use crate::files::if_exists;
+use crate::run_state::IPAM;
 
 /// Runtimes use the first file by name, so the configuration of any other plugin wins.
 fn path(config: &Config) -> PathBuf {
@@ -35,7 +36,7 @@ pub(super) fn conflist(config: &Config, pod_cidrs: &[IpNet], mtu: u32) -> String
                 "ipam": {
                     "type": "host-local",
                     // On tmpfs, so that a reboot releases the addresses of the pods that it ended.
-                    "dataDir": config.run_dir.join("ipam").to_string_lossy(),
+                    "dataDir": config.run_dir.join(IPAM).to_string_lossy(),
                     "ranges": pod_cidrs.iter().map(range).collect::<Vec<_>>(),
                     "routes": pod_cidrs.iter().map(default_route).collect::<Vec<_>>(),
                 },
@@ -63,7 +64,7 @@ pub(super) fn exists(config: &Config) -> io::Result<bool> {
 
 /// `host-local` keeps a file for each assigned address, whose first line is the sandbox's ID.
 fn leases(config: &Config) -> PathBuf {
-    config.run_dir.join("ipam/trireme")
+    config.run_dir.join(IPAM).join("trireme")
 }
 
 pub(super) fn is_assigned(config: &Config, address: IpAddr) -> bool {

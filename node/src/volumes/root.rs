@@ -10,17 +10,7 @@ use rustix::mount::{MountPropagationFlags, mount_bind_recursive, mount_change};
 use super::{cleanup, directory, handles};
 use crate::config::Config;
 use crate::files::{self, POD_DIR_MODE};
-
-/// What the agent keeps in `run_dir`, up to the first dot of each name.
-const RUN_ENTRIES: [&str; 7] = [
-    "configmaps",
-    "dns-addresses",
-    "dns-zone",
-    "ipam",
-    "secrets",
-    "service-links",
-    "volumes",
-];
+use crate::run_state;
 
 /// Creates the directories, makes `root_dir` a shared mount, as mount propagation requires, and
 /// puts `run_dir` on a tmpfs. Blocks. Idempotent.
@@ -45,10 +35,7 @@ pub(crate) fn release_run_dir(path: &Path) -> io::Result<()> {
     if statfs(&path)?.filesystem_type() == TMPFS_MAGIC {
         for entry in path.read_dir()? {
             let entry = entry?.path();
-            if RUN_ENTRIES
-                .iter()
-                .any(|own| entry.file_prefix().is_some_and(|name| name == *own))
-            {
+            if run_state::is_own(&entry) {
                 cleanup::remove(&entry)?;
             }
         }

@@ -42,7 +42,10 @@ pub(super) struct Record {
 }
 
 pub(super) fn record_path(config: &Config, uid: &str) -> PathBuf {
-    config.run_dir.join("volumes").join(format!("{uid}.json"))
+    config
+        .run_dir
+        .join(run_state::VOLUMES)
+        .join(format!("{uid}.json"))
 }
 
 /// Exclusive access to a pod's volume directories. Blocking work owns the guard, because it goes on
