@@ -1,53 +1,45 @@
-//! An HTTP/1.1 connection. No task drives it: its owner polls it, so a cancelled request closes its connection.
+//! An HTTP connection. No task drives it: its owner polls it, so a cancelled request closes its connection.
 
-use std::error::Error;
-use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 
-use bytes::Bytes;
 use futures::FutureExt;
-use futures::future::{Either, select};
+use futures::future::{BoxFuture, Either, select};
 use http::header::CONTENT_LENGTH;
 use http::{HeaderValue, Method, Request, Response};
-use http_body_util::BodyExt;
-use http_body_util::combinators::UnsyncBoxBody;
-use hyper::body::{Body as HttpBody, Incoming};
+use hyper::body::{Body as _, Incoming};
 use hyper::client::conn::{TrySendError, http1};
 use hyper_util::rt::TokioIo;
 use seams::BoxedStream;
 use tokio::task::coop::unconstrained;
 
+use crate::body::Body;
 use crate::head::HEAD_BYTES_MAX;
+use crate::http2;
 use crate::stream::LenientStream;
 
 /// The fields of a response head. With more, colliding names could make a `HeaderMap` outgrow its capacity and panic.
 const FIELDS_MAX: usize = 6000;
 
-/// The body of a request. The default is empty.
-pub type Body = UnsyncBoxBody<Bytes, io::Error>;
-
-/// Any body as a [`Body`].
-pub fn body<B>(body: B) -> Body
-where
-    B: HttpBody<Data = Bytes> + Send + 'static,
-    B::Error: Into<Box<dyn Error + Send + Sync>>,
-{
-    body.map_err(io::Error::other).boxed_unsync()
+enum Sender {
+    Http1 {
+        sender: http1::SendRequest<Body>,
+        is_new_request: Arc<AtomicBool>,
+    },
+    Http2(hyper::client::conn::http2::SendRequest<Body>),
 }
 
 /// A connection for one request at a time. As a future it transfers the bodies, and is ready from the moment that the
 /// connection closes or is upgraded. Its errors appear in the response or its body.
 pub struct Connection {
-    sender: http1::SendRequest<Body>,
-    driver: Option<Pin<Box<dyn Future<Output = hyper::Result<()>> + Send>>>,
-    is_new_request: Arc<AtomicBool>,
+    sender: Sender,
+    driver: Option<BoxFuture<'static, hyper::Result<()>>>,
 }
 
 impl Connection {
-    /// Starts HTTP on a stream.
+    /// Starts HTTP/1.1 on a stream.
     ///
     /// # Errors
     ///
@@ -62,9 +54,24 @@ impl Connection {
             .max_buf_size(HEAD_BYTES_MAX);
         let (sender, driver) = builder.handshake::<_, Body>(stream).await?;
         Ok(Self {
-            sender,
+            sender: Sender::Http1 {
+                sender,
+                is_new_request,
+            },
             driver: Some(Box::pin(driver.with_upgrades())),
-            is_new_request,
+        })
+    }
+
+    /// Starts HTTP/2 on a TLS stream. It is not kept for a second request, since nothing would answer pings in between.
+    ///
+    /// # Errors
+    ///
+    /// Those of hyper's handshake.
+    pub async fn open_http2(stream: BoxedStream) -> hyper::Result<Self> {
+        let (sender, driver) = Box::pin(http2::handshake(stream)).await?;
+        Ok(Self {
+            sender: Sender::Http2(sender),
+            driver: Some(driver),
         })
     }
 
@@ -85,8 +92,19 @@ impl Connection {
             let zero = HeaderValue::from_static("0");
             request.headers_mut().insert(CONTENT_LENGTH, zero);
         }
-        self.is_new_request.store(true, Ordering::Relaxed);
-        let response = pin!(self.sender.try_send_request(request));
+        let response = pin!(match &mut self.sender {
+            Sender::Http1 {
+                sender,
+                is_new_request,
+            } => {
+                is_new_request.store(true, Ordering::Relaxed);
+                Either::Left(sender.try_send_request(request))
+            }
+            Sender::Http2(sender) => {
+                http2::set_authority(&mut request);
+                Either::Right(sender.try_send_request(request))
+            }
+        });
         match select(response, self).await {
             Either::Left((response, _)) => response,
             Either::Right(((), response)) => response.await,
@@ -95,7 +113,8 @@ impl Connection {
 
     /// Whether the last request and its response are complete, and the connection may be kept.
     pub fn is_idle(&self) -> bool {
-        self.driver.is_some() && self.sender.is_ready()
+        self.driver.is_some()
+            && matches!(&self.sender, Sender::Http1 { sender, .. } if sender.is_ready())
     }
 
     /// Reads what arrived while the connection was idle, and returns whether it can take a request.

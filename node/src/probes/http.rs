@@ -3,17 +3,13 @@
 
 use std::io;
 
-use futures::FutureExt;
-use futures::future::{BoxFuture, Fuse};
-use go_http::{Address, Body, Connection, HEAD_BYTES_MAX, REDIRECTS_MAX, Url, UrlError};
+use go_http::{Address, Body, Connection, REDIRECTS_MAX, Url, UrlError};
 use http::header::{
     ACCEPT, CONNECTION, CONTENT_LENGTH, HOST, REFERER, TRAILER, TRANSFER_ENCODING, USER_AGENT,
 };
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::client::conn::http2;
-use hyper_util::rt::{TokioExecutor, TokioIo};
 use k8s_openapi::api::core::v1::HTTPGetAction;
 use seams::{BoxedStream, Net, error_chain};
 
@@ -51,7 +47,7 @@ pub(super) struct Get {
 /// A response whose body is unread. Dropping it closes the connection.
 pub(super) struct Reply {
     pub(super) response: Response<Incoming>,
-    connection: Fuse<BoxFuture<'static, ()>>,
+    connection: Connection,
 }
 
 impl Get {
@@ -140,14 +136,14 @@ impl Get {
                 })?;
         }
         let request = self.request(is_http2)?;
-        if is_http2 {
-            return Ok(send_http2(stream, request).await?);
-        }
-        let mut connection = Connection::open(stream).await?;
+        let mut connection = match is_http2 {
+            true => Connection::open_http2(stream).await?,
+            false => Connection::open(stream).await?,
+        };
         let response = connection.send(request).await;
         Ok(Reply {
             response: response.map_err(|error| error.into_error())?,
-            connection: connection.boxed().fuse(),
+            connection,
         })
     }
 
@@ -160,17 +156,15 @@ impl Get {
             Some(_) => HeaderValue::from_static(""),
             None => self.url.authority().try_into()?,
         };
-        let mut uri = http::Uri::builder().path_and_query(self.url.path.as_str());
-        let mut request = Request::builder();
-        if is_http2 {
-            uri = uri.scheme(self.url.scheme()).authority(host.as_bytes());
-        } else {
-            request = request.header(HOST, host);
+        if !is_http2 {
             headers
                 .entry(CONNECTION)
                 .or_insert(HeaderValue::from_static("close"));
         }
-        let mut request = request.uri(uri.build()?).body(Body::default())?;
+        let uri = http::Uri::builder().path_and_query(self.url.path.as_str());
+        let mut request = Request::get(uri.build()?)
+            .header(HOST, host)
+            .body(Body::default())?;
         request.headers_mut().extend(headers);
         Ok(request)
     }
@@ -196,20 +190,6 @@ pub(super) async fn dial(net: &dyn Net, address: &Address) -> Result<BoxedStream
         let text = error.to_string().to_lowercase();
         let cause = text.split(" (os error").next().unwrap_or_default();
         HttpError::Dial(address.clone(), cause.into())
-    })
-}
-
-async fn send_http2(stream: BoxedStream, request: Request<Body>) -> hyper::Result<Reply> {
-    let mut builder = http2::Builder::new(TokioExecutor::new());
-    builder.max_header_list_size(HEAD_BYTES_MAX as u32);
-    let (mut sender, connection) = builder.handshake::<_, Body>(TokioIo::new(stream)).await?;
-    let response = sender.send_request(request);
-    // hyper begins to close the connection when the sender is dropped.
-    let mut connection = connection.map(move |_| drop(sender)).boxed().fuse();
-    let response = drive(response, &mut connection).await?;
-    Ok(Reply {
-        response,
-        connection,
     })
 }
 
