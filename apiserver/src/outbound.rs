@@ -3,6 +3,7 @@
 //! - [`Client`]: webhooks that a kubeconfig names, and identity providers; a connection per request
 //! - [`webhook`]: admission and conversion webhooks
 //! - `call`, `decode`: the redirects, retries and response formats that both accept
+//! - `protocol`: TLS handshakes, with a fallback to HTTP/2
 //! - `transport`, `pool`, [`service`]: pooled connections to Services
 //! - [`backend`]: streaming requests to kubelets, pods and services; `node_identity` verifies the certificates of nodes
 //! - `tunnels`: the route to a node or pod
@@ -13,6 +14,7 @@ mod decode;
 mod error;
 pub(crate) mod node_identity;
 mod pool;
+mod protocol;
 mod review;
 #[cfg(test)]
 mod tests;
@@ -26,7 +28,7 @@ use std::time::Duration;
 use api::tls::{Authorities, Verifier};
 use async_trait::async_trait;
 use bytes::Bytes;
-use go_http::{Body, Url};
+use go_http::{Body, Connection, Url};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, header};
 use rustls::client::Resumption;
 use rustls_pki_types::ServerName;
@@ -244,29 +246,36 @@ impl Client {
             .or_else(|| self.token.clone())
     }
 
-    async fn connect(&self, url: &Url) -> Result<BoxedStream, String> {
+    async fn dial(&self, url: &Url) -> Result<BoxedStream, SendError> {
         let stream = go_http::dial(&*self.net, &url.address.to_string()).await;
-        let stream = stream.map_err(|error| error.to_string())?;
+        stream.map_err(|error| SendError::Connect(error.to_string()))
+    }
+
+    async fn connect(&self, url: &Url) -> Result<Connection, SendError> {
         if !url.is_tls {
-            return Ok(stream);
+            let stream = self.dial(url).await?;
+            return Ok(Connection::open(stream).await?);
         }
         let name = self.server_name.as_deref().unwrap_or(&url.address.host);
-        let name = name
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_string();
-        let name = ServerName::try_from(name).map_err(|error| error.to_string())?;
-        let stream = self.tls.connect(name, stream).await;
-        let stream = stream.map_err(|error| error.to_string())?;
-        Ok(Box::new(stream))
+        let name = ServerName::try_from(name.trim_matches(['[', ']']).to_string());
+        let name = name.map_err(|error| SendError::Connect(error.to_string()))?;
+        for offer in protocol::OFFERS {
+            let stream = self.dial(url).await?;
+            if let Some(connection) =
+                protocol::negotiate(stream, offer, name.clone(), &self.tls).await?
+            {
+                return Ok(connection);
+            }
+        }
+        Err(SendError::NoProtocol)
     }
 }
 
 #[async_trait]
 impl RoundTrip for Client {
     async fn round_trip(&self, url: &Url, request: Request<Body>) -> Result<Exchange, SendError> {
-        let stream = self.connect(url).await.map_err(SendError::Connect)?;
-        Ok(Exchange::start(stream, request).await?)
+        let connection = self.connect(url).await?;
+        Ok(Exchange::start(connection, request).await?)
     }
 }
 

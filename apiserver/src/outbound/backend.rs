@@ -392,10 +392,9 @@ pub struct Exchange {
 impl Exchange {
     /// Sends the only request of a connection. The caller sets the deadline.
     pub(super) async fn start(
-        stream: BoxedStream,
+        mut connection: Connection,
         request: Request<go_http::Body>,
     ) -> hyper::Result<Self> {
-        let mut connection = Connection::open(stream).await?;
         let response = connection.send(request).await;
         Ok(Self {
             response: response.map_err(|error| error.into_error())?,
@@ -439,7 +438,9 @@ where
         .apply(&mut request)
         .map_err(|error| error.to_string())?;
     let request = request.map(go_http::body);
-    match timeout(IDLE, Exchange::start(stream, request)).await {
+    let connection = Connection::open(stream).await;
+    let connection = connection.map_err(|error| error_chain(&error))?;
+    match timeout(IDLE, Exchange::start(connection, request)).await {
         Ok(exchange) => exchange.map_err(|error| error_chain(&error)),
         Err(_) => Err("timeout awaiting response headers".to_string()),
     }

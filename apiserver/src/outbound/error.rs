@@ -14,6 +14,10 @@ pub(crate) enum SendError {
     Unresolved(#[from] Unresolved),
     #[error("{0}")]
     Connect(String),
+    #[error("tls: {0}")]
+    Tls(std::io::Error),
+    #[error("tls: the server accepts neither HTTP/1.1 nor HTTP/2")]
+    NoProtocol,
     #[error("{}", error_chain(.0))]
     Protocol(#[from] hyper::Error),
     #[error("{0}")]

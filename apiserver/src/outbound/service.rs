@@ -8,13 +8,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::at::At;
+use go_http::Connection;
 use rustls_pki_types::ServerName;
-use seams::net::BoxedStream;
 use seams::{Net, Rng, Seams};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tunnel::{Class, Tunnel};
 
+use super::error::SendError;
+use super::protocol;
 use super::tunnels::{Dialed, OnNode, Tunnels};
 
 const HTTPS_PORT: u16 = 443;
@@ -186,7 +188,7 @@ impl Dialer {
         class: Class,
         server_name: &str,
         tls: &TlsConnector,
-    ) -> Result<(Route, BoxedStream), String> {
+    ) -> Result<(Route, Connection), String> {
         let name = ServerName::try_from(server_name.to_string());
         let name = name.map_err(|error| format!("{server_name}: {error}"))?;
         let (mut deferred, mut failure) = (Vec::new(), String::new());
@@ -196,11 +198,11 @@ impl Dialer {
                 true => connecting.await,
                 false => timeout(ENDPOINT_TIMEOUT, connecting)
                     .await
-                    .unwrap_or_else(|_| Err(format!("dial tcp {}: i/o timeout", endpoint.address))),
+                    .unwrap_or_else(|_| Err(dial_error(&endpoint.address, "i/o timeout"))),
             };
             match connected {
-                Ok(Dialed { stream, tunnel }) => return Ok((Route { endpoint, tunnel }, stream)),
-                Err(error) => failure = error,
+                Ok((connection, tunnel)) => return Ok((Route { endpoint, tunnel }, connection)),
+                Err(error) => failure = error.to_string(),
             }
         }
         Err(failure)
@@ -228,15 +230,20 @@ impl Dialer {
         class: Class,
         name: ServerName<'static>,
         tls: &TlsConnector,
-    ) -> Result<Dialed, String> {
+    ) -> Result<(Connection, Option<Tunnel>), SendError> {
         let target = on_node.as_ref().map(|(on, port)| (on, *port));
-        let direct = go_http::dial(&*self.net, address);
-        let dialed = self.tunnels.connect(target, class, direct).await;
-        let Dialed { stream, tunnel } =
-            dialed.map_err(|error| format!("dial tcp {address}: {error}"))?;
-        let stream = tls.connect(name, stream).await;
-        let stream = stream.map_err(|error| format!("tls: {error}"))?;
-        let stream = Box::new(stream);
-        Ok(Dialed { stream, tunnel })
+        for offer in protocol::OFFERS {
+            let direct = go_http::dial(&*self.net, address);
+            let dialed = self.tunnels.connect(target, class, direct).await;
+            let Dialed { stream, tunnel } = dialed.map_err(|error| dial_error(address, error))?;
+            if let Some(connection) = protocol::negotiate(stream, offer, name.clone(), tls).await? {
+                return Ok((connection, tunnel));
+            }
+        }
+        Err(SendError::NoProtocol)
     }
+}
+
+fn dial_error(address: &str, cause: impl fmt::Display) -> SendError {
+    SendError::Connect(format!("dial tcp {address}: {cause}"))
 }

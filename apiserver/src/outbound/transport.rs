@@ -1,6 +1,6 @@
 //! Requests over pooled connections to one Service or address, for webhooks and aggregated API servers.
 //!
-//! It speaks HTTP/1.1, because one HTTP/2 connection would send every request to one endpoint. When a pooled connection
+//! It prefers HTTP/1.1, because one HTTP/2 connection would send every request to one endpoint. When a pooled connection
 //! fails, the request is repeated only if nothing of it was sent, or if it is a read.
 
 use std::sync::Arc;
@@ -92,11 +92,10 @@ impl Transport {
         let connecting = self
             .dialer
             .connect(endpoints, self.class, &self.server_name, &self.tls);
-        let (route, stream) = connecting.await.map_err(SendError::Connect)?;
+        let (route, mut connection) = connecting.await.map_err(SendError::Connect)?;
         if is_upgrade {
-            return Ok(Exchange::start(stream, request).await?);
+            return Ok(Exchange::start(connection, request).await?);
         }
-        let mut connection = Connection::open(stream).await?;
         let response = connection.send(request).await;
         let response = response.map_err(|error| error.into_error())?;
         Ok(self.pooled(response, route, connection))
