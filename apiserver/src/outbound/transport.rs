@@ -69,8 +69,29 @@ impl Transport {
     }
 
     /// Sends a request and waits for the head of the response. The caller sets the deadline.
-    pub(crate) async fn send(&self, mut request: Request<Body>) -> Result<Exchange, SendError> {
+    pub(crate) async fn send(&self, request: Request<Body>) -> Result<Exchange, SendError> {
         let endpoints = self.endpoints()?;
+        self.send_among(endpoints, request).await
+    }
+
+    /// As [`Self::send`], to the endpoint at `index` modulo their number. It closes all idle connections, which may lead
+    /// to an endpoint that hangs.
+    pub(crate) async fn send_to(
+        &self,
+        index: usize,
+        request: Request<Body>,
+    ) -> Result<Exchange, SendError> {
+        let mut endpoints = self.endpoints()?;
+        let chosen = endpoints.swap_remove(index % endpoints.len());
+        self.pool.clear();
+        self.send_among(vec![chosen], request).await
+    }
+
+    async fn send_among(
+        &self,
+        endpoints: Vec<Endpoint>,
+        mut request: Request<Body>,
+    ) -> Result<Exchange, SendError> {
         let is_upgrade = request.headers().contains_key(UPGRADE);
         let is_current = |route: &Route| self.dialer.is_current(route, &endpoints);
         if !is_upgrade && let Some((route, mut connection)) = self.pool.take(is_current) {
@@ -110,10 +131,7 @@ impl Transport {
         }
     }
 
-    pub(crate) fn close_idle_connections(&self) {
-        self.pool.clear();
-    }
-
+    /// Never empty.
     fn endpoints(&self) -> Result<Vec<Endpoint>, Unresolved> {
         match &self.destination {
             Destination::Service(service) => self.dialer.addresses(service),

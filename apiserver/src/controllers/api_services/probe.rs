@@ -53,19 +53,16 @@ pub(super) async fn discovery(
     }
 }
 
+/// The first attempt is routed like a client's request. The others take the endpoints in turn.
 async fn attempt(api: &Api, backend: &Backend, path: &str, number: u32) -> Result<Bytes, String> {
     sleep(ATTEMPT_INTERVAL * number).await;
-    let error = match get(api, backend, path, "").await {
-        Ok(response) if response.status().is_success() => return Ok(response.into_body()),
-        Ok(response) => {
-            let url = backend.location(path, "").url();
-            format!("bad status from {url}: {}", response.status().as_u16())
-        }
-        Err(error) => error,
-    };
-    // The next request chooses an endpoint anew.
-    backend.transport(&api.aggregator)?.close_idle_connections();
-    Err(error)
+    let endpoint = (number as usize).checked_sub(1);
+    let response = get(api, backend, path, "", endpoint).await?;
+    if response.status().is_success() {
+        return Ok(response.into_body());
+    }
+    let (url, code) = (backend.location(path, "").url(), response.status().as_u16());
+    Err(format!("bad status from {url}: {code}"))
 }
 
 /// Refreshes the OpenAPI documents. They are optional: one that cannot be fetched stays as it was.
@@ -74,7 +71,7 @@ pub(super) async fn openapi(
     backend: &Backend,
     mut known: OpenApiDocuments,
 ) -> OpenApiDocuments {
-    if let Ok(index) = get(api, backend, "/openapi/v3", "").await
+    if let Ok(index) = get(api, backend, "/openapi/v3", "", None).await
         && let Ok(index) = json::parse(index.into_body().into())
         && let Some(entry) = index.root().path(&["paths", &backend.root()])
     {
@@ -86,7 +83,7 @@ pub(super) async fn openapi(
             .collect();
     }
     let etag = known.v2.as_ref().map_or("", |(_, etag)| etag);
-    if let Ok(response) = get(api, backend, "/openapi/v2", etag).await
+    if let Ok(response) = get(api, backend, "/openapi/v2", etag, None).await
         && response.status().is_success()
     {
         let etag = response
@@ -104,6 +101,7 @@ async fn get(
     backend: &Backend,
     path: &str,
     etag: &str,
+    endpoint: Option<usize>,
 ) -> Result<Response<Bytes>, String> {
     let mut request = Request::new(go_http::Body::default());
     let headers = request.headers_mut();
@@ -118,7 +116,10 @@ async fn get(
     located.map_err(|error| error.to_string())?;
     let transport = backend.transport(&api.aggregator)?;
     let fetched = async {
-        let exchange = transport.send(request).await;
+        let exchange = match endpoint {
+            Some(index) => transport.send_to(index, request).await,
+            None => transport.send(request).await,
+        };
         let exchange = exchange.map_err(|error| error.to_string())?;
         exchange.collect(DOCUMENT_BYTES_MAX).await
     };
