@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use api::status::Status;
 use futures::{StreamExt, stream};
-use http::header::{CONNECTION, HOST, LOCATION, UPGRADE};
+use http::header::{CONNECTION, CONTENT_LENGTH, HOST, LOCATION, UPGRADE};
 use http::{HeaderValue, Request, Response};
 use tokio::time::{Instant, sleep_until, timeout_at};
 
@@ -80,6 +80,8 @@ pub(crate) async fn answer(
         headers.extend(protocols.into_iter().map(|value| (UPGRADE, value)));
     }
     headers.remove(HOST);
+    // hyper derives it from the body. Users share connections, so a wrong one would reach into another's request.
+    headers.remove(CONTENT_LENGTH);
     upgrade::forwarded_for(&mut headers, arrival.peer);
     set_user_headers(&mut headers, user).map_err(Status::internal)?;
     let mut request = Request::new(go_http::body(arrival.body));
