@@ -1,5 +1,6 @@
 //! Requests through API servers that have no route to the nodes.
 
+mod aggregation;
 mod backend;
 mod fixture;
 
@@ -149,26 +150,6 @@ async fn timeouts_name_the_missing_tunnel() {
     for error in [call.unwrap_err(), dial.unwrap_err()] {
         assert!(error.contains("; the node's tunnel is down"), "{error}");
     }
-}
-
-#[tokio::test]
-async fn aggregated_requests_share_connections_through_the_tunnel() {
-    const THINGS: &str = "/apis/a.example/v1/things";
-    let fixture = fixture(&["a"], true).await;
-    let master = fixture.master("master", None).await;
-    let _agent = fixture.agent("a", master.address, DAY).await;
-    master.wait_for_tunnels(1).await;
-    fixture.create_api_service().await;
-    until("the API is served", || async {
-        master.get(THINGS).await.is_ok()
-    })
-    .await;
-    let before = master.dials("tunnel");
-    for _ in 0..30 {
-        assert_eq!(master.get(THINGS).await.unwrap(), "a");
-    }
-    // A probe may use up to five connections meanwhile.
-    assert!(master.dials("tunnel") <= before + 5);
 }
 
 #[tokio::test]

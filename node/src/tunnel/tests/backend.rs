@@ -3,15 +3,15 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use async_trait::async_trait;
 use http::{Request, Response};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
-use hyper::server::conn::http1;
+use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
 use seams::{BoxedStream, Listener, Net, RealNet, Seams, Tasks};
 use serde_json::{Value, json};
 use tokio_rustls::TlsAcceptor;
@@ -59,7 +59,9 @@ impl Net for PrivateNet {
 pub(super) struct Backend {
     name: &'static str,
     pub(super) address: SocketAddr,
+    calls: Arc<AtomicUsize>,
     hung_calls: Arc<AtomicUsize>,
+    is_frozen: Arc<AtomicBool>,
 }
 
 impl Backend {
@@ -69,7 +71,9 @@ impl Backend {
         let backend = Self {
             name,
             address,
+            calls: Arc::default(),
             hung_calls: Arc::default(),
+            is_frozen: Arc::default(),
         };
         let (serving, owner) = (backend.clone(), tasks.clone());
         tasks.spawn("backend", async move {
@@ -80,18 +84,42 @@ impl Backend {
         backend
     }
 
+    /// Makes all further calls hang.
+    pub(super) fn freeze(&self) {
+        self.is_frozen.store(true, Ordering::SeqCst);
+    }
+
+    pub(super) fn calls(&self) -> usize {
+        self.calls.load(Ordering::SeqCst)
+    }
+
     pub(super) fn hung_calls(&self) -> usize {
         self.hung_calls.load(Ordering::SeqCst)
     }
 
     async fn serve(self, stream: BoxedStream, tls: TlsAcceptor) -> io::Result<()> {
         let stream = TokioIo::new(tls.accept(stream).await?);
+        let is_http2 = stream.inner().get_ref().1.alpn_protocol() == Some(&b"h2"[..]);
         let service = service_fn(move |request| self.clone().respond(request));
+        if is_http2 {
+            let serving =
+                http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service);
+            return serving.await.map_err(io::Error::other);
+        }
         let serving = http1::Builder::new().serve_connection(stream, service);
         serving.await.map_err(io::Error::other)
     }
 
+    async fn hang(&self) {
+        self.hung_calls.fetch_add(1, Ordering::SeqCst);
+        std::future::pending::<()>().await;
+    }
+
     async fn respond(self, request: Request<Incoming>) -> hyper::Result<Response<String>> {
+        self.calls.fetch_add(1, Ordering::SeqCst);
+        if self.is_frozen.load(Ordering::SeqCst) {
+            self.hang().await;
+        }
         let body = request.into_body().collect().await?.to_bytes();
         if body.is_empty() {
             return Ok(Response::new(self.name.into()));
@@ -99,8 +127,7 @@ impl Backend {
         let mut review: Value = String::from_utf8_lossy(&body).parse().unwrap();
         let request = review["request"].take();
         if request["name"] == "hang" {
-            self.hung_calls.fetch_add(1, Ordering::SeqCst);
-            std::future::pending::<()>().await;
+            self.hang().await;
         }
         review["response"] = json!({ "uid": request["uid"], "allowed": true });
         Ok(Response::new(review.to_string()))

@@ -119,6 +119,12 @@ impl Fixture {
         Backend::start(name, self.tls().acceptor(), &self.server.tasks).await
     }
 
+    pub(super) async fn http2_backend(&self, name: &'static str) -> Backend {
+        let mut config = rustls::ServerConfig::clone(self.tls().acceptor().config());
+        config.alpn_protocols = vec![b"h2".into()];
+        Backend::start(name, Arc::new(config).into(), &self.server.tasks).await
+    }
+
     /// An API server that has a direct route only to `reaches`.
     pub(super) async fn master(&self, name: &str, reaches: Option<&Backend>) -> Master {
         self.master_at(name, "127.0.0.1", reaches).await
@@ -306,7 +312,11 @@ impl Master {
         until("the tunnels are counted", || async { open.get() == count }).await;
     }
 
-    async fn send(&self, request: http::request::Builder, body: Vec<u8>) -> Result<String, String> {
+    pub(super) async fn send(
+        &self,
+        request: http::request::Builder,
+        body: Vec<u8>,
+    ) -> Result<String, String> {
         let service = InProcess::new(self.api.clone(), User::new("admin", &[MASTERS]));
         let client = kube::Client::new(transport(service), "default");
         let response = client.request_text(request.body(body).unwrap()).await;
