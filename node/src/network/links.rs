@@ -99,6 +99,13 @@ pub(super) fn name(index: u32) -> io::Result<String> {
         .into_owned())
 }
 
+pub(super) async fn has_ports(handle: &Handle, bridge: u32) -> io::Result<bool> {
+    let links = handle.link().get().execute();
+    let links: Vec<_> = links.try_collect().await.map_err(error)?;
+    let port = LinkAttribute::Controller(bridge);
+    Ok(links.iter().any(|link| link.attributes.contains(&port)))
+}
+
 async fn find_device(handle: &Handle) -> io::Result<Option<LinkMessage>> {
     let mut links = handle.link().get().match_name(DEVICE).execute();
     match links.try_next().await.map_err(error) {

@@ -12,6 +12,9 @@ use super::{links, netlink, routes};
 /// Without `cluster-cidr`, the cluster's range is taken to hold 256 nodes, as the default does.
 const ASSUMED_NODE_BITS: u8 = 8;
 
+/// The bridges of flannel, kubenet and kube-router, which keep a pod range until the next reboot.
+const POD_BRIDGES: [&str; 3] = ["cni0", "cbr0", "kube-bridge"];
+
 /// Something that the machine must keep reaching.
 #[derive(Debug, Clone, PartialEq, thiserror::Error)]
 pub(super) enum Reserved {
@@ -41,7 +44,9 @@ pub(super) async fn reserved_by_machine(handle: Handle) -> io::Result<Vec<Reserv
             let network =
                 IpNet::new(address, message.header.prefix_len).map_err(io::Error::other)?;
             let link = links::name(message.header.index)?;
-            if link != links::DEVICE {
+            let is_leftover = POD_BRIDGES.contains(&link.as_str())
+                && !links::has_ports(&handle, message.header.index).await?;
+            if link != links::DEVICE && !is_leftover {
                 reserved.push(Reserved::Network(network.trunc(), link));
             }
         }

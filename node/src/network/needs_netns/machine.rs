@@ -104,3 +104,24 @@ async fn sandboxes_of_an_earlier_pod_range_are_stale() {
     let stale = crate::network::cni::sandboxes_outside(&n1.config, &cidrs);
     assert_eq!(Vec::from_iter(stale.unwrap()), ["old"]);
 }
+
+#[tokio::test]
+async fn the_bridge_of_another_plugin_counts_only_while_it_has_pods() {
+    let cluster = Cluster::start().await;
+    let n1 = cluster.node(1, |_| {}).await;
+    let n2 = cluster.node(2, |_| {}).await;
+    let flannel = "ip link add cni0 up type bridge; ip link add old master cni0 type veth
+        ip address add 10.244.1.1/24 dev cni0";
+    n1.host.sh(flannel).await;
+    until("new pods are blocked", || async {
+        matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_))
+    })
+    .await;
+    n1.host.sh("ip link del old").await;
+    until("new pods may start", || async {
+        *n1.ctx().pod_range.borrow() == PodRange::Usable
+    })
+    .await;
+    let (a, b) = (n1.pod("a").await, n2.pod("b").await);
+    a.reaches_pod(&b, "b").await;
+}
