@@ -1,19 +1,18 @@
 //! The node's address: found by the default route unless it is configured, and followed when the
 //! machine gets another.
 
-use std::io::{self, ErrorKind};
+use std::collections::BTreeMap;
+use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 
 use api::values::ip::is_global_unicast;
 use client::EventType;
-use ipnet::IpNet;
+use rtnetlink::packet_route::address::{AddressHeaderFlags, AddressMessage};
 use tokio::time::sleep;
 
 use super::health::Part;
-use super::views::parsed;
-use super::{CHECK_INTERVAL, Family, netlink};
+use super::{CHECK_INTERVAL, Family, netlink, routes};
 use crate::context::Context;
-use crate::heartbeat::own_node;
 
 /// The source address of a family's default route.
 pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {
@@ -28,67 +27,123 @@ pub(super) fn default_source(family: Family) -> io::Result<IpAddr> {
     Ok(socket.local_addr()?.ip())
 }
 
+/// How an address is configured on the machine.
+#[derive(Debug, Clone, Copy)]
+struct Assignment {
+    link: u32,
+    is_host_address: bool,
+    is_deprecated: bool,
+}
+
+type Assignments = BTreeMap<IpAddr, Assignment>;
+
+impl Assignment {
+    fn of(message: &AddressMessage) -> Self {
+        let header = &message.header;
+        Self {
+            link: header.index,
+            is_host_address: netlink::is_host_address(message),
+            is_deprecated: header.flags.contains(AddressHeaderFlags::Deprecated),
+        }
+    }
+
+    /// The kernel also picks sources that are not the node's: a virtual IP while a DHCP lease has
+    /// lapsed, a temporary IPv6 address, or the address of a VPN or of a pod's link.
+    fn replaces(self, old: Self, is_old_present: bool, uplinks: &[u32]) -> bool {
+        let is_virtual = self.is_deprecated || (self.is_host_address && !old.is_host_address);
+        let is_additional = is_old_present && self.link == old.link;
+        uplinks.contains(&self.link) && !is_virtual && !is_additional
+    }
+}
+
 /// Keeps [`Context::node_ips`] current, and reports an address that the machine has lost.
 pub(super) async fn run(ctx: Context) {
-    // Behind NAT a configured address is never on the machine.
-    let mut were_local = Vec::new();
+    let mut last_seen = Assignments::new();
     loop {
-        if ctx.config.node_ips.is_empty()
-            && let Err(error) = follow_default_route(&ctx).await
-        {
-            tracing::debug!(%error, "cannot find the source address of the default route");
+        if let Err(error) = check(&ctx, &mut last_seen).await {
+            tracing::warn!(%error, "cannot check the node's address");
         }
-        let (absent, local): (Vec<_>, Vec<_>) = ctx.node_ips().into_iter().partition(is_absent);
-        were_local.retain(|address| absent.contains(address));
-        let result = were_local.first().map_or(Ok(()), |lost| {
-            Err(format!(
-                "{lost} is no longer on the machine; restore it, or set node-ip to another"
-            ))
-        });
-        ctx.network_health
-            .report(Part::Machine, "use the node's address", &result);
-        were_local.extend(local);
         sleep(ctx.seams.clock.until_tick(CHECK_INTERVAL)).await;
     }
 }
 
-fn is_absent(address: &IpAddr) -> bool {
-    UdpSocket::bind((*address, 0)).is_err_and(|error| error.kind() == ErrorKind::AddrNotAvailable)
-}
-
-/// The family never changes: a DHCP lease that lapses must not move the node to IPv6.
-async fn follow_default_route(ctx: &Context) -> io::Result<()> {
-    let old = *ctx.node_ips().first().ok_or(ErrorKind::NotFound)?;
-    let new = default_source(Family::of(old))?;
-    if new == old || !is_global_unicast(new) {
-        return Ok(());
-    }
+/// `last_seen` has the node's addresses that have been on the machine. One behind NAT never is.
+async fn check(ctx: &Context, last_seen: &mut Assignments) -> io::Result<()> {
     let all = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
-    let link = |wanted: IpAddr| {
-        all.iter()
-            .find(|it| it.0 == wanted)
-            .map(|it| it.1.header.index)
-    };
-    // A temporary IPv6 address or a virtual IP beside the node's own is no reason to move.
-    if link(new) == link(old) || is_pod_gateway(ctx, new) {
-        return Ok(());
+    let present = Assignments::from_iter(all.iter().map(|(ip, it)| (*ip, Assignment::of(it))));
+    last_seen.extend(&present);
+    if ctx.config.node_ips.is_empty() {
+        follow_default_route(ctx, last_seen, &present).await?;
     }
-    tracing::info!(%old, %new, "the node's address has changed");
-    let message = format!("The node's address changed from {old} to {new}");
-    ctx.node_event(EventType::Normal, "NodeAddressChanged", message);
-    ctx.addresses.send_replace(vec![new]);
+    let own = ctx.node_ips();
+    last_seen.retain(|address, _| own.contains(address));
+    let lost = last_seen.keys().find(|it| !present.contains_key(*it));
+    let result = lost.map_or(Ok(()), |lost| {
+        Err(format!(
+            "{lost} is no longer on the machine; restore it, or set node-ip to another"
+        ))
+    });
+    ctx.network_health
+        .report(Part::Machine, "use the node's address", &result);
     Ok(())
 }
 
-/// A route over a link without an address borrows its source from another, such as a pod's.
-fn is_pod_gateway(ctx: &Context, address: IpAddr) -> bool {
-    let node = own_node(ctx).get("", &ctx.config.name);
-    let cidrs = node
-        .as_ref()
-        .and_then(|node| node.spec.as_ref()?.pod_cidrs.as_ref());
-    let cidrs: Vec<IpNet> = parsed(cidrs.into_iter().flatten());
-    let is_gateway = |cidr: &IpNet| {
-        cidr.network() == address || cidr.hosts().find(|it| *it != cidr.network()) == Some(address)
+/// The family never changes: a DHCP lease that lapses must not move the node to IPv6.
+async fn follow_default_route(
+    ctx: &Context,
+    last_seen: &Assignments,
+    present: &Assignments,
+) -> io::Result<()> {
+    let old = ctx.node_ips()[0];
+    // Without a default route the node keeps its address.
+    let new = default_source(Family::of(old)).unwrap_or(old);
+    let is_candidate = new != old && is_global_unicast(new);
+    let Some(candidate) = present.get(&new).filter(|_| is_candidate) else {
+        return Ok(());
     };
-    cidrs.iter().any(is_gateway)
+    let uplinks =
+        netlink::connected(|handle| async move { routes::default_links(&handle).await }).await?;
+    let previous = last_seen.get(&old).unwrap_or(candidate);
+    if candidate.replaces(*previous, present.contains_key(&old), &uplinks) {
+        tracing::info!(%old, %new, "the node's address has changed");
+        let message = format!("The node's address changed from {old} to {new}");
+        ctx.node_event(EventType::Normal, "NodeAddressChanged", message);
+        ctx.addresses.send_replace(vec![new]);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_own_address_of_an_uplink_replaces_the_nodes() {
+        let on = |link| Assignment {
+            link,
+            is_host_address: false,
+            is_deprecated: false,
+        };
+        let host = Assignment {
+            is_host_address: true,
+            ..on(2)
+        };
+        let deprecated = Assignment {
+            is_deprecated: true,
+            ..host
+        };
+        for (case, old, is_old_present, new, expected) in [
+            ("a new lease", on(2), false, on(2), true),
+            ("a new /32 lease", host, false, host, true),
+            ("another uplink", on(2), true, on(3), true),
+            ("a second address", on(2), true, on(2), false),
+            ("a VPN", on(2), true, on(9), false),
+            ("a pod's link", host, false, on(9), false),
+            ("keepalived", on(2), false, host, false),
+            ("the API's virtual IP", host, false, deprecated, false),
+        ] {
+            let replaces = new.replaces(old, is_old_present, &[2, 3]);
+            assert_eq!(replaces, expected, "{case}");
+        }
+    }
 }

@@ -53,12 +53,25 @@ pub(super) async fn default_gateways(handle: &Handle) -> io::Result<Vec<IpAddr>>
 /// The links with routes from router advertisements.
 pub(super) async fn advertised_links(handle: &Handle) -> io::Result<Vec<u32>> {
     let advertised = list(handle, |header| header.protocol == RouteProtocol::Ra).await?;
-    let attributes = advertised.iter().flat_map(|route| &route.attributes);
-    let links = attributes.filter_map(|found| match found {
-        RouteAttribute::Oif(link) => Some(*link),
-        _ => None,
+    Ok(links_of(&advertised))
+}
+
+/// The links of the main table's default routes.
+pub(super) async fn default_links(handle: &Handle) -> io::Result<Vec<u32>> {
+    let defaults = list(handle, |header| {
+        header.destination_prefix_length == 0 && header.table == RouteHeader::RT_TABLE_MAIN
     });
-    Ok(links.collect())
+    Ok(links_of(&defaults.await?))
+}
+
+fn links_of(routes: &[RouteMessage]) -> Vec<u32> {
+    let attributes = routes.iter().flat_map(|route| &route.attributes);
+    let links = attributes.flat_map(|found| match found {
+        RouteAttribute::Oif(link) => vec![*link],
+        RouteAttribute::MultiPath(hops) => hops.iter().map(|hop| hop.interface_index).collect(),
+        _ => Vec::new(),
+    });
+    links.collect()
 }
 
 async fn list(
