@@ -70,6 +70,9 @@ impl Reporter {
                         tracing::warn!(%error, "cannot update the Node; retrying");
                         is_failing = true;
                     }
+                    if self.registration.borrow().is_none() {
+                        self.ctx.network_health.extend_start();
+                    }
                     must_read = true;
                     sleep(backoff.next(&*self.ctx.seams.rng)).await;
                     continue;

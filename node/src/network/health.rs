@@ -75,6 +75,16 @@ impl NetworkHealth {
             .send_modify(|checks| drop(checks.insert((part, START), Some(failure))));
     }
 
+    /// Restarts the timeout of the parts that have not reported. They need a master to start.
+    pub(crate) fn extend_start(&self) {
+        self.0.send_modify(|checks| {
+            let starting = checks.iter_mut().filter(|(key, _)| key.1 == START);
+            for failure in starting.filter_map(|(_, failure)| failure.as_mut()) {
+                failure.lasting_at = Instant::now() + START_TIMEOUT;
+            }
+        });
+    }
+
     /// Records an attempt at `action`, which completes "the service proxy cannot ...". A failure
     /// stands until the same action succeeds, and is lasting at once if it never has.
     pub(crate) fn report<T>(
@@ -179,6 +189,17 @@ mod tests {
         health.report(Part::PodNetwork, "route", BUSY);
         let message = "the pod network cannot route: busy; cluster DNS cannot listen: busy";
         assert_eq!(health.state(), failed(Part::PodNetwork, message));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn waiting_for_a_master_is_no_failure_and_hides_none() {
+        let health = NetworkHealth::default();
+        health.require(Part::Proxy);
+        health.report(Part::Dns, "listen", BUSY);
+        advance(START_TIMEOUT).await;
+        health.extend_start();
+        let message = "cluster DNS cannot listen: busy";
+        assert_eq!(health.state(), failed(Part::Dns, message));
     }
 
     #[tokio::test(start_paused = true)]
