@@ -34,8 +34,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(250);
 /// The serving endpoints of UDP frontends.
 type Serving = BTreeMap<Frontend, Endpoints>;
 
-/// Applies kube-proxy's table size and timeouts. Packets outside the TCP window are translated
-/// too; untranslated, they would make the client reset the connection.
+/// Applies kube-proxy's table size and timeouts. An administrator may change them afterwards.
 pub(super) async fn tune(tasks: &Tasks) {
     let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
     let entries = (cores * 32_768).max(131_072);
@@ -47,12 +46,20 @@ pub(super) async fn tune(tasks: &Tasks) {
     for (setting, value) in [
         ("tcp_timeout_established", 86_400),
         ("tcp_timeout_close_wait", 3_600),
-        ("tcp_be_liberal", 1),
     ] {
         if let Err(error) = sysctl::update(tasks, &name(setting), move |_| value).await {
             tracing::warn!(%error, "cannot configure connection tracking");
         }
     }
+    if let Err(error) = track_liberally(tasks).await {
+        tracing::warn!(%error, "cannot configure connection tracking");
+    }
+}
+
+/// Has packets outside the TCP window translated too; untranslated, they would make the client
+/// reset the connection.
+pub(super) async fn track_liberally(tasks: &Tasks) -> io::Result<()> {
+    sysctl::update(tasks, "netfilter/nf_conntrack_tcp_be_liberal", |_| 1).await
 }
 
 /// Deletes stale flows in the background, so that a large table delays no rule update.

@@ -226,6 +226,8 @@ impl Proxy {
 
     /// Reads what the kernel does not announce: the machine's networks, and edits of the tables.
     async fn check(&mut self) -> io::Result<()> {
+        // `conntrack::tune` warns of a failure, once per load.
+        _ = conntrack::track_liberally(&self.ctx.tasks).await;
         self.networks = netlink::networks().await?;
         for state in &mut self.tables {
             let (table, tasks) = (state.ruleset.table(), &self.ctx.tasks);

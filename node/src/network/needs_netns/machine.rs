@@ -125,3 +125,25 @@ async fn the_bridge_of_another_plugin_counts_only_while_it_has_pods() {
     let (a, b) = (n1.pod("a").await, n2.pod("b").await);
     a.reaches_pod(&b, "b").await;
 }
+
+#[tokio::test]
+async fn the_mtu_is_followed_and_sysctls_are_restored() {
+    let cluster = Cluster::start().await;
+    let n1 = cluster.node(1, |_| {}).await;
+    let conflist = n1.config.cni_conf_dir.join("99-trireme.conflist");
+    let liberal = "/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal";
+    let accept_ra = "/proc/sys/net/ipv6/conf/eth0/accept_ra";
+    let change = format!("echo 0 >{liberal}; echo 1 >{accept_ra}; ip link set eth0 mtu 1400");
+    for (change, mtu) in [("true", 1450), (change.as_str(), 1350)] {
+        n1.host.sh(change).await;
+        let check = format!(
+            "grep 1 {liberal}; grep 2 {accept_ra}; grep {mtu} {}
+            ip link show trireme-vxlan | grep 'mtu {mtu}'",
+            conflist.display()
+        );
+        until("the settings fit the machine", || async {
+            n1.host.try_sh(&check).await.is_ok()
+        })
+        .await;
+    }
+}
