@@ -9,7 +9,9 @@ use k8s_openapi::api::core::v1::Probe;
 use seams::Backoff;
 
 use super::observation::Observation;
-use super::record::{Exit, Failure, Record, Run, Termination, after, seconds, shifted, until};
+use super::record::{
+    Exit, Failure, Record, Run, SHUTDOWN_REASON, Termination, after, seconds, shifted, until,
+};
 use super::resize::{self, Allocation};
 use super::roles::{self, Member, OnExit, Role};
 use crate::probes::Kind;
@@ -122,7 +124,7 @@ impl<'r> Transition<'r> {
             }
         }
         let failure = Failure {
-            reason: "Terminated".into(),
+            reason: SHUTDOWN_REASON.into(),
             message: "Pod was terminated in response to imminent node shutdown.".into(),
             is_disruption: true,
         };

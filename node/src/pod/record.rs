@@ -21,6 +21,9 @@ use crate::spec::{PodExt, runtime_id, statuses};
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
+/// The reason of a pod that the machine's shutdown has failed.
+pub(super) const SHUTDOWN_REASON: &str = "Terminated";
+
 /// The state of one pod.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Record {
@@ -70,7 +73,7 @@ pub(super) struct Record {
 pub(super) struct Termination {
     /// The end of the grace period.
     pub(super) deadline: Timestamp,
-    /// Set if the node fails the pod, whatever the exit codes.
+    /// Set if the node fails the pod, whatever the exit codes; only at a shutdown do they count.
     pub(super) failure: Option<Failure>,
     /// A terminal phase that another writer set.
     pub(super) phase: Option<String>,

@@ -14,7 +14,7 @@ use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
 use super::lifecycle::{self, RESTARTING_ALL, RESTARTING_ALL_MESSAGE};
-use super::record::{Exit, Failure, History, Record, Run};
+use super::record::{Exit, Failure, History, Record, Run, SHUTDOWN_REASON};
 use super::resize::Allocation;
 use super::roles::{self, Member, Role};
 use crate::conditions::{self, Verdict};
@@ -62,10 +62,11 @@ pub(super) fn status(
 ) -> PodStatus {
     let pod = &*record.pod;
     let phase = phase(record);
+    let cause = failure(record).filter(|_| phase == "Failed");
     let outcome = PodStatus {
         phase: Some(phase.into()),
-        reason: failure(record).map(|failure| failure.reason.clone()),
-        message: failure(record).map(|failure| failure.message.clone()),
+        reason: cause.map(|failure| failure.reason.clone()),
+        message: cause.map(|failure| failure.message.clone()),
         observed_generation: pod.metadata.generation,
         start_time: Some(time(record.start_time)),
         qos_class: Some(qos_class(pod).as_str().into()),
@@ -179,7 +180,9 @@ fn phase(record: &Record) -> &str {
         run.and_then(|run| run.exit.as_ref())
             .is_some_and(|exit| exit.code == 0)
     };
-    match failure(record).is_none() && record.is_initialized() && runs.all(succeeded) {
+    // A Job that finishes within the shutdown's grace period must not run again.
+    let may_succeed = failure(record).is_none_or(|failure| failure.reason == SHUTDOWN_REASON);
+    match may_succeed && record.is_initialized() && runs.all(succeeded) {
         true => "Succeeded",
         false => "Failed",
     }

@@ -36,8 +36,8 @@ async fn pods_stop_by_rising_priority_and_new_ones_are_rejected() {
             "stop sandbox"
         ]
     );
-    let status = world.phase("q", "Failed").await;
-    assert_eq!(status["reason"], "Terminated");
+    let status = world.phase("q", "Succeeded").await;
+    assert_eq!(status.get("reason"), None);
     assert_eq!(
         condition(&status, "DisruptionTarget")["reason"],
         "TerminationByKubelet"

@@ -80,9 +80,10 @@ fn begin_shutdown(node: &Host) {
     node.sh("systemctl poweroff");
 }
 
-/// After SIGTERM it runs until `/srv/NAME` exists, and then adds its name to `/srv/stopped`.
+/// After SIGTERM it runs until `/srv/NAME` exists, adds its name to `/srv/stopped`, and fails.
 fn pod(name: &str, priority_class: &str) -> String {
-    let stop = format!("until [ -e /srv/{name} ]; do sleep 1; done; echo {name} >>/srv/stopped");
+    let stop =
+        format!("until [ -e /srv/{name} ]; do sleep 1; done; echo {name} >>/srv/stopped; exit 1");
     let pod = json!({
         "apiVersion": "v1",
         "kind": "Pod",
