@@ -7,6 +7,7 @@ use std::sync::{LazyLock, Mutex};
 use jiff::Timestamp;
 use seams::lock;
 use seams::metrics::{Counter, Family, Histogram, write_value};
+use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
 const OPERATION: &[&str] = &["operation_type"];
@@ -36,6 +37,17 @@ static PROGRAMMING_BUCKETS: LazyLock<Vec<f64>> = LazyLock::new(|| {
 
 /// When the issued serving certificate expires, in Unix seconds.
 pub(crate) static SERVING_EXPIRY: Mutex<Option<i64>> = Mutex::new(None);
+
+/// The last graceful shutdown of the machine.
+pub(crate) static LAST_SHUTDOWN: Mutex<ShutdownTimes> =
+    Mutex::new(ShutdownTimes { start: 0, end: 0 });
+
+/// Unix seconds, or 0. `shutdown::times` stores them in this form.
+#[derive(Clone, Copy, Default, PartialEq, Serialize, Deserialize)]
+pub(crate) struct ShutdownTimes {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+}
 
 /// Declares a static for each metric, from its type, name, labels, buckets and help text.
 macro_rules! families {
@@ -107,6 +119,21 @@ pub(crate) fn write(out: &mut String, now: Timestamp) {
     POD_STARTS.of(&[]);
     SERVING_RENEWAL_ERRORS.of(&[]);
     write_families(out);
+    let ShutdownTimes { start, end } = *lock(&LAST_SHUTDOWN);
+    for (name, help, time) in [
+        (
+            "kubelet_graceful_shutdown_start_time_seconds",
+            "Unix time at which the last graceful shutdown began.",
+            start,
+        ),
+        (
+            "kubelet_graceful_shutdown_end_time_seconds",
+            "Unix time at which the last graceful shutdown ended.",
+            end,
+        ),
+    ] {
+        write_value(out, name, help, time as f64);
+    }
     let left = lock(&SERVING_EXPIRY).map(|expiry| (expiry - now.as_second()) as f64);
     let name = "kubelet_certificate_manager_server_ttl_seconds";
     let help = "Time until the serving certificate expires; infinite while it is self-signed.";

@@ -1,9 +1,11 @@
 //! Graceful node shutdown: delays the machine's power-off or reboot until its pods have stopped.
 //!
-//! `logind` holds the inhibitor lock, and `stages` stops the pods. Stopping the agent alone stops no pod.
+//! `logind` holds the inhibitor lock, `stages` stops the pods, and `times` keeps the metrics.
+//! Stopping the agent alone stops no pod.
 
 mod logind;
 pub(crate) mod stages;
+mod times;
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -17,6 +19,7 @@ use crate::pod::Workers;
 use crate::pod_table::PodTable;
 use logind::{Logind, LogindError};
 use stages::Stages;
+use times::Times;
 
 const RETRY: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(60));
 const FAILED: &str = "NodeShutdownSetupFailed";
@@ -43,8 +46,9 @@ pub(crate) fn start(ctx: &Context, table: PodTable, workers: Workers) {
 
 impl Monitor {
     async fn run(mut self) {
+        let times = Times::load(&self.ctx).await;
         loop {
-            let Err(error) = self.follow().await;
+            let Err(error) = self.follow(&times).await;
             // The bus stops with the machine.
             if !*self.ctx.is_shutting_down.borrow() {
                 self.warn(format!(
@@ -55,7 +59,7 @@ impl Monitor {
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, LogindError> {
+    async fn follow(&mut self, times: &Times) -> Result<Infallible, LogindError> {
         let mut logind = Logind::connect().await?;
         let stages = self.negotiate(&logind).await?;
         loop {
@@ -69,7 +73,8 @@ impl Monitor {
             }
             self.announce(true);
             let stop_pods = async {
-                stages.run(&self.ctx, &self.table, &self.workers).await;
+                let all_stages = stages.run(&self.ctx, &self.table, &self.workers);
+                times.measure(&self.ctx, all_stages).await;
                 tracing::info!("letting the machine shut down");
                 drop(lock);
             };
