@@ -116,6 +116,12 @@ mod tests {
     }
 
     #[test]
+    fn a_token_of_an_earlier_release_is_due_by_the_wall_clock() {
+        let token: Token = client::from_slice(br#"{"value":"t","renew_at":9000}"#).unwrap();
+        assert_eq!(token.until_renewal(8900, Duration::MAX).as_secs(), 100);
+    }
+
+    #[test]
     fn a_token_is_due_by_either_clock() {
         let token = Token {
             value: String::new(),
