@@ -67,6 +67,15 @@ pub(crate) fn is_static(pod: &Pod) -> bool {
     pod.annotation(SOURCE_ANNOTATION) == Some("file") && pod.metadata.resource_version.is_none()
 }
 
+/// Whether the pod's status shows a resize in progress.
+pub(crate) fn is_resizing(pod: &Pod) -> bool {
+    let mut conditions = pod
+        .status
+        .iter()
+        .flat_map(|one| one.conditions.iter().flatten());
+    conditions.any(|one| one.type_ == "PodResizeInProgress")
+}
+
 /// Whether an init container keeps running beside the regular ones.
 pub(crate) fn is_sidecar(init_container: &Container) -> bool {
     init_container.restart_policy.as_deref() == Some("Always")

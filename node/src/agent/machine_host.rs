@@ -226,7 +226,7 @@ fn create_files(log: &Path, termination_log: &Path) -> io::Result<()> {
 impl Host for MachineHost {
     async fn prepare(&self, pod: &Arc<Pod>) -> Result<(), HostError> {
         self.objects.register(pod);
-        self.cgroups.ensure(pod).await.map_err(|error| {
+        self.cgroups.prepare(pod).await.map_err(|error| {
             HostError::new(
                 "FailedCreatePodContainer",
                 format!("unable to ensure pod container exists: {error}"),

@@ -20,7 +20,7 @@ use super::roles::{self, Member, Role};
 use crate::conditions::{self, Verdict};
 use crate::resources::amounts::qos_class;
 use crate::resources::totals::{Side, Totals};
-use crate::spec::PodExt;
+use crate::spec::{PodExt, is_resizing};
 
 /// The conditions that only the node writes.
 const OWN_CONDITIONS: [&str; 8] = [
@@ -305,18 +305,11 @@ fn pod_conditions(
 
 /// A resize is in progress until the containers that it restarts run again.
 fn is_restarting_for_resize(record: &Record) -> bool {
-    let held = record
-        .status()
-        .and_then(|status| status.conditions.as_ref());
-    let was_resizing = held
-        .into_iter()
-        .flatten()
-        .any(|one| one.type_ == "PodResizeInProgress");
     let mut runs = record
         .containers
         .values()
         .filter_map(|history| history.run.as_ref());
-    was_resizing && runs.any(|run| run.must_restart)
+    is_resizing(&record.pod) && runs.any(|run| run.must_restart)
 }
 
 fn is_ready(record: &Record, member: &Member<'_>) -> bool {

@@ -29,6 +29,7 @@ use crate::files::if_exists;
 use crate::machine::Machine;
 use crate::metrics::{CGROUP_OPERATIONS, Timer};
 use crate::runtime::CgroupDriver;
+use crate::spec::is_resizing;
 
 /// How long killed processes may take to leave a cgroup.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,6 +102,15 @@ impl Cgroups {
     pub(crate) async fn ensure(&self, pod: &Pod) -> Result<()> {
         self.apply_pod(pod, Limits::of_pod(pod, &self.machine))
             .await
+    }
+
+    /// [`Self::ensure`] for a pod that may be running. During a resize `pod` has the old resources
+    /// while some containers have the new ones, so nothing is lowered.
+    pub(crate) async fn prepare(&self, pod: &Pod) -> Result<()> {
+        match is_resizing(pod) {
+            true => self.grow(pod).await,
+            false => self.ensure(pod).await,
+        }
     }
 
     /// The first step of a resize: raises the pod's cgroup to the new values and lowers nothing.

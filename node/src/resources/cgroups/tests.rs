@@ -47,6 +47,19 @@ async fn a_resize_grows_first_and_shrinks_last() {
 }
 
 #[tokio::test]
+async fn a_restart_of_the_agent_lowers_no_limit_during_a_resize() {
+    let node = FakeNode::new().await;
+    node.run("a", burstable("1", "4Mi"), 0).await;
+    let mut old = pod("a", burstable("1", "2Mi"));
+    for (condition, limit) in [("PodResizeInProgress", "4194304"), ("Ready", "2097152")] {
+        let status = json!({ "conditions": [{ "type": condition, "status": "True" }] });
+        old.status = Some(client::from_value(status).unwrap());
+        node.cgroups.prepare(&old).await.unwrap();
+        assert_eq!(node.read(&node.cgroups.parent(&old), "memory.max"), limit);
+    }
+}
+
+#[tokio::test]
 async fn the_burstable_class_has_the_shares_of_its_pods_also_after_a_restart() {
     let node = FakeNode::new().await;
     node.run("a", burstable("4", "1Mi"), 0).await;
