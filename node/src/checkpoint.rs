@@ -32,7 +32,7 @@ where
     /// The file is `checkpoints/NAME.json` in the root directory.
     pub(crate) fn new(ctx: &Context, name: &str) -> Self {
         let file = File {
-            path: ctx.config.root_dir.join(format!("checkpoints/{name}.json")),
+            path: ctx.config.checkpoints_dir().join(format!("{name}.json")),
             disk: ctx.seams.disk.clone(),
             value: Mutex::new(None),
         };

@@ -13,6 +13,11 @@ impl Config {
         self.root_dir.join("pods")
     }
 
+    /// Holds small state files that survive a reboot.
+    pub(crate) fn checkpoints_dir(&self) -> PathBuf {
+        self.root_dir.join("checkpoints")
+    }
+
     pub(crate) fn pod_dir(&self, uid: &str) -> PathBuf {
         self.pods_dir().join(uid)
     }

@@ -14,17 +14,15 @@ use crate::files;
 
 /// The DNS files carry the version of their format.
 pub(crate) const DNS_ADDRESSES: &str = "dns-addresses.v1.json";
-pub(crate) const DNS_SETTINGS: &str = "dns-settings.v1.json";
 pub(crate) const DNS_ZONE: &str = "dns-zone.v1.json";
 pub(crate) const IPAM: &str = "ipam";
 pub(crate) const SERVICE_LINKS: &str = "service-links.json";
 pub(crate) const VOLUMES: &str = "volumes";
 /// All that the agent keeps in `run_dir`, and a reset removes. Copies of objects are under their resource's name.
-const ENTRIES: [&str; 8] = [
+const ENTRIES: [&str; 7] = [
     "configmaps",
     "secrets",
     DNS_ADDRESSES,
-    DNS_SETTINGS,
     DNS_ZONE,
     IPAM,
     SERVICE_LINKS,
@@ -101,7 +99,7 @@ mod tests {
     #[test]
     fn entries_are_recognized_up_to_their_first_dot() {
         let is_own = |name: &str| is_own(&Path::new("/run/node").join(name));
-        assert!(is_own("dns-settings.v1.json") && is_own("dns-zone.v2.json.tmp"));
+        assert!(is_own("dns-addresses.v1.json") && is_own("dns-zone.v2.json.tmp"));
         assert!(!is_own("dns-notes.json") && !is_own("volumes-old"));
     }
 }

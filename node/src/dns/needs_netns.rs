@@ -159,7 +159,7 @@ async fn a_restart_without_the_api_answers_from_the_copy() {
 }
 
 #[tokio::test]
-async fn the_last_valid_settings_apply_also_after_a_restart() {
+async fn the_last_valid_settings_apply_also_after_a_reboot() {
     const MAPS: &str = "/api/v1/namespaces/kube-system/configmaps";
     let cluster = cluster().await;
     (cluster.outside.sh("ip addr add 192.168.7.101/24 dev br0")).await;
@@ -181,7 +181,7 @@ async fn the_last_valid_settings_apply_also_after_a_restart() {
     let path = format!("{MAPS}/trireme-dns");
     let invalid = json!({ "data": { "hosts": "192.0.2 nas.corp.test" } });
     cluster.write("PATCH", &path, &invalid).await;
-    let copy = n1.config.run_dir.join(super::copy::SETTINGS);
+    let copy = super::copy::path(&n1.config, super::copy::SETTINGS);
     until(
         "the edit is reported and the settings are saved",
         || async {
@@ -193,10 +193,13 @@ async fn the_last_valid_settings_apply_also_after_a_restart() {
     )
     .await;
     resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
-    for api in [None, Some(&cluster)] {
-        n1.restart(api).await;
-        resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
-    }
+    n1.restart(None).await;
+    resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
+    // A reboot empties the run directory.
+    n1.config.run_dir.push("next-boot");
+    std::fs::create_dir(&n1.config.run_dir).unwrap();
+    n1.restart(Some(&cluster)).await;
+    resolves(&n1.host, DNS, "nas.corp.test.", "192.0.2.1").await;
     cluster.delete(&path).await;
     resolves(&n1.host, DNS, "nas.corp.test.", "192.168.7.100").await;
 }

@@ -86,6 +86,7 @@ impl Cluster {
         let mut config = Config::new(&name);
         let addresses = [format!("192.168.7.{n}"), format!("fd07::{n}")];
         config.node_ips = addresses.iter().map(|it| it.parse().unwrap()).collect();
+        config.root_dir = dir.path().join("root");
         config.run_dir = dir.path().into();
         config.cni_conf_dir = dir.path().join("net.d");
         config.resolv_conf = dir.path().join("resolv.conf");
