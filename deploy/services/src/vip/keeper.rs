@@ -171,6 +171,8 @@ impl Keeper {
             return Ok(POLL_INTERVAL);
         };
         let (index, lifetime) = (segment.index(), renewal.lifetime_seconds);
+        // Before the call, so that a stall right after it counts too.
+        let end = Instant::now() + Duration::from_secs(lifetime.into());
         let added = kernel::add_address(index, self.address, lifetime, renewal.deadline).await;
         if !added.context("cannot add the address, which needs CAP_NET_ADMIN")? {
             tracing::warn!(address = %self.address, "the virtual IP may have lapsed: this machine was too busy to refresh it in time");
@@ -178,7 +180,6 @@ impl Keeper {
             self.lease.missed_deadline();
             return Ok(Duration::ZERO);
         }
-        let end = Instant::now() + Duration::from_secs(lifetime.into());
         if expires.replace(end).is_none() {
             tracing::info!(address = %self.address, "the virtual IP is up");
         }
