@@ -16,6 +16,7 @@ kubelet_pod_start_duration_seconds_bucket{le="3600"}
 kubelet_pod_worker_duration_seconds_count{operation_type="create"}
 kubelet_runtime_operations_duration_seconds_count{operation_type="start_container"}
 kubelet_runtime_operations_total{operation_type="run_podsandbox"}
+kubelet_volume_stats_available_bytes{namespace="monitoring",persistentvolumeclaim="db-data"}
 kubeproxy_network_programming_duration_seconds_count{ip_family="IPv4"}
 kubeproxy_sync_proxy_rules_duration_seconds_count{ip_family="IPv4"}
 kubernetes_build_info{
@@ -44,7 +45,6 @@ pub(super) fn a_pod_shows_in_the_standard_metrics(kubectl: &Kubectl) {
     let node = kubectl.path(&["pod", "db"], "{.spec.nodeName}");
     let page = page_with(kubectl, &node, WHILE_RUNNING);
     let figure = |name| value(&page, &format!("kubelet_volume_stats_{name}{CLAIM}")).unwrap();
-    assert!(figure("available_bytes") > 0.0);
     assert!(figure("available_bytes") + figure("used_bytes") <= figure("capacity_bytes"));
     assert_eq!(
         figure("inodes_free") + figure("inodes_used"),
