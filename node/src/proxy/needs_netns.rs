@@ -248,7 +248,7 @@ async fn rules_replace_a_saved_ruleset_and_outlast_the_agent() {
     let mut world = World::start().await;
     world.cluster.create_dns_service().await;
     let saved = eventually("all tables are loaded", || async {
-        let rules = world.n1.host.sh("nft list ruleset").await;
+        let rules = world.n1.host.try_sh("nft list ruleset").await.ok()?;
         let tables = [
             "ip trireme-proxy",
             "ip6 trireme-proxy",
@@ -267,12 +267,8 @@ async fn rules_replace_a_saved_ruleset_and_outlast_the_agent() {
         .sh(&format!("echo 'flush ruleset; {edited}' | nft -f -"))
         .await;
     until("all tables are restored", || async {
-        !world
-            .n1
-            .host
-            .sh("nft list ruleset")
-            .await
-            .contains("counter")
+        let rules = world.n1.host.try_sh("nft list ruleset").await;
+        rules.is_ok_and(|rules| !rules.contains("counter"))
     })
     .await;
     world.a.host.reaches(WEB, "b").await;

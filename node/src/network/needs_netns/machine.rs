@@ -63,8 +63,10 @@ async fn a_network_inside_the_pod_range_stays_reachable() {
             .sh(&format!("ip address add {lan}.50/24 dev eth0"))
             .await;
         n1.host.reaches(&format!("{lan}.100:8080"), "outside").await;
-        let is_blocked = matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_));
-        assert_eq!(is_blocked, lan == "10.244.1");
+        until("only an overlap with its own range blocks pods", || async {
+            matches!(*n1.ctx().pod_range.borrow(), PodRange::Blocked(_)) == (lan == "10.244.1")
+        })
+        .await;
     }
     n1.restart(Some(&cluster)).await;
     let cause = "10.244.1.0/24 overlaps the network 10.244.1.0/24 of eth0";
