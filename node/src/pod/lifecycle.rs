@@ -111,6 +111,17 @@ impl<'r> Transition<'r> {
         }
     }
 
+    /// Fails the pod, even if it is already stopping because of a deletion or an exit.
+    pub(super) fn evict(&mut self, grace: Duration, failure: Failure) {
+        self.terminate(grace, None, None);
+        if let Some(termination) = &mut self.record.termination
+            && termination.phase.is_none()
+            && !self.record.is_stopped
+        {
+            termination.failure.get_or_insert(failure);
+        }
+    }
+
     /// Ends the pod within `limit` because the machine shuts down. No controller replaces a static
     /// pod, so it is only suspended.
     pub(super) fn shut_down(&mut self, limit: Duration) {

@@ -192,7 +192,7 @@ impl Worker {
                 }
             }
             if let Some((grace, failure)) = mail.eviction {
-                next.terminate(grace, Some(failure), None);
+                next.evict(grace, failure);
             }
             if let Some(limit) = mail.shutdown {
                 next.shut_down(limit);

@@ -177,6 +177,31 @@ async fn eviction_fails_a_pod_as_a_disruption() {
 }
 
 #[tokio::test]
+async fn eviction_fails_a_pod_that_is_stopping_but_not_one_that_has_stopped() {
+    let world = World::start().await;
+    world.runtime.state().ignoring_sigterm.insert("c".into());
+    let spec = |name| json!({ "restartPolicy": "Never", "containers": [{ "name": name }] });
+    let stopped = world.create("stopped", spec("job")).await;
+    world.ready("stopped").await;
+    world.runtime.exit("job", 0);
+    world.phase("stopped", "Succeeded").await;
+    let stopping = world.create("stopping", spec("c")).await;
+    world.ready("stopping").await;
+    let finalizer = json!({ "metadata": { "finalizers": ["example.com/job"] } });
+    world.patch("stopping", "", finalizer).await;
+    world.delete("stopping", 3600).await;
+    world.call("stop c").await;
+    for uid in [stopped, stopping] {
+        world
+            .workers
+            .evict(&uid, "low on memory".into(), Duration::ZERO, true)
+            .await;
+    }
+    assert_eq!(world.phase("stopping", "Failed").await["reason"], "Evicted");
+    assert!(world.phase("stopped", "Succeeded").await["reason"].is_null());
+}
+
+#[tokio::test]
 async fn a_terminal_phase_of_another_writer_stops_the_pod() {
     let world = World::start().await;
     world
