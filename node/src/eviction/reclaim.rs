@@ -18,8 +18,8 @@ use crate::spec::PodExt;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after the grace period at which the runtime is bypassed.
 const FORCE_DELAY: Duration = Duration::from_secs(4);
-/// The runtime deletes the layer of a removed container in the background.
-const LAYER_REMOVAL_WAIT: Duration = Duration::from_secs(10);
+/// The runtime deletes the layer of a removed container in the background, and a journal delays freed blocks.
+const REMOVAL_WAIT: Duration = Duration::from_secs(10);
 /// The logs of a finished pod are worth more than so little space.
 const KEPT_LOG_BYTES: u64 = 1 << 20;
 
@@ -56,9 +56,23 @@ impl Evictor {
     /// The pod to evict, and the shortage as it is after garbage collection.
     async fn find_victim(&self, shortage: Shortage) -> Option<(Candidate, Shortage)> {
         self.await_adoption().await;
+        if !Resource::of(shortage.signal).is_disk() {
+            return self.rank(shortage).await;
+        }
+        self.collect_garbage(shortage).await?;
+        let (victim, shortage) = self.rank(shortage).await?;
+        if victim.is_leaving() || shortage.is_significant(victim.used()) {
+            return Some((victim, shortage));
+        }
+        // This pod is not the cause, which may have just been removed or restarted.
+        self.await_relief(shortage, REMOVAL_WAIT).await?;
+        self.rank(shortage).await
+    }
+
+    /// Measures the pods. Returns the first in rank if the shortage lasts.
+    async fn rank(&self, shortage: Shortage) -> Option<(Candidate, Shortage)> {
         let signal = shortage.signal;
         let (candidates, is_complete): (Vec<_>, _) = if Resource::of(signal).is_disk() {
-            self.collect_garbage(shortage).await?;
             let mut pods = self.pods.list();
             pods.retain(|entry| !is_critical(&entry.pod));
             let (storage, is_complete) = self.stats.measure_for_ranking(pods.clone()).await;
@@ -113,7 +127,7 @@ impl Evictor {
             }
         }
         let wait = match bounded("garbage collection", self.reclaimer.reclaim_disk()).await {
-            Some(true) => LAYER_REMOVAL_WAIT,
+            Some(true) => REMOVAL_WAIT,
             _ => POLL_INTERVAL,
         };
         self.await_relief(shortage, wait).await

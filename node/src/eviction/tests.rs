@@ -45,6 +45,11 @@ impl Recording {
         (recording, pressure)
     }
 
+    async fn calls_after(&self, simulated_seconds: u64) -> Vec<String> {
+        sleep(Duration::from_secs(simulated_seconds)).await;
+        lock(&self.calls).clone()
+    }
+
     async fn first_calls(&self, count: usize) -> Vec<String> {
         let is_called = || async { lock(&self.calls).len() >= count };
         until("the reclaimer is called", is_called).await;
@@ -80,7 +85,19 @@ async fn memory_pressure_evicts_one_pod_and_ends_after_the_transition_period() {
     assert_eq!(*lock(&recording.calls), [message]);
 }
 
-#[tokio::test]
+#[tokio::test(start_paused = true)]
+async fn pods_are_measured_again_before_a_quiet_one_is_evicted() {
+    let mut node = FakeNode::new().await;
+    node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
+    node.fill_volume(&*node.run("quiet", spec(0), 1).await, 1 << 16);
+    let restarting = node.run("restarting", spec(0), 1).await;
+    let (recording, _pressure) = Recording::start(node);
+    assert_eq!(recording.calls_after(5).await, ["garbage collection"]);
+    recording.node.fill_volume(&restarting, 1 << 20);
+    assert!(recording.calls_after(60).await[1].starts_with("restarting: "));
+}
+
+#[tokio::test(start_paused = true)]
 async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
     let mut node = FakeNode::new().await;
     node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
@@ -92,7 +109,7 @@ async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
     node.fill_volume(&*node.run("idle", spec(0), 1).await, 1);
     node.fill_volume(&*node.run("writer", spec(0), 1).await, 1 << 20);
     let (recording, pressure) = Recording::start(node);
-    let calls = recording.first_calls(5).await;
+    let calls = &recording.calls_after(60).await[..5];
     let subjects: Vec<_> = calls
         .iter()
         .filter_map(|one| one.split(':').next())
@@ -132,15 +149,11 @@ async fn a_soft_eviction_grants_its_grace_period_until_a_hard_threshold_is_cross
     node.run("small", spec(0), 50).await;
     node.set_usage("/", 750);
     let (recording, pressure) = Recording::start(node);
-    let calls_after = async |simulated_seconds| {
-        sleep(Duration::from_secs(simulated_seconds)).await;
-        lock(&recording.calls).clone()
-    };
-    assert!(calls_after(50).await.is_empty());
+    assert!(recording.calls_after(50).await.is_empty());
     assert!(pressure.borrow().memory);
-    assert_eq!(calls_after(200).await, ["large gets 3600s"]);
+    assert_eq!(recording.calls_after(200).await, ["large gets 3600s"]);
     recording.node.set_usage("/", 950);
-    let calls = calls_after(60).await;
+    let calls = recording.calls_after(60).await;
     assert_eq!(calls.len(), 2, "{calls:?}");
     assert!(calls[1].starts_with("large: ") && calls[1].contains("quantity: 100Mi"));
 }
