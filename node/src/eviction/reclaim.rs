@@ -13,7 +13,7 @@ use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
 use crate::node_objects::node_reference;
 use crate::pod_table::PodEntry;
 use crate::resources::amounts::is_critical;
-use crate::spec::PodExt;
+use crate::spec::{PodExt, is_static};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after the grace period at which the runtime is bypassed.
@@ -115,7 +115,8 @@ impl Evictor {
     /// Returns the shortage if it lasts.
     async fn collect_garbage(&self, shortage: Shortage) -> Option<Shortage> {
         let mut finished = self.pods.list();
-        finished.retain(|entry| !entry.is_active);
+        // A static pod can start again under the same UID during the measurement.
+        finished.retain(|entry| !entry.is_active && !is_static(&entry.pod));
         for (uid, used) in self.stats.measure_storage(finished).await.pods {
             let used = used.logs_and_volumes();
             let short = match Resource::of(shortage.signal) {

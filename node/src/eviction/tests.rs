@@ -7,6 +7,7 @@ use super::*;
 use crate::resources::amounts::tests::container;
 use crate::resources::fixture::FakeNode;
 use crate::resources::thresholds::{Signal, Threshold};
+use crate::spec::SOURCE_ANNOTATION;
 
 /// Records its calls. An eviction removes the pod and frees all of the node's memory.
 struct Recording {
@@ -103,7 +104,7 @@ async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
     node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
     node.fill_volume(&*node.run("critical", spec(0), 1).await, 2 << 20);
     let mut entry = node.pods.find("web", "critical").unwrap();
-    let source = ("kubernetes.io/config.source".into(), "file".into());
+    let source = (SOURCE_ANNOTATION.into(), "file".into());
     Arc::make_mut(&mut entry.pod).metadata.annotations = Some([source].into());
     node.pods.publish(entry);
     node.fill_volume(&*node.run("idle", spec(0), 1).await, 1);
@@ -122,6 +123,34 @@ async fn disk_pressure_collects_garbage_first_and_spares_critical_pods() {
     assert!(calls[1].contains("low on resource: ephemeral-storage"));
     assert!(pressure.borrow().disk);
     assert!(recording.node.pods.find("web", "critical").is_some());
+}
+
+#[tokio::test(start_paused = true)]
+async fn disk_pressure_removes_only_large_logs_of_pods_that_cannot_run_again() {
+    let mut node = FakeNode::new().await;
+    node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
+    let mut logs = Vec::new();
+    for (name, source, bytes) in [
+        ("large", "api", 2 << 20),
+        ("small", "api", 1),
+        ("static", "file", 2 << 20),
+    ] {
+        let mut pod = node.run(name, spec(0), 1).await;
+        let source = (SOURCE_ANNOTATION.into(), source.into());
+        Arc::make_mut(&mut pod).metadata.annotations = Some([source].into());
+        let dir = node.ctx.config.pod_log_dir(&pod).join("app");
+        std::fs::create_dir_all(&dir).unwrap();
+        std::fs::write(dir.join("0.log"), vec![1; bytes]).unwrap();
+        logs.push(dir);
+        node.pods.publish(PodEntry {
+            pod,
+            ..PodEntry::default()
+        });
+    }
+    let (recording, _pressure) = Recording::start(node);
+    assert_eq!(recording.calls_after(5).await[0], "garbage collection");
+    let kept = Vec::from_iter(logs.iter().map(|dir| dir.exists()));
+    assert_eq!(kept, [false, true, true]);
 }
 
 #[tokio::test]
