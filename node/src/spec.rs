@@ -3,10 +3,15 @@
 use std::sync::LazyLock;
 
 use client::View;
-use k8s_openapi::api::core::v1::{Container, ContainerStatus, ObjectReference, Pod, PodSpec};
+use k8s_openapi::api::core::v1::{
+    Container, ContainerState, ContainerStatus, ObjectReference, Pod, PodSpec,
+};
 
 /// Has the value `file` on static pods.
 pub(crate) const SOURCE_ANNOTATION: &str = "kubernetes.io/config.source";
+
+/// The waiting reason of a container whose process has ended without an exit in the runtime.
+pub(crate) const EXIT_UNREPORTED: &str = "ContainerStatusUnknown";
 
 /// Accessors that hide the optional fields of k8s-openapi.
 pub(crate) trait PodExt {
@@ -91,6 +96,12 @@ pub(crate) fn statuses(pod: &Pod) -> impl Iterator<Item = (&'static str, &Contai
         ]
     });
     lists.flat_map(|(kind, list)| list.iter().flatten().map(move |status| (kind, status)))
+}
+
+/// Whether a container's current run has started and has no exit yet.
+pub(crate) fn awaits_exit(state: &ContainerState) -> bool {
+    let reason = state.waiting.as_ref().and_then(|one| one.reason.as_deref());
+    state.running.is_some() || reason == Some(EXIT_UNREPORTED)
 }
 
 /// The runtime's IDs of the runs that a status shows as terminated.

@@ -17,7 +17,7 @@ use super::resize::{Allocation, PendingResize};
 use super::roles::{Member, OnExit};
 use crate::conditions::is_terminal;
 use crate::pod_table::PodEntry;
-use crate::spec::{PodExt, runtime_id, statuses};
+use crate::spec::{PodExt, awaits_exit, runtime_id, statuses};
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));
 
@@ -289,7 +289,7 @@ impl History {
                 started_at: running.started_at.as_ref().map(|time| time.0),
                 ..base.clone()
             }),
-            (None, None) => None,
+            (None, None) => awaits_exit(&state).then(|| base.clone()),
         };
         let (run, previous) = match current {
             Some(run) => (

@@ -20,7 +20,7 @@ use super::roles::{self, Member, Role};
 use crate::conditions::{self, Verdict};
 use crate::resources::amounts::qos_class;
 use crate::resources::totals::{Side, Totals};
-use crate::spec::{PodExt, is_resizing};
+use crate::spec::{EXIT_UNREPORTED, PodExt, is_resizing};
 
 /// The conditions that only the node writes.
 const OWN_CONDITIONS: [&str; 8] = [
@@ -424,6 +424,10 @@ fn waiting(
         return error.or_else(|| Some(creating()));
     };
     let Some(exit) = &run.exit else {
+        if run.is_dead {
+            let message = "The process has ended, but the runtime has not recorded its exit. The node's disk may be full.";
+            return Some(state(EXIT_UNREPORTED, Some(message.into())));
+        }
         return (!run.is_up(member) && run.kill_deadline.is_none()).then(creating);
     };
     if record.termination.is_some() || record.final_exit(member).is_some() {

@@ -16,7 +16,7 @@ use super::route::{Query, Target};
 use super::{Server, pods};
 use crate::logs::{self, Follow, Options, Reader, Stream};
 use crate::runtime::{RuntimeError, cri};
-use crate::spec::{runtime_id, statuses};
+use crate::spec::{awaits_exit, runtime_id, statuses};
 
 /// Short, because logs are most needed while the runtime hangs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -144,7 +144,7 @@ fn select_run(pod: &Pod, container: &str, previous: bool) -> std::result::Result
 
     let current_id = match &state.terminated {
         Some(terminated) => &terminated.container_id,
-        None if state.running.is_some() => &status.container_id,
+        None if awaits_exit(&state) => &status.container_id,
         None => &None,
     };
     let current = run(status, current_id, 0);
@@ -209,6 +209,12 @@ mod tests {
             (exited(""), none(), false, "it is terminated"),
             (waiting("Any"), exited("r://old"), false, "r://old 3"),
             (waiting("Any"), exited("r://old"), true, "r://old 3"),
+            (
+                waiting("ContainerStatusUnknown"),
+                none(),
+                false,
+                "r://now 3",
+            ),
             (waiting("Any"), none(), false, "it is waiting to start: Any"),
             (
                 waiting("ErrImagePull"),

@@ -217,6 +217,8 @@ fn soak_a_dead_container_is_unready_while_the_disk_stays_full() {
         });
         node.trigger("job");
         node.shows("job", "{.status.containerStatuses[0].ready}", "false");
+        node.kubectl
+            .prints(&["get", "pod", "job"], "ContainerStatusUnknown");
         node.host.sh("systemctl stop filler; rm /var/lib/fill*");
         node.shows("job", "{.status.phase}", "Succeeded");
         node.assert_recovers();
