@@ -95,7 +95,7 @@ impl Hogs<'_> {
             systemctl kill --signal=CONT trireme-node",
         );
         self.shows("burst", "{.status.reason}", "Evicted");
-        (self.sh)("cd /var/lib/trireme-volumes; rm filler zeros");
+        (self.sh)("cd /var/lib/trireme-volumes; rm filler zeros; sync -f .");
     }
 
     /// Leaves a little more than `floor` free.

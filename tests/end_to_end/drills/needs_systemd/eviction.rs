@@ -36,6 +36,7 @@ fn with_node(settings: &[&str], run: impl FnOnce(&Node)) {
         node.kubectl.prints(&["get", "serviceaccounts"], "default");
         node.start("quiet", "Always", "seq 5000 | tee /file /disk/file");
         node.trigger("quiet");
+        node.kubectl.prints(&["logs", "quiet"], "5000");
         run(&node);
     });
 }
