@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, View, errors};
+use client::{Index, Informer, Key, Queue, Recorder, Subscription, View, errors};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Service;
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -57,7 +57,7 @@ pub struct EndpointSlices {
     services: Informer<Service>,
     pods: Informer<Pod>,
     nodes: Informer<Node>,
-    slices: Informer<EndpointSlice>,
+    slices: Index<EndpointSlice>,
     tracker: Arc<SliceTracker>,
     trigger_times: TriggerTimes,
     hinted: Mutex<HashMap<Key, Hinted>>,
@@ -122,7 +122,7 @@ impl Controller for EndpointSlices {
             services,
             pods,
             nodes,
-            slices,
+            slices: slices_by_service(&slices),
             tracker,
             trigger_times: TriggerTimes::default(),
             hinted: Mutex::default(),
@@ -185,18 +185,21 @@ pub(crate) fn services_of_slice(
     keys.into_iter().flatten().collect()
 }
 
+/// Indexes slices by the key of their Service.
+pub(crate) fn slices_by_service(slices: &Informer<EndpointSlice>) -> Index<EndpointSlice> {
+    slices.index("service", |slice| {
+        service_of(slice).iter().map(Key::to_string).collect()
+    })
+}
+
 /// The slices that a controller manages for a Service, those aside that are going.
 pub(crate) fn slices_of(
-    slices: &Informer<EndpointSlice>,
+    slices: &Index<EndpointSlice>,
     service: &Key,
     controller: &str,
 ) -> Vec<Arc<EndpointSlice>> {
-    let mut found = slices.in_namespace(&service.namespace);
-    found.retain(|slice| {
-        is_managed_by(slice, controller)
-            && service_of(slice).as_ref() == Some(service)
-            && !slice.is_deleted()
-    });
+    let mut found = slices.get(&service.to_string());
+    found.retain(|slice| is_managed_by(slice, controller) && !slice.is_deleted());
     found
 }
 

@@ -6,14 +6,14 @@ pub mod plan;
 use std::sync::Arc;
 
 use async_trait::async_trait;
-use client::{Informer, Key, Queue, Recorder, Subscription, errors};
+use client::{Index, Informer, Key, Queue, Recorder, Subscription, errors};
 use k8s_openapi::api::core::v1::{Endpoints, Service};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use kube::Api;
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
-use crate::endpointslice::{services_of_slice, slices_of, write_slices};
+use crate::endpointslice::{services_of_slice, slices_by_service, slices_of, write_slices};
 use crate::note;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::spec_of;
@@ -30,7 +30,7 @@ pub struct Mirroring {
     recorder: Recorder,
     services: Informer<Service>,
     endpoints: Informer<Endpoints>,
-    slices: Informer<EndpointSlice>,
+    slices: Index<EndpointSlice>,
     tracker: Arc<SliceTracker>,
     _subscriptions: [Subscription; 3],
 }
@@ -68,7 +68,7 @@ impl Controller for Mirroring {
             context: context.clone(),
             services,
             endpoints,
-            slices,
+            slices: slices_by_service(&slices),
             tracker,
             _subscriptions: subscriptions,
         }

@@ -73,6 +73,8 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
                 let working = async move {
                     while let Some(key) = runner.queue.next().await {
                         runner.work(key).await;
+                        // A sync without writes never waits, so a backlog would starve other tasks.
+                        tokio::task::yield_now().await;
                     }
                 };
                 let working = context

@@ -277,3 +277,44 @@ fn only_a_master_runs_the_built_in_add_ons_by_default() {
         assert_eq!(is_wanted(row, &wanted), in_master, "{wanted:?}");
     }
 }
+
+/// Has a backlog of keys whose syncs never wait.
+struct Backlog(tokio::sync::Notify);
+
+/// The keys that were left when another task first ran after a sync.
+static KEYS_LEFT: std::sync::OnceLock<usize> = std::sync::OnceLock::new();
+
+#[async_trait]
+impl Controller for Backlog {
+    type Key = u32;
+
+    fn start(_: &Context, _: &Queue<u32>) -> Self {
+        Self(tokio::sync::Notify::new())
+    }
+
+    async fn sync(&self, _: &u32) -> Result<Again, Error> {
+        self.0.notify_one();
+        Ok(Again::Done)
+    }
+
+    async fn background(&self, queue: &Queue<u32>) {
+        for key in 0..1000 {
+            queue.add(key);
+        }
+        self.0.notified().await;
+        KEYS_LEFT.get_or_init(|| queue.len());
+    }
+
+    fn resync_keys(&self) -> Vec<u32> {
+        Vec::new()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_backlog_does_not_starve_other_tasks() {
+    const ROWS: &[Row] = &[Row::of::<Backlog>("backlog", "namespace-controller")];
+    let cluster = Cluster::start().await;
+    cluster.run(ROWS);
+    let left = eventually("a key is synced", || async { KEYS_LEFT.get().copied() }).await;
+    assert!(left > 0);
+}
