@@ -36,7 +36,11 @@ const CLAIM_GAUGES: [(&str, &str, Figure); 6] = [
 impl Volumes {
     /// The volumes' part of `/metrics`. It takes one `statvfs` per claim, and walks no directory.
     pub(crate) async fn metrics(&self) -> String {
-        let states: Vec<Arc<PodState>> = lock(&self.pods).values().cloned().collect();
+        let mut states: Vec<Arc<PodState>> = lock(&self.pods).values().cloned().collect();
+        // During a tear-down, a claim's path can be a bare mount point on another file system.
+        states.retain(|state| !state.closed.is_cancelled());
+        // Pods that hang since an earlier scrape go last, or they could take all slots.
+        states.sort_by_cached_key(|state| state.measuring.try_lock().is_err());
         let (mut page, help) = (String::new(), "Wanted and mounted volumes.");
         write_values(
             &mut page,
@@ -132,8 +136,7 @@ pub(super) fn plugin(pod: &Pod, volume: &Volume, ready: Option<&ReadyVolume>) ->
 
 fn counts(states: &[Arc<PodState>]) -> BTreeMap<Labels, f64> {
     let mut counts = BTreeMap::<Labels, f64>::new();
-    let open = states.iter().filter(|state| !state.closed.is_cancelled());
-    for (plugin, is_ready) in open.flat_map(|state| plugins(state)) {
+    for (plugin, is_ready) in states.iter().flat_map(|state| plugins(state)) {
         for (state, is_in) in [
             ("desired_state_of_world", true),
             ("actual_state_of_world", is_ready),
@@ -143,4 +146,53 @@ fn counts(states: &[Arc<PodState>]) -> BTreeMap<Labels, f64> {
         }
     }
     counts
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use serde_json::json;
+
+    use super::*;
+    use crate::context::Amounts;
+    use crate::objects::Objects;
+    use crate::volumes::tests::{offline, pod};
+
+    fn add_pod(volumes: &Volumes, claim: &str, path: &Path) -> Arc<PodState> {
+        let pod = Arc::new(pod(json!({
+            "containers": [{ "name": "c", "volumeMounts": [{ "name": "v", "mountPath": "/v" }] }],
+            "volumes": [{ "name": "v", "persistentVolumeClaim": { "claimName": claim } }],
+        })));
+        let state = Arc::new(PodState::new(&volumes.ctx, &pod, None));
+        let ready = ReadyVolume {
+            path: path.into(),
+            ..ReadyVolume::default()
+        };
+        lock(&state.record).volumes.insert("v".into(), ready);
+        lock(&volumes.pods).insert(claim.into(), state.clone());
+        state
+    }
+
+    #[tokio::test]
+    async fn hung_and_closed_claims_are_left_out_and_hide_no_others() {
+        let directory = tempfile::tempdir().unwrap();
+        let ctx = offline(directory.path());
+        let volumes = Volumes::new(&ctx, Objects::new(&ctx), Arc::default(), Amounts::new());
+        let add = |claim: &str| add_pod(&volumes, claim, directory.path());
+        let mut hung = Vec::new();
+        for index in 0..4 * CONCURRENCY {
+            add(&format!("healthy-{index}"));
+            let state = add(&format!("hung-{index}"));
+            hung.push(state.measuring.clone().lock_owned().await);
+        }
+        add("closed").closed.cancel();
+
+        let page = volumes.metrics().await;
+        let samples = page
+            .lines()
+            .filter(|line| line.starts_with("kubelet_volume_stats_inodes{"));
+        let are_healthy: Vec<_> = samples.map(|line| line.contains("healthy-")).collect();
+        assert_eq!(are_healthy, vec![true; hung.len()], "{page}");
+    }
 }
