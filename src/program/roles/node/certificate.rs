@@ -25,6 +25,8 @@ const REQUESTS: &str = "/apis/certificates.k8s.io/v1/certificatesigningrequests"
 /// How long the signature may take.
 const PATIENCE: Duration = Duration::from_secs(120);
 const PAUSE: Duration = Duration::from_millis(500);
+/// Polls back off to this fraction of the time waited so far: without a signer, all nodes that are due poll.
+const PAUSE_DIVISOR: u32 = 10;
 
 /// Between two looks at the clock, which may jump.
 const LOOK: Duration = Duration::from_secs(60);
@@ -69,7 +71,7 @@ fn previous(file: &Path) -> PathBuf {
 }
 
 async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
-    let deadline = Instant::now() + PATIENCE;
+    let started = Instant::now();
     loop {
         let request: Value = api
             .request(http::Request::get(path).body(Vec::new())?)
@@ -86,10 +88,10 @@ async fn signed(api: &Client, path: &str) -> Result<Vec<u8>> {
                 );
             }
         }
-        if Instant::now() > deadline {
+        if started.elapsed() > PATIENCE {
             bail!("{path} was not signed in time: check that a controller manager is running");
         }
-        sleep(PAUSE).await;
+        sleep(PAUSE.max(started.elapsed() / PAUSE_DIVISOR)).await;
     }
 }
 
