@@ -62,6 +62,14 @@ additionalPrometheusRulesMap:
             annotations:
               summary: The store uses over 80% of its quota.
               description: At the quota it rejects writes. Delete objects, or raise quota-backend-bytes.
+          # The proxy, the pod network and DNS have no pods whose failure the chart would report, and the node stays Ready.
+          - alert: TriremeNodeNetworkUnavailable
+            expr: kube_node_status_condition{job="kube-state-metrics", condition="NetworkUnavailable", status="true"} == 1
+            for: 5m
+            labels: {severity: warning}
+            annotations:
+              summary: The Service proxy, the pod network or DNS fails on a node.
+              description: The node gets no new pods. `kubectl describe node` shows the cause.
 
 prometheus:
   additionalServiceMonitors:
@@ -80,6 +88,8 @@ prometheus:
             - {action: replace, targetLabel: job, replacement: kube-etcd}
           metricRelabelings:
             - {action: keep, sourceLabels: [__name__], regex: (etcd|grpc|process)_.*}
+            # These are the API server's, with series for each resource.
+            - {action: drop, sourceLabels: [__name__], regex: etcd_(request|bookmark|lease_object).*}
     - name: trireme-proxy
       namespaceSelector: {matchNames: [kube-system]}
       selector:

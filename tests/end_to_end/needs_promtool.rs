@@ -140,35 +140,50 @@ fn the_alerts_of_the_chart_s_values_fire_for_their_faults_alone() {
         values["additionalPrometheusRulesMap"]["trireme"].to_string(),
     )
     .unwrap();
-    let names = [
-        "leader_election_master_status{job='apiserver',name='kube-scheduler'}",
-        "leader_election_master_status{job='apiserver',name='kube-controller-manager'}",
-        "etcd_mvcc_db_total_size_in_use_in_bytes{job='kube-etcd'}",
-        "etcd_server_quota_backend_bytes{job='kube-etcd'}",
-        "etcd_network_peer_sent_failures_total{job='kube-etcd',To='a'}",
-    ];
-    let cases = [
-        (["1", "1", "79", "100", "7"], None),
-        (["0", "1", "79", "100", "7"], Some("KubeSchedulerDown")),
+    // An alert, its series, and the healthy and faulty values.
+    let faults = [
         (
-            ["1", "0", "79", "100", "7"],
-            Some("KubeControllerManagerDown"),
+            "KubeSchedulerDown",
+            "leader_election_master_status{job='apiserver',name='kube-scheduler'}",
+            ["1", "0"],
         ),
-        (["1", "1", "81", "100", "7"], Some("TriremeStoreNearQuota")),
         (
-            ["1", "1", "79", "100", "0+60"],
-            Some("TriremeMemberUnreachable"),
+            "KubeControllerManagerDown",
+            "leader_election_master_status{job='apiserver',name='kube-controller-manager'}",
+            ["1", "0"],
+        ),
+        (
+            "TriremeStoreNearQuota",
+            "etcd_mvcc_db_total_size_in_use_in_bytes{job='kube-etcd'}",
+            ["79", "81"],
+        ),
+        (
+            "TriremeStoreNearQuota",
+            "etcd_server_quota_backend_bytes{job='kube-etcd'}",
+            ["100", "99"],
+        ),
+        (
+            "TriremeMemberUnreachable",
+            "etcd_network_peer_sent_failures_total{job='kube-etcd',To='a'}",
+            ["7", "0+60"],
+        ),
+        (
+            "TriremeNodeNetworkUnavailable",
+            "kube_node_status_condition{job='kube-state-metrics',condition='NetworkUnavailable',status='true'}",
+            ["0", "1"],
         ),
     ];
-    let tests = cases.map(|(values, alert)| {
-        let series = names.iter().zip(values);
-        let series =
-            series.map(|(name, value)| json!({"series": name, "values": format!("{value}x30")}));
+    let alerts = faults.iter().map(|fault| Some(fault.0)).chain([None]);
+    let tests = alerts.map(|alert| {
+        let series = faults.iter().map(|(raised, name, values)| {
+            let value = values[usize::from(alert == Some(*raised))];
+            json!({"series": name, "values": format!("{value}x30")})
+        });
         firing_test(series.collect(), alert.as_slice())
     });
     promtool(
         "test",
-        &json!({"rule_files": [rules.path()], "tests": tests}),
+        &json!({"rule_files": [rules.path()], "tests": Value::from_iter(tests)}),
     );
 }
 
