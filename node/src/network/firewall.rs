@@ -74,8 +74,7 @@ impl Firewall {
 
     /// Adds the accept rules that host firewalls lack. A failure in one does not stop the others.
     pub(super) async fn admit(&mut self, tasks: &Tasks, plan: &Plan) -> io::Result<()> {
-        // Until nothing changes: a firewall may need a second rule, and after a reload it looks
-        // exactly as it did before the first.
+        // Until nothing changes: after a reload, a firewall looks as it did before the edit.
         for _ in 0..MAX_PASSES {
             let snapshot = tasks.blocking(nftables::Snapshot::read).await?;
             self.admit_once(tasks, plan, snapshot.clone()).await?;

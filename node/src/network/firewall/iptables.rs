@@ -5,7 +5,7 @@ use std::io::{self, ErrorKind};
 use seams::Tasks;
 
 use super::placement::{Chains, Step, place};
-use super::{ADMIT_MARK, MAX_PASSES, Traffic};
+use super::{ADMIT_MARK, Traffic};
 use crate::network::nft::Verdict;
 use crate::network::{Family, command};
 
@@ -19,10 +19,7 @@ pub(super) async fn admit(tasks: &Tasks, family: Family) -> io::Result<bool> {
         };
         is_in_charge = true;
         for traffic in Traffic::ALL {
-            for _ in 0..MAX_PASSES {
-                let Some((chain, index)) = missing(&listing, traffic) else {
-                    break;
-                };
+            if let Some((chain, index)) = missing(&listing, traffic) {
                 edit(program, &["-I", &chain, &(index + 1).to_string()], traffic).await?;
                 tracing::info!(
                     program,
@@ -168,10 +165,14 @@ mod tests {
         let cases = [
             (
                 "-P FORWARD DROP;-N a;-A FORWARD -j a;-A a -i a -j RETURN;-A a -j DROP",
-                Some(("a", 1)),
+                Some(("FORWARD", 1)),
             ),
             (
-                "-P FORWARD DROP;-N a;-A FORWARD -j a;-A a -i a -j RETURN;-A a OWN;-A a -j DROP",
+                "-N a;-A FORWARD -j a;-A a ! -d 10.244.1.2/32 -j RETURN;-A a -j DROP",
+                None,
+            ),
+            (
+                "-P FORWARD DROP;-N a;-A FORWARD -j a;-A a -i a -j RETURN;-A a -j ACCEPT",
                 Some(("FORWARD", 1)),
             ),
             (

@@ -22,7 +22,11 @@ const IPTABLES: &str = "for program in iptables ip6tables; do
     $program -A not-local -j DROP
     $program -A INPUT -j not-local
     $program -P INPUT DROP
-    $program -A FORWARD -p tcp --dport 8081 -j DROP
+    $program -N guard
+    $program -A guard -p tcp ! --dport 8081 -j RETURN
+    $program -A guard ! -p tcp -j RETURN
+    $program -A guard -j DROP
+    $program -A FORWARD -j guard
     $program -A FORWARD -j REJECT
 done";
 
@@ -89,7 +93,7 @@ async fn pods_pass(firewall: &str, list: &str, own_rules: usize) {
 
 #[tokio::test]
 async fn pods_pass_iptables_with_a_final_reject() {
-    pods_pass(IPTABLES, "iptables -S", 3).await;
+    pods_pass(IPTABLES, "iptables -S", 2).await;
 }
 
 #[tokio::test]

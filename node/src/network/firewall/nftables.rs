@@ -6,7 +6,7 @@ use std::io;
 use netlink_packet_netfilter::nftables::TableFlags;
 
 use super::placement::{Chains, Step, place};
-use super::{ADMIT_MARK, TABLE, Traffic};
+use super::{ADMIT_MARK, MARK_PRIORITY, Traffic};
 use crate::network::Family;
 use crate::network::netfilter::Netfilter;
 use crate::network::nft::read::{self, Effect, FoundRule};
@@ -41,7 +41,9 @@ impl Snapshot {
         let mut filters = Vec::new();
         for family in [None, Some(Family::V4), Some(Family::V6)] {
             read::chains(&socket, family, |table, chain, attachment| {
-                let (traffic, drops) = match attachment.filter(|_| table != TABLE.name) {
+                // An earlier chain does not see the mark.
+                let attachment = attachment.filter(|it| it.priority > MARK_PRIORITY);
+                let (traffic, drops) = match attachment {
                     Some(it) if it.hook == Hook::Forward as u32 => (Traffic::Forwarded, it.drops),
                     Some(it) if it.hook == Hook::Input as u32 => (Traffic::Dns, it.drops),
                     _ => return,

@@ -33,14 +33,14 @@ impl Step {
 }
 
 /// The chain and the index at which the accept rule is missing, if it is. `drops` is the policy
-/// of the chain `base`. Once the rule is there, it may still be missing at a later point.
+/// of the chain `base`.
 pub(super) fn place<'a>(
     chains: &'a Chains,
     base: &'a str,
     drops: bool,
 ) -> Option<(&'a str, usize)> {
-    match follow(chains, base, &mut BTreeSet::new()) {
-        End::Accepted | End::Admitted { .. } => None,
+    match follow(chains, base, false, &mut BTreeSet::new()) {
+        End::Accepted => None,
         End::Returned { index } => drops.then_some((base, index)),
         End::Blocked { chain, index, .. } => Some((chain, index)),
     }
@@ -49,10 +49,6 @@ pub(super) fn place<'a>(
 /// The end of a packet that matches no condition.
 enum End<'a> {
     Accepted,
-    /// By the agent's rule, which some packets may not reach.
-    Admitted {
-        may_return: bool,
-    },
     Returned {
         index: usize,
     },
@@ -63,11 +59,16 @@ enum End<'a> {
     },
 }
 
-fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str>) -> End<'a> {
+fn follow<'a>(
+    chains: &'a Chains,
+    chain: &'a str,
+    has_caller: bool,
+    visited: &mut BTreeSet<&'a str>,
+) -> End<'a> {
     // The walk gets to a chain again only if that chain has returned.
     let steps = chains.get(chain).filter(|_| visited.insert(chain));
     let steps = steps.map_or(&[][..], Vec::as_slice);
-    let (mut may_pass, mut may_return) = (false, false);
+    let mut may_pass = false;
     for (index, step) in steps.iter().enumerate() {
         let blocked_here = End::Blocked {
             chain,
@@ -75,19 +76,14 @@ fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str
             may_pass,
         };
         match step {
-            Step::Own => return End::Admitted { may_return },
-            Step::Always(Verdict::Accept) => return End::Accepted,
+            Step::Own | Step::Always(Verdict::Accept) => return End::Accepted,
             Step::Always(Verdict::Drop) => return blocked_here,
             Step::Always(Verdict::Return) => return End::Returned { index },
             Step::Always(call @ (Verdict::Jump(target) | Verdict::Goto(target))) => {
-                match follow(chains, target, visited) {
-                    End::Returned { .. } | End::Admitted { may_return: true }
-                        if matches!(call, Verdict::Jump(_)) =>
-                    {
-                        may_pass = true
-                    }
+                let is_jump = matches!(call, Verdict::Jump(_));
+                match follow(chains, target, has_caller || is_jump, visited) {
+                    End::Returned { .. } if is_jump => may_pass = true,
                     End::Returned { .. } => return End::Returned { index },
-                    End::Admitted { may_return: false } => return End::Admitted { may_return },
                     // Specific rules share a chain that only logs and blocks. An accept rule in it
                     // would disable them.
                     End::Blocked {
@@ -96,8 +92,9 @@ fn follow<'a>(chains: &'a Chains, chain: &'a str, visited: &mut BTreeSet<&'a str
                     end => return end,
                 }
             }
-            Step::MayPass => may_pass = true,
-            Step::MayReturn => (may_pass, may_return) = (true, true),
+            // The rest of the chain applies to selected packets, so a drop there is deliberate.
+            Step::MayReturn if has_caller => return End::Returned { index },
+            Step::MayPass | Step::MayReturn => may_pass = true,
             Step::Other => {}
         }
     }
