@@ -149,6 +149,8 @@ pub struct Config {
     pub cluster_cidrs: Vec<IpNet>,
     /// Whether the agent opens reverse tunnels to the masters.
     pub tunnel: bool,
+    /// Whether the agent adds accept rules for pods to host firewalls.
+    pub edit_host_firewall: bool,
     /// Whether the agent implements Services.
     pub service_proxy: bool,
     /// Whether the agent serves cluster DNS.
@@ -219,6 +221,7 @@ impl Config {
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidrs: Vec::new(),
             tunnel: true,
+            edit_host_firewall: true,
             service_proxy: true,
             dns: true,
             cluster_dns: Vec::new(),

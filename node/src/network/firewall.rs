@@ -150,18 +150,28 @@ impl Firewall {
 
 /// Removes the agent's table, and its rules in host firewalls.
 pub(super) async fn remove(tasks: &Tasks) -> io::Result<()> {
-    if !TABLE.exists(tasks).await? {
-        return Ok(());
-    }
-    let mut result = Ok(());
-    for family in Family::ALL {
-        result = result.and(iptables::withdraw(tasks, family).await);
-    }
-    // Without the table nothing sets the mark, so a rule that stays accepts nothing.
-    if let Err(error) = result.and(tasks.blocking(nftables::withdraw).await) {
+    withdraw(tasks).await;
+    TABLE.remove(tasks).await
+}
+
+/// Removes the agent's rules from host firewalls. Another program's broken table must not stop
+/// a reset, so a failure is only logged.
+pub(super) async fn withdraw(tasks: &Tasks) {
+    if let Err(error) = try_withdraw(tasks).await {
         tracing::warn!(%error, "cannot remove the agent's rules from the host firewall");
     }
-    TABLE.remove(tasks).await
+}
+
+async fn try_withdraw(tasks: &Tasks) -> io::Result<()> {
+    let filters = tasks.blocking(nftables::Snapshot::read).await?.filters;
+    let mut result = Ok(());
+    for family in Family::ALL {
+        let has_table = filters.iter().any(|filter| filter.is_of_iptables(family));
+        if has_table || iptables::has_legacy_table(tasks, family).await? {
+            result = result.and(iptables::withdraw(tasks, family).await);
+        }
+    }
+    result.and(tasks.blocking(nftables::withdraw).await)
 }
 
 /// The contents of [`TABLE`].

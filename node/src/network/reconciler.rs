@@ -11,7 +11,7 @@ use client::{EventType, Informer, View};
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep, sleep_until};
 
-use super::firewall::Firewall;
+use super::firewall::{self, Firewall};
 use super::health::Part;
 use super::links::Applied;
 use super::monitor::{self, Watched};
@@ -63,6 +63,9 @@ pub(super) async fn run(ctx: Context) {
     });
     nodes.synced().await;
     slices.synced().await;
+    if !ctx.config.edit_host_firewall {
+        firewall::withdraw(&ctx.tasks).await;
+    }
     let (watched, receiver) = watch::channel(Watched::default());
     let reconciler = Reconciler {
         ctx: ctx.clone(),
@@ -179,6 +182,9 @@ impl Reconciler {
     }
 
     async fn pass_host_firewalls(&mut self, plan: &Plan) -> io::Result<()> {
+        if !self.ctx.config.edit_host_firewall {
+            return Ok(());
+        }
         let before = self.firewall.warning();
         let result = self.firewall.admit(&self.ctx.tasks, plan).await;
         if let Some(warning) = self.firewall.warning()

@@ -177,6 +177,9 @@ struct AgentFlags {
     /// Open tunnels through which the masters reach the node and its pods [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
     tunnel: Option<String>,
+    /// Add accept rules for pods to host firewalls [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
+    edit_host_firewall: Option<String>,
     /// Implement Services, as kube-proxy does [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
     service_proxy: Option<String>,

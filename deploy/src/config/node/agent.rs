@@ -103,6 +103,9 @@ pub struct AgentConfig {
     /// Whether the agent opens reverse tunnels to the masters.
     #[serde(with = "text")]
     pub tunnel: bool,
+    /// Whether the agent adds accept rules for pods to host firewalls.
+    #[serde(with = "text")]
+    pub edit_host_firewall: bool,
     /// Whether the agent implements Services.
     #[serde(with = "text")]
     pub service_proxy: bool,
@@ -164,6 +167,7 @@ impl Default for AgentConfig {
             cni_conf_dir: "/etc/cni/net.d".into(),
             cluster_cidr: Vec::new(),
             tunnel: true,
+            edit_host_firewall: true,
             service_proxy: true,
             dns: true,
             cluster_dns: Vec::new(),

@@ -8,7 +8,7 @@ use seams::Seams;
 use tokio::time::timeout;
 
 use super::Firewall;
-use crate::config::PodNetwork;
+use crate::config::{Config, PodNetwork};
 use crate::network::plan::Plan;
 use crate::network::testing::{Cluster, Host};
 
@@ -58,7 +58,7 @@ END";
 const QUERY: &[u8] = b"\0\x01\x01\0\0\x01\0\0\0\0\0\0\x07cluster\x05local\0\0\x01\0\x01";
 
 /// The firewall starts while the agent runs. `list` prints its rules.
-async fn pods_pass(firewall: &str, list: &str, own_rules: usize) {
+async fn pods_pass(firewall: &str, list: &str, switch_off: fn(&mut Config)) {
     let cluster = Cluster::start().await;
     cluster.create_dns_service().await;
     let mut n1 = cluster.node(1, |_| {}).await;
@@ -80,9 +80,12 @@ async fn pods_pass(firewall: &str, list: &str, own_rules: usize) {
         a.host.fails("192.168.7.1:8080", TimedOut)
     );
     let rules = n1.host.sh(list).await;
-    assert_eq!(rules.matches("trireme").count(), own_rules, "{rules}");
+    assert_eq!(rules.matches("trireme").count(), 2, "{rules}");
 
-    n1.config.pod_network = PodNetwork::None;
+    // As after a boot that restores only the host's firewall.
+    n1.stop().await;
+    n1.host.sh("nft delete table inet trireme-pods").await;
+    switch_off(&mut n1.config);
     n1.restart(Some(&cluster)).await;
     let others = Vec::from_iter(rules.lines().filter(|line| !line.contains("trireme")));
     until("only the agent's rules are removed", || async {
@@ -93,12 +96,18 @@ async fn pods_pass(firewall: &str, list: &str, own_rules: usize) {
 
 #[tokio::test]
 async fn pods_pass_iptables_with_a_final_reject() {
-    pods_pass(IPTABLES, "iptables -S", 2).await;
+    pods_pass(IPTABLES, "iptables -S", |config| {
+        config.pod_network = PodNetwork::None
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn pods_pass_nftables_with_a_final_reject() {
-    pods_pass(NFTABLES, "nft --stateless list table inet host", 2).await;
+    pods_pass(NFTABLES, "nft --stateless list table inet host", |config| {
+        config.edit_host_firewall = false
+    })
+    .await;
 }
 
 #[tokio::test]

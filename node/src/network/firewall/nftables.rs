@@ -123,6 +123,8 @@ impl Filter {
     fn read_rules(&mut self, socket: &Netfilter) -> io::Result<()> {
         let flags = read::table_flags(socket, self.table())?;
         self.is_locked = flags.is_some_and(|flags| flags.contains(TableFlags::Owner));
+        self.chains.clear();
+        self.handles.clear();
         let mut unread = vec![self.base.clone()];
         while let Some(chain) = unread.pop() {
             if self.chains.contains_key(&chain) {
@@ -146,7 +148,9 @@ impl Filter {
 
 /// Deletes the agent's rules.
 pub(super) fn withdraw() -> io::Result<()> {
-    for filter in Snapshot::read()?.filters {
+    for mut filter in Snapshot::read()?.filters {
+        // Again, because an earlier filter may share a chain with this one.
+        filter.read_rules(&Netfilter::open()?)?;
         let mut transaction = Transaction::new(filter.table());
         for ((chain, steps), handles) in filter.chains.iter().zip(filter.handles.values()) {
             for (_, handle) in steps.iter().zip(handles).filter(|it| *it.0 == Step::Own) {

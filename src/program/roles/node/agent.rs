@@ -82,6 +82,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         cni_conf_dir: agent.cni_conf_dir,
         cluster_cidrs: agent.cluster_cidr,
         tunnel: agent.tunnel,
+        edit_host_firewall: agent.edit_host_firewall,
         service_proxy: agent.service_proxy,
         dns: agent.dns,
         cluster_dns: agent.cluster_dns,
