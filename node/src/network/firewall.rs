@@ -45,6 +45,18 @@ pub(super) struct Firewall {
     seen: Option<nftables::Snapshot>,
 }
 
+/// A firewall that blocks pods, and that only its owner can edit.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "the nftables table {table} is locked and does not accept the source {range}; add the \
+     cluster's pod range to firewalld's zone `trusted`, or set edit-host-firewall to false if \
+     other rules admit pods"
+)]
+pub(super) struct Locked {
+    table: String,
+    range: IpNet,
+}
+
 /// The traffic that needs a rule in a host firewall.
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Traffic {
@@ -117,15 +129,15 @@ impl Firewall {
         result
     }
 
-    /// Describes a firewall that needs an accept rule and cannot get one. This is no failure,
-    /// since the administrator's own rules may accept pod traffic.
-    pub(super) fn warning(&self) -> Option<String> {
-        let mut filters = self.seen.as_ref()?.filters.iter();
-        let table = filters.find(|it| it.is_locked && it.may_block())?.table();
-        Some(format!(
-            "The nftables table {table} is locked and blocks traffic by default. Pods work only \
-             if it accepts the cluster's pod range (firewalld: add it to the zone `trusted`)"
-        ))
+    /// Fails if a firewall that [`Self::admit`] could not edit blocks the node's pods.
+    pub(super) fn check_locked(&self, plan: &Plan) -> Result<(), Locked> {
+        for filter in self.seen.iter().flat_map(|seen| &seen.filters) {
+            if let Some(&range) = plan.pod_cidrs.iter().find(|it| filter.locks_out(it)) {
+                let table = filter.table().to_string();
+                return Err(Locked { table, range });
+            }
+        }
+        Ok(())
     }
 
     /// Returns once the agent's table or a host firewall has changed, or cannot be read.

@@ -31,6 +31,8 @@ const MIN_INTERVAL: Duration = Duration::from_millis(250);
 enum Error {
     #[error(transparent)]
     Io(#[from] io::Error),
+    #[error(transparent)]
+    Locked(#[from] firewall::Locked),
     #[error("the Node has no pod range")]
     NoRange,
     #[error("{0}; renumber that, or delete the Node to get another range")]
@@ -181,20 +183,12 @@ impl Reconciler {
         }
     }
 
-    async fn pass_host_firewalls(&mut self, plan: &Plan) -> io::Result<()> {
+    async fn pass_host_firewalls(&mut self, plan: &Plan) -> Result<(), Error> {
         if !self.ctx.config.edit_host_firewall {
             return Ok(());
         }
-        let before = self.firewall.warning();
-        let result = self.firewall.admit(&self.ctx.tasks, plan).await;
-        if let Some(warning) = self.firewall.warning()
-            && before.as_ref() != Some(&warning)
-        {
-            tracing::warn!("{warning}");
-            self.ctx
-                .node_event(EventType::Warning, "HostFirewallLocked", warning);
-        }
-        result
+        self.firewall.admit(&self.ctx.tasks, plan).await?;
+        Ok(self.firewall.check_locked(plan)?)
     }
 
     /// Holds new sandboxes back while there is an obstacle, which is returned. Removing the CNI

@@ -1,14 +1,18 @@
 //! Pod traffic through host firewalls.
 
 use std::io::ErrorKind::{ConnectionRefused, TimedOut};
+use std::process::Stdio;
 use std::time::Duration;
 
 use apiserver::testing::until;
 use seams::Seams;
+use tokio::io::AsyncWriteExt;
+use tokio::process::Command;
 use tokio::time::timeout;
 
 use super::Firewall;
 use crate::config::{Config, PodNetwork};
+use crate::network::health::NetworkState;
 use crate::network::plan::Plan;
 use crate::network::testing::{Cluster, Host};
 
@@ -123,4 +127,49 @@ async fn a_reload_right_after_the_rules_were_added_is_noticed() {
     host.sh(&format!("nft flush ruleset; {NFTABLES}")).await;
     let changed = async move { timeout(Duration::from_secs(60), firewall.changed(&tasks)).await };
     host.run(changed).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_locked_firewall_is_a_failure_until_it_trusts_the_pods() {
+    let cluster = Cluster::start().await;
+    let mut n1 = cluster.node(1, |config| config.dns = false).await;
+    let start = async {
+        let mut nft = Command::new("nft");
+        nft.arg("-i").stdin(Stdio::piped()).stdout(Stdio::null());
+        nft.kill_on_drop(true).spawn().unwrap()
+    };
+    let mut owner = n1.host.run(start).await;
+    let mut input = owner.stdin.take().unwrap();
+    let table = "add table inet host { flags owner; }\n\
+        add chain inet host c { type filter hook forward priority 10; policy drop; }\n";
+    input.write_all(table.as_bytes()).await.unwrap();
+    for (rule, blocked) in [
+        ("ip saddr != 10.244.0.0/16 accept", "10.244.1.0/24"),
+        (
+            "ip saddr 10.244.0.0/16 tcp dport 22 accept",
+            "10.244.1.0/24",
+        ),
+        ("ip saddr 10.244.0.0/24 accept", "10.244.1.0/24"),
+        ("ip saddr 10.244.0.0/15 accept", "fd44:1::/64"),
+        ("ip6 saddr fd44::/16 accept", ""),
+    ] {
+        let line = format!("add rule inet host c {rule}\n");
+        input.write_all(line.as_bytes()).await.unwrap();
+        until("the rule is loaded", || async {
+            n1.host.sh("nft list ruleset").await.contains(rule)
+        })
+        .await;
+        // A failure at the start is reported at once.
+        n1.restart(Some(&cluster)).await;
+        until(&format!("{blocked:?} is blocked after {rule}"), || async {
+            match n1.ctx().network_health.state() {
+                NetworkState::Unknown => false,
+                NetworkState::Working => blocked.is_empty(),
+                NetworkState::Failed { message, .. } => {
+                    message.contains(&format!("source {blocked};"))
+                }
+            }
+        })
+        .await;
+    }
 }

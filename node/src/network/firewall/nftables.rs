@@ -1,8 +1,9 @@
 //! The accept rules in other programs' nftables tables, such as firewalld's. All calls block.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+use ipnet::IpNet;
 use netlink_packet_netfilter::nftables::TableFlags;
 
 use super::placement::{Chains, Step, place};
@@ -28,7 +29,9 @@ pub(super) struct Filter {
     traffic: Traffic,
     drops: bool,
     /// Only the program that created the table may change it.
-    pub(super) is_locked: bool,
+    is_locked: bool,
+    /// The source ranges that a rule accepts without another condition.
+    trusted: BTreeSet<IpNet>,
     chains: Chains,
     /// The handle of each rule in `chains`.
     handles: BTreeMap<String, Vec<u64>>,
@@ -55,6 +58,7 @@ impl Snapshot {
                     traffic,
                     drops,
                     is_locked: false,
+                    trusted: BTreeSet::new(),
                     chains: Chains::new(),
                     handles: BTreeMap::new(),
                 });
@@ -97,6 +101,14 @@ impl Filter {
         place(&self.chains, &self.base, self.drops).is_some()
     }
 
+    /// Whether it blocks packets from `range` and cannot get the accept rule.
+    pub(super) fn locks_out(&self, range: &IpNet) -> bool {
+        self.is_locked
+            && self.family.is_none_or(|family| family.has(range.addr()))
+            && !self.trusted.iter().any(|trusted| trusted.contains(range))
+            && self.may_block()
+    }
+
     /// Adds the accept rule if it is missing.
     pub(super) fn admit(&self) -> io::Result<()> {
         let missing = place(&self.chains, &self.base, self.drops);
@@ -125,6 +137,7 @@ impl Filter {
         self.is_locked = flags.is_some_and(|flags| flags.contains(TableFlags::Owner));
         self.chains.clear();
         self.handles.clear();
+        let mut trusted = BTreeSet::new();
         let mut unread = vec![self.base.clone()];
         while let Some(chain) = unread.pop() {
             if self.chains.contains_key(&chain) {
@@ -136,12 +149,14 @@ impl Filter {
                 if let Step::Always(Verdict::Jump(target) | Verdict::Goto(target)) = &step {
                     unread.push(target.clone());
                 }
+                trusted.extend(rule.accepted_source());
                 steps.push(step);
                 handles.push(rule.handle());
             })?;
             self.handles.insert(chain.clone(), handles);
             self.chains.insert(chain, steps);
         }
+        self.trusted = trusted;
         Ok(())
     }
 }

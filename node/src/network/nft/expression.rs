@@ -20,7 +20,9 @@ use crate::network::netfilter::family_number;
 /// Every statement starts at the first 32-bit register.
 const FIRST: Register = Register::Reg32_00;
 
-const NETWORK_HEADER: u32 = 1;
+pub(super) const SOURCE_OFFSET_V4: u32 = 12;
+pub(super) const SOURCE_OFFSET_V6: u32 = 8;
+pub(super) const NETWORK_HEADER: u32 = 1;
 const TRANSPORT_HEADER: u32 = 2;
 const LOOKUP_INVERTED: u32 = 1;
 
@@ -164,8 +166,8 @@ fn load(field: Field, register: Register) -> Expressions {
     let to = (DESTINATION_REGISTER, register.into());
     match field {
         Field::Family => meta(MetaKey::Nfproto),
-        Field::Source(Family::V4) => payload(NETWORK_HEADER, 12),
-        Field::Source(Family::V6) => payload(NETWORK_HEADER, 8),
+        Field::Source(Family::V4) => payload(NETWORK_HEADER, SOURCE_OFFSET_V4),
+        Field::Source(Family::V6) => payload(NETWORK_HEADER, SOURCE_OFFSET_V6),
         Field::Destination(Family::V4) => payload(NETWORK_HEADER, 16),
         Field::Destination(Family::V6) => payload(NETWORK_HEADER, 24),
         Field::SourceType => untyped("fib", &[to, FIB_ADDRESS_TYPE, FIB_OF_SOURCE], None),

@@ -5,14 +5,17 @@
 
 use std::borrow::Cow;
 use std::io;
+use std::net::IpAddr;
 
+use ipnet::IpNet;
 use netlink_packet_core::{NLA_HEADER_SIZE, Nla, NlasIterator};
 use netlink_packet_netfilter::nftables::{
     NfTablesMessageType as Kind, RuleAttribute, SetAttribute, SetElementList, SetFlags,
     TableAttribute, TableFlags,
 };
-use nix::libc::{NF_ACCEPT, NF_DROP, NFT_GOTO, NFT_JUMP, NFT_RETURN};
+use nix::libc::{NF_ACCEPT, NF_DROP, NFT_CMP_EQ, NFT_GOTO, NFT_JUMP, NFT_META_NFPROTO, NFT_RETURN};
 
+use super::expression::{NETWORK_HEADER, SOURCE_OFFSET_V4, SOURCE_OFFSET_V6};
 use super::transaction::{RULE_COMMENT, user_data};
 use super::{Table, Tuple, Value, Verdict, request};
 use crate::network::Family;
@@ -35,6 +38,12 @@ const EXPRESSION_NAME: u16 = 1;
 const EXPRESSION_DATA: u16 = 2;
 const IMMEDIATE_DATA: u16 = 2;
 const LOOKUP_DESTINATION: u16 = 3;
+const META_KEY: u16 = 2;
+const PAYLOAD_BASE: u16 = 2;
+const PAYLOAD_OFFSET: u16 = 3;
+const BITWISE_MASK: u16 = 4;
+const CMP_OPERATOR: u16 = 2;
+const CMP_DATA: u16 = 3;
 const EXTENSION_NAME: u16 = 1;
 const SET_NAME: u16 = 2;
 const SET_FLAGS: u16 = 3;
@@ -190,6 +199,42 @@ impl<'a> FoundRule<'a> {
             .children()
             .filter_map(effect)
             .collect()
+    }
+
+    /// The range of a rule of the form `ip saddr RANGE accept`, or its IPv6 equivalent.
+    pub(crate) fn accepted_source(self) -> Option<IpNet> {
+        let mut expressions = self.0.get(RULE_EXPRESSIONS).children().peekable();
+        let mut take = |name: &str| {
+            let next = expressions.next_if(|(_, it)| it.get(EXPRESSION_NAME).text() == name);
+            next.map(|(_, it)| it.get(EXPRESSION_DATA))
+        };
+        if let Some(meta) = take("meta") {
+            take("cmp").filter(|_| meta.get(META_KEY).number() == Some(NFT_META_NFPROTO as u32))?;
+        }
+        let (payload, mask, comparison) = (take("payload")?, take("bitwise"), take("cmp")?);
+        take("counter");
+        if take("immediate")?.get(IMMEDIATE_DATA).verdict()? != Verdict::Accept
+            || payload.get(PAYLOAD_BASE).number()? != NETWORK_HEADER
+            || comparison.get(CMP_OPERATOR).number()? != NFT_CMP_EQ as u32
+        {
+            return None;
+        }
+        let offset = payload.get(PAYLOAD_OFFSET).number()?;
+        // For a prefix of whole bytes, `nft` compares only those and uses no mask.
+        let address = |bytes: &[u8]| {
+            let byte = |index: usize| bytes.get(index).copied().unwrap_or(0);
+            match offset {
+                SOURCE_OFFSET_V4 => Some(IpAddr::from(std::array::from_fn::<u8, 4, _>(byte))),
+                SOURCE_OFFSET_V6 => Some(IpAddr::from(std::array::from_fn::<u8, 16, _>(byte))),
+                _ => None,
+            }
+        };
+        let network = comparison.get(CMP_DATA).get(DATA_VALUE).0;
+        let mask = match mask {
+            Some(mask) => address(mask.get(BITWISE_MASK).get(DATA_VALUE).0),
+            None => address(&vec![u8::MAX; network.len()]),
+        };
+        IpNet::with_netmask(address(network)?, mask?).ok()
     }
 
     pub(super) fn user_data(self) -> &'a [u8] {
