@@ -3,6 +3,7 @@
 
 mod node;
 mod vm;
+mod workloads;
 
 use std::path::Path;
 
@@ -27,6 +28,8 @@ const RESIZED_LIMITS: [&str; 3] = [
     "134217728 90000 100000 12",
     "max max 100000 1",
 ];
+/// Since 1.3.2, runc derives a container's weight by another formula than the kubelet does a pod's. A `sed` script.
+const TO_LINEAR_WEIGHTS: &str = "s/ 59$/ 20/; s/ 29$/ 8/; s/ 49$/ 16/; s/ 40$/ 12/";
 
 #[test]
 #[ignore = "minutes of emulation: make soak"]
@@ -41,6 +44,17 @@ fn soak_systemd_driver() {
 fn soak_cgroupfs_driver() {
     isolated("needs_qemu::soak_cgroupfs_driver", |dir| {
         check_node(dir, Driver::Cgroupfs);
+    });
+}
+
+#[test]
+#[ignore = "minutes of emulation: make soak"]
+fn soak_workloads_and_evictions() {
+    isolated("needs_qemu::soak_workloads_and_evictions", |dir| {
+        let node = &Node::join(dir, Driver::Systemd);
+        workloads::stories_pass(node);
+        workloads::disk_writes_are_counted(node);
+        workloads::pressure_evicts_only_the_culprit(node);
     });
 }
 
@@ -177,7 +191,8 @@ fn limits_survive_a_reload(node: &Node, expected: [&str; 3]) {
     let cgroups = PODS.map(|name| [node.pod_cgroup(name), node.container_cgroup(name)]);
     let cgroups = cgroups.as_flattened().join(" ");
     let script = format!(
-        "for dir in {cgroups}; do cd $dir; echo $(cat memory.max cpu.max cpu.weight); done"
+        "for dir in {cgroups}; do cd $dir; echo $(cat memory.max cpu.max cpu.weight); done |
+        sed '2~2 {{ {TO_LINEAR_WEIGHTS} }}'"
     );
     let expected = expected.map(|limits| [limits; 2]).as_flattened().join("\n");
     node.vm.prints(&script, &expected);

@@ -32,6 +32,15 @@ const STORIES: &[Story] = &[
     ),
 ];
 
+/// The stories that need neither a second node nor access to a node's files.
+pub(super) fn for_any_node() -> impl Iterator<Item = Story> {
+    let names = ["streams", "monitoring"];
+    STORIES
+        .iter()
+        .copied()
+        .filter(move |(name, _)| names.contains(name))
+}
+
 #[test]
 fn pods_run_and_serve() {
     isolated("stories::pods_run_and_serve", |dir| {
