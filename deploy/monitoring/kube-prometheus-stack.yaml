@@ -88,8 +88,6 @@ prometheus:
             - {action: replace, targetLabel: job, replacement: kube-etcd}
           metricRelabelings:
             - {action: keep, sourceLabels: [__name__], regex: (etcd|grpc|process)_.*}
-            # These are the API server's, with series for each resource.
-            - {action: drop, sourceLabels: [__name__], regex: etcd_(request|bookmark|lease_object).*}
     - name: trireme-proxy
       namespaceSelector: {matchNames: [kube-system]}
       selector:
