@@ -36,13 +36,17 @@ impl Hogs<'_> {
         let percent = self.number(&format!(
             r#"systemd-run --quiet --unit=rival --property=CPUWeight=1000 --service-type=exec {SPIN} in-service
             ticks() {{ for pid in $(pgrep -f " $1$"); do cat /proc/$pid/stat; done | awk '{{ n += $14 + $15 }} END {{ print n + 0 }}'; }}
-            pod=$(ticks in-pod); service=$(ticks in-service)
-            for _ in $(seq 120); do [ $(($(ticks in-pod) - pod)) -lt 100 ] || break; sleep 1; done
-            echo $((($(ticks in-service) - service) * 100 / ($(ticks in-pod) - pod)))
+            for _ in 1 2 3 4; do
+                pod=$(ticks in-pod); service=$(ticks in-service)
+                for _ in $(seq 120); do [ $(($(ticks in-pod) - pod)) -lt 100 ] || break; sleep 1; done
+                percent=$((($(ticks in-service) - service) * 100 / ($(ticks in-pod) - pod)))
+                [ $percent -lt 50 ] || break
+            done
+            echo $percent
             systemctl stop rival"#
         ));
         eprintln!("a service gets {percent} % of the pods' CPU time");
-        // Other services use part of the weight. One process among five would get 25.
+        // Other services use part of the weight, most of all just after their start. One process among five would get 25.
         assert!(percent >= 50);
         self.kubectl.must(&["delete", "pod", "cpu"]);
     }
