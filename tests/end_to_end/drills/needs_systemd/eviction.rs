@@ -218,8 +218,15 @@ fn soak_a_dead_container_is_unready_while_the_disk_stays_full() {
         });
         node.trigger("job");
         node.shows("job", "{.status.containerStatuses[0].ready}", "false");
-        node.kubectl
-            .prints(&["get", "pod", "job"], "ContainerStatusUnknown");
+        // The runtime may manage to record the exit all the same.
+        let has_ended =
+            |row: &str| row.contains("ContainerStatusUnknown") || row.contains("Completed");
+        node.kubectl.prints_within(
+            TIMEOUT,
+            &["get", "pod", "job"],
+            has_ended,
+            "an ended container",
+        );
         node.host.sh("systemctl stop filler; rm /var/lib/fill*");
         node.shows("job", "{.status.phase}", "Succeeded");
         node.assert_recovers();
