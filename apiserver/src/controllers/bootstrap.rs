@@ -118,13 +118,15 @@ async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>) {
     }
 }
 
-/// Whether the store commits and an earlier bootstrap has finished: this Service follows all its required steps.
+/// Whether the store commits and an earlier bootstrap has finished.
 fn is_usable(api: &Api) -> bool {
-    !api.storage.quorum.scope().is_cancelled()
-        && api
-            .objects()
-            .get("", "services", "default", "kubernetes")
-            .is_some()
+    !api.storage.quorum.scope().is_cancelled() && has_finished_once(api)
+}
+
+/// Whether any server has finished a bootstrap: this Service follows all its required steps.
+pub(super) fn has_finished_once(api: &Api) -> bool {
+    let service = api.objects().get("", "services", "default", "kubernetes");
+    service.is_some() || api.is_bootstrapped.load(Ordering::Acquire)
 }
 
 async fn ensure(api: &Arc<Api>, namespaces_exist: &Notify) -> Outcome<()> {

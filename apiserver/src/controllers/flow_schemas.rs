@@ -7,6 +7,7 @@ use api::doc::{Doc, Node};
 use api::values::time::Precision;
 use tokio::time::sleep;
 
+use crate::controllers::bootstrap;
 use crate::error::Outcome;
 use crate::flow::schema::{Level, Schema};
 use crate::flow::{GROUP, LEVELS, SCHEMAS};
@@ -29,7 +30,8 @@ pub(crate) fn start(api: &Arc<Api>) {
             api.memory.look(&*api.seams.disk);
             let objects = api.objects();
             let found = [LEVELS, SCHEMAS].map(|resource| objects.version(GROUP, resource));
-            if seen != Some(found) && api.storage.cache.applied() > 0 {
+            // A new cluster's levels precede its schemas. Alone, they leave all requests the few seats of `catch-all`.
+            if seen != Some(found) && bootstrap::has_finished_once(&api) {
                 seen = reload(&api).await.then_some(found);
             }
             let now = api.seams.clock.now();
