@@ -252,7 +252,7 @@ impl Member {
             ));
         }
         for path in own.iter().filter(|path| **path != lock_file) {
-            delete(path)?;
+            delete_while_closing(path).await?;
         }
         delete(&lock_file)
     }
@@ -272,6 +272,22 @@ impl Member {
 /// The member's records outside the master's directory.
 pub(super) fn records(store: &StoreConfig) -> Vec<PathBuf> {
     crate::roles::store::record(store, None).files
+}
+
+/// An exiting member may release its lock before RocksDB has closed, which can still create a file.
+async fn delete_while_closing(path: &Path) -> Result<()> {
+    let deadline = Instant::now() + EXIT_TIMEOUT;
+    let has_new_file = |error: &std::io::Error| error.kind() == ErrorKind::DirectoryNotEmpty;
+    loop {
+        match delete(path) {
+            Err(error)
+                if error.downcast_ref().is_some_and(has_new_file) && Instant::now() < deadline =>
+            {
+                sleep(POLL_INTERVAL).await
+            }
+            result => return result,
+        }
+    }
 }
 
 /// The leader gives each voter about a second to respond, so it takes a busy one for dead.
