@@ -6,7 +6,7 @@
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bench::http::{Connection, Request, insist};
 use bench::webhook::Webhook;
 use serde_json::json;
@@ -46,20 +46,7 @@ pub(crate) async fn measure(
     for (route, node) in ROUTES.into_iter().zip([Some(machine.name), None]) {
         register(api, route, node, address, &webhook).await?;
     }
-    let dials = async || {
-        metric(
-            api,
-            "trireme_tunnel_dials_total",
-            r#"route="tunnel",result="success""#,
-        )
-        .await
-    };
-    let dials_before = dials().await?;
-    testbed.step("warm up", write(api, WARM_UP_CALLS)).await?;
-    ensure!(
-        dials().await? > dials_before,
-        "the webhook was not called through the tunnel"
-    );
+    let api = testbed.step("warm up", master_with_tunnel(testbed)).await?;
 
     let (before, calls) = (call_seconds(api).await?, options.calls);
     let mut writes = testbed.step("write", write(api, calls)).await?;
@@ -79,6 +66,25 @@ pub(crate) async fn measure(
         Aim::None,
     );
     Ok(())
+}
+
+/// A local cluster's node has a tunnel to one master only, through which the others relay.
+async fn master_with_tunnel(testbed: &Testbed) -> Result<&Connection> {
+    for api in &testbed.connections {
+        let dials = || {
+            metric(
+                api,
+                "trireme_tunnel_dials_total",
+                r#"route="tunnel",result="success""#,
+            )
+        };
+        let before = dials().await?;
+        write(api, WARM_UP_CALLS).await?;
+        if dials().await? > before {
+            return Ok(api);
+        }
+    }
+    bail!("the webhook was not called through the tunnel")
 }
 
 async fn register(
