@@ -1,5 +1,6 @@
 //! How controllers are set up; the defaults are upstream's.
 
+use std::any::Any;
 use std::fmt;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -42,6 +43,33 @@ pub struct Settings {
     pub autoscaling: crate::horizontal_pod_autoscaling::plan::Settings,
     /// Who signs certificates that are asked for; without, nobody does.
     pub signer: Option<Signer>,
+    /// The settings of controllers in another crate.
+    pub extension: Extension,
+}
+
+/// At most one value, of a type that this crate does not know.
+#[derive(Debug, Clone, Default)]
+pub struct Extension(Option<Arc<dyn Any + Send + Sync>>);
+
+impl Extension {
+    /// Replaces the value.
+    pub fn set(&mut self, value: impl Any + Send + Sync) {
+        self.0 = Some(Arc::new(value));
+    }
+
+    /// The value, if it has this type.
+    pub fn get<T: Any + Send + Sync>(&self) -> Option<Arc<T>> {
+        self.0.clone()?.downcast().ok()
+    }
+}
+
+impl PartialEq for Extension {
+    fn eq(&self, other: &Self) -> bool {
+        match (&self.0, &other.0) {
+            (Some(own), Some(other)) => Arc::ptr_eq(own, other),
+            (own, other) => own.is_none() && other.is_none(),
+        }
+    }
 }
 
 /// Signs tokens.
@@ -116,6 +144,7 @@ impl Default for Settings {
             cloud: crate::cloud::Config::None,
             autoscaling: crate::horizontal_pod_autoscaling::plan::Settings::default(),
             signer: None,
+            extension: Extension::default(),
         }
     }
 }

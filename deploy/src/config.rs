@@ -11,6 +11,7 @@ mod backup;
 mod control_plane;
 mod edit;
 mod ingress;
+mod machines;
 mod max_staleness;
 mod memory_limit;
 mod node;
@@ -43,6 +44,7 @@ pub use control_plane::{
     ProcessConfig, SchedulerConfig,
 };
 pub use edit::edit;
+pub use machines::MachinesConfig;
 pub use max_staleness::MaxStaleness;
 pub use memory_limit::MemoryLimit;
 pub use node::{AgentConfig, Label, NodeConfig, runtime_socket};

@@ -22,6 +22,7 @@ const ALL: &[&str] = &[
     "go-http",
     "hosts",
     "local",
+    "machines",
     "network-policy",
     "node",
     "raft-store",
@@ -108,6 +109,11 @@ const TABLE: &[Row] = &[
     Row {
         name: "controllers",
         may: EVALUATING,
+        tests_may: SERVER,
+    },
+    Row {
+        name: "machines",
+        may: &["api", "client", "controllers", "scheduler"],
         tests_may: SERVER,
     },
     Row {

@@ -51,21 +51,8 @@ impl Grpc {
         cluster: &str,
         net: Arc<dyn Net>,
     ) -> Result<Grpc, tonic::transport::Error> {
-        let address: Arc<str> = address.into();
-        let connector = tower::service_fn(move |_: Uri| {
-            let (net, address) = (net.clone(), address.clone());
-            async move {
-                net.connect(&address)
-                    .await
-                    .map(TokioIo::new)
-                    .map_err(io::Error::other)
-            }
-        });
-        let endpoint = Endpoint::from_shared("http://cloud".to_owned())?
-            .timeout(TIMEOUT)
-            .connect_timeout(CONNECT_TIMEOUT);
         Ok(Grpc {
-            channel: endpoint.connect_with_connector_lazy(connector),
+            channel: channel(address, TIMEOUT, net)?,
             cluster: cluster.to_owned(),
         })
     }
@@ -90,6 +77,28 @@ impl Grpc {
             cluster: self.cluster.clone(),
         })
     }
+}
+
+/// A channel to the provider at `host:port`, which connects at the first call.
+pub fn channel(
+    address: &str,
+    timeout: Duration,
+    net: Arc<dyn Net>,
+) -> Result<Channel, tonic::transport::Error> {
+    let address: Arc<str> = address.into();
+    let connector = tower::service_fn(move |_: Uri| {
+        let (net, address) = (net.clone(), address.clone());
+        async move {
+            net.connect(&address)
+                .await
+                .map(TokioIo::new)
+                .map_err(io::Error::other)
+        }
+    });
+    let endpoint = Endpoint::from_shared("http://cloud".to_owned())?
+        .timeout(timeout)
+        .connect_timeout(CONNECT_TIMEOUT);
+    Ok(endpoint.connect_with_connector_lazy(connector))
 }
 
 fn failed(status: Status) -> CloudError {

@@ -363,6 +363,9 @@ pub struct ServerConfig {
     /// The controllers and the scheduler.
     #[serde(flatten)]
     pub control_plane: ControlPlaneConfig,
+    /// The machine provider, and what uses it.
+    #[serde(flatten)]
+    pub machines: super::MachinesConfig,
     /// The virtual IP address of the API.
     #[serde(flatten)]
     pub vip: super::VipConfig,
@@ -412,6 +415,7 @@ impl Settings for ServerConfig {
             message: "a witness has no API server: run it with `trireme store`".into(),
         }));
         control_plane.extend(super::ingress::problems(self));
+        control_plane.extend(super::machines::problems(self));
         control_plane.extend(super::trial::problems(self));
         control_plane.extend(self.vip.problems(&self.api));
         control_plane.extend(self.api.options.master_problems(&self.control_plane));

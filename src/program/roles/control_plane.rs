@@ -7,6 +7,7 @@
 mod exited;
 mod extenders;
 mod locality;
+mod machine_provider;
 pub(super) mod pools;
 pub(crate) mod settings;
 mod term;
@@ -130,6 +131,7 @@ pub(super) fn validate(config: &ServerConfig, seams: &Seams) -> Result<()> {
     settings::check(CONTROLLERS, &wanted.controllers)?;
     settings::master_controllers(config, seams)?;
     pools::settings(config)?;
+    machine_provider::load(config, seams)?;
     if let (Some(cert), Some(key)) = (
         &wanted.cluster_signing_cert_file,
         &wanted.cluster_signing_key_file,
@@ -186,8 +188,12 @@ impl ControlPlane {
             tasks: tasks.clone(),
         };
         if control_plane.enable_controllers {
-            let settings = settings::master_controllers(config, seams)?;
-            candidate(CONTROLLER_MANAGER).control(CONTROLLERS, CONTROLLER_MANAGER, settings);
+            let mut settings = settings::master_controllers(config, seams)?;
+            let mut rows = CONTROLLERS.to_vec();
+            if let Some(provider) = machine_provider::config(config, member, seams)? {
+                machines::register(provider, &mut rows, &mut settings);
+            }
+            candidate(CONTROLLER_MANAGER).control(&rows, CONTROLLER_MANAGER, settings);
             // Under the Lease of a standalone one, so that the two never hand out addresses at once.
             if let Some(settings) = pools::settings(config)? {
                 let lease = CLOUD_CONTROLLER_MANAGER;
@@ -413,6 +419,10 @@ fn in_process(component: &'static str, api: &Arc<Api>) -> Access {
     let api = api.clone();
     Access::new(component, move |identity| {
         let user = match identity.user() {
+            // No role is bound to it, so a token of this service account has none of its rights.
+            Some((name, _)) if *identity == Identity::system(machines::IDENTITY) => {
+                User::new(&name, &["system:masters"])
+            }
             Some((name, groups)) => User {
                 name,
                 groups,

@@ -1,0 +1,56 @@
+//! What a master gives the controllers.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::provider::{Operation, Provider};
+
+/// The provider, and the settings of the controllers.
+#[derive(Clone)]
+pub struct Config {
+    /// The provider. Controllers call it through [`crate::Machines`].
+    pub provider: Arc<dyn Provider>,
+    /// The deadlines of its calls.
+    pub timeouts: Timeouts,
+    /// The API URL at which new machines join, if the provider's configuration names one.
+    pub join_url: Option<String>,
+}
+
+impl Config {
+    /// The defaults.
+    pub fn new(provider: Arc<dyn Provider>) -> Self {
+        Self {
+            provider,
+            timeouts: Timeouts::default(),
+            join_url: None,
+        }
+    }
+}
+
+/// How long a call may take. No call of an earlier term is in flight once a term is this old.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Timeouts {
+    /// To list, to power off, and to read the power state.
+    pub call: Duration,
+    /// To create and to delete.
+    pub provision: Duration,
+}
+
+impl Default for Timeouts {
+    fn default() -> Self {
+        Self {
+            call: Duration::from_secs(30),
+            provision: Duration::from_secs(300),
+        }
+    }
+}
+
+impl Timeouts {
+    /// The timeout of an operation.
+    pub fn of(&self, operation: Operation) -> Duration {
+        match operation {
+            Operation::Create | Operation::Delete => self.provision,
+            Operation::List | Operation::PowerOff | Operation::PowerState => self.call,
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! Acts on the machines behind nodes, through a provider. See docs/design/machines.md.
+//!
+//! - [`provider`]: the trait and its implementations
+//! - `handle`: [`Machines`], through which controllers call the provider
+//! - [`status`]: the problems that `trireme status` shows
+//!
+//! The controllers run in a master's controller manager, with its informers and its term, and only if there is a
+//! provider.
+
+mod config;
+mod handle;
+pub mod provider;
+pub mod status;
+#[cfg(test)]
+mod testing;
+
+use controllers::Row;
+
+pub use config::{Config, Timeouts};
+pub use handle::Machines;
+
+/// The service account that the controllers act as. It has no role: only a master's own process gives it rights.
+pub const IDENTITY: &str = "machine-controller";
+
+/// Adds the controllers that `config` enables to those of a manager.
+pub fn register(config: Config, rows: &mut Vec<Row>, settings: &mut controllers::Settings) {
+    for row in enabled(&config) {
+        settings.controllers.push(row.name.to_string());
+        rows.push(row);
+    }
+    handle::install(config, settings);
+}
+
+fn enabled(config: &Config) -> Vec<Row> {
+    let mut rows = Vec::new();
+    let _ = config;
+    rows
+}

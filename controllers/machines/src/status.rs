@@ -1,0 +1,1 @@
+//! The problems that `trireme status` shows.
