@@ -325,6 +325,15 @@ impl Asked<'_> {
             let answer = policy_stream::answer(api, self.peer, &wanted, query, audit, deadline);
             return Box::pin(answer).await;
         }
+        if let Some(handler) = api.upgrade_handler(&parts.method, &info.path, wanted.user) {
+            let body = match parts.method {
+                Method::GET => Vec::new(),
+                _ => read(arrival.body, deadline).await?,
+            };
+            let response = timeout_at(deadline, handler.respond(wanted.user, &info.path, &body)).await;
+            let response = response.map_err(|_| failure::of_deadline())??;
+            return Ok(respond::raw(200, "application/octet-stream", response));
+        }
         require(api, &wanted, trail).await?;
         let user = wanted.user;
         if let Some(backend) = aggregated::route(api, info, deadline).await? {

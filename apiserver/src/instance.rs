@@ -4,6 +4,7 @@ mod joining;
 mod local_member;
 pub(crate) mod peers;
 pub(crate) mod tunnel_directory;
+mod upgrading;
 
 use std::net::IpAddr;
 use std::ops::Deref;
@@ -12,6 +13,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 
 pub use self::joining::{JOIN_PATH, JoinHandler};
 pub use self::local_member::LocalMember;
+pub use self::upgrading::{UPGRADE_PATH, UpgradeHandler};
 use crate::aggregation::Aggregator;
 use crate::allocation::Allocator;
 use crate::audit::Auditor;
@@ -54,6 +56,8 @@ pub struct Api {
     pub member: OnceLock<Arc<dyn LocalMember>>,
     /// Set by a master that admits others.
     pub join: OnceLock<Box<dyn JoinHandler>>,
+    /// Set by a master that takes part in upgrades.
+    pub upgrade: OnceLock<Box<dyn UpgradeHandler>>,
     /// The cluster's API servers.
     pub(crate) peers: Mutex<peers::Peers>,
     /// What was built.

@@ -227,6 +227,7 @@ impl Api {
             is_bootstrap_stuck: AtomicBool::new(false),
             member: std::sync::OnceLock::new(),
             join: std::sync::OnceLock::new(),
+            upgrade: std::sync::OnceLock::new(),
             placement: std::sync::OnceLock::new(),
             peers: std::sync::Mutex::default(),
             authenticator: Authenticator::new(parts.authentication, &lookup, seams),
