@@ -330,7 +330,8 @@ impl Asked<'_> {
                 Method::GET => Vec::new(),
                 _ => read(arrival.body, deadline).await?,
             };
-            let response = timeout_at(deadline, handler.respond(wanted.user, &info.path, &body)).await;
+            let response =
+                timeout_at(deadline, handler.respond(wanted.user, &info.path, &body)).await;
             let response = response.map_err(|_| failure::of_deadline())??;
             return Ok(respond::raw(200, "application/octet-stream", response));
         }

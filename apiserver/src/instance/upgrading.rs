@@ -19,8 +19,14 @@ pub trait UpgradeHandler: Send + Sync {
 
 impl Api {
     /// The handler, if this request is for it. Only a node may send a body.
-    pub(crate) fn upgrade_handler(&self, method: &Method, path: &str, user: &User) -> Option<&dyn UpgradeHandler> {
-        let is_served = path.starts_with(UPGRADE_PATH) && (*method == Method::GET || user.node_name().is_some());
+    pub(crate) fn upgrade_handler(
+        &self,
+        method: &Method,
+        path: &str,
+        user: &User,
+    ) -> Option<&dyn UpgradeHandler> {
+        let is_served = path.starts_with(UPGRADE_PATH)
+            && (*method == Method::GET || user.node_name().is_some());
         let handler = self.upgrade.get().filter(|_| is_served)?;
         Some(handler.as_ref())
     }
