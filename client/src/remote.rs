@@ -12,7 +12,7 @@
 //! - `failover`: one request at one server after the other
 //! - [`link`]: connections to one server
 //! - [`masters`]: which servers there are, for those who run for long
-//! - `nearest`: those who run for long prefer near servers
+//! - `nearest`: those who run for long prefer near servers, and return to theirs after a failure
 //! - [`service_account`]: requests in the names of service accounts
 //! - [`shown`]: certificates as servers show them
 //! - `upgrade`: requests that switch protocols
@@ -46,6 +46,7 @@ pub use config::{Config, ConfigError, Source};
 use config::{Credentials, TlsParts};
 use exec::Plugin;
 use link::{Link, Streamed};
+use nearest::Ranking;
 use proxy::Proxy;
 use service_account::{AsServiceAccount, Tokens};
 
@@ -78,6 +79,7 @@ pub struct Remote {
 
 struct Inner {
     ring: Mutex<Ring>,
+    ranking: Ranking,
     credentials: Credentials,
     plugin: Option<Plugin>,
     proxy: Option<Proxy>,
@@ -102,12 +104,17 @@ impl Remote {
     ///
     /// If the configuration makes no sense, or files that it names cannot be read.
     pub fn new(config: &Config, seams: &Seams, tasks: &Tasks) -> Result<Self, ConfigError> {
+        Self::ranked(config, Ranking::new(&*seams.rng), seams, tasks)
+    }
+
+    fn ranked(config: &Config, ranking: Ranking, seams: &Seams, tasks: &Tasks) -> Result<Self, ConfigError> {
         let tls = TlsParts::new(config, seams);
         // What is wrong with certificates is told now, not at the first request.
         tls.connector()?;
         let remote = Self {
             inner: Arc::new(Inner {
                 ring: Mutex::default(),
+ranking,
                 credentials: Credentials::new(config, seams)?,
                 plugin: Plugin::of(config, seams)?,
                 proxy: config.proxy_url.as_deref().map(Proxy::parse).transpose()?,
@@ -135,7 +142,7 @@ impl Remote {
         let before = std::mem::take(&mut ring.servers);
         let current = before.get(ring.current).map(|link| link.authority());
         // Clients spread over all servers, and so do those of a server that fails.
-        inner.shuffle(&mut authorities);
+        authorities.sort_by_key(|server| inner.ranking.of(server));
         let kept = authorities.iter().position(|one| Some(one) == current);
         ring.current = kept.unwrap_or_default();
         let link = |authority: Authority| {
@@ -178,7 +185,7 @@ impl Remote {
         tasks: &Tasks,
     ) -> Result<(Access, watch::Receiver<Vec<String>>), ConfigError> {
         let own = Self::new(config, seams, tasks)?;
-        let nobody = Self::new(&config.without_credentials(), seams, tasks)?;
+        let nobody = Self::ranked(&config.without_credentials(), own.inner.ranking, seams, tasks)?;
         let access = Self::access_by(agent, own.clone(), nobody.clone());
         let client = access.client(&Identity::Component, None);
         let known = config.servers.clone();
@@ -269,13 +276,6 @@ impl Inner {
             seams,
             tasks,
         )
-    }
-
-    fn shuffle<T>(&self, all: &mut [T]) {
-        for last in (1..all.len()).rev() {
-            let any = self.seams.rng.below(last as u64 + 1);
-            all.swap(last, usize::try_from(any).unwrap_or(last));
-        }
     }
 
     /// The server that requests go to, and how many there are.

@@ -312,7 +312,7 @@ impl HttpBody for Streamed {
             && released.as_mut().poll(cx).is_ready()
         {
             self.released = None;
-            return Poll::Ready(Some(Err("the client moved to a nearer API server".into())));
+            return Poll::Ready(Some(Err("the client moved to another API server".into())));
         }
         frame.map_err(Into::into)
     }

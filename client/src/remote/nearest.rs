@@ -1,10 +1,11 @@
 //! Keeps a long-running client at the nearest API server that is ready.
 //!
-//! Servers are ordered by measured round-trip time, so a failover goes to the next nearest. The client returns to a
-//! nearer server once that has been ready for a random time, and its watches resume there. A client whose server is
-//! near sends no further probes.
+//! Servers are ordered by measured round-trip time, and equals by rendezvous hashing, so a failover goes to the next
+//! nearest and clients spread evenly. The client returns to a preferred server once that has been ready for a random
+//! time, and its watches resume there. A client at its first choice sends no further probes, if that is near.
 
 use std::collections::HashMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use super::{Inner, Remote, Ring};
 const EQUAL: Duration = Duration::from_millis(5);
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_secs(8);
-/// A nearer server must be ready for a time in this range, so that clients neither flap nor return all at once.
+/// A preferred server must be ready for a time in this range, so that clients neither flap nor return all at once.
 const HOLD_SECONDS: (u64, u64) = (30, 90);
 /// Distances are measured anew after this many rounds, about an hour: routes change.
 const ROUNDS_MAX: u32 = 450;
@@ -30,7 +31,25 @@ const ROUNDS_MAX: u32 = 450;
 const PINGS: usize = 4;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Moves the transports between their servers until the tasks end. They have the same servers.
+/// One client's random order of all possible servers. A server that joins or returns is the first choice of an equal
+/// share of the clients, and no other client moves.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Ranking(u64);
+
+impl Ranking {
+    pub(super) fn new(rng: &dyn Rng) -> Self {
+        Self(rng.next_u64())
+    }
+
+    /// Lower is preferred.
+    pub(super) fn of(self, server: &Authority) -> u64 {
+        let mut hasher = DefaultHasher::new();
+        (self.0, server).hash(&mut hasher);
+        hasher.finish()
+    }
+}
+
+/// Moves the transports between their servers until the tasks end. They have the same servers and ranking.
 pub(super) fn follow(transports: [Remote; 2], tasks: &Tasks) {
     tasks.supervise("nearest master", move |run| {
         run.token()
@@ -40,15 +59,16 @@ pub(super) fn follow(transports: [Remote; 2], tasks: &Tasks) {
 
 async fn select(transports: [Remote; 2]) {
     let inner = &*transports[0].inner;
-    let mut survey = Survey::default();
+    let mut survey = Survey::new(inner.ranking);
     loop {
         let servers = inner.ring().authorities();
         if servers.len() > 1 {
-            let current = transports.each_ref().map(|one| {
+            let [own, other] = transports.each_ref().map(|one| {
                 let ring = one.inner.ring();
-                survey.distance(ring.servers[ring.current].authority())
+                ring.servers[ring.current].authority().clone()
             });
-            let targets = survey.targets(servers, current[0].max(current[1]));
+            let worse = std::cmp::max_by_key(&own, &other, |server| survey.preference(server));
+            let targets = survey.targets(servers, worse);
             let probes = targets.into_iter().map(|server| async move {
                 let probe = probe(inner, &server).await?;
                 Some((server, probe))
@@ -64,7 +84,11 @@ async fn select(transports: [Remote; 2]) {
             }
             if let Some(server) = &moved[0] {
                 let round_trip = survey.distance(server);
-                tracing::info!(%server, ?round_trip, "moved to a nearer API server");
+                if is_nearer(round_trip, survey.distance(&own)) {
+                    tracing::info!(%server, ?round_trip, "moved to a nearer API server");
+                } else {
+                    tracing::info!(%server, "moved to another API server to spread the load");
+                }
             }
         }
         sleep(inner.seams.rng.jitter(INTERVAL)).await;
@@ -109,6 +133,7 @@ async fn get(inner: &Inner, link: &Link, path: &str) -> Option<bool> {
 /// The measurements so far.
 #[derive(Default)]
 struct Survey {
+    ranking: Ranking,
     rounds: u32,
     /// The shortest round trip seen.
     distances: HashMap<Authority, Duration>,
@@ -117,19 +142,35 @@ struct Survey {
 }
 
 impl Survey {
+    fn new(ranking: Ranking) -> Self {
+        Self { ranking, ..Self::default() }
+    }
+
     /// Unknown counts as farthest.
     fn distance(&self, server: &Authority) -> Duration {
         self.distances.get(server).copied().unwrap_or(Duration::MAX)
     }
 
-    /// The servers to probe, for a client at the distance `current` from its own.
-    fn targets(&self, mut servers: Vec<Authority>, current: Duration) -> Vec<Authority> {
-        let is_far = current > EQUAL;
+    /// The server's tier of distance and its rank. Lower is preferred.
+    fn preference(&self, server: &Authority) -> (usize, u64) {
+        let mut tiers: Vec<Duration> = self.distances.values().copied().collect();
+        tiers.sort_unstable();
+        tiers.dedup_by(|next, first| !is_nearer(*first, *next));
+        let tier = match self.distances.get(server) {
+            Some(distance) => tiers.partition_point(|first| first <= distance),
+            None => usize::MAX,
+        };
+        (tier, self.ranking.of(server))
+    }
+
+    /// The servers to probe, for a client of the server `current`.
+    fn targets(&self, mut servers: Vec<Authority>, current: &Authority) -> Vec<Authority> {
+        let is_far = self.distance(current) > EQUAL;
         // A busy machine inflates measurements, so a client that seems far repeats them, with backoff.
         let probes_all = self.is_due() || is_far && self.rounds.is_power_of_two();
         servers.retain(|server| match self.distances.get(server) {
-            Some(distance) => probes_all || is_nearer(*distance, current),
-            None => probes_all || is_far,
+            Some(_) => probes_all || self.preference(server) < self.preference(current),
+            None => probes_all || is_far || self.ranking.of(server) < self.ranking.of(current),
         });
         servers
     }
@@ -160,7 +201,7 @@ impl Survey {
         self.rounds = self.rounds.wrapping_add(1);
     }
 
-    /// Sorts the servers by distance, and returns the index of the one to use. Equals keep their cyclic order.
+    /// Sorts the servers by preference, and returns the index of the one to use.
     fn choose<T>(
         &self,
         servers: &mut [T],
@@ -168,18 +209,10 @@ impl Survey {
         now: Instant,
         authority: impl Fn(&T) -> &Authority,
     ) -> usize {
-        servers.rotate_left(current);
-        let own = authority(&servers[0]).clone();
-        let mut tiers: Vec<Duration> = self.distances.values().copied().collect();
-        tiers.sort_unstable();
-        tiers.dedup_by(|next, first| !is_nearer(*first, *next));
-        servers.sort_by_key(|server| match self.distances.get(authority(server)) {
-            Some(distance) => tiers.partition_point(|first| first <= distance),
-            None => usize::MAX,
-        });
+        let own = authority(&servers[current]).clone();
+        servers.sort_by_cached_key(|server| self.preference(authority(server)));
         let chosen = servers.iter().map(authority).position(|server| {
-            let is_eligible = self.eligible_at.get(server).is_some_and(|at| *at <= now);
-            *server == own || is_eligible && is_nearer(self.distance(server), self.distance(&own))
+            *server == own || self.eligible_at.get(server).is_some_and(|at| *at <= now)
         });
         chosen.unwrap_or_default()
     }
@@ -204,12 +237,13 @@ impl Ring {
         });
         let chosen = &self.servers[self.current];
         let distance = survey.distance(chosen.authority());
-        for link in &self.servers {
-            if is_nearer(distance, survey.distance(link.authority())) {
+        let has_moved = !Arc::ptr_eq(chosen, &before);
+        for link in self.servers.iter().filter(|link| !Arc::ptr_eq(link, chosen)) {
+            if has_moved || is_nearer(distance, survey.distance(link.authority())) {
                 link.release();
             }
         }
-        if Arc::ptr_eq(chosen, &before) {
+        if !has_moved {
             return None;
         }
         // Drops the connections that broke when the client left, which would make the next request leave again.
@@ -248,7 +282,7 @@ mod tests {
 
         /// Runs a round, and returns the number of probes.
         fn round(&mut self, unready: &[&str]) -> usize {
-            let current = self.survey.distance(&self.servers[self.current]);
+            let current = &self.servers[self.current];
             let targets = self.survey.targets(self.servers.clone(), current);
             let probes = targets.iter().map(|server| {
                 let probe = Probe {
@@ -267,20 +301,40 @@ mod tests {
 
     #[test]
     fn the_nearest_server_comes_first_and_the_next_nearest_second() {
-        let mut client = Client::new(&["100", "30", "3", "1"]);
+        let mut client = Client::new(&["100", "30", "9", "1"]);
         assert_eq!(client.round(&[]), 4);
-        assert_eq!(client.at(), "3");
-        assert_eq!(client.servers, ["3", "1", "30", "100"]);
+        assert_eq!(client.at(), "1");
+        assert_eq!(client.servers, ["1", "9", "30", "100"]);
         assert_eq!(client.round(&[]), 0);
     }
 
     #[test]
-    fn equals_keep_their_clients() {
-        let mut client = Client::new(&["1", "4", "2"]);
-        client.current = 1;
-        client.round(&[]);
-        assert_eq!(client.at(), "4");
-        assert_eq!(client.servers, ["4", "2", "1"]);
+    fn an_equal_that_returns_or_joins_gets_its_share_and_no_other_client_moves() {
+        let (mut returned, mut joined) = (0, 0);
+        for seed in 0..600 {
+            let mut client = Client::new(&["1", "2", "3"]);
+            client.survey = Survey::new(Ranking(seed));
+            client.round(&[]);
+            let first = client.at().to_owned();
+            let settle = |client: &mut Client| assert!((0..20).any(|_| client.round(&[]) == 0));
+            settle(&mut client);
+            if first == "3" {
+                client.current += 1;
+                client.round(&["3"]);
+                client.round(&[]);
+                assert_ne!(client.at(), "3", "it waits before it returns");
+                returned += 1;
+            }
+            settle(&mut client);
+            assert_eq!(client.at(), first);
+
+            client.servers.push("4".parse().unwrap());
+            settle(&mut client);
+            assert!([&*first, "4"].contains(&client.at()));
+            joined += usize::from(client.at() == "4");
+        }
+        assert!((150..250).contains(&returned), "{returned}");
+        assert!((100..200).contains(&joined), "{joined}");
     }
 
     #[test]
