@@ -4,6 +4,8 @@
 //! under way is finished within [`DRAIN_GRACE`]. A server that is cut off from the store sends its clients
 //! away in the same manner.
 
+mod rebalance;
+
 use std::convert::Infallible;
 use std::io;
 use std::net::SocketAddr;
@@ -22,6 +24,7 @@ use seams::{BoxedStream, Listener, Stream, Tasks, corked};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 
+use self::rebalance::Rebalance;
 use crate::handler;
 use crate::instance::Api;
 use crate::request::Peer;
@@ -118,10 +121,14 @@ async fn requests(stream: impl Stream + 'static, peer: Arc<Peer>, api: Arc<Api>)
     let scope = api.storage.quorum.scope();
     let is_http2 = Arc::new(AtomicBool::new(false));
     let saw_http2 = is_http2.clone();
+    let rebalance = Rebalance::new(&api);
     let service = service_fn(move |request: hyper::Request<Incoming>| {
         let (api, peer) = (api.clone(), peer.clone());
         let is_http1 = request.version() < Version::HTTP_2;
         saw_http2.store(!is_http1, Ordering::Relaxed);
+        if !is_http1 && rebalance.is_some_and(|it| it.should_reconnect(&api, request.uri())) {
+            peer.leave.notify_one();
+        }
         // In a box, because it is large: HTTP/2 would keep its room for as long as the answer lasts, as that to a watch.
         let handled = async move {
             let mut reply = handler::handle(&api, &peer, request).await;

@@ -107,14 +107,19 @@ impl Remote {
         Self::ranked(config, Ranking::new(&*seams.rng), seams, tasks)
     }
 
-    fn ranked(config: &Config, ranking: Ranking, seams: &Seams, tasks: &Tasks) -> Result<Self, ConfigError> {
+    fn ranked(
+        config: &Config,
+        ranking: Ranking,
+        seams: &Seams,
+        tasks: &Tasks,
+    ) -> Result<Self, ConfigError> {
         let tls = TlsParts::new(config, seams);
         // What is wrong with certificates is told now, not at the first request.
         tls.connector()?;
         let remote = Self {
             inner: Arc::new(Inner {
                 ring: Mutex::default(),
-ranking,
+                ranking,
                 credentials: Credentials::new(config, seams)?,
                 plugin: Plugin::of(config, seams)?,
                 proxy: config.proxy_url.as_deref().map(Proxy::parse).transpose()?,
@@ -185,7 +190,12 @@ ranking,
         tasks: &Tasks,
     ) -> Result<(Access, watch::Receiver<Vec<String>>), ConfigError> {
         let own = Self::new(config, seams, tasks)?;
-        let nobody = Self::ranked(&config.without_credentials(), own.inner.ranking, seams, tasks)?;
+        let nobody = Self::ranked(
+            &config.without_credentials(),
+            own.inner.ranking,
+            seams,
+            tasks,
+        )?;
         let access = Self::access_by(agent, own.clone(), nobody.clone());
         let client = access.client(&Identity::Component, None);
         let known = config.servers.clone();

@@ -43,6 +43,8 @@ pub(crate) struct Peers {
     servers: BTreeMap<String, Peer>,
     /// When the latest probe found a healthy server of a release that publishes no faults.
     pub(crate) older_healthy_at: Option<Instant>,
+    /// When a server last joined or restarted.
+    pub(crate) last_arrival: Option<Instant>,
     /// Since when this server's check of the store has failed.
     store_failing_since: Option<Instant>,
 }
@@ -50,20 +52,31 @@ pub(crate) struct Peers {
 struct Peer {
     revision: u64,
     since: Instant,
+    /// Changes when the server restarts. Older releases leave it empty.
+    acquire_time: String,
     faults: Option<Faults>,
 }
 
 impl Peers {
     pub(crate) fn observe(&mut self, leases: &[(u64, Doc)], now: Instant) {
         let mut before = std::mem::take(&mut self.servers);
+        let knows_others = !before.is_empty() && leases.len() > 1;
         for (revision, lease) in leases {
             let name = metadata::text(lease, "name");
+            let acquire_time = lease.root().text(&["spec", "acquireTime"]);
+            let is_new = before
+                .get(name)
+                .is_none_or(|peer| peer.acquire_time != acquire_time);
+            if knows_others && is_new {
+                self.last_arrival = Some(now);
+            }
             let known = before
                 .remove(name)
                 .filter(|peer| peer.revision >= *revision);
             let peer = known.unwrap_or_else(|| Peer {
                 revision: *revision,
                 since: now,
+                acquire_time: acquire_time.into(),
                 faults: serde_json::from_str(lease.root().text(&[
                     "metadata",
                     "annotations",
@@ -146,6 +159,32 @@ mod tests {
         peers.observe(&leases, now + age);
         (current != SLOW_STORE || peers.is_store_slow("0", false, now + age))
             && peers.should_serve("0", &faults(current), now + age)
+    }
+
+    #[test]
+    fn a_new_or_restarted_server_is_an_arrival_and_a_renewal_is_not() {
+        let (mut peers, now) = (Peers::default(), Instant::now());
+        let steps = [
+            ("aa", false),
+            ("aa", false),
+            ("ab", true),
+            ("a", false),
+            ("ab", true),
+        ];
+        for (revision, (starts, has_arrived)) in (1..).zip(steps) {
+            let leases = starts.char_indices().map(|(at, start)| {
+                let mut lease = Doc::new();
+                lease.set_path(&["metadata", "name"], &format!("{PREFIX}{at}"));
+                lease.set_path(&["spec", "acquireTime"], &start.to_string());
+                (revision, lease)
+            });
+            peers.observe(&Vec::from_iter(leases), now);
+            assert_eq!(
+                peers.last_arrival.take().is_some(),
+                has_arrived,
+                "{revision}"
+            );
+        }
     }
 
     #[test]

@@ -143,7 +143,10 @@ struct Survey {
 
 impl Survey {
     fn new(ranking: Ranking) -> Self {
-        Self { ranking, ..Self::default() }
+        Self {
+            ranking,
+            ..Self::default()
+        }
     }
 
     /// Unknown counts as farthest.
@@ -238,7 +241,11 @@ impl Ring {
         let chosen = &self.servers[self.current];
         let distance = survey.distance(chosen.authority());
         let has_moved = !Arc::ptr_eq(chosen, &before);
-        for link in self.servers.iter().filter(|link| !Arc::ptr_eq(link, chosen)) {
+        for link in self
+            .servers
+            .iter()
+            .filter(|link| !Arc::ptr_eq(link, chosen))
+        {
             if has_moved || is_nearer(distance, survey.distance(link.authority())) {
                 link.release();
             }

@@ -60,13 +60,15 @@ pub(super) fn keep(api: &Arc<Api>, namespaces_exist: Arc<Notify>) {
 
 async fn run(api: Arc<Api>, namespaces_exist: Arc<Notify>, tasks: seams::Tasks) {
     let (resolved, mut endpoint) = watch::channel(api.addresses.default.parse::<SocketAddr>().ok());
+    let acquired = api.moment().text(Precision::Micros);
     let kept = async {
         let (mut latency, mut is_woken) = (Duration::ZERO, false);
         loop {
             let started = Instant::now();
             let next = started + api.seams.clock.until_tick(INTERVAL);
             let address = *endpoint.borrow_and_update();
-            let mut outcome = renew(&api, address, &reported_faults(&api, latency)).await;
+            let mut outcome =
+                renew(&api, address, &acquired, &reported_faults(&api, latency)).await;
             latency = started.elapsed();
             if outcome.is_ok() {
                 outcome = reconcile(&api, address).await;
@@ -185,7 +187,12 @@ fn zone_of(servers: &Servers, ip: IpAddr) -> Option<&str> {
     zones.all(|zone| zone == first).then_some(first.as_str())
 }
 
-async fn renew(api: &Arc<Api>, endpoint: Option<SocketAddr>, faults: &Faults) -> Outcome<()> {
+async fn renew(
+    api: &Arc<Api>,
+    endpoint: Option<SocketAddr>,
+    acquired: &str,
+    faults: &Faults,
+) -> Outcome<()> {
     let name = format!("{PREFIX}{}", api.name);
     let live = api
         .objects()
@@ -211,6 +218,7 @@ async fn renew(api: &Arc<Api>, endpoint: Option<SocketAddr>, faults: &Faults) ->
     annotate(&mut doc, VIRTUAL_IP, &virtual_ip.unwrap_or_default());
     annotate(&mut doc, FAULTS, &faults.unwrap_or_default());
     doc.set_path(&["spec", "holderIdentity"], &api.name);
+    doc.set_path(&["spec", "acquireTime"], acquired);
     let lifetime = i64::try_from(LIFETIME.as_secs()).unwrap_or_default();
     doc.set_path(&["spec", "leaseDurationSeconds"], lifetime);
     let now = api.moment().text(Precision::Micros);

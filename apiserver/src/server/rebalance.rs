@@ -1,0 +1,86 @@
+//! Asks the clients of a load balancer to reconnect, once each, after an API server has joined or restarted.
+//!
+//! `goaway-chance` alone moves busy clients, but a kubelet sends so few requests that it would stay for hours.
+
+use std::net::IpAddr;
+use std::time::Duration;
+
+use http::Uri;
+use seams::lock;
+use tokio::time::Instant;
+
+use crate::instance::Api;
+
+/// For the new server to become ready, and for balancers to notice that.
+const HOLD: Duration = Duration::from_secs(60);
+/// Reconnections are spread over this time after the hold.
+const WINDOW_MILLIS: u64 = 120_000;
+
+/// The schedule of one connection.
+#[derive(Clone, Copy)]
+pub(super) struct Rebalance {
+    connected: Instant,
+    /// From a server's arrival to this connection's turn.
+    delay: Duration,
+}
+
+impl Rebalance {
+    /// `None` with a `goaway-chance` of 0, which turns all rebalancing off.
+    pub(super) fn new(api: &Api) -> Option<Self> {
+        (api.goaway_chance > 0.0).then(|| Self {
+            connected: Instant::now(),
+            delay: HOLD + Duration::from_millis(api.seams.rng.below(WINDOW_MILLIS)),
+        })
+    }
+
+    /// Whether an HTTP/2 request for `uri` should get a GOAWAY.
+    pub(super) fn should_reconnect(self, api: &Api, uri: &Uri) -> bool {
+        let virtual_ip = api.placement.get().and_then(|it| it.virtual_ip);
+        may_be_balanced(uri, &api.addresses.default, virtual_ip)
+            && self.is_due(lock(&api.peers).last_arrival, Instant::now())
+    }
+
+    fn is_due(self, arrival: Option<Instant>, now: Instant) -> bool {
+        arrival.is_some_and(|at| self.connected < at + HOLD && now >= at + self.delay)
+    }
+}
+
+/// A client that names this server or the virtual IP would only come back, or chooses among the servers itself.
+fn may_be_balanced(uri: &Uri, advertised: &str, virtual_ip: Option<IpAddr>) -> bool {
+    uri.authority().is_some_and(|named| {
+        let host = named.host().trim_matches(['[', ']']);
+        named.as_str() != advertised && virtual_ip.is_none_or(|ip| host.parse() != Ok(ip))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_connection_waits_for_its_turn_and_its_successor_stays() {
+        let (arrival, delay) = (Instant::now(), HOLD * 2);
+        let [old, new] = [arrival, arrival + delay].map(|connected| Rebalance { connected, delay });
+        assert!(!old.is_due(None, arrival + delay));
+        assert!(!old.is_due(Some(arrival), arrival + HOLD));
+        assert!(old.is_due(Some(arrival), arrival + delay));
+        assert!(!new.is_due(Some(arrival), arrival + delay * 9));
+    }
+
+    #[test]
+    fn direct_clients_stay() {
+        for (uri, expected) in [
+            ("https://192.0.2.1:6443/api", false),
+            ("https://[2001:db8::9]:6443/api", false),
+            ("https://balancer.test:6443/api", true),
+            ("https://10.96.0.1/api", true),
+        ] {
+            let (uri, virtual_ip) = (Uri::from_static(uri), "2001:db8::9".parse().ok());
+            assert_eq!(
+                may_be_balanced(&uri, "192.0.2.1:6443", virtual_ip),
+                expected,
+                "{uri}"
+            );
+        }
+    }
+}
