@@ -13,7 +13,8 @@
 //!   [`silence`]: the hint about dead members.
 //! - [`impairment`]: why a member should not lead; [`watchdog`], [`self_test`] and [`clocks`]: how it finds out.
 //! - [`majority_clock`]: the time to use while the own clock is wrong.
-//! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership.
+//! - [`lessor`]: the leader's clock over leases; [`membership`]: changes of the membership;
+//!   [`spares`]: the swap of a voter and a learner.
 //! - [`upkeep`]: what a member does by itself: expiry, compaction, garbage, checkpoints, hashes;
 //!   [`space`]: room on the disk and within the quota; [`pause`]: a full disk;
 //!   [`probe`]: the speed of the disk.
@@ -51,6 +52,7 @@ mod replacement;
 mod self_test;
 mod silence;
 pub mod space;
+mod spares;
 pub mod start;
 mod store;
 mod upkeep;
@@ -108,6 +110,8 @@ struct Inner {
     config: Config,
     record: config::RecordConfig,
     placements: placement::Placements,
+    /// See [`Options::serve_as_learner`].
+    serve_as_learner: bool,
     leader_placement: leader_placement::LeaderPlacement,
     impairments: impairment::Impairments,
     majority_clock: majority_clock::MajorityClock,

@@ -562,7 +562,7 @@ impl Inner {
                 | Method::HealthCheck
                 | Method::HealthWatch
         );
-        if !served_by_learners && self.member.is_learner() {
+        if !served_by_learners && self.member.is_restricted_learner() {
             return Err(Error::NotSupportedForLearner);
         }
         if requires_leader && self.member.leader().is_none() {

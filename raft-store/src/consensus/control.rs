@@ -21,6 +21,8 @@ pub(crate) enum ConfChange {
     AddLearner(u64, Node),
     Update(u64, Node),
     Promote(u64),
+    /// Demotes `voter`, whose entry becomes `node`, and promotes `learner`.
+    Swap { voter: u64, node: Node, learner: u64 },
     RemoveLearner(u64),
     RemoveVoter(u64),
     /// Completes a change of voters that was left half done.
@@ -54,6 +56,11 @@ impl Consensus {
             ConfChange::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
             ConfChange::Update(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
             ConfChange::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
+            ConfChange::Swap { voter, node, learner } => ChangeMembers::Batch(vec![
+                ChangeMembers::SetNodes([(voter, node)].into()),
+                ChangeMembers::AddVoterIds([learner].into()),
+                ChangeMembers::RemoveVoters([voter].into()),
+            ]),
             ConfChange::RemoveLearner(id) => ChangeMembers::RemoveNodes([id].into()),
             ConfChange::RemoveVoter(id) => ChangeMembers::RemoveVoters([id].into()),
             ConfChange::LeaveJoint => ChangeMembers::AddVoterIds([].into()),

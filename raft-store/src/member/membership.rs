@@ -439,7 +439,7 @@ impl Member {
         self.consensus().membership()
     }
 
-    async fn change(&self, change: ConfChange) -> Result<()> {
+    pub(super) async fn change(&self, change: ConfChange) -> Result<()> {
         // Raft refuses changes, with an error in the log, until the membership before them is committed.
         self.read_barrier().await?;
         let deadline = self.consensus().deadline();
@@ -479,7 +479,7 @@ impl Member {
 
     /// Those of `voters` that answer now. Fails where they are no majority: what such voters decide
     /// together would wait for one that is gone.
-    async fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<BTreeSet<u64>> {
+    pub(super) async fn check_quorum(&self, voters: &BTreeSet<u64>) -> Result<BTreeSet<u64>> {
         let answering = self.answering(voters).await;
         if answering.len() < voters.len() / 2 + 1 {
             return Err(Error::NotEnoughStartedMembers);
@@ -488,7 +488,7 @@ impl Member {
     }
 
     /// Fails if all of `voters` are witnesses. They are asked, since one may have started after the last probe.
-    async fn check_not_only_witnesses(&self, voters: &BTreeSet<u64>) -> Result<()> {
+    pub(super) async fn check_not_only_witnesses(&self, voters: &BTreeSet<u64>) -> Result<()> {
         let placements = &self.0.placements;
         if voters.contains(&self.id()) && !placements.own.witness {
             return Ok(());
@@ -541,7 +541,7 @@ impl Member {
         heard && self.membership().get_node(&id).is_some()
     }
 
-    fn caught_up(&self, id: u64) -> bool {
+    pub(super) fn caught_up(&self, id: u64) -> bool {
         let last = self.standing().last_log;
         match (self.consensus().lag_of(id), last) {
             (Some(lag), Some(last)) => {

@@ -27,6 +27,9 @@ pub struct Options {
     pub leader_regions: Vec<String>,
     /// Whether clients need a certificate even while authentication is enabled, like etcd's `client-cert-auth`.
     pub always_require_client_certificate: bool,
+    /// Whether a member that stays a learner serves all requests through the leader, so that a demotion is invisible to
+    /// its clients. By default it rejects most of them, as in etcd.
+    pub serve_as_learner: bool,
 }
 
 impl Options {

@@ -306,6 +306,7 @@ async fn start(
         majority_clock: Default::default(),
         config,
         record,
+        serve_as_learner: options.serve_as_learner,
         leader_placement: LeaderPlacement::new(options.leader_regions.clone()),
         placements: Placements::load(placement, disk.as_ref(), &data_dir),
         seams,

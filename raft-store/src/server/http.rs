@@ -179,7 +179,7 @@ async fn run_check(server: &Inner, check: Check) -> Result<(), String> {
         Check::SerializableRead => read(server, true).await,
         Check::LinearizableRead => read(server, false).await,
         Check::Unimpaired => server.member.impairment_report().map_or(Ok(()), Err),
-        Check::NonLearner => match server.member.is_learner() {
+        Check::NonLearner => match server.member.is_restricted_learner() {
             true => Err("not supported for learner".to_owned()),
             false => Ok(()),
         },

@@ -28,7 +28,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 const HOLD_MAX: Duration = Duration::from_secs(300);
 
 pub(super) async fn range(scope: &Scope, request: RangeRequest) -> Result<RangeResponse> {
-    if !request.serializable && scope.member.is_learner() {
+    if !request.serializable && scope.member.is_restricted_learner() {
         return Err(Error::NotSupportedForLearner);
     }
     scope.member.range(request).await

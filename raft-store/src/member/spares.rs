@@ -1,0 +1,76 @@
+//! The swap of a voter and a learner, and the leader's evidence for it. The embedder decides when to swap.
+
+use std::collections::BTreeSet;
+
+use super::Member;
+use crate::consensus::control::ConfChange;
+use crate::consensus::types::Node;
+use crate::error::{Error, Result};
+
+impl Member {
+    /// Whether this member has yet to get its first membership, or the vote that it was added with.
+    pub fn is_joining(&self) -> bool {
+        let membership = self.consensus().membership();
+        let is_voter = membership.voter_ids().any(|id| id == self.id());
+        !is_voter && membership.get_node(&self.id()).is_none_or(|own| own.promote)
+    }
+
+    /// Whether this member rejects the requests that etcd's learners reject.
+    pub(crate) fn is_restricted_learner(&self) -> bool {
+        self.is_learner() && (!self.0.serve_as_learner || self.is_joining())
+    }
+
+    /// On the leader: whether a member has recently responded to a heartbeat or a probe, however far behind it is.
+    pub fn is_responding(&self, id: u64) -> bool {
+        id == self.id() || self.is_around(id) || self.0.placements.is_connected(id)
+    }
+
+    /// On the leader: the peers among `ids` that respond now, report no fault and have caught up.
+    pub async fn healthy_peers(&self, ids: &BTreeSet<u64>) -> BTreeSet<u64> {
+        let mut replies = self.describe_all(ids).await;
+        replies.retain(|id, reply| {
+            let has_fault = reply.paused || reply.disk_full || reply.quarantined;
+            !has_fault && reply.impairments.is_empty() && self.is_around(*id) && self.caught_up(*id)
+        });
+        replies.into_keys().collect()
+    }
+
+    /// On the leader: promotes a healthy learner and demotes another voter, which stays a learner. It is one joint
+    /// change: after a failure the next leader, of any release, completes both halves or has neither.
+    ///
+    /// # Errors
+    ///
+    /// If the two do not have these roles, or too few members respond. After a timeout or a change of leaders the
+    /// outcome is unknown.
+    pub async fn swap_voter(&self, voter: u64, learner: u64) -> Result<()> {
+        let _gate = self.0.membership_gate.lock().await;
+        if !self.is_leader() {
+            return Err(Error::NotLeader);
+        }
+        let membership = self.consensus().membership();
+        if membership.get_joint_config().len() > 1 {
+            return Err(Error::Unhealthy);
+        }
+        let node = membership.get_node(&voter).ok_or(Error::MemberNotFound)?;
+        let mut voters: BTreeSet<u64> = membership.voter_ids().collect();
+        if !voters.insert(learner) {
+            return Err(Error::MemberNotLearner);
+        }
+        if voter == self.id() || voter == learner || !voters.remove(&voter) {
+            return Err(Error::InvalidArgument("only a follower can be demoted".to_owned()));
+        }
+        self.check_quorum(&voters).await?;
+        self.check_not_only_witnesses(&voters).await?;
+        if self.healthy_peers(&BTreeSet::from([learner])).await.is_empty() {
+            return Err(Error::LearnerNotReady);
+        }
+        // Another member may have led during the probes.
+        if self.consensus().membership() != membership {
+            return Err(Error::LeaderChanged);
+        }
+        let node = Node { promote: false, ..node.clone() };
+        self.change(ConfChange::Swap { voter, node, learner }).await?;
+        self.0.metrics.learner_promote_successes.inc();
+        Ok(())
+    }
+}
