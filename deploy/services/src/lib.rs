@@ -3,6 +3,7 @@
 //! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
 //! - [`join`]: admitting machines that have a token or a join secret.
+//! - [`spares`]: replacing a dead voter with a spare master.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
 //!
@@ -19,5 +20,6 @@ pub mod keys;
 mod records;
 mod retry;
 pub mod settings;
+pub mod spares;
 pub mod store_key;
 pub mod vip;

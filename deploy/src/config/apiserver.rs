@@ -366,6 +366,9 @@ pub struct ServerConfig {
     /// The machine provider, and what uses it.
     #[serde(flatten)]
     pub machines: super::MachinesConfig,
+    /// Spare masters.
+    #[serde(flatten)]
+    pub spares: super::SparesConfig,
     /// The virtual IP address of the API.
     #[serde(flatten)]
     pub vip: super::VipConfig,
@@ -417,6 +420,7 @@ impl Settings for ServerConfig {
         control_plane.extend(super::ingress::problems(self));
         control_plane.extend(super::machines::problems(self));
         control_plane.extend(super::trial::problems(self));
+        control_plane.extend(self.spares.problems(&self.store));
         control_plane.extend(self.vip.problems(&self.api));
         control_plane.extend(self.api.options.master_problems(&self.control_plane));
         control_plane.extend(self.backup.problems(&self.store.data_dir));

@@ -39,6 +39,7 @@ pub const LOCAL_SETTINGS: &[&str] = &[
     "zone",
     "witness",
     "learner",
+    "spare",
     "join",
     "initial-cluster",
     "initial-cluster-token",

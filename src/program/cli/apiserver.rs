@@ -33,6 +33,8 @@ pub(crate) struct ServerArguments {
     #[command(flatten)]
     vip: VipFlags,
     #[command(flatten)]
+    spares: SparesFlags,
+    #[command(flatten)]
     trial: super::backup::TrialFlags,
 }
 
@@ -47,6 +49,17 @@ struct VipFlags {
     vip_interface: Option<String>,
 }
 
+#[derive(Debug, Args, Serialize)]
+#[serde(rename_all = "kebab-case")]
+struct SparesFlags {
+    /// With --join: join without a vote, and be promoted when a voter is dead
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Spare masters")]
+    spare: Option<String>,
+    /// How long a voter is silent before a spare replaces it; 0s for never [default: 5m]
+    #[arg(long, value_name = "TIME", help_heading = "Spare masters")]
+    dead_voter_timeout: Option<String>,
+}
+
 impl ServerArguments {
     /// The flags that were given, by key.
     pub(crate) fn flags(&self) -> Vec<(String, Vec<String>)> {
@@ -59,6 +72,7 @@ impl ServerArguments {
         [
             serving,
             given(&self.vip),
+            given(&self.spares),
             given(&self.trial),
             given(&self.control_plane),
             given(&self.backup),

@@ -179,6 +179,9 @@ pub(crate) struct JoinArguments {
     /// Join as a read replica: a master that does not vote and runs no controllers or scheduler
     #[arg(long, requires = "master_credential", conflicts_with = "witness")]
     pub(crate) read_replica: bool,
+    /// Join as a spare: a master that gets the vote of one that has been dead for `dead-voter-timeout`
+    #[arg(long, requires = "master_credential", conflicts_with_all = ["witness", "read_replica"])]
+    pub(crate) spare: bool,
     #[command(flatten)]
     pub(crate) machine: MachineArguments,
     #[command(flatten)]
@@ -196,7 +199,7 @@ impl JoinArguments {
             || (self.setup.node && has_secret)
             || self.certificate_key.is_some()
             || self.witness
-            || self.read_replica
+            || self.read_replica || self.spare
     }
 }
 

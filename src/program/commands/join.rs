@@ -93,6 +93,7 @@ async fn join_master(
     let (kind, unit) = match (arguments.witness, arguments.read_replica) {
         (true, _) => ("witness", Unit::Witness),
         (_, true) => ("read replica", Unit::Master),
+        _ if arguments.spare => ("spare master", Unit::Master),
         _ => ("master", Unit::Master),
     };
     let last_steps = |services: &Services| -> Result<()> {
@@ -200,6 +201,9 @@ async fn become_master(
                 .settings
                 .extend(READ_REPLICA.map(|(key, value)| (key.into(), value.into())));
         }
+        if arguments.spare {
+            master.settings.extend([("spare".into(), "true".into())]);
+        }
         let start = Start::Join(master.peers_to_join(&bundle)?);
         master.create_validated(&bundle.shared, start, |config| {
             new_master(&master, config, arguments.checks)
@@ -219,6 +223,9 @@ async fn layout_warnings(dir: &Path, is_witness: bool, bundle: &Bundle) -> Resul
         (witness_settings(dir)?, None)
     } else {
         let this = ThisMaster::open(dir)?;
+        if this.config.spares.spare {
+            return Ok(Vec::new());
+        }
         let connection = Connection {
             endpoints: bundle.client_urls.clone(),
             ..this.connection()

@@ -6,12 +6,14 @@ use anyhow::{Context, Result, bail};
 use raft_store::pb::etcdserverpb::{Member, MemberAddResponse};
 use raft_store::{Error, Store};
 use serde_json::json;
+use services::spares::Record;
 use tokio::time::{Instant, sleep};
 
 use crate::base::client::{Client, describe, find};
-use crate::base::output::{say, table};
+use crate::base::output::{chain, complain, say, table};
 use crate::base::progress::Progress;
 use crate::cli::{Format, MemberArguments, MemberCommand};
+use crate::commands::status::spares::{swaps_document, swaps_table};
 
 /// Between two looks at a member that is to catch up.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -68,11 +70,20 @@ async fn list(client: &Client, output: Format) -> Result<()> {
         .await
         .map(|status| status.leader)
         .unwrap_or_default();
+    let spares = Record::read(&client.store).await.unwrap_or_else(|error| {
+        if members.iter().any(|member| member.is_learner) {
+            complain(&format!("warning: {}", chain(&error)));
+        }
+        Record::default()
+    });
     match output {
-        Format::Table => say(&table(
-            &["ID", "NAME", "ROLE", "STARTED", "PEER URLS", "CLIENT URLS"],
-            &rows(&members, leader),
-        )),
+        Format::Table => {
+            let head = ["ID", "NAME", "ROLE", "STARTED", "PEER URLS", "CLIENT URLS"];
+            say(&table(&head, &rows(&members, leader, &spares)));
+            if let Some(swaps) = swaps_table(&spares.swaps) {
+                say(&format!("\n{swaps}"));
+            }
+        }
         Format::Json => {
             let members: Vec<_> = members
                 .iter()
@@ -83,19 +94,21 @@ async fn list(client: &Client, output: Format) -> Result<()> {
                         "peerURLs": member.peer_ur_ls,
                         "clientURLs": member.client_ur_ls,
                         "isLearner": member.is_learner,
+                        "isSpare": spares.is_spare(member),
                         "isLeader": member.id == leader,
                     })
                 })
                 .collect();
-            say(&json!({ "members": members }).to_string());
+            say(&json!({ "members": members, "swaps": swaps_document(&spares.swaps) }).to_string());
         }
     }
     Ok(())
 }
 
-fn rows(members: &[Member], leader: u64) -> Vec<Vec<String>> {
+fn rows(members: &[Member], leader: u64, spares: &Record) -> Vec<Vec<String>> {
     let role = |member: &Member| match (member.id == leader, member.is_learner) {
         (true, _) => "leader",
+        _ if spares.is_spare(member) => "spare",
         (false, true) => "learner",
         (false, false) => "follower",
     };
@@ -243,7 +256,7 @@ mod tests {
             member(2, "b", false),
             member(3, "", true),
         ];
-        let rows = rows(&all, 2);
+        let rows = rows(&all, 2, &Record::default());
         assert_eq!(rows[0][1..4], ["a", "follower", "yes"]);
         assert_eq!(rows[1][1..4], ["b", "leader", "yes"]);
         assert_eq!(rows[2][1..4], ["", "learner", "no"]);

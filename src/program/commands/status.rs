@@ -4,7 +4,7 @@
 //! - [`pod_encryption`]: the mode, and the nodes that fail to apply it
 //! - [`members`]: the store; [`masters`]: the API servers; [`leaders`]: who holds the Leases
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
-//! - [`regions`]: where the members are, and which losses the cluster survives
+//! - [`regions`]: where the members are, and which losses the cluster survives; [`spares`]: spare masters
 //! - [`backups`]: the age of the last good one, and the lag of the archive
 //! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
 //! - [`trial`]: whether the cluster is a trial copy; [`policies`]: whether NetworkPolicies are enforced
@@ -24,6 +24,7 @@ mod policies;
 mod quorum;
 pub(crate) mod regions;
 mod settings;
+pub(crate) mod spares;
 mod trial;
 mod verdict;
 mod webhooks;
@@ -190,6 +191,7 @@ struct Report {
     nodes: Option<nodes::Report>,
     policies: Option<policies::Report>,
     regions: Option<regions::Report>,
+    spares: spares::Report,
     masters: Vec<masters::Report>,
     leaders: Vec<leaders::Report>,
     certificates: Vec<Certificate>,
@@ -210,10 +212,11 @@ struct Report {
 
 async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report> {
     let members = OptionFuture::from(store.map(async |client| {
-        let members = members::ask(client).await?;
+        let (members, spares) = tokio::join!(members::ask(client), spares::ask(client));
+        let members = members?;
         let shown = join_all(members.reports.iter().map(|member| shown(client, member)));
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
-        anyhow::Ok((members, shown, regions))
+        anyhow::Ok((members, shown, regions, spares))
     }));
     let (members, masters, leaders, webhooks, upgrade, settings) = tokio::join!(
         members,
@@ -223,7 +226,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         OptionFuture::from(store.map(Survey::take)),
         OptionFuture::from(store.map(settings::ask)),
     );
-    let (members, shown, regions) = members.transpose()?.unwrap_or_default();
+    let (members, shown, regions, spares) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
     // Where no server answers, who leads is one more thing that nobody can tell.
     let leaders = leaders.filter(|_| masters.iter().any(masters::answers));
@@ -247,6 +250,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         backups: backups.unwrap_or_default(),
         members,
         regions,
+        spares,
         masters,
         leaders: leaders.unwrap_or_default(),
         certificates,
@@ -309,6 +313,7 @@ impl Report {
             .chain(self.nodes.iter().map(nodes::Report::table))
             .chain(self.policies.iter().filter_map(policies::Report::table))
             .chain(regions)
+            .chain(self.spares.tables(|id| self.is_seen(id)))
             .chain(encryption.map(pod_encryption::Report::table))
             .collect()
     }
@@ -326,6 +331,7 @@ impl Report {
         let parts = [
             ("members", members.collect()),
             ("verdict", serde_json::json!(self.verdict(troubles))),
+            ("spares", self.spares.document(|id| self.is_seen(id))),
             ("quorum", serde_json::json!(self.quorum())),
             ("nodes", serde_json::json!(self.nodes)),
             ("networkPolicy", serde_json::json!(self.policies)),
@@ -361,6 +367,7 @@ impl Report {
         lines.extend(encryption.flat_map(pod_encryption::Report::warnings));
         let authorities = self.authorities.iter();
         lines.extend(authorities.filter_map(|one| certificates::authority_warning(one, self.now)));
+        lines.extend_from_slice(&self.spares.warnings);
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
         let others = self.webhooks.iter().chain(&self.manifests);
         let others = others.chain(&self.settings).cloned();
@@ -399,10 +406,14 @@ impl Report {
         )
     }
 
+    /// Whether its peers reach the member with this ID.
+    fn is_seen(&self, id: u64) -> bool {
+        self.regions.as_ref().is_some_and(|views| views.is_up(id))
+    }
+
     fn quorum(&self) -> Quorum {
-        let is_seen = |id| self.regions.as_ref().is_some_and(|views| views.is_up(id));
         let by_api = self.masters.iter().filter_map(masters::reaches_store).max();
-        self.members.quorum(is_seen, by_api)
+        self.members.quorum(|id| self.is_seen(id), by_api)
     }
 
     fn verdict(&self, troubles: &[String]) -> Verdict {

@@ -111,7 +111,17 @@ fn member(config: &ServerConfig) -> member::Config {
     let mut member = store::member_config(&config.store);
     member.limits.ring_bytes /= 2;
     member.limits.log_cache_bytes /= 2;
+    if let member::Start::Join { learner, .. } = &mut member.start {
+        *learner |= config.spares.spare;
+    }
     member
+}
+
+/// Any master but a read replica may become a spare, and commands on it must keep working.
+fn options(config: &ServerConfig, record: member::RecordConfig) -> raft_store::member::Options {
+    let mut options = store::options(&config.store, record);
+    options.serve_as_learner = !config.store.learner;
+    options
 }
 
 async fn serve(
@@ -130,7 +140,7 @@ async fn serve(
     }
     let starting = store::start(
         member(config),
-        store::options(&config.store, record),
+        options(config, record),
         seams.clone(),
         &mut signals,
     );
@@ -210,6 +220,7 @@ async fn serve(
         serving.listener(),
         &tasks,
     );
+    services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));

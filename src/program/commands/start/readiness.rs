@@ -31,7 +31,7 @@ pub(super) enum NodeState {
     LacksCni,
 }
 
-/// A master is ready when its own API server is, and its store member votes unless it is a read replica.
+/// A master is ready when its own API server is, and its store member votes unless it is a spare or a read replica.
 pub(super) struct MasterProbe {
     master: ThisMaster,
     api: kube::Client,
@@ -71,14 +71,17 @@ impl MasterProbe {
             "/readyz answers {status}: {}",
             failing.join("; ")
         );
-        let (own, members) = (&self.master.config.store, self.store.members().await?);
-        let is_voter = members
-            .iter()
-            .any(|one| one.name == own.name && !one.is_learner);
-        ensure!(
-            is_voter || own.learner,
-            "its store member is not a voter yet"
-        );
+        let own = &self.master.config.store;
+        // A read replica does not list the members.
+        if own.learner {
+            return Ok(());
+        }
+        let mut members = self.store.members().await?;
+        members.retain(|one| one.name == own.name);
+        if members.iter().all(|one| one.is_learner) {
+            let spares = services::spares::Record::read(&self.store.store).await?;
+            ensure!(members.iter().any(|one| spares.is_spare(one)), "its store member is not a voter or a spare yet");
+        }
         Ok(())
     }
 }

@@ -1,0 +1,130 @@
+//! The record of spare masters in the store. The first spare creates it; without it the feature is off.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, Result};
+use raft_store::Store;
+use raft_store::pb::etcdserverpb::{Member, RangeResponse};
+use serde::{Deserialize, Serialize};
+
+use crate::records::Stored;
+use crate::store_key;
+
+pub(super) const KEY: &str = "/trireme/spares";
+const FORMAT: u32 = 1;
+const HISTORY_MAX: usize = 10;
+
+/// The masters that may vote, and the latest swaps.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Record {
+    /// By member ID, each with its `dead-voter-timeout` in seconds. A master adds only itself.
+    pub masters: BTreeMap<u64, u64>,
+    /// The oldest first.
+    pub swaps: Vec<Swap>,
+    /// A swap whose outcome is not recorded yet.
+    pub(super) pending: Option<Swap>,
+}
+
+/// An exchange of roles between a voter and a spare.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Swap {
+    /// By the leader's wall clock, in RFC 3339; only for display.
+    pub time: String,
+    /// The former spare.
+    pub promoted: Named,
+    /// The former voter.
+    pub demoted: Named,
+    /// Why.
+    pub reason: Reason,
+}
+
+/// A member, which may have been removed since.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Named {
+    /// Its ID.
+    pub id: u64,
+    /// Its name.
+    pub name: String,
+}
+
+/// The reason for a swap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Reason {
+    /// The voter was silent for the timeout.
+    DeadVoter,
+    /// A replaced voter has returned, and improves the spread over regions and zones.
+    Spread,
+}
+
+impl Record {
+    /// Reads a member's copy, which needs no quorum. It is empty if the cluster has never had a spare.
+    pub async fn read(store: &dyn Store) -> Result<Record> {
+        let range = store.range(store_key::local_read(KEY)).await;
+        let range = range.context("cannot read the spare masters")?;
+        Record::decode(&range, range.header.as_ref().map_or(0, |header| header.cluster_id))
+    }
+
+    /// Whether a member is a spare now.
+    pub fn is_spare(&self, member: &Member) -> bool {
+        member.is_learner && self.masters.contains_key(&member.id)
+    }
+
+    /// Empty after a restore or recovery, since members get new IDs.
+    pub(super) fn decode(range: &RangeResponse, cluster: u64) -> Result<Record> {
+        let stored = range.kvs.first().map(|pair| Stored::<Record>::decode(pair, FORMAT));
+        Ok(stored.transpose()?.and_then(|stored| stored.of(cluster)).unwrap_or_default())
+    }
+
+    pub(super) fn encode(&self, cluster: u64) -> serde_json::Result<Vec<u8>> {
+        serde_json::to_vec(&Stored { format: FORMAT, cluster, value: self })
+    }
+
+    /// Drops removed masters, and moves the pending swap into the history if it took effect. `members` must be
+    /// committed, not joint, and no older than the record.
+    pub(super) fn reconcile(&mut self, members: &[Member]) {
+        let find = |id: u64| members.iter().find(|member| member.id == id);
+        let votes = |id: u64| find(id).is_some_and(|member| !member.is_learner);
+        self.masters.retain(|id, _| find(*id).is_some());
+        let pending = self.pending.take();
+        self.swaps.extend(pending.filter(|swap| votes(swap.promoted.id) && !votes(swap.demoted.id)));
+        self.swaps.drain(..self.swaps.len().saturating_sub(HISTORY_MAX));
+    }
+
+    /// Whether a member has taken part in a recorded swap.
+    pub(super) fn was_swapped(&self, id: u64) -> bool {
+        self.swaps.iter().any(|swap| swap.promoted.id == id || swap.demoted.id == id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use raft_store::pb::mvccpb::KeyValue;
+
+    use super::*;
+
+    const STORED: &str = r#"{"format":1,"cluster":7,"value":{"masters":{"1":300,"2":300,"3":0},"swaps":[],"pending":{"time":"2026-12-28T11:00:00Z","promoted":{"id":2,"name":"s"},"demoted":{"id":1,"name":"m"},"reason":"DeadVoter"}}}"#;
+
+    fn decode(text: &str, cluster: u64) -> Result<Record> {
+        let pair = KeyValue { value: text.to_string().into(), ..KeyValue::default() };
+        Record::decode(&RangeResponse { kvs: vec![pair], ..RangeResponse::default() }, cluster)
+    }
+
+    #[test]
+    fn only_format_1_of_the_own_cluster_counts() {
+        assert_eq!(decode(STORED, 7).unwrap().encode(7).unwrap(), STORED.as_bytes());
+        assert_eq!(decode(STORED, 8).unwrap(), Record::default());
+        assert!(decode(&STORED.replacen('1', "2", 1), 7).is_err());
+        assert!(decode("{", 7).is_err());
+    }
+
+    #[test]
+    fn the_membership_decides_the_outcome_of_an_interrupted_swap() {
+        for (learner, swaps) in [(1, 1), (2, 0)] {
+            let members = [1, 2].map(|id| Member { id, is_learner: id == learner, ..Member::default() });
+            let mut record = decode(STORED, 7).unwrap();
+            record.reconcile(&members);
+            assert_eq!((record.swaps.len(), record.pending), (swaps, None));
+            assert_eq!(Vec::from_iter(record.masters.into_keys()), [1, 2]);
+        }
+    }
+}
