@@ -23,6 +23,7 @@ mod packages;
 mod regions;
 mod reset;
 mod restore;
+mod spares;
 mod trial;
 mod unattended;
 mod undo;

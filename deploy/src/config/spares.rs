@@ -26,7 +26,10 @@ pub struct SparesConfig {
 
 impl Default for SparesConfig {
     fn default() -> Self {
-        Self { spare: false, dead_voter_timeout: DEFAULT_TIMEOUT }
+        Self {
+            spare: false,
+            dead_voter_timeout: DEFAULT_TIMEOUT,
+        }
     }
 }
 
@@ -34,14 +37,26 @@ impl SparesConfig {
     pub(super) fn problems(&self, store: &StoreConfig) -> Vec<Problem> {
         let timeout = self.dead_voter_timeout.0;
         let (key, message) = if self.spare && store.learner {
-            ("spare", "a read replica is never promoted: remove this or learner")
+            (
+                "spare",
+                "a read replica is never promoted: remove this or learner",
+            )
         } else if self.spare && store.join.is_empty() {
-            ("spare", "an initial member is always a voter: use this only with join")
+            (
+                "spare",
+                "an initial member is always a voter: use this only with join",
+            )
         } else if !timeout.is_zero() && timeout < MIN_TIMEOUT {
-            ("dead-voter-timeout", "must be at least 5s, or 0s to replace no voter")
+            (
+                "dead-voter-timeout",
+                "must be at least 5s, or 0s to replace no voter",
+            )
         } else {
             return Vec::new();
         };
-        vec![Problem { key, message: message.into() }]
+        vec![Problem {
+            key,
+            message: message.into(),
+        }]
     }
 }

@@ -22,7 +22,11 @@ pub(crate) enum ConfChange {
     Update(u64, Node),
     Promote(u64),
     /// Demotes `voter`, whose entry becomes `node`, and promotes `learner`.
-    Swap { voter: u64, node: Node, learner: u64 },
+    Swap {
+        voter: u64,
+        node: Node,
+        learner: u64,
+    },
     RemoveLearner(u64),
     RemoveVoter(u64),
     /// Completes a change of voters that was left half done.
@@ -56,7 +60,11 @@ impl Consensus {
             ConfChange::AddLearner(id, node) => ChangeMembers::AddNodes([(id, node)].into()),
             ConfChange::Update(id, node) => ChangeMembers::SetNodes([(id, node)].into()),
             ConfChange::Promote(id) => ChangeMembers::AddVoterIds([id].into()),
-            ConfChange::Swap { voter, node, learner } => ChangeMembers::Batch(vec![
+            ConfChange::Swap {
+                voter,
+                node,
+                learner,
+            } => ChangeMembers::Batch(vec![
                 ChangeMembers::SetNodes([(voter, node)].into()),
                 ChangeMembers::AddVoterIds([learner].into()),
                 ChangeMembers::RemoveVoters([voter].into()),

@@ -12,7 +12,10 @@ impl Member {
     pub fn is_joining(&self) -> bool {
         let membership = self.consensus().membership();
         let is_voter = membership.voter_ids().any(|id| id == self.id());
-        !is_voter && membership.get_node(&self.id()).is_none_or(|own| own.promote)
+        !is_voter
+            && membership
+                .get_node(&self.id())
+                .is_none_or(|own| own.promote)
     }
 
     /// Whether this member rejects the requests that etcd's learners reject.
@@ -57,19 +60,33 @@ impl Member {
             return Err(Error::MemberNotLearner);
         }
         if voter == self.id() || voter == learner || !voters.remove(&voter) {
-            return Err(Error::InvalidArgument("only a follower can be demoted".to_owned()));
+            return Err(Error::InvalidArgument(
+                "only a follower can be demoted".to_owned(),
+            ));
         }
         self.check_quorum(&voters).await?;
         self.check_not_only_witnesses(&voters).await?;
-        if self.healthy_peers(&BTreeSet::from([learner])).await.is_empty() {
+        if self
+            .healthy_peers(&BTreeSet::from([learner]))
+            .await
+            .is_empty()
+        {
             return Err(Error::LearnerNotReady);
         }
         // Another member may have led during the probes.
         if self.consensus().membership() != membership {
             return Err(Error::LeaderChanged);
         }
-        let node = Node { promote: false, ..node.clone() };
-        self.change(ConfChange::Swap { voter, node, learner }).await?;
+        let node = Node {
+            promote: false,
+            ..node.clone()
+        };
+        self.change(ConfChange::Swap {
+            voter,
+            node,
+            learner,
+        })
+        .await?;
         self.0.metrics.learner_promote_successes.inc();
         Ok(())
     }

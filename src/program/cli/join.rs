@@ -199,7 +199,8 @@ impl JoinArguments {
             || (self.setup.node && has_secret)
             || self.certificate_key.is_some()
             || self.witness
-            || self.read_replica || self.spare
+            || self.read_replica
+            || self.spare
     }
 }
 

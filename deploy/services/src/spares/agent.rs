@@ -34,7 +34,9 @@ pub fn start(config: &ServerConfig, member: &Member, tasks: &Tasks) {
             liveness: Liveness::default(),
             sampled: Instant::now(),
         };
-        tasks.token().run_until_cancelled_owned(Box::pin(agent.run()))
+        tasks
+            .token()
+            .run_until_cancelled_owned(Box::pin(agent.run()))
     });
 }
 
@@ -76,7 +78,9 @@ impl Agent {
         let mut record = stored.clone();
         match self.is_read_replica {
             true => record.masters.remove(&member.id()),
-            false => record.masters.insert(member.id(), self.config.dead_voter_timeout.0.as_secs()),
+            false => record
+                .masters
+                .insert(member.id(), self.config.dead_voter_timeout.0.as_secs()),
         };
         let mut swap = None;
         if leads && let Some(members) = self.settled_members(record.pending.is_some()).await? {
@@ -89,7 +93,10 @@ impl Agent {
             return Ok(());
         }
         let value = record.encode(member.cluster_id())?;
-        match (store_key::swap(&member, KEY, revision, Some(value)).await, swap) {
+        match (
+            store_key::swap(&member, KEY, revision, Some(value)).await,
+            swap,
+        ) {
             // A full store still changes its membership. Only the history lacks the swap.
             (Ok(Some(_)) | Err(Error::NoSpace), Some(swap)) => self.apply(&swap).await,
             (written, _) => written.map(drop).context("cannot store their record"),
@@ -100,19 +107,28 @@ impl Agent {
     async fn settled_members(&self, linearizable: bool) -> Result<Option<Vec<Listed>>> {
         let members = self.member.members(linearizable).await?;
         let newest = self.member.topology().members;
-        let is_applied = members.iter().map(|one| !one.is_learner).eq(newest.iter().map(|one| one.voter));
+        let is_applied = members
+            .iter()
+            .map(|one| !one.is_learner)
+            .eq(newest.iter().map(|one| one.voter));
         Ok((is_applied && !self.member.standing().is_joint).then_some(members))
     }
 
     fn observe(&mut self, members: &[Listed], record: &Record) -> Vec<Peer> {
         let member = &self.member;
         let elapsed = std::mem::replace(&mut self.sampled, Instant::now()).elapsed();
-        let sample = members.iter().map(|one| (one.id, member.is_responding(one.id)));
+        let sample = members
+            .iter()
+            .map(|one| (one.id, member.is_responding(one.id)));
         self.liveness.sample(member.term(), elapsed, sample);
         let topology = member.topology().members;
         let peer = |one: &Listed| {
             let id = format!("{:016x}", one.id);
-            let placement = topology.iter().find(|entry| entry.id == id)?.placement.clone();
+            let placement = topology
+                .iter()
+                .find(|entry| entry.id == id)?
+                .placement
+                .clone();
             Some(Peer {
                 id: one.id,
                 name: one.name.clone(),
@@ -138,13 +154,20 @@ impl Agent {
         if plan(&peers, timeout).is_none() {
             return Ok(None);
         }
-        let up: BTreeSet<u64> = peers.iter().filter(|peer| matches!(peer.state, State::Up(_))).map(|peer| peer.id).collect();
+        let up: BTreeSet<u64> = peers
+            .iter()
+            .filter(|peer| matches!(peer.state, State::Up(_)))
+            .map(|peer| peer.id)
+            .collect();
         let healthy = self.member.healthy_peers(&up).await;
         for peer in &mut peers {
             peer.is_healthy = peer.role == Role::Leader || healthy.contains(&peer.id);
         }
         let now = Timestamp::try_from(self.member.seams().clock.wall())?;
-        let named = |peer: &Peer| Named { id: peer.id, name: peer.name.clone() };
+        let named = |peer: &Peer| Named {
+            id: peer.id,
+            name: peer.name.clone(),
+        };
         Ok(plan(&peers, timeout).map(|plan| Swap {
             time: format!("{now:.0}"),
             promoted: named(plan.spare),
@@ -156,7 +179,10 @@ impl Agent {
     async fn apply(&self, swap: &Swap) -> Result<()> {
         let (voter, spare) = (&swap.demoted.name, &swap.promoted.name);
         tracing::warn!(%voter, %spare, reason = ?swap.reason, "replacing a voter with a spare");
-        let swapped = self.member.swap_voter(swap.demoted.id, swap.promoted.id).await;
+        let swapped = self
+            .member
+            .swap_voter(swap.demoted.id, swap.promoted.id)
+            .await;
         swapped.with_context(|| format!("cannot replace the voter {voter} with {spare}"))?;
         tracing::info!(%voter, %spare, "replaced the voter");
         Ok(())

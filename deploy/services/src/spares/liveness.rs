@@ -20,7 +20,12 @@ pub(super) struct Liveness {
 
 impl Liveness {
     /// Adds a sample of whether each member is up, taken `elapsed` after the previous one.
-    pub(super) fn sample(&mut self, term: u64, elapsed: Duration, members: impl IntoIterator<Item = (u64, bool)>) {
+    pub(super) fn sample(
+        &mut self,
+        term: u64,
+        elapsed: Duration,
+        members: impl IntoIterator<Item = (u64, bool)>,
+    ) {
         let elapsed = elapsed.min(SAMPLE_MAX);
         let states = members.into_iter().map(|(id, is_up)| {
             let state = match (self.of(id).filter(|_| term == self.term), is_up) {
@@ -31,7 +36,10 @@ impl Liveness {
             };
             (id, state)
         });
-        *self = Liveness { term, states: states.collect() };
+        *self = Liveness {
+            term,
+            states: states.collect(),
+        };
     }
 
     pub(super) fn of(&self, id: u64) -> Option<State> {

@@ -59,7 +59,12 @@ fn replace_dead_voter(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
         .min_by_key(|plan| {
             let (old, new) = (&plan.voter.placement, &plan.spare.placement);
             let after = plan.overlap(peers);
-            (after.max(before), old.region != new.region, old.zone != new.zone, after)
+            (
+                after.max(before),
+                old.region != new.region,
+                old.zone != new.zone,
+                after,
+            )
         })
 }
 
@@ -80,8 +85,16 @@ fn restore_spread(peers: &[Peer], timeout: Duration) -> Option<Plan<'_>> {
 fn candidates(peers: &[Peer], reason: Reason) -> impl Iterator<Item = Plan<'_>> {
     let followers = peers.iter().filter(|peer| peer.role == Role::Follower);
     followers.flat_map(move |voter| {
-        let spares = peers.iter().filter(|peer| peer.role == Role::Learner && peer.is_registered);
-        spares.filter(|spare| spare.is_ready(MIN_UPTIME)).map(move |spare| Plan { voter, spare, reason })
+        let spares = peers
+            .iter()
+            .filter(|peer| peer.role == Role::Learner && peer.is_registered);
+        spares
+            .filter(|spare| spare.is_ready(MIN_UPTIME))
+            .map(move |spare| Plan {
+                voter,
+                spare,
+                reason,
+            })
     })
 }
 
@@ -95,7 +108,10 @@ fn overlap<'a>(voters: impl Iterator<Item = &'a Peer>) -> (usize, usize) {
     let places = Vec::from_iter(voters.map(|voter| &voter.placement));
     let (mut regions, mut zones) = (0, 0);
     for (at, a) in places.iter().enumerate() {
-        for b in places[..at].iter().filter(|b| may_equal(&a.region, &b.region)) {
+        for b in places[..at]
+            .iter()
+            .filter(|b| may_equal(&a.region, &b.region))
+        {
             regions += 1;
             zones += usize::from(may_equal(&a.zone, &b.zone));
         }
@@ -106,7 +122,11 @@ fn overlap<'a>(voters: impl Iterator<Item = &'a Peer>) -> (usize, usize) {
 impl Plan<'_> {
     /// The [`overlap`] after this swap.
     fn overlap(&self, peers: &[Peer]) -> (usize, usize) {
-        overlap(voters(peers).filter(|peer| peer.id != self.voter.id).chain([self.spare]))
+        overlap(
+            voters(peers)
+                .filter(|peer| peer.id != self.voter.id)
+                .chain([self.spare]),
+        )
     }
 }
 

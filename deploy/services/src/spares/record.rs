@@ -61,7 +61,10 @@ impl Record {
     pub async fn read(store: &dyn Store) -> Result<Record> {
         let range = store.range(store_key::local_read(KEY)).await;
         let range = range.context("cannot read the spare masters")?;
-        Record::decode(&range, range.header.as_ref().map_or(0, |header| header.cluster_id))
+        Record::decode(
+            &range,
+            range.header.as_ref().map_or(0, |header| header.cluster_id),
+        )
     }
 
     /// Whether a member is a spare now.
@@ -71,12 +74,22 @@ impl Record {
 
     /// Empty after a restore or recovery, since members get new IDs.
     pub(super) fn decode(range: &RangeResponse, cluster: u64) -> Result<Record> {
-        let stored = range.kvs.first().map(|pair| Stored::<Record>::decode(pair, FORMAT));
-        Ok(stored.transpose()?.and_then(|stored| stored.of(cluster)).unwrap_or_default())
+        let stored = range
+            .kvs
+            .first()
+            .map(|pair| Stored::<Record>::decode(pair, FORMAT));
+        Ok(stored
+            .transpose()?
+            .and_then(|stored| stored.of(cluster))
+            .unwrap_or_default())
     }
 
     pub(super) fn encode(&self, cluster: u64) -> serde_json::Result<Vec<u8>> {
-        serde_json::to_vec(&Stored { format: FORMAT, cluster, value: self })
+        serde_json::to_vec(&Stored {
+            format: FORMAT,
+            cluster,
+            value: self,
+        })
     }
 
     /// Drops removed masters, and moves the pending swap into the history if it took effect. `members` must be
@@ -86,13 +99,17 @@ impl Record {
         let votes = |id: u64| find(id).is_some_and(|member| !member.is_learner);
         self.masters.retain(|id, _| find(*id).is_some());
         let pending = self.pending.take();
-        self.swaps.extend(pending.filter(|swap| votes(swap.promoted.id) && !votes(swap.demoted.id)));
-        self.swaps.drain(..self.swaps.len().saturating_sub(HISTORY_MAX));
+        self.swaps
+            .extend(pending.filter(|swap| votes(swap.promoted.id) && !votes(swap.demoted.id)));
+        self.swaps
+            .drain(..self.swaps.len().saturating_sub(HISTORY_MAX));
     }
 
     /// Whether a member has taken part in a recorded swap.
     pub(super) fn was_swapped(&self, id: u64) -> bool {
-        self.swaps.iter().any(|swap| swap.promoted.id == id || swap.demoted.id == id)
+        self.swaps
+            .iter()
+            .any(|swap| swap.promoted.id == id || swap.demoted.id == id)
     }
 }
 
@@ -105,13 +122,25 @@ mod tests {
     const STORED: &str = r#"{"format":1,"cluster":7,"value":{"masters":{"1":300,"2":300,"3":0},"swaps":[],"pending":{"time":"2026-12-28T11:00:00Z","promoted":{"id":2,"name":"s"},"demoted":{"id":1,"name":"m"},"reason":"DeadVoter"}}}"#;
 
     fn decode(text: &str, cluster: u64) -> Result<Record> {
-        let pair = KeyValue { value: text.to_string().into(), ..KeyValue::default() };
-        Record::decode(&RangeResponse { kvs: vec![pair], ..RangeResponse::default() }, cluster)
+        let pair = KeyValue {
+            value: text.to_string().into(),
+            ..KeyValue::default()
+        };
+        Record::decode(
+            &RangeResponse {
+                kvs: vec![pair],
+                ..RangeResponse::default()
+            },
+            cluster,
+        )
     }
 
     #[test]
     fn only_format_1_of_the_own_cluster_counts() {
-        assert_eq!(decode(STORED, 7).unwrap().encode(7).unwrap(), STORED.as_bytes());
+        assert_eq!(
+            decode(STORED, 7).unwrap().encode(7).unwrap(),
+            STORED.as_bytes()
+        );
         assert_eq!(decode(STORED, 8).unwrap(), Record::default());
         assert!(decode(&STORED.replacen('1', "2", 1), 7).is_err());
         assert!(decode("{", 7).is_err());
@@ -120,7 +149,11 @@ mod tests {
     #[test]
     fn the_membership_decides_the_outcome_of_an_interrupted_swap() {
         for (learner, swaps) in [(1, 1), (2, 0)] {
-            let members = [1, 2].map(|id| Member { id, is_learner: id == learner, ..Member::default() });
+            let members = [1, 2].map(|id| Member {
+                id,
+                is_learner: id == learner,
+                ..Member::default()
+            });
             let mut record = decode(STORED, 7).unwrap();
             record.reconcile(&members);
             assert_eq!((record.swaps.len(), record.pending), (swaps, None));

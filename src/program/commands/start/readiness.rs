@@ -80,7 +80,10 @@ impl MasterProbe {
         members.retain(|one| one.name == own.name);
         if members.iter().all(|one| one.is_learner) {
             let spares = services::spares::Record::read(&self.store.store).await?;
-            ensure!(members.iter().any(|one| spares.is_spare(one)), "its store member is not a voter or a spare yet");
+            ensure!(
+                members.iter().any(|one| spares.is_spare(one)),
+                "its store member is not a voter or a spare yet"
+            );
         }
         Ok(())
     }

@@ -24,7 +24,10 @@ pub(super) async fn ask(client: &Client) -> Report {
         Ok(report) => report,
         // A store that fails is reported with its members.
         Err(error) if error.is::<raft_store::Error>() => Report::default(),
-        Err(error) => Report { warnings: vec![chain(&error)], ..Report::default() },
+        Err(error) => Report {
+            warnings: vec![chain(&error)],
+            ..Report::default()
+        },
     }
 }
 
@@ -34,9 +37,16 @@ async fn read(client: &Client) -> Result<Report> {
         return Ok(Report::default());
     }
     let (list, status) = tokio::try_join!(client.store.members(false), client.store.status())?;
-    let (mut spares, others): (Vec<_>, Vec<_>) = list.members.into_iter().partition(|one| record.is_spare(one));
+    let (mut spares, others): (Vec<_>, Vec<_>) = list
+        .members
+        .into_iter()
+        .partition(|one| record.is_spare(one));
     spares.sort_by(|a, b| a.name.cmp(&b.name));
-    let timeout_seconds = record.masters.get(&status.leader).copied().filter(|seconds| *seconds > 0);
+    let timeout_seconds = record
+        .masters
+        .get(&status.leader)
+        .copied()
+        .filter(|seconds| *seconds > 0);
     let leader = others.iter().find(|one| one.id == status.leader);
     let warning = leader.filter(|_| timeout_seconds.is_none() && !spares.is_empty()).map(|leader| {
         format!(
@@ -44,18 +54,26 @@ async fn read(client: &Client) -> Result<Report> {
             leader.name
         )
     });
-    Ok(Report { spares, swaps: record.swaps, timeout_seconds, warnings: Vec::from_iter(warning) })
+    Ok(Report {
+        spares,
+        swaps: record.swaps,
+        timeout_seconds,
+        warnings: Vec::from_iter(warning),
+    })
 }
 
 impl Report {
     /// `is_up` tells by ID whether its peers reach a member.
     pub(super) fn tables(&self, is_up: impl Fn(u64) -> bool) -> Vec<String> {
-        let after = self.timeout_seconds.map_or("-".into(), |seconds| format!("{seconds} s"));
+        let after = self
+            .timeout_seconds
+            .map_or("-".into(), |seconds| format!("{seconds} s"));
         let rows = Vec::from_iter(self.spares.iter().map(|spare| {
             let state = if is_up(spare.id) { "up" } else { "unreachable" };
             vec![spare.name.clone(), state.into(), after.clone()]
         }));
-        let spares = (!rows.is_empty()).then(|| table(&["SPARE", "STATE", "DEAD VOTER TIMEOUT"], &rows));
+        let spares =
+            (!rows.is_empty()).then(|| table(&["SPARE", "STATE", "DEAD VOTER TIMEOUT"], &rows));
         spares.into_iter().chain(swaps_table(&self.swaps)).collect()
     }
 
@@ -76,7 +94,12 @@ pub(crate) fn swaps_table(swaps: &[Swap]) -> Option<String> {
             Reason::DeadVoter => "dead voter",
             Reason::Spread => "better spread",
         };
-        vec![swap.time.clone(), swap.promoted.name.clone(), swap.demoted.name.clone(), reason.into()]
+        vec![
+            swap.time.clone(),
+            swap.promoted.name.clone(),
+            swap.demoted.name.clone(),
+            reason.into(),
+        ]
     }));
     (!rows.is_empty()).then(|| table(&["SWAPPED", "PROMOTED", "DEMOTED", "REASON"], &rows))
 }

@@ -21,8 +21,16 @@ fn layout(text: &str) -> Vec<Peer> {
                 _ if has("witness") => Role::Witness,
                 _ => Role::Follower,
             },
-            placement: Placement { region: label(region), zone: label(zone), witness: has("witness") },
-            state: if has("down") { State::Down(time) } else { State::Up(time) },
+            placement: Placement {
+                region: label(region),
+                zone: label(zone),
+                witness: has("witness"),
+            },
+            state: if has("down") {
+                State::Down(time)
+            } else {
+                State::Up(time)
+            },
             is_registered: !has("replica") && !has("old"),
             is_healthy: !has("slow"),
             was_swapped: has("swapped"),
@@ -49,7 +57,10 @@ fn only_a_ready_spare_replaces_only_a_dead_master() {
         ("/ / /:down:briefly /:spare", None),
         ("/ / /:slow /:spare", None),
         ("/ / /:down:witness /:spare", None),
-        ("/ / /:down /:replica /:spare:slow /:spare:down /:spare:old", None),
+        (
+            "/ / /:down /:replica /:spare:slow /:spare:down /:spare:old",
+            None,
+        ),
     ]);
 }
 

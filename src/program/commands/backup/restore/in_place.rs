@@ -56,7 +56,11 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
     let client = Client::new(&master.connection())?.impatient()?;
     // It would get a vote beside all present voters.
     ensure!(
-        !client.store.status().await.is_ok_and(|status| status.is_learner),
+        !client
+            .store
+            .status()
+            .await
+            .is_ok_and(|status| status.is_learner),
         "this master has no vote now: restore on a master that votes, or stop this one first if none is left"
     );
     let followers = Followers::find(&restore.peer_urls, &client).await;
