@@ -188,6 +188,13 @@ groups:
       description: "`trireme explain pod NAME` says why."
 - name: trireme-backups
   rules:
+  - alert: TriremeMachineProviderFailing
+    expr: trireme_machine_provider_healthy{job=~"trireme.*"} == 0
+    for: 5m
+    labels: {severity: warning}
+    annotations:
+      summary: "The machine provider {{ $labels.provider }} fails on {{ $labels.instance }}."
+      description: "Fencing and node pools depend on it. `trireme status` shows the error."
   - alert: TriremeBackupOld
     expr: trireme_backup_age_seconds{job=~"trireme.*"} > 2 * trireme_backup_interval_seconds{job=~"trireme.*"}
     for: 10m

@@ -145,6 +145,12 @@ Examples:
         #[arg(long, value_name = "FILE")]
         config: PathBuf,
     },
+    /// End the programs of a machine provider's call with their master
+    #[command(hide = true)]
+    ProviderWatchdog {
+        /// The call's timeout in milliseconds
+        millis: u64,
+    },
     /// Set up this machine as the first master of a new cluster
     ///
     /// Writes the CAs, certificates, configuration and admin kubeconfig. It starts nothing without --start.

@@ -20,6 +20,7 @@ mod embedded;
 mod roles;
 
 use std::process::ExitCode;
+use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
 
@@ -62,6 +63,9 @@ fn dispatch(command: Command) -> anyhow::Result<()> {
         Command::Envtest { dir } => commands::envtest::run(dir.as_deref()),
         Command::Region(arguments) => run::command(region::run(arguments)),
         Command::Holder { config } => local::holder::run(&config).map_err(Into::into),
+        Command::ProviderWatchdog { millis } => {
+            Ok(machines::provider::watchdog(Duration::from_millis(millis))?)
+        }
         Command::Init(arguments) => init::run(&arguments),
         Command::Join(arguments) => run::command(join::run(*arguments)),
         Command::Reset(arguments) => run::command(reset::run(arguments)),

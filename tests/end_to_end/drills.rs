@@ -16,6 +16,7 @@ mod config;
 mod in_place;
 mod install;
 mod keys;
+mod machine_provider;
 mod needs_kubeadm;
 mod needs_systemd;
 mod node_setup;

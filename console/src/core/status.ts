@@ -65,6 +65,7 @@ export interface ClusterStatus {
   certificates: { of: string; notAfter: string; daysLeft: number }[];
   webhookWarnings: string[];
   manifestWarnings?: string[];
+  machineWarnings?: string[];
   settingsWarnings?: string[];
   troubles: string[];
   topology?: Topology | null;

@@ -3,13 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
+
 use crate::provider::{Operation, Provider};
+
+/// Reads the epoch of the current leader from a quorum; `None` if that fails.
+pub type ReadEpoch = Arc<dyn Fn() -> BoxFuture<'static, Option<i64>> + Send + Sync>;
 
 /// The provider, and the settings of the controllers.
 #[derive(Clone)]
 pub struct Config {
     /// The provider. Controllers call it through [`crate::Machines`].
     pub provider: Arc<dyn Provider>,
+    /// Confirms the term before each call that changes a machine. `None` where there are no terms.
+    pub current_epoch: Option<ReadEpoch>,
+    /// How often the provider is probed, if at all.
+    pub probe_interval: Option<Duration>,
     /// The deadlines of its calls.
     pub timeouts: Timeouts,
     /// The API URL at which new machines join, if the provider's configuration names one.
@@ -21,6 +30,8 @@ impl Config {
     pub fn new(provider: Arc<dyn Provider>) -> Self {
         Self {
             provider,
+            current_epoch: None,
+            probe_interval: None,
             timeouts: Timeouts::default(),
             join_url: None,
         }

@@ -2,13 +2,14 @@
 //!
 //! - [`provider`]: the trait and its implementations
 //! - `handle`: [`Machines`], through which controllers call the provider
-//! - [`status`]: the problems that `trireme status` shows
+//! - [`status`]: the problems that `trireme status` shows; `monitor`: the probe that finds them early
 //!
 //! The controllers run in a master's controller manager, with its informers and its term, and only if there is a
 //! provider.
 
 mod config;
 mod handle;
+mod monitor;
 pub mod provider;
 pub mod status;
 #[cfg(test)]
@@ -16,7 +17,7 @@ mod testing;
 
 use controllers::Row;
 
-pub use config::{Config, Timeouts};
+pub use config::{Config, ReadEpoch, Timeouts};
 pub use handle::Machines;
 
 /// The service account that the controllers act as. It has no role: only a master's own process gives it rights.
@@ -32,7 +33,10 @@ pub fn register(config: Config, rows: &mut Vec<Row>, settings: &mut controllers:
 }
 
 fn enabled(config: &Config) -> Vec<Row> {
-    let mut rows = Vec::new();
+    let mut rows = vec![Row::of::<monitor::Monitor>(
+        "machine-provider-monitor",
+        IDENTITY,
+    )];
     let _ = config;
     rows
 }

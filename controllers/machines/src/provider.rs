@@ -3,8 +3,13 @@
 //! A machine is identified by the name of its Node alone. A node's certificate fixes that name, while the node itself
 //! writes its providerID, labels and addresses.
 
+mod exec;
+mod file;
+mod grpc;
 #[cfg(test)]
 pub(crate) mod memory;
+#[cfg(test)]
+pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,6 +17,12 @@ use std::{fmt, io};
 
 use async_trait::async_trait;
 use tokio::time::Instant;
+
+pub use self::exec::watchdog;
+pub use self::file::load;
+
+/// A provider's messages end up in logs, events and `status`.
+const MAX_MESSAGE_CHARS: usize = 300;
 
 /// Lists, creates, deletes and powers off machines. Every operation is optional and idempotent.
 ///
@@ -23,6 +34,11 @@ pub trait Provider: Send + Sync + 'static {
 
     /// False if the operation is known to fail with [`Error::Unsupported`].
     fn supports(&self, operation: Operation) -> bool;
+
+    /// Checks, without a call, that this master could make one.
+    fn check_installed(&self) -> Result<(), Error> {
+        Ok(())
+    }
 
     /// The names of the machines, including those that are off.
     async fn list(&self, call: &Call) -> Result<BTreeSet<String>, Error>;
@@ -51,14 +67,24 @@ pub enum Operation {
     PowerState,
 }
 
+impl Operation {
+    pub(crate) const ALL: [Self; 5] = [
+        Self::List,
+        Self::Create,
+        Self::Delete,
+        Self::PowerOff,
+        Self::PowerState,
+    ];
+}
+
 impl fmt::Display for Operation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         out.write_str(match self {
             Self::List => "list",
             Self::Create => "create",
             Self::Delete => "delete",
-            Self::PowerOff => "power-off",
-            Self::PowerState => "power-state",
+            Self::PowerOff => "powerOff",
+            Self::PowerState => "powerState",
         })
     }
 }
@@ -72,6 +98,12 @@ pub struct Call {
     pub epoch: i64,
     /// When the caller cancels the call.
     pub deadline: Instant,
+}
+
+impl Call {
+    pub(crate) fn remaining(&self) -> Duration {
+        self.deadline.saturating_duration_since(Instant::now())
+    }
 }
 
 /// A power state that the provider has reported.
@@ -102,6 +134,59 @@ pub struct NewMachine {
     pub taints: Vec<String>,
     /// How it joins.
     pub join: Join,
+}
+
+impl NewMachine {
+    /// These values come from the API, and may pass through a program's options or a remote shell.
+    pub(crate) fn validate(&self) -> Result<(), Error> {
+        let placement = [
+            ("pool", &self.pool),
+            ("machine type", &self.machine_type),
+            ("region", &self.region),
+            ("zone", &self.zone),
+        ];
+        let labels = self.labels.values().map(|value| ("label value", value));
+        for (field, value) in placement.into_iter().chain(labels) {
+            require(field, value, api::name::label_value(value).is_empty())?;
+        }
+        let join = [("join URL", &self.join.url), ("pin", &self.join.pin)];
+        let keys = self.labels.keys().map(|key| ("label key", key));
+        let taints = self.taints.iter().map(|taint| ("taint", taint));
+        for (field, value) in join.into_iter().chain(keys).chain(taints) {
+            require(field, value, is_plain(value))?;
+        }
+        require("join token", "[redacted]", is_plain(&self.join.token))
+    }
+}
+
+pub(crate) fn require(field: &'static str, value: &str, is_valid: bool) -> Result<(), Error> {
+    match is_valid {
+        true => Ok(()),
+        false => Err(Error::InvalidValue {
+            field,
+            value: excerpt(value, &[]),
+        }),
+    }
+}
+
+fn is_plain(value: &str) -> bool {
+    !value.starts_with('-')
+        && value
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "-_./:=[]".contains(c))
+}
+
+/// The end of a provider's message, on one line and without the secrets.
+fn excerpt(message: &str, secrets: &[&str]) -> String {
+    let mut secrets = Vec::from_iter(secrets.iter().filter(|secret| !secret.is_empty()));
+    // One secret may be part of another.
+    secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+    let message = secrets.iter().fold(message.to_string(), |text, secret| {
+        text.replace(**secret, "[redacted]")
+    });
+    let skipped = message.chars().count().saturating_sub(MAX_MESSAGE_CHARS);
+    let tail: String = message.chars().skip(skipped).collect();
+    tail.replace(char::is_control, " ").trim().to_string()
 }
 
 /// The arguments of `trireme join`.
@@ -164,5 +249,33 @@ pub enum Error {
 impl From<Error> for controllers::Error {
     fn from(error: Error) -> Self {
         Self::other(format!("machine provider: {error}"))
+    }
+}
+
+/// Why the file of a provider is rejected.
+#[derive(Debug, thiserror::Error)]
+pub enum FileError {
+    /// It is not YAML.
+    #[error("{0}")]
+    Syntax(String),
+    /// A field is unknown or has the wrong type.
+    #[error(transparent)]
+    Schema(#[from] api::config::ConfigError),
+    /// A field has an unusable value.
+    #[error("{field}: {message}")]
+    Invalid {
+        /// Its path.
+        field: String,
+        /// What is wrong.
+        message: String,
+    },
+}
+
+impl FileError {
+    fn invalid(field: &str, message: impl ToString) -> Self {
+        Self::Invalid {
+            field: field.to_string(),
+            message: message.to_string(),
+        }
     }
 }

@@ -6,6 +6,7 @@
 //! - [`certificates`]: how long they are good; [`webhooks`]: those that need attention
 //! - [`regions`]: where the members are, and which losses the cluster survives; [`spares`]: spare masters
 //! - [`backups`]: the age of the last good one, and the lag of the archive
+//! - [`machine_provider`]: failed calls, fencing and node pools; [`metrics`]: the pages that carry both reports
 //! - [`manifests`]: copies of `manifests-dir` that differ; [`settings`]: masters that differ
 //! - [`trial`]: whether the cluster is a trial copy; [`policies`]: whether NetworkPolicies are enforced
 //!
@@ -15,9 +16,11 @@
 mod backups;
 mod certificates;
 mod leaders;
+mod machine_provider;
 mod manifests;
 mod masters;
 mod members;
+mod metrics;
 mod nodes;
 mod pod_encryption;
 mod policies;
@@ -199,6 +202,8 @@ struct Report {
     backups: Vec<backups::Report>,
     /// Problems of webhooks, which do not make the control plane unhealthy.
     webhooks: Vec<String>,
+    /// Warnings about the machine provider and its users.
+    machines: Vec<String>,
     /// Warnings about `manifests-dir`.
     manifests: Vec<String>,
     /// Warnings about the shared settings.
@@ -236,7 +241,8 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .iter()
         .filter(|one| masters::answers(one))
         .map(masters::url);
-    let backups = OptionFuture::from(cluster.map(|cluster| backups::ask(cluster, urls))).await;
+    let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
+    let backups = pages.as_deref().map(backups::reports);
     let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
     let manifests = OptionFuture::from(applying.map(manifests::ask)).await;
     // A trial takes no backups, so most clusters need not be asked.
@@ -244,6 +250,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         masters.iter().any(masters::answers) && backups.as_ref().is_some_and(Vec::is_empty);
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
+        machines: machine_provider::warnings(&pages.unwrap_or_default()),
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
         is_trial: is_trial.flatten().unwrap_or_default(),
@@ -347,6 +354,7 @@ impl Report {
             ("certificates", certificates.collect()),
             ("backups", serde_json::json!(self.backups)),
             ("webhookWarnings", self.webhooks.clone().into()),
+            ("machineWarnings", self.machines.clone().into()),
             ("manifestWarnings", self.manifests.clone().into()),
             ("settingsWarnings", self.settings.clone().into()),
             ("topology", Value::from(topology)),
@@ -372,6 +380,7 @@ impl Report {
         let others = self.webhooks.iter().chain(&self.manifests);
         let others = others.chain(&self.settings).cloned();
         lines.extend(others.chain(layout));
+        lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));
         lines
     }

@@ -14,6 +14,7 @@ function warningsOf(status: ClusterStatus): string[] {
     ...apiServers.flatMap(({ url, readyz }) => readyz.warnings?.map((warning) => `${url}: ${warning}`) ?? []),
     ...webhookWarnings,
     ...manifestWarnings,
+    ...(status.machineWarnings ?? []),
     ...(status.settingsWarnings ?? []),
     ...(topology?.warnings ?? []),
     ...backups.flatMap(({ server, warnings }) => warnings.map((warning) => `${server}: ${warning}`)),

@@ -2,14 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use futures::future::join_all;
-use http::Request;
 use serde::Serialize;
 use services::archive;
-use tokio::time::timeout;
 
-use super::PATIENCE;
-use crate::base::access::Cluster;
+use super::metrics::Page;
 use crate::base::units::size;
 
 #[derive(Serialize)]
@@ -19,18 +15,15 @@ pub(super) struct Report {
     backups: archive::Report,
 }
 
-/// The reports of those servers that take backups. One that does not answer is reported as a master.
-pub(super) async fn ask(cluster: &Cluster, urls: impl Iterator<Item = &str>) -> Vec<Report> {
-    let reports = urls.map(async |url| {
-        let client = cluster.of_one(url, PATIENCE).ok()?;
-        let request = Request::get("/metrics").body(Vec::new()).ok()?;
-        let page = timeout(PATIENCE, client.request_text(request)).await;
+/// The reports of those servers that take backups.
+pub(super) fn reports(pages: &[Page]) -> Vec<Report> {
+    let reports = pages.iter().filter_map(|page| {
         Some(Report {
-            server: url.to_string(),
-            backups: archive::Report::from_metrics(&page.ok()?.ok()?)?,
+            server: page.server.clone(),
+            backups: archive::Report::from_metrics(&page.text)?,
         })
     });
-    once_per_master(join_all(reports).await.into_iter().flatten().collect())
+    once_per_master(reports.collect())
 }
 
 /// A master also answers through a load balancer, whose URL comes before its own.

@@ -1,13 +1,44 @@
 //! The setting `machine-provider-config`, with which masters run the controllers of the `machines` crate.
 
+use std::sync::Arc;
+
 use anyhow::Result;
 use deploy::config::ServerConfig;
+use raft_store::Store;
 use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::RangeRequest;
 use seams::Seams;
 
+use super::settings::{read, wrong};
+
+/// This path is the running program, also after an upgrade has replaced its file.
+const WATCHDOG: [&str; 2] = ["/proc/self/exe", "provider-watchdog"];
+
 /// The provider that the settings name, if any.
-pub(super) fn load(_config: &ServerConfig, _seams: &Seams) -> Result<Option<machines::Config>> {
-    Ok(None)
+pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machines::Config>> {
+    let Some(path) = &config.machines.machine_provider_config else {
+        return Ok(None);
+    };
+    let loaded = machines::provider::load(&read(path, seams)?, &WATCHDOG, seams);
+    let invalid = |error| {
+        wrong(
+            "machine-provider-config",
+            format!("{}: {error}", path.display()),
+        )
+    };
+    Ok(Some(loaded.map_err(invalid)?))
+}
+
+/// The epoch is the revision of the fence of the controllers' Lease.
+fn epoch_reader(member: Member) -> machines::ReadEpoch {
+    Arc::new(move || {
+        let member = member.clone();
+        let request = RangeRequest {
+            key: api::fence::key("kube-system", super::CONTROLLER_MANAGER).into(),
+            ..RangeRequest::default()
+        };
+        Box::pin(async move { Some(member.range(request).await.ok()?.kvs.pop()?.mod_revision) })
+    })
 }
 
 /// The same, with all that the controllers need from this master.
@@ -19,5 +50,6 @@ pub(super) fn config(
     let Some(mut machines) = load(config, seams)? else {
         return Ok(None);
     };
+    machines.current_epoch = Some(epoch_reader(member.clone()));
     Ok(Some(machines))
 }

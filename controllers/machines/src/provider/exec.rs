@@ -1,0 +1,124 @@
+//! A provider that runs the operator's programs. docs/machine-providers.md has their contract.
+
+mod process;
+mod programs;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use async_trait::async_trait;
+use rustix::fs::{Access, access};
+
+pub use self::process::watchdog;
+pub(super) use self::programs::Programs;
+use self::programs::{Invocation, Target};
+use super::{Call, Error, FileError, NewMachine, Operation, Power, Provider, excerpt};
+
+pub(super) struct Exec {
+    name: String,
+    programs: Programs,
+    watchdog: Vec<String>,
+}
+
+impl Exec {
+    pub(super) fn new(
+        name: String,
+        programs: Programs,
+        watchdog: &[&str],
+    ) -> Result<Self, FileError> {
+        programs.validate()?;
+        let watchdog = watchdog.iter().map(ToString::to_string).collect();
+        Ok(Self {
+            name,
+            programs,
+            watchdog,
+        })
+    }
+
+    async fn run(
+        &self,
+        operation: Operation,
+        call: &Call,
+        target: Target<'_>,
+    ) -> Result<String, Error> {
+        self.output(&self.programs.invocation(operation, call, target)?, call)
+            .await
+    }
+
+    /// The standard output of a program that succeeded.
+    async fn output(&self, invocation: &Invocation, call: &Call) -> Result<String, Error> {
+        let program = invocation.program.clone();
+        match process::run(invocation, &self.watchdog, call).await {
+            Ok(output) if output.status.success() => {
+                Ok(String::from_utf8_lossy(&output.stdout).into_owned())
+            }
+            Ok(output) => {
+                let stderr = excerpt(
+                    &String::from_utf8_lossy(&output.stderr),
+                    &invocation.secrets(),
+                );
+                let separator = if stderr.is_empty() { "" } else { ": " };
+                Err(Error::Failed(format!(
+                    "{program} failed ({}){separator}{stderr}",
+                    output.status
+                )))
+            }
+            Err(error) => Err(Error::Run { program, error }),
+        }
+    }
+}
+
+#[async_trait]
+impl Provider for Exec {
+    fn name(&self) -> &str {
+        &self.name
+    }
+
+    fn supports(&self, operation: Operation) -> bool {
+        self.programs.command(operation).is_some()
+    }
+
+    fn check_installed(&self) -> Result<(), Error> {
+        self.programs.paths().try_for_each(|path| {
+            access(path, Access::EXEC_OK).map_err(|errno| Error::Run {
+                program: path.to_string(),
+                error: errno.into(),
+            })
+        })
+    }
+
+    async fn list(&self, call: &Call) -> Result<BTreeSet<String>, Error> {
+        let output = self.run(Operation::List, call, Target::All).await?;
+        self.programs.names(&output)
+    }
+
+    async fn create(&self, call: &Call, machine: &NewMachine) -> Result<(), Error> {
+        self.run(Operation::Create, call, Target::New(machine))
+            .await
+            .map(drop)
+    }
+
+    async fn delete(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.run(Operation::Delete, call, Target::Named(name))
+            .await
+            .map(drop)
+    }
+
+    async fn power_off(&self, call: &Call, name: &str) -> Result<(), Error> {
+        self.run(Operation::PowerOff, call, Target::Named(name))
+            .await
+            .map(drop)
+    }
+
+    async fn power_state(&self, call: &Call, name: &str) -> Result<Power, Error> {
+        let invocation =
+            self.programs
+                .invocation(Operation::PowerState, call, Target::Named(name))?;
+        let output = self.output(&invocation, call).await?;
+        self.programs.power(&output).ok_or_else(|| {
+            let output = excerpt(&output, &invocation.secrets());
+            Error::InvalidResponse(format!("{output:?} is in neither onStates nor offStates"))
+        })
+    }
+}

@@ -1,0 +1,27 @@
+//! The metrics pages of the masters, which carry several reports.
+
+use futures::future::join_all;
+use http::Request;
+use tokio::time::timeout;
+
+use super::PATIENCE;
+use crate::base::access::Cluster;
+
+pub(super) struct Page {
+    pub(super) server: String,
+    pub(super) text: String,
+}
+
+/// The pages of the servers that respond. One that does not is reported as a master.
+pub(super) async fn fetch(cluster: &Cluster, urls: impl Iterator<Item = &str>) -> Vec<Page> {
+    let pages = urls.map(async |url| {
+        let client = cluster.of_one(url, PATIENCE).ok()?;
+        let request = Request::get("/metrics").body(Vec::new()).ok()?;
+        let text = timeout(PATIENCE, client.request_text(request)).await;
+        Some(Page {
+            server: url.to_string(),
+            text: text.ok()?.ok()?,
+        })
+    });
+    join_all(pages).await.into_iter().flatten().collect()
+}

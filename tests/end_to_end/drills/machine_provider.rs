@@ -1,0 +1,62 @@
+//! A master with the operator's programs as its machine provider (`docs/machine-providers.md`).
+
+use nix::sys::signal::Signal;
+
+use super::drill;
+use crate::support::until;
+
+/// `list` runs a script that the test replaces.
+fn write_config(timeout: &str) -> String {
+    format!(
+        "echo \"{{apiVersion: trireme.io/v1, kind: MachineProviderConfiguration, name: rack, timeout: {timeout}, \
+         exec: {{env: {{DIR: $PWD}}, list: [/bin/sh, $PWD/list.sh]}}}}\" >provider.yaml"
+    )
+}
+
+/// A child of the program holds a lock for as long as it lives.
+const HANG: &str = "flock $DIR/lock sleep 900 & wait";
+
+#[test]
+fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
+    drill(|site| {
+        let m1 = &site.cluster(1, "")[0];
+        let set = "trireme config set machine-provider-config=provider.yaml";
+        let list_with =
+            |script: &str| m1.sh(&format!("echo '{script}' >next.sh; mv next.sh list.sh"));
+        let is_hanging = || !m1.succeeds("flock -n lock true");
+        m1.sh(&write_config("0s"));
+        assert!(m1.fails(set).contains("timeout: must be between"));
+        m1.sh(&write_config("2s"));
+        m1.sh(set);
+        for (script, warning) in [
+            (
+                "echo no route to the rack >&2; exit 1",
+                Some("rack: list: /bin/sh failed (exit status: 1): no route to the rack"),
+            ),
+            ("true", Some("rack: lists no machines")),
+            ("echo n1", None),
+            (HANG, Some("rack: list: no response within 2s")),
+        ] {
+            list_with(script);
+            until(script, || {
+                let status = m1.sh("trireme status -o json || true");
+                status.contains(warning.unwrap_or(r#""machineWarnings":[]"#))
+            });
+        }
+        let metrics = m1.sh("kubectl get --raw /metrics");
+        assert!(metrics.contains(r#"trireme_machine_provider_healthy{provider="rack"} 0"#));
+
+        until("the program hangs", is_hanging);
+        m1.signal(Signal::SIGSTOP);
+        until("the deadline ends the program of a frozen master", || {
+            !is_hanging()
+        });
+        m1.signal(Signal::SIGCONT);
+
+        m1.sh(&write_config("1h"));
+        m1.sh(set);
+        until("the program hangs again", is_hanging);
+        m1.kill();
+        until("the program of a killed master ends", || !is_hanging());
+    });
+}
