@@ -6,6 +6,7 @@ mod backup;
 mod config;
 mod console;
 mod control_plane;
+mod dev_machine;
 mod explain;
 mod groups;
 mod join;
@@ -35,6 +36,7 @@ pub(crate) use backup::{
 pub(crate) use config::{ConfigArguments, ConfigCommand, NewValues, RolloutArguments};
 pub(crate) use console::ConsoleArguments;
 pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
+pub(crate) use dev_machine::{DevMachineArguments, MachineOperation};
 pub(crate) use explain::ExplainArguments;
 pub(crate) use groups::with_groups;
 pub(crate) use join::{
@@ -343,6 +345,9 @@ pub(crate) struct DevArguments {
     /// Number of hollow nodes, which run no containers; up to 9 have a process each [default: 0]
     #[arg(long, value_name = "N")]
     pub(crate) hollow: Option<u32>,
+    /// Let the masters create, delete and power off nodes, for node pools and fencing; new nodes are real with --nodes, else hollow
+    #[arg(long, conflicts_with = "store_only")]
+    pub(crate) machine_provider: bool,
     /// Time that a deleted pod on a hollow node takes to stop, such as 0 or 1s [default: its grace period]
     #[arg(long, value_name = "TIME")]
     pub(crate) pod_stop_after: Option<deploy::config::values::Span>,
@@ -427,6 +432,8 @@ pub(crate) enum DevRequest {
     },
     /// List the masters and nodes with their state
     Status,
+    /// List, create, delete or power off nodes, as --machine-provider lets the masters do
+    Machine(DevMachineArguments),
     /// Import image archives into every real node; a node that is off imports them when it starts
     LoadImage {
         /// Uncompressed OCI or docker archives, as `docker save` writes them; - is standard input

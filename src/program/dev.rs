@@ -11,7 +11,7 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use deploy::config::values::Span;
 use deploy::kubeconfig;
-use local::control::{self, Request};
+use local::control::{self, MachineRequest, Request};
 use local::network::Impairment;
 use local::{Down, Event, Launch, Layout, Options, Supervisor, temporary};
 use tokio_util::sync::CancellationToken;
@@ -20,7 +20,7 @@ use crate::base::access;
 use crate::base::output::{chain, complain, say};
 use crate::base::run::{self, Signals};
 use crate::base::runtimes;
-use crate::cli::{DevArguments, DevRequest};
+use crate::cli::{DevArguments, DevRequest, MachineOperation};
 use crate::console;
 
 /// The regions of `--wan` without `--regions`.
@@ -44,11 +44,36 @@ pub(crate) fn run(arguments: DevArguments) -> Result<()> {
         Some(DevRequest::Partition { names }) => Request::Partition(names),
         Some(DevRequest::Heal { names }) => Request::Heal(names),
         Some(DevRequest::Status) => Request::Status,
+        Some(DevRequest::Machine(call)) => {
+            Request::Machine(call.epoch, machine_request(call.operation))
+        }
     };
     for line in runtimes::for_command()?.block_on(control::ask(&data, &request))? {
         say(&line);
     }
     Ok(())
+}
+
+fn machine_request(operation: MachineOperation) -> MachineRequest {
+    match operation {
+        MachineOperation::List => MachineRequest::List,
+        MachineOperation::Create {
+            machine,
+            region,
+            zone,
+            labels,
+            taints,
+        } => MachineRequest::Create(local::Machine {
+            name: machine.name,
+            region: region.unwrap_or_default(),
+            zone: zone.unwrap_or_default(),
+            labels: labels.unwrap_or_default(),
+            taints: taints.unwrap_or_default(),
+        }),
+        MachineOperation::Delete(machine) => MachineRequest::Delete(machine.name),
+        MachineOperation::PowerOff(machine) => MachineRequest::PowerOff(machine.name),
+        MachineOperation::PowerState(machine) => MachineRequest::PowerState(machine.name),
+    }
 }
 
 fn start(data: PathBuf, mut arguments: DevArguments) -> Result<()> {
@@ -112,6 +137,7 @@ async fn cluster(data: PathBuf, arguments: DevArguments) -> Result<()> {
         nodes: arguments.nodes,
         images: arguments.images,
         hollow: arguments.hollow,
+        machine_provider: arguments.machine_provider,
         settings: arguments.set.into_iter().chain(ingress).collect(),
         node_settings: arguments.node_set.into_iter().collect(),
         manifests: arguments.manifests,

@@ -12,6 +12,7 @@ mod ha;
 mod joining;
 mod leaders;
 mod load_balancers;
+mod local_machines;
 mod metrics;
 mod operator;
 mod preflight;

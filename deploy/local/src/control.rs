@@ -13,7 +13,7 @@ use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::time::timeout;
 
-use super::LocalError;
+use super::{LocalError, Machine};
 
 /// A request; names are such as `master-2`, or those of regions.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,6 +35,24 @@ pub enum Request {
     Processes,
     /// Imports an archive that [`load`](crate::images::load) has staged.
     LoadImage(PathBuf),
+    /// A call of the machine provider, with the epoch of the leader that makes it.
+    Machine(Option<i64>, MachineRequest),
+}
+
+/// An operation of the machine provider; names are those of Nodes.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum MachineRequest {
+    /// One name per line.
+    List,
+    /// Creates and starts a node, unless one has its name.
+    Create(Machine),
+    /// Removes a created node, if it exists.
+    Delete(String),
+    /// Kills every process of a node.
+    PowerOff(String),
+    /// `on` or `off`.
+    PowerState(String),
 }
 
 /// The state of a master or node process.
@@ -150,7 +168,7 @@ pub async fn ask(dir: &Path, request: &Request) -> Result<Vec<String>, LocalErro
         serde_json::from_str::<Answer>(&text).map_err(io::Error::other)
     };
     let bound = match request {
-        Request::LoadImage(_) | Request::Start(_) => IMPORT_TIMEOUT,
+        Request::LoadImage(_) | Request::Start(_) | Request::Machine(..) => IMPORT_TIMEOUT,
         _ => ANSWER_TIMEOUT,
     };
     let answer = timeout(bound, exchange)

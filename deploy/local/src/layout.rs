@@ -1,6 +1,7 @@
 //! What a local cluster consists of, and where its files and ports are.
 
 mod definition;
+mod machines;
 mod prepare;
 mod regions;
 mod subnets;
@@ -21,6 +22,7 @@ use ring::digest::{SHA256, digest};
 
 use super::LocalError;
 use definition::Definition;
+pub use machines::Machine;
 pub use subnets::Subnets;
 
 /// Ports that belong to one master.
@@ -57,6 +59,8 @@ pub struct Options {
     pub images: Vec<PathBuf>,
     /// How many hollow nodes. Default: none.
     pub hollow: Option<u32>,
+    /// Whether the masters may create, delete and power off nodes, from now on.
+    pub machine_provider: bool,
     /// Further settings of every member, by key.
     pub settings: BTreeMap<String, String>,
     /// Further settings of every process that runs nodes, by key.
@@ -106,6 +110,7 @@ impl fmt::Display for Unit {
 pub struct Layout {
     dir: PathBuf,
     definition: Definition,
+    machines: machines::Machines,
     manifests: Option<PathBuf>,
     /// Whether the directory held no cluster yet.
     is_new: bool,
@@ -132,6 +137,7 @@ impl Layout {
             .map(|dir| manifests_dir(dir, &definition))
             .transpose()?;
         Ok(Layout {
+            machines: machines::read(&dir)?,
             dir,
             definition,
             manifests,
@@ -145,6 +151,7 @@ impl Layout {
             return Ok(None);
         };
         Ok(Some(Layout {
+            machines: machines::read(dir)?,
             dir: dir.canonicalize().map_err(LocalError::io("open", dir))?,
             definition,
             manifests: None,
@@ -163,18 +170,21 @@ impl Layout {
     }
 
     /// The processes that run nodes: real nodes, then hollow ones. Each has its own, so that it can
-    /// be killed alone; more than nine hollow nodes share one.
+    /// be killed alone; more than nine hollow nodes share one. Those of the machine provider come last.
     pub fn nodes(&self) -> impl Iterator<Item = Unit> + use<> {
         let hollow = match self.nodes_share_process() {
             true => 1,
             false => u16::try_from(self.definition.hollow).unwrap_or(1),
         };
-        (1..=self.definition.nodes + hollow).map(Unit::Node)
+        (1..=self.definition.nodes + hollow)
+            .chain(self.machine_numbers())
+            .map(Unit::Node)
     }
 
     /// The numbers of the real nodes.
     pub fn real_nodes(&self) -> impl Iterator<Item = u16> + use<> {
-        1..=self.definition.nodes
+        let created = (self.definition.nodes > 0).then(|| self.machine_numbers());
+        (1..=self.definition.nodes).chain(created.unwrap_or_default())
     }
 
     /// The number of the real node whose agent a process is.

@@ -14,6 +14,8 @@
 //!
 //! ```text
 //! DIR/cluster.yaml            what the cluster consists of
+//! DIR/machine-provider.json   the configuration of --machine-provider
+//! DIR/machines.json           the nodes that it has created, from node-101 on
 //! DIR/temporary               is there if DIR goes when the cluster stops
 //! DIR/etcdctl.env             ETCDCTL_ENDPOINTS, ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY
 //! DIR/kubeconfig              for kubectl, with a context per master
@@ -63,7 +65,7 @@ pub mod temporary;
 pub use error::LocalError;
 pub use hosts::process::die_with_parent;
 pub use layout::{
-    DEFAULT_PORT_BASE, Layout, Options, PORTS_PER_MASTER, Subnets, Unit, default_dir,
+    DEFAULT_PORT_BASE, Layout, Machine, Options, PORTS_PER_MASTER, Subnets, Unit, default_dir,
 };
 pub use supervisor::{Down, Event, Launch, Supervisor, down};
 

@@ -166,14 +166,25 @@ impl Nodes {
         Ok(warnings)
     }
 
-    /// Boots a node's machine again if its holder was killed.
+    /// Boots a node's machine unless it runs.
     pub(super) async fn revive(&mut self, number: u16) -> Result<(), LocalError> {
-        let machine = self.machines.get(&number);
-        if machine.is_some_and(|machine| machine.holder.status().is_some()) {
+        if self.running_holder(number).is_none() {
             let machine = self.boot(number).await?;
             self.machines.insert(number, machine);
         }
         Ok(())
+    }
+
+    /// The holder of a machine that is on. It ends after all other processes of the machine.
+    pub(super) fn running_holder(&self, number: u16) -> Option<Process> {
+        let holder = &self.machines.get(&number)?.holder;
+        holder.status().is_none().then(|| holder.clone())
+    }
+
+    /// Removes a machine that is off from the host.
+    pub(super) fn remove(&mut self, number: u16) -> Result<(), LocalError> {
+        self.machines.remove(&number);
+        Ok(cgroups::remove(&self.layout.cgroup_root(number))?)
     }
 
     async fn boot(&self, number: u16) -> Result<Machine, LocalError> {
@@ -268,7 +279,7 @@ impl Nodes {
 
     async fn start_holder(&self, number: u16, node_dir: &Path) -> Result<Machine, LocalError> {
         let spec = Spec {
-            hostname: Unit::Node(number).to_string(),
+            hostname: self.layout.node_name(Unit::Node(number)),
             nameserver: self.subnets.gateway(),
             cluster_dir: self.layout.dir().into(),
             node_dir: node_dir.into(),

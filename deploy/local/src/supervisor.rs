@@ -6,6 +6,7 @@
 mod down;
 mod faults;
 mod leftovers;
+mod machines;
 mod readiness;
 mod routes;
 
@@ -97,6 +98,8 @@ pub struct Supervisor {
     wake: mpsc::Sender<Wake>,
     tasks: Tasks,
     ready: bool,
+    /// The highest epoch that the machine provider was called with.
+    provider_epoch: Option<i64>,
     report: Report,
     _lock: Flock<File>,
 }
@@ -180,6 +183,7 @@ impl Supervisor {
             wake,
             tasks,
             ready: false,
+            provider_epoch: None,
             report: Box::new(report),
             _lock: lock,
         };
@@ -274,6 +278,10 @@ impl Supervisor {
             Request::Partition(names) => self.partition(&names).await,
             Request::Heal(names) => self.heal(&names).await,
             Request::LoadImage(path) => self.load_image(&path).await,
+            Request::Machine(epoch, request) => self
+                .serve_provider(epoch, request)
+                .await
+                .map_err(|error| error_chain(&error)),
             Request::Status => Ok(self.status()),
             Request::Processes => Ok(self.processes()),
         };
@@ -485,6 +493,9 @@ impl Supervisor {
                 None => "down".into(),
             };
             let mut line = format!("{unit}  {}  {state}", address(unit));
+            if let Some(machine) = self.layout.machine(unit) {
+                line.push_str(&format!(", machine {}", machine.name));
+            }
             if let Some(region) = self.layout.region(unit) {
                 line.push_str(&format!(", region {region}"));
             }

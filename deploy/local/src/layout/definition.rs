@@ -38,6 +38,8 @@ pub(super) struct Definition {
     pub(super) subnets: Option<Subnets>,
     #[serde(default)]
     pub(super) hollow: u32,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) machine_provider: bool,
     #[serde(default, deserialize_with = "as_text")]
     pub(super) settings: BTreeMap<String, String>,
     #[serde(default, deserialize_with = "as_text")]
@@ -103,6 +105,7 @@ impl Definition {
             nodes: 0,
             subnets: None,
             hollow: 0,
+            machine_provider: false,
             settings: BTreeMap::new(),
             node_settings: BTreeMap::new(),
             advertise_address: None,
@@ -125,6 +128,7 @@ impl Definition {
         // Nodes come and go; what a master is stays.
         definition.nodes = options.nodes.unwrap_or(definition.nodes);
         definition.hollow = options.hollow.unwrap_or(definition.hollow);
+        definition.machine_provider |= options.machine_provider;
         definition.settings.extend(options.settings.clone());
         let node_settings = options.node_settings.clone();
         definition.node_settings.extend(node_settings);
@@ -195,6 +199,8 @@ impl Definition {
             "--store-only runs no nodes: remove it or --hollow".into()
         } else if self.store_only && self.nodes > 0 {
             "--store-only runs no nodes: remove it or --nodes".into()
+        } else if self.store_only && self.machine_provider {
+            "--store-only runs no nodes: remove it or --machine-provider".into()
         } else if self.nodes > NODES_MAX {
             format!(
                 "--nodes {} is too many: use up to {NODES_MAX}, and --hollow N for more",

@@ -30,7 +30,8 @@ impl Layout {
     /// # Errors
     /// If a file cannot be written, or the settings cannot be used.
     pub fn prepare(&self) -> Result<(), LocalError> {
-        for unit in self.units() {
+        self.configure_provider()?;
+        for unit in self.masters().map(Unit::Master) {
             let dir = self.unit_dir(unit);
             files::private_dir(&dir).map_err(LocalError::io("create", &dir))?;
         }
@@ -44,7 +45,7 @@ impl Layout {
             self.configure(master)?;
         }
         for node in self.nodes() {
-            self.configure_node(node)?;
+            self.prepare_node(node)?;
         }
         if !self.definition.store_only {
             let path = self.kubeconfig();
@@ -62,6 +63,23 @@ impl Layout {
                 .map_err(LocalError::io("write", &path))?;
         }
         Ok(())
+    }
+
+    /// Creates the directory, the certificate and the configuration of a node.
+    pub(crate) fn prepare_node(&self, node: Unit) -> Result<(), LocalError> {
+        let (dir, pki) = (self.unit_dir(node), self.pki());
+        files::private_dir(&dir).map_err(LocalError::io("create", &dir))?;
+        if !self.impersonates(node) {
+            let authority = Authority::open_or_create(&pki, "api-ca", "kubernetes")?;
+            let user = format!("system:node:{}", self.node_name(node));
+            maintain(
+                &authority,
+                &pki,
+                &node.to_string(),
+                &Request::client(&user, "system:nodes"),
+            )?;
+        }
+        self.configure_node(node)
     }
 
     /// An authority of the API's own, so that its users have no way into the store.
@@ -84,10 +102,6 @@ impl Layout {
         maintain(&authority, &pki, "api-admin", &admin)?;
         let to_kubelets = Request::client("kube-apiserver-kubelet-client", "system:masters");
         maintain(&authority, &pki, "kubelet-client", &to_kubelets)?;
-        for node in self.nodes().filter(|node| !self.impersonates(*node)) {
-            let request = Request::client(&format!("system:node:{node}"), "system:nodes");
-            maintain(&authority, &pki, &node.to_string(), &request)?;
-        }
         let proxies =
             Authority::open_or_create(&pki, front_proxy::AUTHORITY, front_proxy::AUTHORITY)?;
         maintain(&proxies, &pki, front_proxy::CLIENT, &front_proxy::request())?;
@@ -153,6 +167,12 @@ impl Layout {
                 settings.insert(key.into(), range.to_string().into());
             }
         }
+        if let Some(path) = self.provider_file() {
+            settings.insert(
+                "machine-provider-config".into(),
+                path.display().to_string().into(),
+            );
+        }
         if let Some(dir) = &self.manifests {
             settings.insert("manifests-dir".into(), dir.display().to_string().into());
         }
@@ -186,19 +206,38 @@ impl Layout {
         for (key, value) in &self.definition.node_settings {
             settings.insert(key.as_str().into(), value.as_str().into());
         }
+        if let Some(machine) = self.machine(node) {
+            let own = [
+                ("hostname-override", machine.name),
+                ("region", machine.region),
+                ("zone", machine.zone),
+                ("node-labels", machine.labels),
+                ("register-with-taints", machine.taints),
+            ];
+            for (key, value) in own.into_iter().filter(|(_, value)| !value.is_empty()) {
+                settings.insert(key.into(), value.into());
+            }
+        }
         let text = written(&settings, "--node-set").map_err(wrong)?;
         self.write_config::<NodeConfig>(node, &text)
     }
 
     /// Whether a process runs many hollow nodes with the administrator's certificate.
-    fn impersonates(&self, node: Unit) -> bool {
-        self.nodes_share_process() && self.real_node(node).is_none()
+    pub(super) fn impersonates(&self, node: Unit) -> bool {
+        self.nodes_share_process() && self.real_node(node).is_none() && self.machine(node).is_none()
     }
 
     fn hollow_node_config(&self, number: u16) -> NodeConfig {
         let mut config = NodeConfig::default();
         // Each process knows all masters, and goes on with the others when one dies.
         config.process.servers = self.masters().filter_map(|n| self.api_url(n)).collect();
+        if self.machine(Unit::Node(number)).is_some() {
+            // The number determines the node's address.
+            config.first_node = self.definition.hollow.saturating_add(number.into());
+            // It shares this machine's interfaces.
+            config.announce_as = Some(String::new());
+            return config;
+        }
         config.impersonate = self.nodes_share_process();
         config.first_node = u32::from(number);
         config.hollow = match self.nodes_share_process() {

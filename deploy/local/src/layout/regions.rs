@@ -20,7 +20,9 @@ impl Layout {
         let mut selected = Vec::new();
         for name in names {
             let is_named = |unit: &Unit| {
-                unit.to_string() == *name || self.region(*unit) == Some(name.as_str())
+                unit.to_string() == *name
+                    || self.node_name(*unit) == *name
+                    || self.region(*unit) == Some(name.as_str())
             };
             if !self.units().any(|unit| is_named(&unit)) {
                 let units = self.units().map(|unit| unit.to_string());
@@ -52,6 +54,13 @@ impl Layout {
     }
 
     fn region_index(&self, unit: Unit) -> Option<usize> {
+        if let Some(machine) = self.machine(unit) {
+            return self
+                .definition
+                .regions
+                .iter()
+                .position(|region| *region == machine.region);
+        }
         let (Unit::Master(number) | Unit::Node(number)) = unit;
         usize::from(number.checked_sub(1)?).checked_rem(self.definition.regions.len())
     }

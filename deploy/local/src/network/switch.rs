@@ -75,6 +75,12 @@ impl Switch {
         Ok(())
     }
 
+    /// Forgets a deleted node, so that the next one in its place is not partitioned.
+    pub(crate) fn detach(&mut self, unit: Unit) {
+        self.sides.remove(&unit);
+        self.sockets.remove(&unit);
+    }
+
     pub(crate) fn is_partitioned(&self, unit: Unit) -> bool {
         self.sides.contains_key(&unit)
     }

@@ -112,11 +112,12 @@ impl Readiness {
     }
 
     /// A resumed cluster has Nodes that are Ready from its previous run, so the Lease counts too.
-    async fn check_real_node(&self, api: &Probe, url: &Url, name: Unit) -> Result<(), String> {
+    async fn check_real_node(&self, api: &Probe, url: &Url, unit: Unit) -> Result<(), String> {
+        let name = self.layout.node_name(unit);
         let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
         let lease = api.object(url, &format!("{leases}/{name}")).await;
         if lease["spec"]["renewTime"].as_str() < Some(&self.started) {
-            let log = self.layout.log_file(name);
+            let log = self.layout.log_file(unit);
             return Err(format!("no heartbeat yet; its log is {}", log.display()));
         }
         let node = api.object(url, &format!("/api/v1/nodes/{name}")).await;

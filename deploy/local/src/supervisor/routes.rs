@@ -38,13 +38,18 @@ impl PodRoutes {
             return;
         };
         for number in self.layout.real_nodes() {
-            let path = format!("/api/v1/nodes/{}", Unit::Node(number));
+            let path = format!(
+                "/api/v1/nodes/{}",
+                self.layout.node_name(Unit::Node(number))
+            );
             let node = self.api.object(&url, &path).await;
             let mut ranges = node["spec"]["podCIDRs"].as_array().into_iter().flatten();
             if let Some(pods) = ranges.find_map(|range| range.as_str()?.parse().ok())
                 && self.routed.get(&number) != Some(&pods)
                 && (self.route)(number, pods).is_ok()
             {
+                // The range may have been that of a deleted node.
+                self.routed.retain(|_, routed| *routed != pods);
                 self.routed.insert(number, pods);
             }
         }
