@@ -243,6 +243,10 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         .map(masters::url);
     let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
     let backups = pages.as_deref().map(backups::reports);
+    let machines = match cluster.zip(pages) {
+        Some((cluster, pages)) => machine_provider::ask(cluster, pages).await,
+        None => Vec::new(),
+    };
     let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
     let manifests = OptionFuture::from(applying.map(manifests::ask)).await;
     // A trial takes no backups, so most clusters need not be asked.
@@ -250,7 +254,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         masters.iter().any(masters::answers) && backups.as_ref().is_some_and(Vec::is_empty);
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
-        machines: machine_provider::warnings(&pages.unwrap_or_default()),
+        machines: machines,
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
         is_trial: is_trial.flatten().unwrap_or_default(),

@@ -2,12 +2,29 @@
 
 use std::collections::BTreeSet;
 
+use client::remote::masters;
 use machines::status::Report;
 
-use super::metrics::Page;
+use super::leaders::first;
+use super::metrics::{self, Page};
+use crate::base::access::Cluster;
+
+/// If the cluster has a provider, this also reads the masters that the kubeconfig does not name: any of them may lead.
+pub(super) async fn ask(cluster: &Cluster, mut pages: Vec<Page>) -> Vec<String> {
+    if pages
+        .iter()
+        .any(|page| Report::from_metrics(&page.text).is_some())
+        && let Ok(Some(endpoints)) = first(cluster, masters::ENDPOINTS).await
+    {
+        let mut others = masters::urls(&endpoints);
+        others.retain(|url| cluster.servers().iter().all(|known| known.url != *url));
+        pages.extend(metrics::fetch(cluster, others.iter().map(String::as_str)).await);
+    }
+    warnings(&pages)
+}
 
 /// The warnings of all masters, each once.
-pub(super) fn warnings(pages: &[Page]) -> Vec<String> {
+fn warnings(pages: &[Page]) -> Vec<String> {
     let reports = pages
         .iter()
         .filter_map(|page| Some((&page.server, Report::from_metrics(&page.text)?)));
@@ -18,7 +35,7 @@ pub(super) fn warnings(pages: &[Page]) -> Vec<String> {
         let subject = format!("machine provider {}", report.provider);
         if !has_leader {
             lines.insert(format!(
-                "{subject}: state unknown, since no master that reports it leads the controllers"
+                "{subject}: state unknown, since no reachable master leads the controllers"
             ));
         }
         lines.extend(
