@@ -354,7 +354,9 @@ impl NodeLifecycle {
             let note = Note::normal("NodeNotReady", message);
             note::tell(&self.recorder, &**node, [note]);
         }
-        if is_new || self.state().unmarked.contains(name) {
+        // Fencing marks a node as not ready before this controller does.
+        let is_off = current == Ready::Unknown && node.has_taint(taint::OUT_OF_SERVICE, NO_EXECUTE);
+        if is_new || is_off || self.state().unmarked.contains(name) {
             let pods = stream::iter(self.on_node.get(name));
             let marked = pods.map(|pod| self.mark_unready(pod));
             let marked: Vec<_> = marked.buffer_unordered(PARALLEL).collect().await;

@@ -8,7 +8,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use client::{Informer, Queue, View, conditions, errors};
+use client::{Informer, Queue, Subscription, View, conditions, errors};
 use futures::StreamExt;
 use futures::stream;
 use kube::Api;
@@ -39,6 +39,7 @@ pub(crate) struct PodGc {
     clock: SteadyClock,
     quarantine: Mutex<Quarantine>,
     missing: Arc<Waits<MissingNodes>>,
+    _subscriptions: [Subscription; 2],
 }
 
 #[async_trait]
@@ -46,11 +47,25 @@ impl Controller for PodGc {
     /// There is one thing to do.
     type Key = ();
 
-    fn start(context: &Context, _: &Queue<()>) -> Self {
+    fn start(context: &Context, queue: &Queue<()>) -> Self {
+        let pods = context.informers.of::<Pod>();
+        let nodes = context.informers.of::<Node>();
+        // The replacement of a fenced node's StatefulSet pod should not wait for the period.
+        let is_off = |node: &Arc<Node>| plan::is_out_of_service(node);
+        let subscriptions = [
+            nodes.wake(queue, move |old, new| (new.is_some_and(is_off) && !old.is_some_and(is_off)).then_some(())),
+            pods.wake(queue, {
+                let nodes = nodes.clone();
+                move |old, new| {
+                    let was_deleted = old.is_some_and(|pod| pod.is_deleted());
+                    let pod = new.filter(|pod| pod.is_deleted() && !was_deleted)?;
+                    is_off(&nodes.get("", &pod.spec.node_name)?).then_some(())
+                }
+            }),
+        ];
         Self {
             context: context.clone(),
-            pods: context.informers.of::<Pod>(),
-            nodes: context.informers.of::<Node>(),
+            pods, nodes, _subscriptions: subscriptions,
             clock: context.steady_clock(),
             quarantine: Mutex::default(),
             missing: Waits::shared(context, MissingNodes::new(&context.informers)),

@@ -6,16 +6,15 @@ use std::sync::Arc;
 use client::View as _;
 use jiff::{SignedDuration, Timestamp};
 
+use crate::taint::OUT_OF_SERVICE;
 use crate::node::Node;
 use crate::pod::{Phase, Pod};
 
 /// A node that is gone may come back for so long.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);
-/// An operator says by this taint that a node is off.
-const OUT_OF_SERVICE: &str = "node.kubernetes.io/out-of-service";
 
 /// A node is off, and an operator has said so.
-fn is_out_of_service(node: &Node) -> bool {
+pub(super) fn is_out_of_service(node: &Node) -> bool {
     let mut conditions = node.status.conditions.iter();
     let is_ready = conditions.any(|found| found.type_ == "Ready" && found.status == "True");
     !is_ready
