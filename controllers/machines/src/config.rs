@@ -21,6 +21,8 @@ pub struct Config {
     pub probe_interval: Option<Duration>,
     /// The deadlines of its calls.
     pub timeouts: Timeouts,
+    /// Without it, the fencing controller does not run.
+    pub fencing: Option<crate::fencing::Config>,
     /// The API URL at which new machines join, if the provider's configuration names one.
     pub join_url: Option<String>,
 }
@@ -33,6 +35,7 @@ impl Config {
             current_epoch: None,
             probe_interval: None,
             timeouts: Timeouts::default(),
+            fencing: None,
             join_url: None,
         }
     }

@@ -2,12 +2,14 @@
 //!
 //! - [`provider`]: the trait and its implementations
 //! - `handle`: [`Machines`], through which controllers call the provider
+//! - [`fencing`]: powers off silent nodes, so that their pods and volumes can move
 //! - [`status`]: the problems that `trireme status` shows; `monitor`: the probe that finds them early
 //!
 //! The controllers run in a master's controller manager, with its informers and its term, and only if there is a
 //! provider.
 
 mod config;
+pub mod fencing;
 mod handle;
 mod monitor;
 pub mod provider;
@@ -37,6 +39,6 @@ fn enabled(config: &Config) -> Vec<Row> {
         "machine-provider-monitor",
         IDENTITY,
     )];
-    let _ = config;
+    rows.extend(config.fencing.is_some().then_some(fencing::ROW));
     rows
 }

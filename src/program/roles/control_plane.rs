@@ -6,6 +6,7 @@
 
 mod exited;
 mod extenders;
+mod fencing;
 mod locality;
 mod machine_provider;
 pub(super) mod pools;

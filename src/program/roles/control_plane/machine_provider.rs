@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::Result;
 use deploy::config::ServerConfig;
+use machines::provider::Operation;
 use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::RangeRequest;
@@ -26,7 +27,12 @@ pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machin
             format!("{}: {error}", path.display()),
         )
     };
-    Ok(Some(loaded.map_err(invalid)?))
+    let loaded = loaded.map_err(invalid)?;
+    let supports = |operation| loaded.provider.supports(operation);
+    if config.machines.fencing && !(supports(Operation::PowerOff) && supports(Operation::PowerState)) {
+        Err(wrong("fencing", "needs a machine provider with powerOff and powerState".to_string()))?;
+    }
+    Ok(Some(loaded))
 }
 
 /// The epoch is the revision of the fence of the controllers' Lease.
@@ -50,6 +56,7 @@ pub(super) fn config(
     let Some(mut machines) = load(config, seams)? else {
         return Ok(None);
     };
+    machines.fencing = Some(super::fencing::config(&config.machines, member));
     machines.current_epoch = Some(epoch_reader(member.clone()));
     Ok(Some(machines))
 }

@@ -1,0 +1,159 @@
+//! Gathers the evidence that each power-off needs, also a repeated one.
+
+use std::time::Duration;
+
+use client::View;
+use http_body_util::{BodyExt, Limited};
+use kube::client::Body;
+use controllers::Error;
+use controllers::node::Node;
+use futures::future::join_all;
+use k8s_openapi::api::coordination::v1::Lease;
+use kube::Api;
+use kube::api::ListParams;
+use kube::core::Request;
+use seams::lock;
+use tokio::time::{Instant, sleep, timeout};
+
+use super::heartbeats::NAMESPACE;
+use super::plan::{self, Blocked, Census, Step};
+use super::record::Record;
+use super::{Fencing, quorum};
+
+/// A control plane that reads more slowly may also be failing to take heartbeats.
+const READ_TIMEOUT: Duration = Duration::from_secs(3);
+/// Enough for a relay and a TLS handshake between continents. It is the last part of the delay.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// With more undecided nodes than this, their next heartbeats decide.
+const PROBES_MAX: usize = 128;
+/// A probe's error may come from the node.
+const ERROR_BYTES_MAX: usize = 4096;
+
+/// What was known when a node was first found overdue.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Suspicion {
+    /// The revision of its last heartbeat.
+    heartbeat: u64,
+    /// The store's revision.
+    revision: u64,
+    /// Kept, since the node controller later marks every silent node as not ready.
+    may_be_rebooting: bool,
+}
+
+pub(super) enum Verdict {
+    /// The intent is recorded.
+    PowerOff,
+    Wait(Duration),
+    /// The caches were behind, or something changed during the checks.
+    Outdated,
+    Blocked(Blocked),
+}
+
+impl Fencing {
+    /// Decides on a node that the caches show as overdue.
+    pub(super) async fn decide(&self, node: &Node, record: &Record, suspicion: &mut Option<Suspicion>) -> Result<Verdict, Error> {
+        let (name, policy) = (node.name(), &self.policy);
+        let (Some(revision), Some(last)) = (self.read_overdue(name).await?, self.heartbeats.get(name)) else {
+            return Ok(Verdict::Outdated);
+        };
+        suspicion.take_if(|known| known.heartbeat != last.revision);
+        let suspicion = *suspicion.get_or_insert(Suspicion {
+            heartbeat: last.revision,
+            revision,
+            may_be_rebooting: plan::may_be_rebooting(node, &last),
+        });
+        let silence = || last.seen_at.max(*lock(&self.observing_since)).elapsed();
+        let delay = policy.delay.max(last.interval_max * 5 / 4);
+        let remaining = delay.saturating_sub(silence());
+        if remaining > PROBE_TIMEOUT {
+            return Ok(Verdict::Wait(remaining - PROBE_TIMEOUT));
+        }
+        let fence = record.fences.get(name);
+        let is_requested = fence.is_some_and(|fence| fence.requested);
+        let automatic = async {
+            match is_requested {
+                true => Ok(()),
+                false => self.check_failure(name, record, suspicion, silence()).await,
+            }
+        };
+        let (checked, ()) = tokio::join!(automatic, sleep(remaining));
+        let members = timeout(READ_TIMEOUT, self.membership.members()).await.ok().flatten();
+        if let Err(blocked) = quorum::check(node, members.as_deref()).and(checked) {
+            return Ok(Verdict::Blocked(blocked));
+        }
+
+        // The probes took time.
+        let current = self.node_api().get_opt(name).await?;
+        let current = current.filter(|current| current.uid() == node.uid());
+        let is_overdue = self.read_overdue(name).await?.is_some();
+        if silence() < delay || plan::step(policy, current.as_ref(), fence, is_overdue) != Step::PowerOff {
+            return Ok(Verdict::Outdated);
+        }
+        let admit = |record: &mut Record| plan::admit(record, node, is_requested, policy);
+        Ok(match self.records.update(admit).await? {
+            Ok(()) if self.heartbeats.is_overdue(name) => Verdict::PowerOff,
+            Ok(()) => Verdict::Outdated,
+            Err(blocked) => Verdict::Blocked(blocked),
+        })
+    }
+
+    /// Reads a node's Lease consistently. Returns the store's revision if the node is overdue.
+    pub(super) async fn read_overdue(&self, name: &str) -> Result<Option<u64>, Error> {
+        let api = Api::<Lease>::namespaced(self.context.client.clone(), NAMESPACE);
+        let params = ListParams::default().fields(&format!("metadata.name={name}"));
+        let listed = timeout(READ_TIMEOUT, api.list(&params)).await;
+        let listed = listed.unwrap_or_else(|late| Err(kube::Error::Service(late.into())));
+        let listed = listed.inspect_err(|_| self.restart_observation())?;
+        let Some(lease) = listed.items.first() else {
+            return Ok(None);
+        };
+        self.heartbeats.record(lease);
+        let revision = listed.metadata.resource_version.and_then(|text| text.parse().ok());
+        Ok(revision.filter(|_| self.heartbeats.is_overdue(name)))
+    }
+
+    /// Checks that the machine has failed, and that the failure is isolated.
+    async fn check_failure(&self, name: &str, record: &Record, suspicion: Suspicion, silence: Duration) -> Result<(), Blocked> {
+        let is_early = silence < self.policy.long_delay;
+        if is_early && suspicion.may_be_rebooting {
+            return Err(Blocked::MayBeRebooting);
+        }
+        let census = || {
+            let mut others = self.monitored(record);
+            others.retain(|(other, _)| other != name);
+            Census::take(others, suspicion.revision, Instant::now())
+        };
+        let mut targets = census().undecided;
+        if targets.len() > PROBES_MAX {
+            targets.clear();
+        }
+        targets.extend(is_early.then(|| name.to_string()));
+        let probes = targets.into_iter().map(|target| async move { self.responds(&target).await.then_some(target) });
+        let responding: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
+        if responding.iter().any(|one| one == name) {
+            return Err(Blocked::MachineResponds);
+        }
+        match census().is_isolated(&responding, &self.policy) {
+            true => Ok(()),
+            false => Err(Blocked::FewWitnesses),
+        }
+    }
+
+    /// Probes the kubelet port through the node's tunnel, a relay or a direct connection. A refusal comes from a live
+    /// kernel, whose containers outlast a stopped agent.
+    async fn responds(&self, name: &str) -> bool {
+        let Ok(request) = Request::new("/api/v1/nodes").get_subresource("proxy/healthz", name) else {
+            return false;
+        };
+        let probe = async {
+            let response = self.context.client.send(request.map(Body::from)).await.ok()?;
+            if response.status().is_success() {
+                return Some(true);
+            }
+            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await.ok()?;
+            let message = String::from_utf8_lossy(&body.to_bytes()).to_lowercase();
+            Some(message.contains("connection refused"))
+        };
+        timeout(PROBE_TIMEOUT, probe).await == Ok(Some(true))
+    }
+}

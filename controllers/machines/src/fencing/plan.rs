@@ -1,0 +1,249 @@
+//! The decisions of fencing, as pure functions.
+
+use std::time::Duration;
+
+use client::View;
+use controllers::node::Node;
+use controllers::pod::Pod;
+use controllers::taint::{self, NO_EXECUTE, OUT_OF_SERVICE};
+use k8s_openapi::api::core::v1::Taint;
+use tokio::time::Instant;
+
+use super::heartbeats::Heartbeat;
+use super::record::{Fence, Record};
+use super::{EXCLUDE_LABEL, Policy, TAINT_VALUE};
+
+/// Why a silent node is not powered off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Blocked {
+    #[error("it may be rebooting, so the long delay applies")]
+    MayBeRebooting,
+    #[error("its machine responds, so the long delay applies")]
+    MachineResponds,
+    #[error("too many nodes went silent at once")]
+    Paused,
+    #[error("too few other nodes are known to be alive")]
+    FewWitnesses,
+    #[error("fencing-budget is used up")]
+    Budget,
+    #[error("its member of the store responds")]
+    MemberResponds,
+    #[error("it is labelled as a master, and no member of the store has its name or address")]
+    MemberUnknown,
+    #[error("cannot confirm that the store has a quorum without it")]
+    QuorumUnknown,
+    #[error("its fence has changed")]
+    Changed,
+}
+
+/// What a node needs next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Step {
+    Idle,
+    /// Power it off if the evidence suffices, and read the power state.
+    PowerOff,
+    /// It must no longer be powered off, but an earlier call may still take effect.
+    Cancel,
+    AwaitReturn,
+    /// Remove the taint, once the node's former pods are gone.
+    Release,
+    /// Somebody deleted the Node or removed the taint.
+    End,
+}
+
+pub(super) fn step(policy: &Policy, node: Option<&Node>, fence: Option<&Fence>, is_overdue: bool) -> Step {
+    let Some(node) = node.filter(|node| fence.is_none_or(|fence| fence.uid == node.uid())) else {
+        return fence.map_or(Step::Idle, |_| Step::End);
+    };
+    let is_requested = fence.is_some_and(|fence| fence.requested);
+    let is_eligible = is_monitored(node) || is_requested && !node.has_label(EXCLUDE_LABEL);
+    match (is_fenced(node), fence) {
+        (true, _) if node.is_ready() && !is_overdue => Step::Release,
+        (true, _) => Step::AwaitReturn,
+        (false, Some(fence)) if fence.confirmed => Step::End,
+        _ if policy.is_enabled && is_overdue && is_eligible => Step::PowerOff,
+        (false, Some(_)) => Step::Cancel,
+        (false, None) => Step::Idle,
+    }
+}
+
+pub(super) fn fence_taint() -> Taint {
+    Taint {
+        value: Some(TAINT_VALUE.into()),
+        ..taint::taint(OUT_OF_SERVICE, NO_EXECUTE)
+    }
+}
+
+pub(super) fn is_fenced(node: &Node) -> bool {
+    node.spec.taints.iter().any(|one| {
+        one.key == OUT_OF_SERVICE && one.effect == NO_EXECUTE && one.value.as_deref() == Some(TAINT_VALUE)
+    })
+}
+
+/// Whether the node's silence would be unexpected.
+pub(super) fn is_monitored(node: &Node) -> bool {
+    !node.has_label(EXCLUDE_LABEL) && !node.has_taint(OUT_OF_SERVICE, NO_EXECUTE)
+}
+
+/// Whether a pod could start again on the fenced node if the taint were removed now.
+pub(super) fn blocks_release(pod: &Pod) -> bool {
+    let fence = fence_taint();
+    let stays = pod.spec.tolerations.iter().any(|one| taint::tolerates(one, &fence));
+    !stays && !pod.is_terminal()
+}
+
+/// A drain and a graceful shutdown announce a reboot, and a site that lost power boots slowly.
+pub(super) fn may_be_rebooting(node: &Node, last: &Heartbeat) -> bool {
+    node.spec.unschedulable || !node.is_ready() || !last.is_renewal
+}
+
+/// The monitored nodes beside a suspect.
+///
+/// Nodes that fail together become overdue up to one renewal interval apart. So a node that is not overdue proves
+/// nothing: a witness has shown life after the suspect was overdue.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Census {
+    pub(super) witnesses: usize,
+    pub(super) overdue: usize,
+    /// Neither witnesses nor overdue.
+    pub(super) undecided: Vec<String>,
+}
+
+impl Census {
+    /// `revision` is that of a consistent read at which the suspect was overdue.
+    pub(super) fn take(others: impl IntoIterator<Item = (String, Heartbeat)>, revision: u64, now: Instant) -> Self {
+        let mut census = Self::default();
+        for (name, last) in others {
+            if last.is_overdue(now) {
+                census.overdue += 1;
+            } else if last.revision > revision {
+                census.witnesses += 1;
+            } else {
+                census.undecided.push(name);
+            }
+        }
+        census
+    }
+
+    /// Whether the suspect's failure is isolated, given the nodes that have just responded to a probe.
+    pub(super) fn is_isolated(&self, responding: &[String], policy: &Policy) -> bool {
+        let probed = self.undecided.iter().filter(|name| responding.contains(name)).count();
+        let silent = 1 + self.overdue + self.undecided.len() - probed;
+        silent <= policy.max_silent && silent <= self.witnesses + probed
+    }
+}
+
+/// Records the intent to power off a node. `was_requested` says that the caller skipped the automatic checks.
+pub(super) fn admit(record: &mut Record, node: &Node, was_requested: bool, policy: &Policy) -> Result<(), Blocked> {
+    match record.fences.get(node.name()) {
+        Some(fence) if fence.confirmed || fence.uid != node.uid() => Err(Blocked::Changed),
+        Some(fence) if fence.requested => Ok(()),
+        _ if was_requested => Err(Blocked::Changed),
+        _ if record.paused => Err(Blocked::Paused),
+        Some(_) => Ok(()),
+        None if record.budget_used() >= policy.budget => Err(Blocked::Budget),
+        None => {
+            let fence = Fence {
+                uid: node.uid().into(),
+                ..Fence::default()
+            };
+            record.fences.insert(node.name().into(), fence);
+            Ok(())
+        }
+    }
+}
+
+/// Whether a pause goes on, `calm` after too many nodes were last silent. The last nodes to return get time to boot.
+pub(super) fn stays_paused(missing: usize, calm: Duration, policy: &Policy) -> bool {
+    missing > 0 && calm < policy.long_delay
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::fencing::tests::POLICY;
+
+    fn node(labels: Value, taint: Option<&str>, ready: &str) -> Node {
+        let taints = taint.map(|value| json!({"key": OUT_OF_SERVICE, "value": value, "effect": NO_EXECUTE}));
+        let node = json!({
+            "metadata": {"name": "a", "uid": "1", "labels": labels},
+            "spec": {"taints": Vec::from_iter(taints)},
+            "status": {"conditions": [{"type": "Ready", "status": ready}]},
+        });
+        client::from_value(node).unwrap()
+    }
+
+    fn fence(uid: &str, requested: bool, confirmed: bool) -> Option<Fence> {
+        let uid = uid.into();
+        Some(Fence { uid, requested, confirmed })
+    }
+
+    #[test]
+    fn steps_follow_the_node_and_its_fence() {
+        let plain = node(json!({}), None, "True");
+        let excluded = node(json!({EXCLUDE_LABEL: ""}), None, "True");
+        let by_hand = node(json!({}), Some("nodeshutdown"), "True");
+        let [off, back] = ["Unknown", "True"].map(|ready| node(json!({}), Some("fenced"), ready));
+        for (node, fence, is_overdue, expected) in [
+            (&plain, None, false, Step::Idle),
+            (&plain, None, true, Step::PowerOff),
+            (&excluded, None, true, Step::Idle),
+            (&by_hand, None, true, Step::Idle),
+            (&by_hand, None, false, Step::Idle),
+            (&plain, fence("1", true, false), false, Step::Cancel),
+            (&excluded, fence("1", true, false), true, Step::Cancel),
+            (&plain, fence("2", false, false), true, Step::End),
+            (&plain, fence("1", false, true), true, Step::End),
+            (&off, fence("1", false, true), false, Step::AwaitReturn),
+            (&back, fence("1", false, true), true, Step::AwaitReturn),
+            (&back, None, false, Step::Release),
+        ] {
+            let planned = step(&POLICY, Some(node), fence.as_ref(), is_overdue);
+            assert_eq!(planned, expected, "{node:?} {fence:?}");
+        }
+        let disabled = Policy { is_enabled: false, ..POLICY };
+        assert_eq!(step(&disabled, Some(&plain), None, true), Step::Idle);
+        assert_eq!(step(&disabled, Some(&back), None, false), Step::Release);
+    }
+
+    #[test]
+    fn a_recent_heartbeat_from_before_the_suspicion_is_no_witness() {
+        let now = Instant::now();
+        let census = |revisions: &[u64]| {
+            let heartbeat = |revision| Heartbeat {
+                revision,
+                seen_at: now,
+                interval_max: Duration::from_secs(13),
+                is_renewal: true,
+            };
+            Census::take(revisions.iter().map(|at| (at.to_string(), heartbeat(*at))), 10, now)
+        };
+        assert!(census(&[11, 12]).is_isolated(&[], &POLICY));
+        assert!(!census(&[10, 11, 12]).is_isolated(&[], &POLICY));
+        assert!(census(&[10, 11, 12]).is_isolated(&["10".into()], &POLICY));
+        assert!(!census(&[]).is_isolated(&[], &POLICY));
+        let lenient = Policy { max_silent: 9, ..POLICY };
+        assert!(census(&[10, 11, 12]).is_isolated(&[], &lenient));
+        assert!(!census(&[9, 10, 11, 12]).is_isolated(&[], &lenient));
+    }
+
+    #[test]
+    fn only_an_open_request_overrides_the_budget_and_the_pause() {
+        let node = node(json!({}), None, "True");
+        for (paused, ended, fence, was_requested, expected) in [
+            (false, 0, None, false, Ok(())),
+            (false, 1, None, false, Err(Blocked::Budget)),
+            (false, 1, fence("1", false, false), false, Ok(())),
+            (true, 0, fence("1", false, false), false, Err(Blocked::Paused)),
+            (true, 1, fence("1", true, false), true, Ok(())),
+            (false, 0, None, true, Err(Blocked::Changed)),
+            (false, 0, fence("1", true, true), true, Err(Blocked::Changed)),
+        ] {
+            let fences = fence.into_iter().map(|fence| ("a".into(), fence)).collect();
+            let mut record = Record { enabled: true, paused, ended, fences };
+            assert_eq!(admit(&mut record, &node, was_requested, &POLICY), expected, "{record:?}");
+        }
+    }
+}

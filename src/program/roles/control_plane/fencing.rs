@@ -1,0 +1,44 @@
+//! What fencing needs from a master: its settings, and the store's membership.
+
+use async_trait::async_trait;
+use deploy::config::MachinesConfig;
+use deploy::config::values::Url;
+use machines::fencing::{self, Membership, Policy};
+use raft_store::member::Member;
+
+pub(super) fn config(settings: &MachinesConfig, member: &Member) -> fencing::Config {
+    let policy = Policy {
+        is_enabled: settings.fencing,
+        delay: settings.fencing_delay.0,
+        long_delay: Policy::LONG_DELAY.max(settings.fencing_delay.0),
+        budget: settings.fencing_budget,
+        budget_window: Policy::BUDGET_WINDOW,
+        max_silent: settings.fencing_max_silent,
+    };
+    fencing::Config::new(policy, StoreMembership(member.clone()))
+}
+
+struct StoreMembership(Member);
+
+#[async_trait]
+impl Membership for StoreMembership {
+    async fn members(&self) -> Option<Vec<fencing::Member>> {
+        let committed = self.0.members(true).await.ok()?;
+        let probed = self.0.topology().members;
+        let silent = self.0.silent_watch().borrow().clone();
+        let members = committed.into_iter().map(|member| {
+            let id = format!("{:016x}", member.id);
+            let is_connected = probed.iter().any(|one| one.id == id && one.connected);
+            let urls = member.peer_ur_ls.iter().chain(&member.client_ur_ls);
+            let urls = urls.filter_map(|url| url.parse::<Url>().ok());
+            let hosts = urls.filter(|url| !url.is_loopback()).map(|url| url.host);
+            fencing::Member {
+                aliases: hosts.chain([member.name.clone()]).collect(),
+                is_voter: !member.is_learner,
+                is_connected,
+                is_silent: silent.contains(&member.name),
+            }
+        });
+        Some(members.collect())
+    }
+}
