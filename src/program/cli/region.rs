@@ -32,8 +32,11 @@ pub(crate) enum RegionCommand {
         /// Also if some of the nodes are still Ready
         #[arg(long)]
         force: bool,
+        /// Have the masters power off the silent nodes, and taint each once it is off (needs the setting fencing)
+        #[arg(long, conflicts_with = "force")]
+        power_off: bool,
     },
-    /// Remove the taints that `fence` has set
+    /// Remove the taints that `fence` has set, and withdraw its pending requests to power off
     Unfence {
         /// The value of the nodes' label topology.kubernetes.io/region
         #[arg(value_parser = label_value)]

@@ -2,6 +2,8 @@
 //!
 //! The controllers do the rest, as upstream's do: they force-delete the pods and detach the volumes.
 
+mod power_off;
+
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
@@ -34,7 +36,10 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
     let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
     let client = cluster.client()?;
     let (region, is_fence, checks_readiness) = match arguments.action {
-        RegionCommand::Fence { name, force } => (name, true, !force),
+        RegionCommand::Fence { name, power_off: true, .. } => {
+            return power_off::fence(&client, &name, &nodes_of(&client, &name).await?).await;
+        }
+        RegionCommand::Fence { name, force, .. } => (name, true, !force),
         RegionCommand::Unfence { name } => (name, false, false),
     };
     let nodes = nodes_of(&client, &region).await?;
@@ -48,6 +53,9 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
             name(first)
         );
     }
+    if !is_fence {
+ power_off::withdraw(&client, &nodes).await?;
+}
     let count = nodes.len();
     let updates = nodes
         .into_iter()
