@@ -53,7 +53,9 @@ impl Controller for PodGc {
         // The replacement of a fenced node's StatefulSet pod should not wait for the period.
         let is_off = |node: &Arc<Node>| plan::is_out_of_service(node);
         let subscriptions = [
-            nodes.wake(queue, move |old, new| (new.is_some_and(is_off) && !old.is_some_and(is_off)).then_some(())),
+            nodes.wake(queue, move |old, new| {
+                (new.is_some_and(is_off) && !old.is_some_and(is_off)).then_some(())
+            }),
             pods.wake(queue, {
                 let nodes = nodes.clone();
                 move |old, new| {
@@ -65,7 +67,9 @@ impl Controller for PodGc {
         ];
         Self {
             context: context.clone(),
-            pods, nodes, _subscriptions: subscriptions,
+            pods,
+            nodes,
+            _subscriptions: subscriptions,
             clock: context.steady_clock(),
             quarantine: Mutex::default(),
             missing: Waits::shared(context, MissingNodes::new(&context.informers)),

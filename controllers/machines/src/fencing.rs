@@ -120,7 +120,9 @@ impl Controller for Fencing {
         let config = machines.config().fencing.clone();
         let config = config.expect("the controller is registered only with its configuration");
         let leases = context.informers.of::<Lease>();
-        let heartbeats = config.heartbeats.get_or_init(|| Heartbeats::follow(&leases));
+        let heartbeats = config
+            .heartbeats
+            .get_or_init(|| Heartbeats::follow(&leases));
         Self {
             context: context.clone(),
             policy: config.policy,
@@ -178,7 +180,8 @@ impl Controller for Fencing {
 
 impl Fencing {
     fn report(&self, node: &str, problem: Option<String>) {
-        self.machines.report(&format!("fencing of node {node}"), problem);
+        self.machines
+            .report(&format!("fencing of node {node}"), problem);
     }
 
     fn restart_observation(&self) {

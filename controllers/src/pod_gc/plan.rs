@@ -6,9 +6,9 @@ use std::sync::Arc;
 use client::View as _;
 use jiff::{SignedDuration, Timestamp};
 
-use crate::taint::OUT_OF_SERVICE;
 use crate::node::Node;
 use crate::pod::{Phase, Pod};
+use crate::taint::OUT_OF_SERVICE;
 
 /// A node that is gone may come back for so long.
 const QUARANTINE: SignedDuration = SignedDuration::from_secs(40);

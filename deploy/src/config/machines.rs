@@ -50,16 +50,24 @@ pub(super) fn problems(config: &ServerConfig) -> Vec<Problem> {
     let machines = &config.machines;
     // A trial inherits the original's settings without its provider.
     if machines.fencing && machines.machine_provider_config.is_none() && !config.trial {
-        problems.push(Problem { key: "fencing", message: "needs machine-provider-config".into() });
+        problems.push(Problem {
+            key: "fencing",
+            message: "needs machine-provider-config".into(),
+        });
     }
     if machines.fencing_delay.0 < FENCING_DELAY_MIN {
         problems.push(Problem {
             key: "fencing-delay",
-            message: format!("must be at least {FENCING_DELAY_MIN:?}, since heartbeats are up to 12s apart"),
+            message: format!(
+                "must be at least {FENCING_DELAY_MIN:?}, since heartbeats are up to 12s apart"
+            ),
         });
     }
     if machines.fencing_max_silent == 0 {
-        problems.push(Problem { key: "fencing-max-silent", message: "must be at least 1".into() });
+        problems.push(Problem {
+            key: "fencing-max-silent",
+            message: "must be at least 1".into(),
+        });
     }
     problems
 }

@@ -36,7 +36,11 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
     let cluster = Cluster::open(&paths, arguments.context.as_deref()).await?;
     let client = cluster.client()?;
     let (region, is_fence, checks_readiness) = match arguments.action {
-        RegionCommand::Fence { name, power_off: true, .. } => {
+        RegionCommand::Fence {
+            name,
+            power_off: true,
+            ..
+        } => {
             return power_off::fence(&client, &name, &nodes_of(&client, &name).await?).await;
         }
         RegionCommand::Fence { name, force, .. } => (name, true, !force),
@@ -54,8 +58,8 @@ pub(crate) async fn run(arguments: RegionArguments) -> Result<()> {
         );
     }
     if !is_fence {
- power_off::withdraw(&client, &nodes).await?;
-}
+        power_off::withdraw(&client, &nodes).await?;
+    }
     let count = nodes.len();
     let updates = nodes
         .into_iter()

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use client::View;
-use http_body_util::{BodyExt, Limited};
-use kube::client::Body;
 use controllers::Error;
 use controllers::node::Node;
 use futures::future::join_all;
+use http_body_util::{BodyExt, Limited};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::ListParams;
+use kube::client::Body;
 use kube::core::Request;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
@@ -51,9 +51,16 @@ pub(super) enum Verdict {
 
 impl Fencing {
     /// Decides on a node that the caches show as overdue.
-    pub(super) async fn decide(&self, node: &Node, record: &Record, suspicion: &mut Option<Suspicion>) -> Result<Verdict, Error> {
+    pub(super) async fn decide(
+        &self,
+        node: &Node,
+        record: &Record,
+        suspicion: &mut Option<Suspicion>,
+    ) -> Result<Verdict, Error> {
         let (name, policy) = (node.name(), &self.policy);
-        let (Some(revision), Some(last)) = (self.read_overdue(name).await?, self.heartbeats.get(name)) else {
+        let (Some(revision), Some(last)) =
+            (self.read_overdue(name).await?, self.heartbeats.get(name))
+        else {
             return Ok(Verdict::Outdated);
         };
         suspicion.take_if(|known| known.heartbeat != last.revision);
@@ -77,7 +84,10 @@ impl Fencing {
             }
         };
         let (checked, ()) = tokio::join!(automatic, sleep(remaining));
-        let members = timeout(READ_TIMEOUT, self.membership.members()).await.ok().flatten();
+        let members = timeout(READ_TIMEOUT, self.membership.members())
+            .await
+            .ok()
+            .flatten();
         if let Err(blocked) = quorum::check(node, members.as_deref()).and(checked) {
             return Ok(Verdict::Blocked(blocked));
         }
@@ -86,7 +96,9 @@ impl Fencing {
         let current = self.node_api().get_opt(name).await?;
         let current = current.filter(|current| current.uid() == node.uid());
         let is_overdue = self.read_overdue(name).await?.is_some();
-        if silence() < delay || plan::step(policy, current.as_ref(), fence, is_overdue) != Step::PowerOff {
+        if silence() < delay
+            || plan::step(policy, current.as_ref(), fence, is_overdue) != Step::PowerOff
+        {
             return Ok(Verdict::Outdated);
         }
         let admit = |record: &mut Record| plan::admit(record, node, is_requested, policy);
@@ -108,12 +120,21 @@ impl Fencing {
             return Ok(None);
         };
         self.heartbeats.record(lease);
-        let revision = listed.metadata.resource_version.and_then(|text| text.parse().ok());
+        let revision = listed
+            .metadata
+            .resource_version
+            .and_then(|text| text.parse().ok());
         Ok(revision.filter(|_| self.heartbeats.is_overdue(name)))
     }
 
     /// Checks that the machine has failed, and that the failure is isolated.
-    async fn check_failure(&self, name: &str, record: &Record, suspicion: Suspicion, silence: Duration) -> Result<(), Blocked> {
+    async fn check_failure(
+        &self,
+        name: &str,
+        record: &Record,
+        suspicion: Suspicion,
+        silence: Duration,
+    ) -> Result<(), Blocked> {
         let is_early = silence < self.policy.long_delay;
         if is_early && suspicion.may_be_rebooting {
             return Err(Blocked::MayBeRebooting);
@@ -128,7 +149,9 @@ impl Fencing {
             targets.clear();
         }
         targets.extend(is_early.then(|| name.to_string()));
-        let probes = targets.into_iter().map(|target| async move { self.responds(&target).await.then_some(target) });
+        let probes = targets
+            .into_iter()
+            .map(|target| async move { self.responds(&target).await.then_some(target) });
         let responding: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
         if responding.iter().any(|one| one == name) {
             return Err(Blocked::MachineResponds);
@@ -142,15 +165,24 @@ impl Fencing {
     /// Probes the kubelet port through the node's tunnel, a relay or a direct connection. A refusal comes from a live
     /// kernel, whose containers outlast a stopped agent.
     async fn responds(&self, name: &str) -> bool {
-        let Ok(request) = Request::new("/api/v1/nodes").get_subresource("proxy/healthz", name) else {
+        let Ok(request) = Request::new("/api/v1/nodes").get_subresource("proxy/healthz", name)
+        else {
             return false;
         };
         let probe = async {
-            let response = self.context.client.send(request.map(Body::from)).await.ok()?;
+            let response = self
+                .context
+                .client
+                .send(request.map(Body::from))
+                .await
+                .ok()?;
             if response.status().is_success() {
                 return Some(true);
             }
-            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX).collect().await.ok()?;
+            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX)
+                .collect()
+                .await
+                .ok()?;
             let message = String::from_utf8_lossy(&body.to_bytes()).to_lowercase();
             Some(message.contains("connection refused"))
         };

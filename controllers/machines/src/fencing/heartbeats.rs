@@ -61,7 +61,8 @@ impl Heartbeats {
     }
 
     pub(super) fn is_overdue(&self, node: &str) -> bool {
-        self.get(node).is_some_and(|last| last.is_overdue(Instant::now()))
+        self.get(node)
+            .is_some_and(|last| last.is_overdue(Instant::now()))
     }
 
     /// Records a consistent read, which may be ahead of the informer.
@@ -82,7 +83,10 @@ fn record(by_node: &mut ByNode, lease: &Lease) {
     if last.is_some_and(|last| last.revision >= lease.version()) {
         return;
     }
-    let seconds = lease.spec.as_ref().and_then(|spec| spec.lease_duration_seconds);
+    let seconds = lease
+        .spec
+        .as_ref()
+        .and_then(|spec| spec.lease_duration_seconds);
     let seconds = seconds.unwrap_or(DEFAULT_LEASE_SECONDS).unsigned_abs();
     let heartbeat = Heartbeat {
         revision: lease.version(),

@@ -67,7 +67,12 @@ impl Fencing {
     }
 
     /// Returns the warning for `trireme status`.
-    async fn pass(&self, record: &Record, timers: &mut Timers, queue: &Queue<String>) -> Result<Option<String>, Error> {
+    async fn pass(
+        &self,
+        record: &Record,
+        timers: &mut Timers,
+        queue: &Queue<String>,
+    ) -> Result<Option<String>, Error> {
         let (policy, now) = (&self.policy, Instant::now());
         let mut silent = match policy.is_enabled {
             true => self.monitored(record),
@@ -83,7 +88,8 @@ impl Fencing {
         if timers.ended.0 != record.ended {
             timers.ended = (record.ended, now);
         }
-        let paused = are_many || record.paused && plan::stays_paused(missing, now - timers.many_silent_at, policy);
+        let paused = are_many
+            || record.paused && plan::stays_paused(missing, now - timers.many_silent_at, policy);
         let refills = record.ended > 0 && now - timers.ended.1 >= policy.budget_window;
         if refills || (record.enabled, record.paused) != (policy.is_enabled, paused) {
             let change = |current: &mut Record| {
@@ -93,10 +99,19 @@ impl Fencing {
                 }
             };
             self.records.update(change).await?;
-            tracing::info!(enabled = policy.is_enabled, paused, silent = silent.len(), "the state of fencing changed");
+            tracing::info!(
+                enabled = policy.is_enabled,
+                paused,
+                silent = silent.len(),
+                "the state of fencing changed"
+            );
         }
 
-        let fenced = self.nodes.list().into_iter().filter(|node| plan::is_fenced(node));
+        let fenced = self
+            .nodes
+            .list()
+            .into_iter()
+            .filter(|node| plan::is_fenced(node));
         let mut names: BTreeSet<_> = fenced.map(|node| node.name().to_string()).collect();
         names.extend(record.fences.keys().cloned());
         if !paused {
@@ -104,9 +119,13 @@ impl Fencing {
         }
         self.track(names, queue);
 
-        let is_spent = policy.is_enabled && policy.budget > 0 && record.budget_used() >= policy.budget;
+        let is_spent =
+            policy.is_enabled && policy.budget > 0 && record.budget_used() >= policy.budget;
         Ok(match paused {
-            true => Some(format!("paused, since {}; {missing} not back yet", plan::Blocked::Paused)),
+            true => Some(format!(
+                "paused, since {}; {missing} not back yet",
+                plan::Blocked::Paused
+            )),
             false => is_spent.then(|| plan::Blocked::Budget.to_string()),
         })
     }

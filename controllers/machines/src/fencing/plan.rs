@@ -51,7 +51,12 @@ pub(super) enum Step {
     End,
 }
 
-pub(super) fn step(policy: &Policy, node: Option<&Node>, fence: Option<&Fence>, is_overdue: bool) -> Step {
+pub(super) fn step(
+    policy: &Policy,
+    node: Option<&Node>,
+    fence: Option<&Fence>,
+    is_overdue: bool,
+) -> Step {
     let Some(node) = node.filter(|node| fence.is_none_or(|fence| fence.uid == node.uid())) else {
         return fence.map_or(Step::Idle, |_| Step::End);
     };
@@ -76,7 +81,9 @@ pub(super) fn fence_taint() -> Taint {
 
 pub(super) fn is_fenced(node: &Node) -> bool {
     node.spec.taints.iter().any(|one| {
-        one.key == OUT_OF_SERVICE && one.effect == NO_EXECUTE && one.value.as_deref() == Some(TAINT_VALUE)
+        one.key == OUT_OF_SERVICE
+            && one.effect == NO_EXECUTE
+            && one.value.as_deref() == Some(TAINT_VALUE)
     })
 }
 
@@ -88,7 +95,11 @@ pub(super) fn is_monitored(node: &Node) -> bool {
 /// Whether a pod could start again on the fenced node if the taint were removed now.
 pub(super) fn blocks_release(pod: &Pod) -> bool {
     let fence = fence_taint();
-    let stays = pod.spec.tolerations.iter().any(|one| taint::tolerates(one, &fence));
+    let stays = pod
+        .spec
+        .tolerations
+        .iter()
+        .any(|one| taint::tolerates(one, &fence));
     !stays && !pod.is_terminal()
 }
 
@@ -111,7 +122,11 @@ pub(super) struct Census {
 
 impl Census {
     /// `revision` is that of a consistent read at which the suspect was overdue.
-    pub(super) fn take(others: impl IntoIterator<Item = (String, Heartbeat)>, revision: u64, now: Instant) -> Self {
+    pub(super) fn take(
+        others: impl IntoIterator<Item = (String, Heartbeat)>,
+        revision: u64,
+        now: Instant,
+    ) -> Self {
         let mut census = Self::default();
         for (name, last) in others {
             if last.is_overdue(now) {
@@ -127,14 +142,23 @@ impl Census {
 
     /// Whether the suspect's failure is isolated, given the nodes that have just responded to a probe.
     pub(super) fn is_isolated(&self, responding: &[String], policy: &Policy) -> bool {
-        let probed = self.undecided.iter().filter(|name| responding.contains(name)).count();
+        let probed = self
+            .undecided
+            .iter()
+            .filter(|name| responding.contains(name))
+            .count();
         let silent = 1 + self.overdue + self.undecided.len() - probed;
         silent <= policy.max_silent && silent <= self.witnesses + probed
     }
 }
 
 /// Records the intent to power off a node. `was_requested` says that the caller skipped the automatic checks.
-pub(super) fn admit(record: &mut Record, node: &Node, was_requested: bool, policy: &Policy) -> Result<(), Blocked> {
+pub(super) fn admit(
+    record: &mut Record,
+    node: &Node,
+    was_requested: bool,
+    policy: &Policy,
+) -> Result<(), Blocked> {
     match record.fences.get(node.name()) {
         Some(fence) if fence.confirmed || fence.uid != node.uid() => Err(Blocked::Changed),
         Some(fence) if fence.requested => Ok(()),
@@ -166,7 +190,8 @@ mod tests {
     use crate::fencing::tests::POLICY;
 
     fn node(labels: Value, taint: Option<&str>, ready: &str) -> Node {
-        let taints = taint.map(|value| json!({"key": OUT_OF_SERVICE, "value": value, "effect": NO_EXECUTE}));
+        let taints =
+            taint.map(|value| json!({"key": OUT_OF_SERVICE, "value": value, "effect": NO_EXECUTE}));
         let node = json!({
             "metadata": {"name": "a", "uid": "1", "labels": labels},
             "spec": {"taints": Vec::from_iter(taints)},
@@ -177,7 +202,11 @@ mod tests {
 
     fn fence(uid: &str, requested: bool, confirmed: bool) -> Option<Fence> {
         let uid = uid.into();
-        Some(Fence { uid, requested, confirmed })
+        Some(Fence {
+            uid,
+            requested,
+            confirmed,
+        })
     }
 
     #[test]
@@ -203,7 +232,10 @@ mod tests {
             let planned = step(&POLICY, Some(node), fence.as_ref(), is_overdue);
             assert_eq!(planned, expected, "{node:?} {fence:?}");
         }
-        let disabled = Policy { is_enabled: false, ..POLICY };
+        let disabled = Policy {
+            is_enabled: false,
+            ..POLICY
+        };
         assert_eq!(step(&disabled, Some(&plain), None, true), Step::Idle);
         assert_eq!(step(&disabled, Some(&back), None, false), Step::Release);
     }
@@ -218,13 +250,20 @@ mod tests {
                 interval_max: Duration::from_secs(13),
                 is_renewal: true,
             };
-            Census::take(revisions.iter().map(|at| (at.to_string(), heartbeat(*at))), 10, now)
+            Census::take(
+                revisions.iter().map(|at| (at.to_string(), heartbeat(*at))),
+                10,
+                now,
+            )
         };
         assert!(census(&[11, 12]).is_isolated(&[], &POLICY));
         assert!(!census(&[10, 11, 12]).is_isolated(&[], &POLICY));
         assert!(census(&[10, 11, 12]).is_isolated(&["10".into()], &POLICY));
         assert!(!census(&[]).is_isolated(&[], &POLICY));
-        let lenient = Policy { max_silent: 9, ..POLICY };
+        let lenient = Policy {
+            max_silent: 9,
+            ..POLICY
+        };
         assert!(census(&[10, 11, 12]).is_isolated(&[], &lenient));
         assert!(!census(&[9, 10, 11, 12]).is_isolated(&[], &lenient));
     }
@@ -236,14 +275,35 @@ mod tests {
             (false, 0, None, false, Ok(())),
             (false, 1, None, false, Err(Blocked::Budget)),
             (false, 1, fence("1", false, false), false, Ok(())),
-            (true, 0, fence("1", false, false), false, Err(Blocked::Paused)),
+            (
+                true,
+                0,
+                fence("1", false, false),
+                false,
+                Err(Blocked::Paused),
+            ),
             (true, 1, fence("1", true, false), true, Ok(())),
             (false, 0, None, true, Err(Blocked::Changed)),
-            (false, 0, fence("1", true, true), true, Err(Blocked::Changed)),
+            (
+                false,
+                0,
+                fence("1", true, true),
+                true,
+                Err(Blocked::Changed),
+            ),
         ] {
             let fences = fence.into_iter().map(|fence| ("a".into(), fence)).collect();
-            let mut record = Record { enabled: true, paused, ended, fences };
-            assert_eq!(admit(&mut record, &node, was_requested, &POLICY), expected, "{record:?}");
+            let mut record = Record {
+                enabled: true,
+                paused,
+                ended,
+                fences,
+            };
+            assert_eq!(
+                admit(&mut record, &node, was_requested, &POLICY),
+                expected,
+                "{record:?}"
+            );
         }
     }
 }

@@ -33,7 +33,11 @@ impl Member {
     fn runs_on(&self, node: &Node) -> bool {
         let addresses = node.status.addresses.iter().map(|one| one.address.as_str());
         let mut names = addresses.chain([node.name()]);
-        names.any(|name| self.aliases.iter().any(|alias| alias.eq_ignore_ascii_case(name)))
+        names.any(|name| {
+            self.aliases
+                .iter()
+                .any(|alias| alias.eq_ignore_ascii_case(name))
+        })
     }
 }
 
@@ -62,7 +66,8 @@ mod tests {
     #[test]
     fn only_a_silent_member_beside_a_quorum_is_fenced() {
         let named = |name: &str| json!({"metadata": {"name": name}});
-        let by_address = json!({"status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
+        let by_address =
+            json!({"status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.1"}]}});
         let labelled = json!({"metadata": {"name": "x", "labels": {ROLE_LABEL: ""}}});
         // V and L are voters and learners that respond; v is a silent voter; only the store's leader hears p.
         for (node, states, expected) in [
@@ -78,7 +83,8 @@ mod tests {
             let members = states.char_indices().map(|(at, state)| Member {
                 aliases: vec![format!("M{at}"), format!("192.0.2.{at}")],
                 is_voter: state != 'L',
-                is_connected: state.is_uppercase(), is_silent: state == 'v',
+                is_connected: state.is_uppercase(),
+                is_silent: state == 'v',
             });
             let members: Vec<_> = members.collect();
             let node: Node = client::from_value(node).unwrap();

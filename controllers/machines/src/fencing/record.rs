@@ -75,7 +75,8 @@ impl Record {
             return Ok(Self::default());
         };
         let text = stored.data.as_ref().and_then(|data| data.get(KEY));
-        text.and_then(|text| serde_json::from_str(text).ok()).ok_or(Error::Unreadable)
+        text.and_then(|text| serde_json::from_str(text).ok())
+            .ok_or(Error::Unreadable)
     }
 
     pub(super) fn budget_used(&self) -> usize {
@@ -127,7 +128,9 @@ impl Records {
             }
             self.try_update(&change).await
         };
-        timeout(TIMEOUT, update).await.unwrap_or(Err(Error::Timeout))
+        timeout(TIMEOUT, update)
+            .await
+            .unwrap_or(Err(Error::Timeout))
     }
 
     async fn try_update<T>(&self, change: &impl Fn(&mut Record) -> T) -> Result<T, Error> {

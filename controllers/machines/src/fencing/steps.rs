@@ -44,9 +44,16 @@ impl Fencing {
     }
 
     /// Returns the time until the node's next sync.
-    pub(super) async fn advance(&self, name: &str, record: &Record, progress: &mut Progress) -> Result<Duration, Error> {
+    pub(super) async fn advance(
+        &self,
+        name: &str,
+        record: &Record,
+        progress: &mut Progress,
+    ) -> Result<Duration, Error> {
         let fence = record.fences.get(name);
-        let next = |node: Option<&Node>| plan::step(&self.policy, node, fence, self.heartbeats.is_overdue(name));
+        let next = |node: Option<&Node>| {
+            plan::step(&self.policy, node, fence, self.heartbeats.is_overdue(name))
+        };
         let mut node = self.nodes.get("", name);
         let mut step = next(node.as_deref());
         if !matches!(step, Step::Idle | Step::AwaitReturn) {
@@ -64,7 +71,10 @@ impl Fencing {
                 if fence.is_some_and(|fence| !fence.confirmed) {
                     self.record_confirmation(node).await?;
                 }
-                self.report(name, Some("powered off; power it on, or delete the Node".into()));
+                self.report(
+                    name,
+                    Some("powered off; power it on, or delete the Node".into()),
+                );
             }
             (Step::End, _, Some(fence)) => _ = self.end(name, fence).await?,
             _ => self.report(name, None),
@@ -72,7 +82,12 @@ impl Fencing {
         Ok(POLL)
     }
 
-    async fn power_off(&self, node: &Node, record: &Record, progress: &mut Progress) -> Result<Duration, Error> {
+    async fn power_off(
+        &self,
+        node: &Node,
+        record: &Record,
+        progress: &mut Progress,
+    ) -> Result<Duration, Error> {
         let name = node.name();
         let (mut is_open, mut wait) = (record.fences.contains_key(name), POLL);
         if progress.next_call.is_none_or(|at| at <= Instant::now()) {
@@ -80,9 +95,13 @@ impl Fencing {
                 Verdict::Wait(time) => wait = wait.min(time),
                 Verdict::Outdated => {}
                 Verdict::Blocked(blocked) => {
-                    self.report(name, Some(format!("silent, but not powered off: {blocked}")));
+                    self.report(
+                        name,
+                        Some(format!("silent, but not powered off: {blocked}")),
+                    );
                     if progress.blocked.replace(blocked) != Some(blocked) {
-                        let message = format!("The node is silent, but is not powered off: {blocked}");
+                        let message =
+                            format!("The node is silent, but is not powered off: {blocked}");
                         self.event(node, Note::warning("FencingBlocked", message));
                     }
                 }
@@ -101,7 +120,10 @@ impl Fencing {
 
     async fn call_provider(&self, node: &Node, progress: &mut Progress) {
         if progress.calls == 0 {
-            self.event(node, Note::warning("Fencing", "The node is silent; powering it off"));
+            self.event(
+                node,
+                Note::warning("Fencing", "The node is silent; powering it off"),
+            );
         }
         let problem = "the power-off is not confirmed, so its StatefulSet pods and volumes stay";
         self.report(node.name(), Some(problem.into()));
@@ -109,7 +131,10 @@ impl Fencing {
         if let Err(error) = self.machines.power_off(node.name()).await {
             // The provider's output may name credentials, and Events have many readers.
             tracing::warn!(node = node.name(), %error, "cannot power off the machine");
-            let failed = Note::warning("PowerOffFailed", "The machine provider reported an error; see `trireme status`");
+            let failed = Note::warning(
+                "PowerOffFailed",
+                "The machine provider reported an error; see `trireme status`",
+            );
             note::tell(&self.recorder, node, [failed]);
         }
         progress.next_call = Some(Instant::now() + POWER_OFF_RETRY.nth(progress.calls));
@@ -134,12 +159,20 @@ impl Fencing {
                 "metadata": {"resourceVersion": node.metadata.resource_version},
                 "status": conditions::patch(node.condition_types(), unknown),
             }));
-            node = api.patch_status(name, &PatchParams::default(), &patch).await?;
+            node = api
+                .patch_status(name, &PatchParams::default(), &patch)
+                .await?;
         }
         let mut added = plan::fence_taint();
         added.time_added = Some(Time(now));
         taint::change(&api, &node, &[added], &[]).await?;
-        self.event(&node, Note::warning("Fenced", "The machine is off; its pods and volumes are released"));
+        self.event(
+            &node,
+            Note::warning(
+                "Fenced",
+                "The machine is off; its pods and volumes are released",
+            ),
+        );
         self.record_confirmation(&node).await?;
         Ok(true)
     }
@@ -154,36 +187,63 @@ impl Fencing {
     }
 
     /// Keeps the fence open until an earlier call, perhaps another leader's, would have silenced the node.
-    async fn cancel(&self, node: &Node, fence: &Fence, progress: &mut Progress) -> Result<(), Error> {
+    async fn cancel(
+        &self,
+        node: &Node,
+        fence: &Fence,
+        progress: &mut Progress,
+    ) -> Result<(), Error> {
         let since = *progress.cancelling_since.get_or_insert_with(Instant::now);
-        self.report(node.name(), Some("being cancelled; an earlier power-off may still take effect".into()));
+        self.report(
+            node.name(),
+            Some("being cancelled; an earlier power-off may still take effect".into()),
+        );
         let settled = self.machines.config().timeouts.call + self.policy.delay;
         if since.elapsed() >= settled && self.end(node.name(), fence).await? {
-            self.event(node, Note::normal("FencingCancelled", "The node is no longer to be powered off"));
+            self.event(
+                node,
+                Note::normal(
+                    "FencingCancelled",
+                    "The node is no longer to be powered off",
+                ),
+            );
         }
         Ok(())
     }
 
     async fn release(&self, node: &Node) -> Result<(), Error> {
         let params = ListParams::default().fields(&format!("spec.nodeName={}", node.name()));
-        let pods = Api::<Pod>::all(self.context.client.clone()).list(&params).await?;
+        let pods = Api::<Pod>::all(self.context.client.clone())
+            .list(&params)
+            .await?;
         if let Some(pod) = pods.items.iter().find(|pod| plan::blocks_release(pod)) {
-            let problem = format!("back, but out of service until pod {}/{} is gone", pod.namespace(), pod.name());
+            let problem = format!(
+                "back, but out of service until pod {}/{} is gone",
+                pod.namespace(),
+                pod.name()
+            );
             self.report(node.name(), Some(problem));
             return Ok(());
         }
         taint::change(&self.node_api(), node, &[], &[plan::fence_taint()]).await?;
-        self.event(node, Note::normal("Unfenced", "The node is back, and its former pods are gone"));
+        self.event(
+            node,
+            Note::normal("Unfenced", "The node is back, and its former pods are gone"),
+        );
         Ok(())
     }
 
     async fn end(&self, name: &str, fence: &Fence) -> Result<bool, Error> {
-        self.machines.forget(&[Operation::PowerOff, Operation::PowerState], name);
+        self.machines
+            .forget(&[Operation::PowerOff, Operation::PowerState], name);
         // An operator who removes the taint early is probably booting the machine.
         if self.heartbeats.is_overdue(name) {
             self.heartbeats.reset(name);
         }
-        Ok(self.records.update(|record| record.end(name, fence)).await?)
+        Ok(self
+            .records
+            .update(|record| record.end(name, fence))
+            .await?)
     }
 
     fn event(&self, node: &Node, note: Note) {

@@ -26,7 +26,10 @@ pub(super) const POLICY: Policy = Policy {
     max_silent: 1,
 };
 /// A busy machine can make all nodes overdue for a moment, which must not pause the tests of other guards.
-const NEVER_PAUSED: Policy = Policy { max_silent: NODES.len(), ..POLICY };
+const NEVER_PAUSED: Policy = Policy {
+    max_silent: NODES.len(),
+    ..POLICY
+};
 const NODES: [&str; 4] = ["a", "b", "c", "master"];
 
 struct OneMaster;
@@ -34,7 +37,12 @@ struct OneMaster;
 #[async_trait]
 impl Membership for OneMaster {
     async fn members(&self) -> Option<Vec<Member>> {
-        Some(vec![Member { aliases: vec!["master".into()], is_voter: true, is_connected: true, is_silent: false }])
+        Some(vec![Member {
+            aliases: vec!["master".into()],
+            is_voter: true,
+            is_connected: true,
+            is_silent: false,
+        }])
     }
 }
 
@@ -63,7 +71,10 @@ impl World {
             world.resume(name).await;
         }
         let renewing = renew(world.cluster.admin.clone(), world.alive.clone());
-        server.tasks.spawn("nodes", server.tasks.token().run_until_cancelled_owned(renewing));
+        server.tasks.spawn(
+            "nodes",
+            server.tasks.token().run_until_cancelled_owned(renewing),
+        );
         world
     }
 
@@ -76,7 +87,9 @@ impl World {
         let term = self.cluster.lead(config);
         let last = |name: &str| fencing.heartbeats.get()?.get(name);
         until("the live nodes are heard", || async {
-            lock(&self.alive).iter().all(|name| last(name).is_some_and(|last| last.is_renewal))
+            lock(&self.alive)
+                .iter()
+                .all(|name| last(name).is_some_and(|last| last.is_renewal))
         })
         .await;
         term
@@ -88,8 +101,12 @@ impl World {
 
     async fn resume(&self, name: &'static str) {
         lock(&self.alive).insert(name);
-        let ready = Patch::Merge(json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
-        self.nodes.patch_status(name, &PatchParams::default(), &ready).await.unwrap();
+        let ready =
+            Patch::Merge(json!({"status": {"conditions": [{"type": "Ready", "status": "True"}]}}));
+        self.nodes
+            .patch_status(name, &PatchParams::default(), &ready)
+            .await
+            .unwrap();
     }
 
     async fn is_fenced(&self, name: &str) -> bool {
@@ -98,11 +115,17 @@ impl World {
 
     fn calls(&self, operation: Operation) -> Vec<String> {
         let calls = self.provider.state().calls.clone().into_iter();
-        calls.filter(|call| call.0 == operation).map(|call| call.1).collect()
+        calls
+            .filter(|call| call.0 == operation)
+            .map(|call| call.1)
+            .collect()
     }
 
     async fn until_record(&self, what: &str, holds: impl Fn(&Record) -> bool) {
-        until(what, || async { holds(&self.records.read().await.unwrap()) }).await;
+        until(what, || async {
+            holds(&self.records.read().await.unwrap())
+        })
+        .await;
     }
 
     async fn until_event(&self, node: &str, text: &str) {
@@ -110,7 +133,9 @@ impl World {
         let params = ListParams::default().fields(&format!("involvedObject.name={node}"));
         until(text, || async {
             let events = api.list(&params).await.unwrap().into_iter();
-            events.filter_map(|event| event.message).any(|message| message.contains(text))
+            events
+                .filter_map(|event| event.message)
+                .any(|message| message.contains(text))
         })
         .await;
     }
@@ -125,7 +150,9 @@ async fn renew(client: kube::Client, alive: Arc<Mutex<BTreeSet<&'static str>>>) 
             let spec = json!({"leaseDurationSeconds": 3, "leaseTransitions": round, "renewTime": "2001-01-01T00:00:00.000000Z"});
             let lease = json!({"apiVersion": "coordination.k8s.io/v1", "kind": "Lease", "metadata": {"name": name}, "spec": spec});
             // It fails until the server has created the namespace.
-            _ = leases.patch(name, &PatchParams::apply("node"), &Patch::Apply(lease)).await;
+            _ = leases
+                .patch(name, &PatchParams::apply("node"), &Patch::Apply(lease))
+                .await;
         }
         sleep(Duration::from_millis(150)).await;
     }
@@ -134,7 +161,11 @@ async fn renew(client: kube::Client, alive: Arc<Mutex<BTreeSet<&'static str>>>) 
 #[tokio::test]
 async fn a_fence_ends_with_the_return_of_its_node_and_counts_under_the_next_leader() {
     let world = World::start().await;
-    world.provider.state().faults.insert(Operation::PowerOff, Fault::LoseResponse);
+    world
+        .provider
+        .state()
+        .faults
+        .insert(Operation::PowerOff, Fault::LoseResponse);
     let first = world.lead(NEVER_PAUSED).await;
     world.silence("a");
     until("a is fenced", || world.is_fenced("a")).await;
@@ -144,7 +175,9 @@ async fn a_fence_ends_with_the_return_of_its_node_and_counts_under_the_next_lead
     let _second = world.lead(NEVER_PAUSED).await;
     world.resume("a").await;
     world.silence("b");
-    world.until_record("the fence ends", |record| record.ended == 1).await;
+    world
+        .until_record("the fence ends", |record| record.ended == 1)
+        .await;
     assert!(!world.is_fenced("a").await);
     world.until_event("b", "fencing-budget is used up").await;
     assert_eq!(world.calls(Operation::PowerOff), ["a"]);
@@ -153,7 +186,11 @@ async fn a_fence_ends_with_the_return_of_its_node_and_counts_under_the_next_lead
 #[tokio::test]
 async fn only_the_power_state_confirms_a_fence_which_the_next_leader_completes() {
     let world = World::start().await;
-    world.provider.state().faults.insert(Operation::PowerOff, Fault::Ignore);
+    world
+        .provider
+        .state()
+        .faults
+        .insert(Operation::PowerOff, Fault::Ignore);
     let first = world.lead(NEVER_PAUSED).await;
     world.silence("a");
     let reads = || world.calls(Operation::PowerState).len();
@@ -164,7 +201,11 @@ async fn only_the_power_state_confirms_a_fence_which_the_next_leader_completes()
     assert!(!world.is_fenced("a").await && world.nodes.get("a").await.unwrap().is_ready());
     first.shutdown().await;
 
-    world.provider.state().machines.insert("a".into(), Power::Off);
+    world
+        .provider
+        .state()
+        .machines
+        .insert("a".into(), Power::Off);
     let _second = world.lead(NEVER_PAUSED).await;
     until("a is fenced", || world.is_fenced("a")).await;
 }
@@ -172,13 +213,24 @@ async fn only_the_power_state_confirms_a_fence_which_the_next_leader_completes()
 #[tokio::test]
 async fn a_node_that_resumes_is_not_tainted_and_the_budget_refills() {
     let world = World::start().await;
-    world.provider.state().faults.insert(Operation::PowerOff, Fault::Hang);
-    let _term = world.lead(Policy { budget_window: Duration::ZERO, ..NEVER_PAUSED }).await;
+    world
+        .provider
+        .state()
+        .faults
+        .insert(Operation::PowerOff, Fault::Hang);
+    let _term = world
+        .lead(Policy {
+            budget_window: Duration::ZERO,
+            ..NEVER_PAUSED
+        })
+        .await;
     world.silence("a");
     world.until_event("a", "powering it off").await;
     world.resume("a").await;
     world.until_event("a", "no longer to be powered off").await;
-    world.until_record("the budget refills", |record| record.budget_used() == 0).await;
+    world
+        .until_record("the budget refills", |record| record.budget_used() == 0)
+        .await;
     assert!(!world.is_fenced("a").await);
 }
 
@@ -189,17 +241,34 @@ async fn many_silent_nodes_pause_fencing_and_a_request_spares_the_master() {
     for name in ["a", "b", "master"] {
         world.silence(name);
     }
-    world.until_record("fencing pauses", |record| record.paused).await;
+    world
+        .until_record("fencing pauses", |record| record.paused)
+        .await;
     for name in ["a", "master"] {
         let uid = world.nodes.get(name).await.unwrap().uid().to_string();
-        let fence = Fence { uid, requested: true, confirmed: false };
-        world.records.update(|record| record.fences.insert(name.into(), fence.clone())).await.unwrap();
+        let fence = Fence {
+            uid,
+            requested: true,
+            confirmed: false,
+        };
+        world
+            .records
+            .update(|record| record.fences.insert(name.into(), fence.clone()))
+            .await
+            .unwrap();
     }
     until("a is fenced", || world.is_fenced("a")).await;
-    world.until_event("master", "its member of the store responds").await;
-    assert!(world.records.read().await.unwrap().paused, "b may be booting");
+    world
+        .until_event("master", "its member of the store responds")
+        .await;
+    assert!(
+        world.records.read().await.unwrap().paused,
+        "b may be booting"
+    );
     world.resume("b").await;
-    world.until_record("fencing resumes", |record| !record.paused).await;
+    world
+        .until_record("fencing resumes", |record| !record.paused)
+        .await;
     assert_eq!(world.calls(Operation::PowerOff), ["a"]);
 }
 
@@ -211,7 +280,10 @@ async fn a_node_that_is_missing_after_an_outage_gets_time_to_boot() {
     let leases = Api::<Lease>::namespaced(world.cluster.admin.clone(), heartbeats::NAMESPACE);
     let version = || async { leases.get("b").await.unwrap().version() };
     let before = version().await;
-    until("the round of renewals is past a", || async { version().await > before }).await;
+    until("the round of renewals is past a", || async {
+        version().await > before
+    })
+    .await;
     let _term = world.lead(NEVER_PAUSED).await;
     world.until_event("a", "may be rebooting").await;
     assert!(world.calls(Operation::PowerOff).is_empty());

@@ -10,15 +10,14 @@ use k8s_openapi::api::storage::v1::{CSIDriver, VolumeAttachment};
 
 use super::plan::{self, Attachment, World};
 use super::{Wake, attachment_name, keeps_volumes, split, unique_name};
-use crate::taint::OUT_OF_SERVICE;
 use crate::node::Node;
 use crate::pod::Pod;
+use crate::taint::OUT_OF_SERVICE;
 use crate::taint_eviction::pods_on_nodes;
 use crate::volumes::{Claim, Volume, claim_keys, claim_name};
 
 /// Only nodes with this have their volumes attached from here.
 const MANAGED: &str = "volumes.kubernetes.io/controller-managed-attach-detach";
-
 
 /// A node, as far as volumes go.
 impl Node {

@@ -21,14 +21,19 @@ type Nodes<'a> = BTreeMap<&'a str, &'a str>;
 
 fn identify(nodes: &[Value]) -> Nodes<'_> {
     let metadata = nodes.iter().map(|node| &node["metadata"]);
-    metadata.filter_map(|meta| meta["name"].as_str().zip(meta["uid"].as_str())).collect()
+    metadata
+        .filter_map(|meta| meta["name"].as_str().zip(meta["uid"].as_str()))
+        .collect()
 }
 
 /// Requests a fence for each node, and waits until all are confirmed.
 pub(super) async fn fence(client: &kube::Client, region: &str, nodes: &[Value]) -> Result<()> {
     let mut metadata = nodes.iter().map(|node| &node["metadata"]);
     if let Some(excluded) = metadata.find(|meta| meta["labels"].get(EXCLUDE_LABEL).is_some()) {
-        bail!("node {} has the label {EXCLUDE_LABEL}: remove it, or fence without --power-off", excluded["name"]);
+        bail!(
+            "node {} has the label {EXCLUDE_LABEL}: remove it, or fence without --power-off",
+            excluded["name"]
+        );
     }
     let (records, mut pending) = (Records::new(client.clone()), identify(nodes));
     let requested = records.update(|record| request(record, &pending)).await;
@@ -64,7 +69,9 @@ pub(super) async fn fence(client: &kube::Client, region: &str, nodes: &[Value]) 
             }
         }
     }
-    say(&format!("fenced region {region}; each node returns to service when it is powered on"));
+    say(&format!(
+        "fenced region {region}; each node returns to service when it is powered on"
+    ));
     Ok(())
 }
 
@@ -72,7 +79,9 @@ pub(super) async fn fence(client: &kube::Client, region: &str, nodes: &[Value]) 
 pub(super) async fn withdraw(client: &kube::Client, nodes: &[Value]) -> Result<()> {
     let nodes = identify(nodes);
     let withdraw = |record: &mut Record| {
-        record.fences.retain(|name, fence| !(fence.requested && !fence.confirmed && nodes.contains_key(name.as_str())));
+        record.fences.retain(|name, fence| {
+            !(fence.requested && !fence.confirmed && nodes.contains_key(name.as_str()))
+        });
     };
     match Records::new(client.clone()).update(withdraw).await {
         // The right to change Nodes suffices for `unfence`, and an unreadable record powers nothing off.
@@ -90,7 +99,11 @@ fn request(record: &mut Record, nodes: &Nodes<'_>) -> bool {
     for (&name, &uid) in nodes {
         let open = record.fences.get(name);
         if !open.is_some_and(|open| open.confirmed && open.uid == uid) {
-            let fence = Fence { uid: uid.into(), requested: true, confirmed: false };
+            let fence = Fence {
+                uid: uid.into(),
+                requested: true,
+                confirmed: false,
+            };
             record.fences.insert(name.into(), fence);
         }
     }

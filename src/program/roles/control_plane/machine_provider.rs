@@ -29,8 +29,13 @@ pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machin
     };
     let loaded = loaded.map_err(invalid)?;
     let supports = |operation| loaded.provider.supports(operation);
-    if config.machines.fencing && !(supports(Operation::PowerOff) && supports(Operation::PowerState)) {
-        Err(wrong("fencing", "needs a machine provider with powerOff and powerState".to_string()))?;
+    if config.machines.fencing
+        && !(supports(Operation::PowerOff) && supports(Operation::PowerState))
+    {
+        Err(wrong(
+            "fencing",
+            "needs a machine provider with powerOff and powerState".to_string(),
+        ))?;
     }
     Ok(Some(loaded))
 }
