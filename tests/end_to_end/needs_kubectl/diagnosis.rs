@@ -25,6 +25,7 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
         "3",
         "--port-base",
         &base,
+        "--machine-provider",
         "--hollow",
         "2",
         "--set",
