@@ -29,6 +29,7 @@ const ALL: &[&str] = &[
     "scheduler",
     "services",
     "tunnel",
+    "upgrader",
 ];
 
 /// The components that evaluate CEL.
@@ -149,6 +150,11 @@ const TABLE: &[Row] = &[
         tests_may: &[],
     },
     Row {
+        name: "upgrader",
+        may: &["deploy"],
+        tests_may: &[],
+    },
+    Row {
         name: "services",
         may: &[
             "api",
@@ -158,6 +164,7 @@ const TABLE: &[Row] = &[
             "deploy",
             "node",
             "raft-store",
+            "upgrader",
         ],
         tests_may: &[],
     },

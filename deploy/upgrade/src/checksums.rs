@@ -1,0 +1,82 @@
+//! Reads `SHA256SUMS`, in both formats of `sha256sum`.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+
+use crate::{Error, Result};
+
+/// The checksum that the file beside a package has for it, in lower case.
+pub(crate) async fn of(package: &Path) -> Result<String> {
+    let file = package.with_file_name("SHA256SUMS");
+    let name = package
+        .file_name()
+        .unwrap_or_default()
+        .to_string_lossy()
+        .into_owned();
+    let mut sums = match tokio::fs::read(&file).await {
+        Ok(bytes) => find(&bytes, &name),
+        Err(error) => return Err(Error::NoChecksums(file, error)),
+    };
+    match sums.pop_first() {
+        Some(sum) if sums.is_empty() => Ok(sum),
+        Some(_) => Err(Error::Ambiguous { file, name }),
+        None => Err(Error::NotListed { file, name }),
+    }
+}
+
+fn find(bytes: &[u8], name: &str) -> BTreeSet<String> {
+    let text = decode(bytes);
+    let entries = text.split(['\n', '\r', '\u{feff}']).filter_map(entry);
+    let named = entries.filter(|(_, path)| path.rsplit(['/', '\\']).next() == Some(name));
+    named.map(|(sum, _)| sum.to_lowercase()).collect()
+}
+
+/// PowerShell redirects output as UTF-16.
+fn decode(bytes: &[u8]) -> String {
+    let unit = match bytes {
+        [0xff, 0xfe, ..] => u16::from_le_bytes,
+        [0xfe, 0xff, ..] => u16::from_be_bytes,
+        _ => return String::from_utf8_lossy(bytes).into_owned(),
+    };
+    let pairs = bytes.as_chunks::<2>().0.iter().copied();
+    String::from_utf16_lossy(&Vec::from_iter(pairs.map(unit)))
+}
+
+/// The checksum and the path of a line.
+fn entry(line: &str) -> Option<(&str, &str)> {
+    let (sum, path) = match line.trim().strip_prefix("SHA256 (") {
+        Some(tagged) => tagged.rsplit_once(") = ").map(|(path, sum)| (sum, path))?,
+        None => line.trim().split_once(char::is_whitespace)?,
+    };
+    let is_valid = sum.len() == 64 && sum.bytes().all(|byte| byte.is_ascii_hexdigit());
+    is_valid.then(|| (sum, path.trim_start().trim_start_matches('*')))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn common_forms_give_the_same_checksum() {
+        let (sum, other) = ("ab".repeat(32), "cd".repeat(32));
+        for text in [
+            format!("{other}  aa.deb\n{sum}  a.deb\n#{other}  a.deb\n"),
+            format!("\u{feff}{} *./dist/a.deb \r\n", sum.to_uppercase()),
+            format!("SHA256 (a.deb) = {sum}"),
+        ] {
+            let wide = Vec::from_iter(
+                format!("\u{feff}{text}")
+                    .encode_utf16()
+                    .flat_map(u16::to_le_bytes),
+            );
+            for bytes in [text.as_bytes(), &wide] {
+                assert_eq!(
+                    find(bytes, "a.deb"),
+                    BTreeSet::from([sum.clone()]),
+                    "{text}"
+                );
+            }
+        }
+        assert!(find(b"abab  a.deb", "a.deb").is_empty());
+    }
+}
