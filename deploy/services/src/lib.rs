@@ -5,6 +5,7 @@
 //! - [`join`]: admitting machines that have a token or a join secret.
 //! - [`spares`]: replacing a dead voter with a spare master.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
+//! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
 //! - [`vip`]: the API's virtual IP address, under a lease in one [`store_key`].
 //!
 //! Settings and the machine's files are in `deploy`. The roles of the binary start these tasks.
@@ -22,4 +23,5 @@ mod retry;
 pub mod settings;
 pub mod spares;
 pub mod store_key;
+pub mod upgrade;
 pub mod vip;

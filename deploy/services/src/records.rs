@@ -65,18 +65,22 @@ pub(crate) fn prefixed(prefix: &str) -> RangeRequest {
 
 /// A put that requires its key to be at a revision; 0 for an absent key.
 pub(crate) fn put_if_unchanged(put: PutRequest, revision: i64) -> TxnRequest {
-    let compare = Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key: put.key.clone(),
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
-    };
     TxnRequest {
-        compare: vec![compare],
+        compare: vec![unchanged(put.key.clone(), revision)],
         success: vec![RequestOp {
             request: Some(Request::RequestPut(put)),
         }],
         failure: Vec::new(),
+    }
+}
+
+/// The condition that a key is at a revision; 0 for an absent key.
+pub(crate) fn unchanged(key: bytes::Bytes, revision: i64) -> Compare {
+    Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        key,
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
     }
 }

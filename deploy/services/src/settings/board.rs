@@ -9,11 +9,11 @@ use deploy::master::change::rollout::{FORMAT, Peer, Record, Version};
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::{
-    DeleteRangeRequest, Member, PutRequest, RangeRequest, RequestOp,
+    Compare, DeleteRangeRequest, Member, PutRequest, RangeRequest, RequestOp,
 };
 use serde::{Deserialize, Serialize};
 
-use crate::records::{Stored, is_witness, prefixed, put_if_unchanged};
+use crate::records::{Stored, is_witness, prefixed, put_if_unchanged, unchanged};
 
 const STATE: &str = "/trireme/settings/state/";
 pub(super) const RECORD: &str = "/trireme/settings/state/record";
@@ -117,6 +117,11 @@ impl Board {
         self.members.iter().map(peer).collect()
     }
 
+    /// The condition under which no master restarts for its settings; `None` if one may.
+    pub fn idle(&self) -> Option<Compare> {
+        (!is_open(&self.record)).then(|| unchanged(RECORD.into(), self.revision))
+    }
+
     /// A version above all that were used. Revisions rise also across restores.
     pub fn next_version(&self) -> Version {
         let applied = self.reports.values().map(|report| report.applied);
@@ -135,6 +140,12 @@ impl Board {
         values: Vec<(String, Version, Vec<u8>)>,
     ) -> Result<bool> {
         let mut txn = put_if_unchanged(self.put(RECORD.into(), record)?, self.revision);
+        // An upgrade restarts masters too, so each begins only while the other is idle.
+        if is_open(record) && !is_open(&self.record) {
+            let idle = crate::upgrade::Record::read(store).await?.idle();
+            txn.compare
+                .push(idle.context("an upgrade is in progress: see `trireme upgrade status`")?);
+        }
         let mut add = |request| {
             txn.success.push(RequestOp {
                 request: Some(request),
@@ -209,6 +220,10 @@ impl Board {
         }
         .put(key)
     }
+}
+
+fn is_open(record: &Record) -> bool {
+    record.change.is_some() || record.turn.is_some()
 }
 
 fn report_key(member: u64) -> String {

@@ -1,0 +1,192 @@
+//! An upgrade in the store, below `/trireme/upgrade/`: `record`, `reports/members/NAME` and `reports/nodes/NAME`.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Mutex};
+
+use anyhow::{Context, Result};
+use raft_store::Store;
+use raft_store::member::Member;
+use raft_store::pb::etcdserverpb::request_op::Request;
+use raft_store::pb::etcdserverpb::{
+    Compare, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest,
+};
+use raft_store::pb::mvccpb::KeyValue;
+use seams::lock;
+use upgrader::{FORMAT, Machine, Report, Rollout, State};
+
+use crate::records::{Stored, prefixed, put_if_unchanged, unchanged};
+use crate::store_key::local_read;
+
+const RECORD: &str = "/trireme/upgrade/record";
+const REPORTS: &str = "/trireme/upgrade/reports/";
+
+/// The stored rollout.
+#[derive(Default)]
+pub struct Record {
+    /// `None` before the first upgrade, and after a restore or recovery.
+    pub rollout: Option<Rollout>,
+    pub(super) revision: i64,
+    cluster: u64,
+}
+
+/// The record with the machines' reports.
+pub struct Board {
+    /// See [`Record`].
+    pub record: Record,
+    /// A machine without a readable report for this rollout has no entry.
+    pub states: BTreeMap<Machine, State>,
+}
+
+/// A member's copy of the record. It names every node, so it is decoded only when it changes.
+#[derive(Default)]
+pub(super) struct Cache(Mutex<Arc<Record>>);
+
+impl Record {
+    /// Reads it linearizably.
+    pub async fn read(store: &dyn Store) -> Result<Record> {
+        let range = store
+            .range(RangeRequest {
+                key: RECORD.into(),
+                ..RangeRequest::default()
+            })
+            .await;
+        let range = range.context("cannot read the state of the upgrade")?;
+        Record::decode(
+            range.kvs.first(),
+            range.header.unwrap_or_default().cluster_id,
+        )
+    }
+
+    fn decode(pair: Option<&KeyValue>, cluster: u64) -> Result<Record> {
+        let stored = pair
+            .map(|pair| Stored::<Rollout>::decode(pair, FORMAT))
+            .transpose()?;
+        Ok(Record {
+            rollout: stored.and_then(|stored| stored.of(cluster)),
+            revision: pair.map_or(0, |pair| pair.mod_revision),
+            cluster,
+        })
+    }
+
+    /// The rollout, if it is in progress.
+    pub fn open(&self) -> Option<&Rollout> {
+        self.rollout.as_ref().filter(|rollout| rollout.is_open())
+    }
+
+    /// Replaces the record unless it has changed, and returns whether it did.
+    pub async fn replace(&self, store: &dyn Store, rollout: &Rollout) -> Result<bool> {
+        commit(store, self.swap(rollout)?).await
+    }
+
+    /// Like [`Record::replace`] for a new rollout, under a further condition. It deletes the old reports.
+    pub async fn begin(
+        &self,
+        store: &dyn Store,
+        rollout: &Rollout,
+        condition: Compare,
+    ) -> Result<bool> {
+        let (mut txn, RangeRequest { key, range_end, .. }) =
+            (self.swap(rollout)?, prefixed(REPORTS));
+        let delete = DeleteRangeRequest {
+            key,
+            range_end,
+            ..DeleteRangeRequest::default()
+        };
+        txn.compare.push(condition);
+        txn.success.push(RequestOp {
+            request: Some(Request::RequestDeleteRange(delete)),
+        });
+        commit(store, txn).await
+    }
+
+    /// Deletes the record unless it has changed.
+    pub async fn forget(&self, store: &dyn Store) -> Result<()> {
+        Ok(crate::store_key::swap(store, RECORD, self.revision, None)
+            .await
+            .map(drop)?)
+    }
+
+    /// The condition under which no upgrade is in progress; `None` if one is.
+    pub(crate) fn idle(&self) -> Option<Compare> {
+        self.open()
+            .is_none()
+            .then(|| unchanged(RECORD.into(), self.revision))
+    }
+
+    fn swap(&self, rollout: &Rollout) -> Result<TxnRequest> {
+        let stored = Stored {
+            format: FORMAT,
+            cluster: self.cluster,
+            value: rollout,
+        };
+        Ok(put_if_unchanged(stored.put(RECORD.into())?, self.revision))
+    }
+}
+
+impl Board {
+    /// Reads the record, and then the reports.
+    pub async fn read(store: &dyn Store) -> Result<Board> {
+        let (record, mut states) = (Record::read(store).await?, BTreeMap::new());
+        if let Some(rollout) = &record.rollout {
+            let range = store.range(prefixed(REPORTS)).await;
+            let pairs = range.context("cannot read the machines' reports")?.kvs;
+            let pairs: HashMap<&[u8], _> = pairs.iter().map(|pair| (&pair.key[..], pair)).collect();
+            states.extend(rollout.machines.iter().filter_map(|machine| {
+                let pair = pairs.get(report_key(machine).as_bytes())?;
+                let report = Stored::<Report>::decode(pair, FORMAT).ok()?.value;
+                (report.rollout == rollout.id).then(|| (machine.clone(), report.state))
+            }));
+        }
+        Ok(Board { record, states })
+    }
+}
+
+impl Cache {
+    /// The record as this member has applied it, which may be stale.
+    pub(super) fn get(&self, member: &Member) -> Result<Arc<Record>> {
+        let head = member.mvcc().range(&RangeRequest {
+            keys_only: true,
+            ..local_read(RECORD)
+        })?;
+        let mut cached = lock(&self.0);
+        if cached.revision != head.kvs.first().map_or(0, |pair| pair.mod_revision) {
+            let range = member.mvcc().range(&local_read(RECORD))?;
+            *cached = Arc::new(Record::decode(range.kvs.first(), member.cluster_id())?);
+        }
+        Ok(cached.clone())
+    }
+}
+
+/// Stores a report unless it is already there. Machines repeat theirs, which repairs a write that arrived late.
+pub(super) async fn submit(member: &Member, machine: &Machine, report: &Report) -> Result<()> {
+    let stored = Stored {
+        format: FORMAT,
+        cluster: member.cluster_id(),
+        value: report,
+    };
+    let put = stored.put(report_key(machine))?;
+    let known = member.mvcc().range(&RangeRequest {
+        key: put.key.clone(),
+        ..RangeRequest::default()
+    })?;
+    if known.kvs.first().is_none_or(|pair| pair.value != put.value) {
+        Store::put(member, put, Default::default())
+            .await
+            .context("cannot store the report")?;
+    }
+    Ok(())
+}
+
+async fn commit(store: &dyn Store, txn: TxnRequest) -> Result<bool> {
+    let response = store.txn(txn, Default::default()).await;
+    Ok(response
+        .context("cannot store the state of the upgrade")?
+        .succeeded)
+}
+
+fn report_key(machine: &Machine) -> String {
+    match machine {
+        Machine::Member(name) => format!("{REPORTS}members/{name}"),
+        Machine::Node(name) => format!("{REPORTS}nodes/{name}"),
+    }
+}

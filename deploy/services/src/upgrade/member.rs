@@ -1,0 +1,178 @@
+//! The task of a store member: it advances the rollout, and takes its orders from the store alone.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::Result;
+use apiserver::instance::Api;
+use client::remote::{Config, Remote, Source};
+use deploy::config::ApiConfig;
+use deploy::keys::local::managed_pki;
+use deploy::master::change::rollout::Peer;
+use deploy::pki::Pair;
+use raft_store::member::Member;
+use seams::Tasks;
+use tokio::time::{Instant, sleep};
+use upgrader::{Action, Agent, Machine, Order, Report, Role, Rollout, View, plan, restart_blocker};
+
+use super::board::{self, Board, Cache};
+use super::download::Download;
+use super::handler::Handler;
+use super::protocol::BUSY_INTERVAL;
+use crate::records::is_witness;
+use crate::retry::Retry;
+
+/// Between reads of the member's own copy of the record.
+const IDLE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Lets a master take part in upgrades and serve the other machines, until its member stops.
+pub fn follow_as_master(config: &ApiConfig, api: &Api, member: &Member) {
+    let handler = Handler {
+        member: member.clone(),
+        cache: Cache::default(),
+    };
+    api.upgrade.get_or_init(|| Box::new(handler));
+    follow(Role::Server, managed_pki(config).map(PathBuf::from), member);
+}
+
+/// Lets a witness or a standalone member take part in upgrades, until it stops.
+pub fn follow_as_store(member: &Member) {
+    follow(Role::Store, None, member);
+}
+
+fn follow(role: Role, pki: Option<PathBuf>, member: &Member) {
+    let own = member.clone();
+    member.tasks().supervise("upgrade", move |tasks| {
+        let follower = Follower {
+            machine: Machine::Member(own.name().into()),
+            member: own.clone(),
+            pki: pki.clone(),
+            agent: Agent::new(role),
+            cache: Cache::default(),
+            download: None,
+            seen: (0, Instant::now()),
+            tasks: tasks.clone(),
+        };
+        tasks
+            .token()
+            .run_until_cancelled_owned(Box::pin(follower.run()))
+    });
+}
+
+struct Follower {
+    machine: Machine,
+    member: Member,
+    /// A master's certificates. Other members download anonymously.
+    pki: Option<PathBuf>,
+    agent: Agent,
+    cache: Cache,
+    /// With the ID of its rollout.
+    download: Option<(u64, Download)>,
+    /// The record's revision, and when it was first seen.
+    seen: (i64, Instant),
+    tasks: Tasks,
+}
+
+impl Follower {
+    async fn run(mut self) {
+        let mut retry = Retry::new("cannot follow the cluster's upgrade");
+        loop {
+            match self.turn().await {
+                Ok(wait) => {
+                    retry.reset();
+                    sleep(wait).await;
+                }
+                Err(error) => {
+                    retry.after(&error, self.member.seams()).await;
+                    // Nobody makes progress without a quorum, so that time is no stall.
+                    self.seen.1 = Instant::now();
+                }
+            }
+        }
+    }
+
+    /// Returns the time until the next turn.
+    async fn turn(&mut self) -> Result<Duration> {
+        let local = self.cache.get(&self.member)?;
+        match &local.rollout {
+            Some(rollout) if rollout.is_open() => {
+                return self.take_part().await.map(|()| BUSY_INTERVAL);
+            }
+            Some(rollout) => _ = self.follow(rollout, &rollout.order(&self.machine)).await?,
+            None => {}
+        }
+        Ok(self.member.seams().clock.until_tick(IDLE_INTERVAL))
+    }
+
+    async fn take_part(&mut self) -> Result<()> {
+        let Board { record, states } = Board::read(&self.member).await?;
+        let Some(rollout) = record.open() else {
+            return Ok(());
+        };
+        if self.seen.0 != record.revision {
+            self.seen = (record.revision, Instant::now());
+        }
+        let (unchanged, peers) = (self.seen.1.elapsed(), peers(&self.member).await?);
+        if let Some(next) = plan(
+            rollout,
+            View {
+                states: &states,
+                peers: &peers,
+                unchanged,
+            },
+        ) {
+            if record.replace(&self.member, &next).await? && next.phase != rollout.phase {
+                tracing::info!(phase = ?next.phase, reason = next.reason, "the upgrade has a new phase");
+            }
+            return Ok(());
+        }
+        let mut order = rollout.order(&self.machine);
+        // Another member may have failed since this one got its turn.
+        if order.action == Action::Install && restart_blocker(&self.machine, &peers).is_some() {
+            order.action = Action::Prepare;
+        }
+        match self.follow(rollout, &order).await? {
+            Some(report) => board::submit(&self.member, &self.machine, &report).await,
+            None => Ok(()),
+        }
+    }
+
+    async fn follow(&mut self, rollout: &Rollout, order: &Order) -> Result<Option<Report>> {
+        let download = match self.download.take() {
+            Some((id, download)) if id == rollout.id => download,
+            _ => self.connect(rollout)?,
+        };
+        let (_, download) = self.download.insert((rollout.id, download));
+        Ok(self.agent.follow(order, download).await)
+    }
+
+    fn connect(&self, rollout: &Rollout) -> Result<Download> {
+        let pair = self.pki.as_ref().map(|pki| Pair::at(pki, "api-admin"));
+        let config = Config {
+            servers: rollout.servers.clone(),
+            ca: Some(Source::Bytes(rollout.authority.clone().into_bytes())),
+            certificate: pair.map(|pair| (Source::File(pair.cert), Source::File(pair.key))),
+            ..Config::default()
+        };
+        let remote = Remote::new(&config, self.member.seams(), &self.tasks)?;
+        Ok(Download {
+            remote,
+            servers: config.servers,
+        })
+    }
+}
+
+/// The members, as they respond now.
+async fn peers(member: &Member) -> Result<Vec<Peer>> {
+    let (members, releases) = (member.members(true).await?, member.releases().await);
+    let silent = member.silent_watch().borrow().clone();
+    let peers = members.into_iter().map(|one| Peer {
+        id: one.id,
+        is_master: !is_witness(&one),
+        is_voter: !one.is_learner,
+        is_up: releases.iter().any(|release| release.member == one.id),
+        is_impaired: silent.contains(&one.name),
+        name: one.name,
+    });
+    Ok(peers.collect())
+}
