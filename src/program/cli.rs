@@ -51,7 +51,7 @@ pub(crate) use setup::SetupArguments;
 pub(crate) use store::StoreArguments;
 pub(crate) use support_bundle::SupportBundleArguments;
 pub(crate) use undo::{GetArguments, ObjectFormat};
-pub(crate) use upgrade::{UpgradeArguments, UpgradeCommand};
+pub(crate) use upgrade::{UpgradeApplyArguments, UpgradeArguments, UpgradeCommand};
 
 const HELP_WIDTH: usize = 100;
 
@@ -209,10 +209,10 @@ Examples:
     /// member's log position, then builds a new cluster from the newest log. The old files are moved
     /// aside, never deleted. The new cluster rejects old members that return.
     Recover(RecoverArguments),
-    /// Show and finalize a rolling upgrade
+    /// Upgrade the cluster to a new release
     ///
-    /// To upgrade, replace the binary and restart, one master at a time. Until the upgrade is
-    /// finalized, masters can be rolled back in the same way.
+    /// `apply` installs a package on all machines while the cluster serves. Until the upgrade is
+    /// finalized, they can return to the previous release.
     Upgrade(UpgradeArguments),
     /// Show the health of the cluster: quorum, masters, nodes and certificates
     ///

@@ -6,6 +6,11 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
 
+/// Whether a service manager listens to this process.
+pub(crate) fn is_service() -> bool {
+    env::var_os("NOTIFY_SOCKET").is_some()
+}
+
 /// The process serves.
 pub(crate) fn ready() {
     send(env::var_os("NOTIFY_SOCKET").as_deref(), b"READY=1");

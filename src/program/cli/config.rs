@@ -85,7 +85,7 @@ pub(crate) struct RolloutArguments {
     pub(crate) wait: Wait,
 }
 
-fn seconds(text: &str) -> Result<u32, String> {
+pub(super) fn seconds(text: &str) -> Result<u32, String> {
     let seconds = u32::try_from(text.parse::<Span>()?.0.as_secs()).ok();
     let seconds = seconds.filter(|seconds| (5..=3600).contains(seconds));
     seconds.ok_or_else(|| "expected a time from 5s to 1h".into())

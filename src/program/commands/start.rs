@@ -24,6 +24,8 @@ use crate::commands::systemctl;
 use readiness::{MasterProbe, NodeProbe, NodeState};
 use service::{Service, State};
 
+pub(crate) use readiness::check_readyz;
+
 const POLL_BACKOFF: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(1));
 const PROBE_TIMEOUT: Duration = Duration::from_secs(15);
 

@@ -208,6 +208,8 @@ struct Report {
     manifests: Vec<String>,
     /// Warnings about the shared settings.
     settings: Vec<String>,
+    /// A warning about an unfinished `upgrade apply`.
+    rollout: Option<String>,
     /// `None` without a quorum.
     upgrade: Option<Survey>,
     /// Why the API was not asked at all.
@@ -223,13 +225,14 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         let (shown, regions) = tokio::join!(shown, regions::ask(client, &members.reports));
         anyhow::Ok((members, shown, regions, spares))
     }));
-    let (members, masters, leaders, webhooks, upgrade, settings) = tokio::join!(
+    let (members, masters, leaders, webhooks, upgrade, settings, rollout) = tokio::join!(
         members,
         OptionFuture::from(cluster.map(masters::ask)),
         OptionFuture::from(cluster.map(leaders::ask)),
         OptionFuture::from(cluster.map(webhooks::ask)),
         OptionFuture::from(store.map(Survey::take)),
         OptionFuture::from(store.map(settings::ask)),
+        OptionFuture::from(store.map(super::upgrade::progress::warning)),
     );
     let (members, shown, regions, spares) = members.transpose()?.unwrap_or_default();
     let masters = masters.unwrap_or_default();
@@ -257,6 +260,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         machines: machines,
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
+        rollout: rollout.flatten(),
         is_trial: is_trial.flatten().unwrap_or_default(),
         backups: backups.unwrap_or_default(),
         members,
@@ -361,6 +365,7 @@ impl Report {
             ("machineWarnings", self.machines.clone().into()),
             ("manifestWarnings", self.manifests.clone().into()),
             ("settingsWarnings", self.settings.clone().into()),
+            ("upgradeWarning", self.rollout.clone().into()),
             ("topology", Value::from(topology)),
             ("upgrade", self.upgrade.as_ref().map(Survey::summary).into()),
             ("troubles", troubles.to_vec().into()),
@@ -382,7 +387,7 @@ impl Report {
         lines.extend_from_slice(&self.spares.warnings);
         let layout = self.regions.iter().flat_map(regions::Report::warnings);
         let others = self.webhooks.iter().chain(&self.manifests);
-        let others = others.chain(&self.settings).cloned();
+        let others = others.chain(&self.settings).chain(&self.rollout).cloned();
         lines.extend(others.chain(layout));
         lines.extend(self.machines.iter().cloned());
         lines.extend(self.policies.iter().flat_map(policies::Report::warnings));

@@ -1,7 +1,11 @@
-//! `trireme upgrade`: shows the members' releases, and raises the cluster's format level.
+//! `trireme upgrade`: rolls a package out, shows the members' releases, and raises the cluster's format level.
 //!
+//! - [`apply`]: starts or aborts a rollout; [`progress`] shows it; [`probe`]: the installer's readiness checks
 //! - [`survey`]: the level and the releases, and what prevents finalizing
 
+mod apply;
+mod probe;
+pub(crate) mod progress;
 pub(crate) mod survey;
 
 use std::time::Duration;
@@ -11,11 +15,12 @@ use raft_store::Store;
 use raft_store::release::{self, NEWEST, OLDEST};
 use serde_json::json;
 use services::store_key;
+use services::upgrade::{Board, Record};
 use tokio::time::{Instant, sleep};
 
 use self::survey::Survey;
 use crate::base::client::Client;
-use crate::base::output::{say, table};
+use crate::base::output::{chain, complain, say, table};
 use crate::cli::{Format, UpgradeArguments, UpgradeCommand};
 
 /// Members notice a new level within a second; this leaves room for a slow disk.
@@ -24,10 +29,27 @@ const MARK_POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Runs the command.
 pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
-    let client = Client::new(&arguments.connection)?;
-    match arguments.command {
-        UpgradeCommand::Status { output } => status(&client, output).await,
-        UpgradeCommand::Finalize => finalize(&client).await,
+    let client = || Client::new(&arguments.connection);
+    match &arguments.command {
+        UpgradeCommand::Apply(options) => {
+            ensure!(
+                arguments.connection.is_empty(),
+                "`upgrade apply` takes no connection flags: run it on a master"
+            );
+            apply::run(options).await
+        }
+        UpgradeCommand::Abort => apply::abort(&client()?).await,
+        UpgradeCommand::Status { output } => status(&client()?, *output).await,
+        UpgradeCommand::Finalize => finalize(&client()?).await,
+        UpgradeCommand::Describe => {
+            say(&serde_json::to_string(&upgrader::Description {
+                release: crate::embedded::version().into(),
+                format_level: NEWEST,
+                rollout_formats: vec![upgrader::FORMAT],
+            })?);
+            Ok(())
+        }
+        UpgradeCommand::Install => Ok(upgrader::install::<probe::Readiness>().await?),
     }
 }
 
@@ -44,6 +66,10 @@ pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str)
 
 async fn status(client: &Client, output: Format) -> Result<()> {
     let survey = Survey::take(client).await?;
+    let board = Board::read(&client.store).await;
+    let board = board
+        .inspect_err(|error| complain(&format!("warning: {}", chain(error))))
+        .ok();
     if output == Format::Json {
         let members = survey.members.iter().map(|member| {
             let release = member.release.as_ref();
@@ -58,6 +84,7 @@ async fn status(client: &Client, output: Format) -> Result<()> {
         let mut document = survey.summary();
         document["members"] = members.collect();
         document["blockers"] = survey.blockers().into();
+        document["rollout"] = board.as_ref().and_then(progress::document).into();
         say(&document.to_string());
         return Ok(());
     }
@@ -73,6 +100,9 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     let head = ["NAME", "ID", "RELEASE", "READS LEVEL"];
     say(&table(&head, &rows.collect::<Vec<_>>()));
     say(&format!("\n{}", survey.verdict()));
+    if let Some(text) = board.as_ref().and_then(progress::text) {
+        say(&format!("\n{text}"));
+    }
     Ok(())
 }
 
@@ -85,6 +115,10 @@ async fn finalize(client: &Client) -> Result<()> {
     };
     crate::roles::format_level::check_known(level)?;
     if level < NEWEST {
+        ensure!(
+            Record::read(&client.store).await?.open().is_none(),
+            "cannot finalize while an upgrade is in progress, since its machines may have to roll back"
+        );
         let blockers = Survey::take(client).await?.blockers();
         ensure!(
             blockers.is_empty(),

@@ -21,7 +21,7 @@ use node::hollow::{self, Agent, Behaviour, Voices};
 use regex::Regex;
 use serde_json::{Value, json};
 
-use crate::base::{run, telemetry};
+use crate::base::{notify, run, telemetry};
 use crate::cli::NodeArguments;
 use crate::roles::process::{self, Process};
 
@@ -56,7 +56,11 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),
             };
-            node::agent::start(real, client, masters, seams, tasks).await?;
+            node::agent::start(real, client.clone(), masters, seams, tasks).await?;
+            if notify::is_service() {
+                let (remote, masters) = (process.remote.clone(), process.masters.clone());
+                services::upgrade::follow_as_node(client, remote, masters, seams.clone(), tasks);
+            }
         } else if config.hollow > 0 {
             let voices = match config.impersonate {
                 true => Voices::Impersonating(client),

@@ -74,6 +74,9 @@ async fn serve(config: &StoreConfig, member: member::Config, options: Options) -
     let Some(member) = start(member, options, seams, &mut signals).await? else {
         return Ok(());
     };
+    if notify::is_service() {
+        services::upgrade::follow_as_store(&member);
+    }
     until_told(&member, &mut signals).await?;
     let bound = config.shutdown_timeout.0;
     signals.drain(bound, member.shutdown()).await;

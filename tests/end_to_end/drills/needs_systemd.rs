@@ -12,4 +12,5 @@ mod other_cni;
 mod shutdown;
 mod static_cpus;
 mod units;
+mod upgrade;
 mod webhook;

@@ -82,7 +82,7 @@ async fn save(
 }
 
 /// A temporary place may be on the way to another machine, so only a disk that is not mounted is an error.
-fn warn_unless_durable(file: &Path) -> Result<()> {
+pub(crate) fn warn_unless_durable(file: &Path) -> Result<()> {
     match check_durable(file) {
         Ok(None) => {}
         Ok(Some(hazard)) => complain(&format!("warning: {hazard}. Copy the backup elsewhere")),
@@ -134,7 +134,11 @@ pub(crate) async fn plain(file: &Path, client: &Client) -> Result<Summary> {
 }
 
 /// Keys that are equal before and after the snapshot are those that its data needs.
-async fn with_keys(file: &Path, client: &Client, dir: &Path) -> Result<(Summary, SealedKeys)> {
+pub(crate) async fn with_keys(
+    file: &Path,
+    client: &Client,
+    dir: &Path,
+) -> Result<(Summary, SealedKeys)> {
     for _ in 0..ATTEMPTS {
         let secret = Secret::ensure(dir)?;
         let shared = Shared::read(dir)?;

@@ -56,21 +56,7 @@ impl MasterProbe {
     }
 
     pub(super) async fn check(&self) -> Result<()> {
-        let request = http::Request::get("/readyz").body(Body::empty())?;
-        let response = self
-            .api
-            .send(request)
-            .await
-            .context("cannot reach its API server")?;
-        let status = response.status();
-        let body = response.into_body().collect_bytes().await?;
-        let body = String::from_utf8_lossy(&body);
-        let failing = Vec::from_iter(body.lines().filter(|line| !line.starts_with("[+]")));
-        ensure!(
-            status.is_success(),
-            "/readyz answers {status}: {}",
-            failing.join("; ")
-        );
+        check_readyz(&self.api).await?;
         let own = &self.master.config.store;
         // A read replica does not list the members.
         if own.learner {
@@ -87,6 +73,25 @@ impl MasterProbe {
         }
         Ok(())
     }
+}
+
+/// Fails with the failing checks of an API server.
+pub(crate) async fn check_readyz(api: &kube::Client) -> Result<()> {
+    let request = http::Request::get("/readyz").body(Body::empty())?;
+    let response = api
+        .send(request)
+        .await
+        .context("cannot reach its API server")?;
+    let status = response.status();
+    let body = response.into_body().collect_bytes().await?;
+    let body = String::from_utf8_lossy(&body);
+    let failing = Vec::from_iter(body.lines().filter(|line| !line.starts_with("[+]")));
+    ensure!(
+        status.is_success(),
+        "/readyz answers {status}: {}",
+        failing.join("; ")
+    );
+    Ok(())
 }
 
 /// A node is ready when pods can be scheduled to it.

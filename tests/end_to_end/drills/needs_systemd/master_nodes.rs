@@ -89,7 +89,7 @@ fn a_failed_start_says_why_and_can_be_repeated() {
 
 /// Runs a new pod on a machine, and a command in it.
 #[track_caller]
-fn assert_runs_pod(kubectl: &Kubectl, host: &Host, name: &str) {
+pub(super) fn assert_runs_pod(kubectl: &Kubectl, host: &Host, name: &str) {
     let placement = format!(r#"--overrides={{"spec": {{"nodeName": "{}"}}}}"#, host.name);
     let run = [
         "run",

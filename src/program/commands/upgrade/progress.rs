@@ -1,0 +1,181 @@
+//! Shows the progress of a rollout.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+use seams::Backoff;
+use serde_json::{Value, json};
+use services::upgrade::Board;
+use tokio::time::{Instant, sleep};
+use upgrader::{Machine, Phase, Rollout, State};
+
+use crate::base::client::Client;
+use crate::base::output::{chain, complain, say, table};
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// A restart takes less, so only a longer outage or pause is mentioned.
+const NOTICE_AFTER: Duration = Duration::from_secs(10);
+/// A cluster of one master has no store until that has rolled back.
+const OUTAGE_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// Prints the changes of a rollout until it ends.
+pub(super) async fn follow(client: &Client, id: u64) -> Result<Rollout> {
+    let (mut printed, mut last_busy) = (BTreeMap::new(), Some(Instant::now()));
+    loop {
+        let board = read(client)
+            .await
+            .context("the upgrade continues by itself; see `trireme upgrade status`")?;
+        let rollout = board
+            .record
+            .rollout
+            .as_ref()
+            .filter(|rollout| rollout.id == id);
+        let rollout = rollout.context("another upgrade or a restore has replaced this one")?;
+        for (machine, state) in machines(&board, rollout) {
+            if let Some(state) = state.filter(|state| printed.get(machine) != Some(state)) {
+                say(&format!("{machine}: {state}"));
+                printed.insert(machine.clone(), state);
+            }
+        }
+        if !rollout.is_open() {
+            say(&summary(&board, rollout));
+            return Ok(rollout.clone());
+        }
+        if !is_paused(rollout) {
+            last_busy = Some(Instant::now());
+        } else if last_busy
+            .take_if(|at| at.elapsed() > NOTICE_AFTER)
+            .is_some()
+        {
+            say(&summary(&board, rollout));
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+pub(super) async fn read(client: &Client) -> Result<Board> {
+    retry(async || Board::read(&client.store).await).await
+}
+
+/// Repeats a read while the store is unavailable.
+pub(super) async fn retry<T>(read: impl AsyncFn() -> Result<T>) -> Result<T> {
+    let (began, mut has_warned) = (Instant::now(), false);
+    let mut backoff = Backoff::new(POLL_INTERVAL, 4 * POLL_INTERVAL);
+    loop {
+        match read().await {
+            Err(error) if is_outage(&error) && began.elapsed() < OUTAGE_TIMEOUT => {
+                if !has_warned && began.elapsed() > NOTICE_AFTER {
+                    complain(&format!("waiting for the store: {}", chain(&error)));
+                    has_warned = true;
+                }
+                sleep(backoff.next_exact()).await;
+            }
+            result => return result,
+        }
+    }
+}
+
+/// The section of `upgrade status`.
+pub(super) fn text(board: &Board) -> Option<String> {
+    let rollout = board.record.rollout.as_ref()?;
+    let row = |(machine, state): (&Machine, Option<String>)| {
+        vec![machine.to_string(), state.unwrap_or("no response".into())]
+    };
+    let table = table(
+        &["MACHINE", "STATE"],
+        &Vec::from_iter(machines(board, rollout).map(row)),
+    );
+    let reason = rollout
+        .reason
+        .as_ref()
+        .map(|reason| format!("\nreason: {reason}"));
+    Some(format!(
+        "{table}\n\n{}{}",
+        summary(board, rollout),
+        reason.unwrap_or_default()
+    ))
+}
+
+/// The same for scripts.
+pub(super) fn document(board: &Board) -> Option<Value> {
+    let rollout = board.record.rollout.as_ref()?;
+    let machines = machines(board, rollout).map(|(machine, state)| {
+        let mut entry = json!(machine);
+        entry["state"] = state.into();
+        entry
+    });
+    Some(json!({
+        "release": rollout.package.description.release,
+        "phase": rollout.phase,
+        "reason": rollout.reason,
+        "machines": Vec::from_iter(machines),
+    }))
+}
+
+/// The warning of `trireme status`: for a rollout in progress, and for one that stopped halfway.
+pub(crate) async fn warning(client: &Client) -> Option<String> {
+    let board = match Board::read(&client.store).await {
+        Ok(board) => board,
+        // A store that fails is reported with its members.
+        Err(error) => return (!error.is::<raft_store::Error>()).then(|| chain(&error)),
+    };
+    let rollout = board.record.rollout.as_ref()?;
+    (rollout.is_open() || is_halfway(&board))
+        .then(|| format!("{}; see `trireme upgrade status`", summary(&board, rollout)))
+}
+
+/// Whether the rollout has stopped with some machines upgraded.
+pub(super) fn is_halfway(board: &Board) -> bool {
+    let phase = board.record.rollout.as_ref().map(|rollout| rollout.phase);
+    phase == Some(Phase::Stopped) && count(board, &State::Upgraded) > 0
+}
+
+fn is_outage(error: &anyhow::Error) -> bool {
+    let error = error.downcast_ref::<raft_store::Error>();
+    error.is_some_and(|error| !matches!(error, raft_store::Error::NotSupportedForLearner))
+}
+
+fn machines<'a>(
+    board: &'a Board,
+    rollout: &'a Rollout,
+) -> impl Iterator<Item = (&'a Machine, Option<String>)> {
+    let skipped = rollout
+        .skipped
+        .iter()
+        .map(|(machine, why)| (machine, Some(format!("skipped: {why}"))));
+    let taking_part = rollout
+        .machines
+        .iter()
+        .map(|machine| (machine, board.states.get(machine).map(State::to_string)));
+    skipped.chain(taking_part)
+}
+
+fn summary(board: &Board, rollout: &Rollout) -> String {
+    let phase = match rollout.phase {
+        Phase::Preparing => "is checking the machines",
+        Phase::Installing if is_paused(rollout) => "waits for members that are unavailable",
+        Phase::Installing => "is in progress",
+        Phase::Stopping => "is stopping",
+        Phase::Stopped => "has stopped",
+        Phase::Done => "is done",
+    };
+    let skipped = match rollout.skipped.len() {
+        0 => String::new(),
+        count => format!(", {count} skipped"),
+    };
+    let (done, total) = (
+        count(board, &State::Upgraded),
+        rollout.machines.len() - count(board, &State::WithMember),
+    );
+    let release = &rollout.package.description.release;
+    format!("the upgrade to {release} {phase}: {done} of {total} machines upgraded{skipped}")
+}
+
+fn is_paused(rollout: &Rollout) -> bool {
+    rollout.phase == Phase::Installing && rollout.batch.is_empty()
+}
+
+fn count(board: &Board, state: &State) -> usize {
+    board.states.values().filter(|one| *one == state).count()
+}

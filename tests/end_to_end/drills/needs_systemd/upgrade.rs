@@ -1,0 +1,145 @@
+//! `trireme upgrade apply`, with the packages of `deploy/hosts/test-package.sh`.
+
+use crate::drills::{Host, bed};
+use crate::support::sandbox::system;
+use crate::support::until;
+
+const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/hosts/test-package.sh");
+const INSTALLED: &str = "trireme --version; dpkg-query --show --showformat='${Status} ${Version}' trireme; dpkg --verify trireme";
+const PROCESS: &str = "systemctl show --property=MainPID trireme-server";
+
+/// Builds a package, and returns the command that applies it.
+fn apply(kind: &str) -> String {
+    let dir = format!("/run/trireme-bed/shared/{kind}");
+    system(SCRIPT, &[env!("CARGO_BIN_EXE_trireme"), kind, &dir]);
+    format!("trireme upgrade apply {dir}/*.deb")
+}
+
+#[track_caller]
+fn assert_fails(host: &Host, line: &str, reason: &str) {
+    let error = host.fails(line);
+    assert!(error.contains(reason), "{error}");
+}
+
+#[track_caller]
+fn assert_upgraded(host: &Host) {
+    let installed = host.sh(INSTALLED);
+    assert!(
+        installed.contains("(newer") && installed.contains(".newer"),
+        "{installed}"
+    );
+    assert!(
+        installed.contains("install ok installed") && !installed.contains("bin/trireme"),
+        "{installed}"
+    );
+    host.sh("pids=$(pgrep -x trireme); for pid in $pids; do cmp /proc/$pid/exe /usr/bin/trireme || exit; done");
+    wait_until_clean(host);
+}
+
+fn wait_until_clean(host: &Host) {
+    until("the rollout's files are deleted", || {
+        host.sh("ls /var/lib/trireme-upgrade") == "journal.json\n"
+    });
+    host.fails("systemctl is-enabled trireme-upgrade");
+}
+
+#[test]
+fn the_only_master_rolls_a_broken_release_back() {
+    bed(|bed| {
+        let [m1] = bed.hosts(["m1"]);
+        m1.sh("trireme init --address 10.0.0.1 --start");
+        let (exits, installed, process) = (apply("exits"), m1.sh(INSTALLED), m1.sh(PROCESS));
+        assert_fails(
+            &m1,
+            &format!("{exits} --sha256 {}", "0".repeat(64)),
+            "it is damaged",
+        );
+        assert_fails(
+            &m1,
+            &format!("{exits} --backup-dir /dev/null/a"),
+            "cannot take a backup",
+        );
+        assert_eq!(m1.sh(PROCESS), process);
+        assert_fails(
+            &m1,
+            &exits,
+            "rolled back: trireme-server.service exited with code 2",
+        );
+        assert_eq!(m1.sh(INSTALLED), installed);
+        m1.sh("trireme backup verify /var/backups/trireme/*.db");
+        wait_until_clean(&m1);
+    });
+}
+
+#[test]
+#[ignore = "several rollouts to five machines: make soak"]
+fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
+    bed(|bed| {
+        let [m1, mut m2, w1, n1, n2] = bed.hosts(["m1", "m2", "w1", "n1:nat", "n2"]);
+        m1.sh("trireme init --address 10.0.0.1 --node --start");
+        m2.join_master(&m1, "--start");
+        w1.join_master(&m1, "--witness --start");
+        for node in [&n1, &n2] {
+            node.sh(&format!("{} --start", m1.sh("trireme token create").trim()));
+        }
+        m1.wait_voters(3);
+        let (kubectl, nodes) = (m1.kubectl(), [&m1, &n1, &n2]);
+        for node in nodes {
+            super::master_nodes::assert_runs_pod(&kubectl, node, &node.name);
+        }
+        let containers = || nodes.map(|node| node.sh("pgrep -fx 'sleep 3600'"));
+        let (before, installed) = (containers(), m1.sh(INSTALLED));
+
+        // The node on m1 comes first by name, and must take no order.
+        let crashes = format!("{} --nodes-first", apply("crashes"));
+        assert_fails(
+            &m1,
+            &crashes,
+            "node n1: rolled back: trireme-node.service keeps exiting",
+        );
+
+        // The installer outlasts a power cut, although the master on its machine never starts.
+        let hangs = m1.spawn(&format!("{} --ready-timeout 30s", apply("hangs")));
+        hangs.read_to("member m2: installing");
+        until("m2 hangs", || m2.succeeds("pgrep -fx 'sleep infinity'"));
+        m2.power_off();
+        m2.power_on();
+        assert_fails(
+            &m1,
+            "trireme config set event-ttl=2h",
+            "an upgrade is in progress",
+        );
+        hangs.read_to("member m2: rolled back: trireme-server.service was not ready after 30 s");
+        assert_eq!(hangs.ended().code(), Some(1));
+        for host in [&m1, &m2, &w1, &n1, &n2] {
+            assert_eq!(host.sh(INSTALLED), installed);
+        }
+
+        let newer = apply("newer");
+        let aborted = m1.spawn(&newer);
+        aborted.read_to("member m2: installing");
+        until("m2 has the new executable", || m2.sh("trireme --version").contains("(newer"));
+        assert!(
+            m1.sh("trireme upgrade abort")
+                .contains("has stopped: 1 of 5")
+        );
+        assert_eq!(aborted.ended().code(), Some(1));
+
+        let process = m2.sh(PROCESS);
+        let interrupted = m1.spawn(&format!("echo $$; exec {newer}"));
+        let pid = interrupted.line();
+        interrupted.read_to("checking the machines");
+        m1.sh(&format!("kill {pid}"));
+        assert!(!interrupted.ended().success());
+        let output = m1.sh(&newer);
+        assert!(
+            output.contains("following the upgrade") && output.contains("is done: 5 of 5"),
+            "{output}"
+        );
+        assert_eq!(m2.sh(PROCESS), process);
+        for host in [&m1, &m2, &w1, &n1, &n2] {
+            assert_upgraded(host);
+        }
+        assert_eq!(containers(), before);
+    });
+}
