@@ -118,7 +118,9 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
         let newer = apply("newer");
         let aborted = m1.spawn(&newer);
         aborted.read_to("member m2: installing");
-        until("m2 has the new executable", || m2.sh("trireme --version").contains("(newer"));
+        until("m2 has the new executable", || {
+            m2.sh("trireme --version").contains("(newer")
+        });
         assert!(
             m1.sh("trireme upgrade abort")
                 .contains("has stopped: 1 of 5")
