@@ -30,7 +30,7 @@ use seams::lock;
 use tokio::time::Instant;
 
 use self::heartbeats::Heartbeats;
-pub use self::quorum::{Member, Membership};
+pub use self::quorum::Member;
 use self::record::{Record, Records};
 use self::steps::Progress;
 use crate::{IDENTITY, Machines};
@@ -69,21 +69,31 @@ impl Policy {
     pub const BUDGET_WINDOW: Duration = Duration::from_secs(3600);
 }
 
+/// What fencing reads from the store, outside the Kubernetes API. The caller sets the deadlines.
+#[async_trait]
+pub trait StoreView: Send + Sync + 'static {
+    /// The current members, or `None` if they are unknown.
+    async fn members(&self) -> Option<Vec<Member>>;
+
+    /// Whether an upgrade may have stopped the node's agent; true if that is unknown.
+    async fn is_upgrading(&self, node: &str) -> bool;
+}
+
 /// What a master gives the controller.
 #[derive(Clone)]
 pub struct Config {
     policy: Policy,
-    membership: Arc<dyn Membership>,
+    store: Arc<dyn StoreView>,
     /// Outlasts terms, so that a new leader knows which nodes were alive.
     heartbeats: Arc<OnceLock<Heartbeats>>,
 }
 
 impl Config {
     /// The configuration of one process.
-    pub fn new(policy: Policy, membership: impl Membership) -> Self {
+    pub fn new(policy: Policy, store: impl StoreView) -> Self {
         Self {
             policy,
-            membership: Arc::new(membership),
+            store: Arc::new(store),
             heartbeats: Arc::default(),
         }
     }
@@ -92,7 +102,7 @@ impl Config {
 struct Fencing {
     context: Context,
     policy: Policy,
-    membership: Arc<dyn Membership>,
+    store: Arc<dyn StoreView>,
     heartbeats: Heartbeats,
     machines: Machines,
     recorder: Recorder,
@@ -126,7 +136,7 @@ impl Controller for Fencing {
         Self {
             context: context.clone(),
             policy: config.policy,
-            membership: config.membership.clone(),
+            store: config.store.clone(),
             heartbeats: heartbeats.clone(),
             machines,
             recorder: context.recorder(context.name),

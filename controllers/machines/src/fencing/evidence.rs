@@ -84,7 +84,7 @@ impl Fencing {
             }
         };
         let (checked, ()) = tokio::join!(automatic, sleep(remaining));
-        let members = timeout(READ_TIMEOUT, self.membership.members())
+        let members = timeout(READ_TIMEOUT, self.store.members())
             .await
             .ok()
             .flatten();
@@ -138,6 +138,9 @@ impl Fencing {
         let is_early = silence < self.policy.long_delay;
         if is_early && suspicion.may_be_rebooting {
             return Err(Blocked::MayBeRebooting);
+        }
+        if is_early && timeout(READ_TIMEOUT, self.store.is_upgrading(name)).await != Ok(false) {
+            return Err(Blocked::Upgrading);
         }
         let census = || {
             let mut others = self.monitored(record);

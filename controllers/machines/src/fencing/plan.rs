@@ -18,6 +18,8 @@ use super::{EXCLUDE_LABEL, Policy, TAINT_VALUE};
 pub(super) enum Blocked {
     #[error("it may be rebooting, so the long delay applies")]
     MayBeRebooting,
+    #[error("it is being upgraded, so the long delay applies")]
+    Upgrading,
     #[error("its machine responds, so the long delay applies")]
     MachineResponds,
     #[error("too many nodes went silent at once")]

@@ -2,19 +2,11 @@
 //!
 //! A member that responds is never powered off, so concurrent fences cannot add up to a loss of the quorum.
 
-use async_trait::async_trait;
 use controllers::node::Node;
 
 use super::plan::Blocked;
 
 const ROLE_LABEL: &str = "node-role.kubernetes.io/control-plane";
-
-/// The source of the store's membership.
-#[async_trait]
-pub trait Membership: Send + Sync + 'static {
-    /// The current members, or `None` if they are unknown. The caller sets the deadline.
-    async fn members(&self) -> Option<Vec<Member>>;
-}
 
 /// A member of the store.
 #[derive(Debug, Clone)]

@@ -35,7 +35,9 @@ const NODES: [&str; 4] = ["a", "b", "c", "master"];
 struct OneMaster;
 
 #[async_trait]
-impl Membership for OneMaster {
+impl StoreView for OneMaster {
+async fn is_upgrading(&self, node: &str) -> bool { node == "c" }
+
     async fn members(&self) -> Option<Vec<Member>> {
         Some(vec![Member {
             aliases: vec!["master".into()],
@@ -273,7 +275,7 @@ async fn many_silent_nodes_pause_fencing_and_a_request_spares_the_master() {
 }
 
 #[tokio::test]
-async fn a_node_that_is_missing_after_an_outage_gets_time_to_boot() {
+async fn nodes_get_time_after_an_outage_and_during_their_upgrade() {
     let world = World::start().await;
     world.lead(NEVER_PAUSED).await.shutdown().await;
     world.silence("a");
@@ -285,6 +287,8 @@ async fn a_node_that_is_missing_after_an_outage_gets_time_to_boot() {
     })
     .await;
     let _term = world.lead(NEVER_PAUSED).await;
+    world.silence("c");
     world.until_event("a", "may be rebooting").await;
+    world.until_event("c", "being upgraded").await;
     assert!(world.calls(Operation::PowerOff).is_empty());
 }

@@ -1,10 +1,11 @@
-//! What fencing needs from a master: its settings, and the store's membership.
+//! What fencing needs from a master: its settings, and a view of the store.
 
 use async_trait::async_trait;
 use deploy::config::MachinesConfig;
 use deploy::config::values::Url;
-use machines::fencing::{self, Membership, Policy};
+use machines::fencing::{self, StoreView, Policy};
 use raft_store::member::Member;
+use upgrader::Machine;
 
 pub(super) fn config(settings: &MachinesConfig, member: &Member) -> fencing::Config {
     let policy = Policy {
@@ -15,13 +16,13 @@ pub(super) fn config(settings: &MachinesConfig, member: &Member) -> fencing::Con
         budget_window: Policy::BUDGET_WINDOW,
         max_silent: settings.fencing_max_silent,
     };
-    fencing::Config::new(policy, StoreMembership(member.clone()))
+    fencing::Config::new(policy, LocalStore(member.clone()))
 }
 
-struct StoreMembership(Member);
+struct LocalStore(Member);
 
 #[async_trait]
-impl Membership for StoreMembership {
+impl StoreView for LocalStore {
     async fn members(&self) -> Option<Vec<fencing::Member>> {
         let committed = self.0.members(true).await.ok()?;
         let probed = self.0.topology().members;
@@ -40,5 +41,13 @@ impl Membership for StoreMembership {
             }
         });
         Some(members.collect())
+    }
+
+    async fn is_upgrading(&self, node: &str) -> bool {
+        let Ok(record) = services::upgrade::Record::read(&self.0).await else {
+            return true;
+        };
+        let mut batch = record.open().into_iter().flat_map(|rollout| &rollout.batch);
+        batch.any(|(Machine::Member(name) | Machine::Node(name))| name == node)
     }
 }
