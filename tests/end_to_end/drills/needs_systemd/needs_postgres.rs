@@ -5,7 +5,7 @@ use std::process::Command;
 use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use scripted::csi::{self, Attacher, Driver, Storage, objects};
 
@@ -20,16 +20,46 @@ const ROWS_PER_STEP: usize = 300;
 const CONNECTION_INTERVAL: Duration = Duration::from_millis(100);
 /// Fencing acts only on a node that is no longer Ready.
 const MOVE_TIMEOUT: Duration = Duration::from_secs(240);
+const RENEWED: &str = "{.spec.renewTime}";
+/// The test cuts the power, and this provider reports it.
+const ENABLE_FENCING: &str = "
+echo on >/var/lib/power-n2
+cat >provider.yaml <<'END'
+apiVersion: trireme.io/v1
+kind: MachineProviderConfiguration
+exec:
+  machines: {n2: {}}
+  powerOff: [/usr/bin/true]
+  powerState: [/usr/bin/cat, /var/lib/power-n2]
+END
+trireme config set machine-provider-config=provider.yaml fencing=true";
 
 #[test]
 #[ignore = "waits until a node without power is noticed"]
 fn soak_acknowledged_rows_survive_a_drain_and_a_fenced_power_cut() {
+    drain_and_cut_power(Fencing::Manual);
+}
+
+#[test]
+#[ignore = "waits until a node without power is noticed"]
+fn soak_acknowledged_rows_survive_automatic_fencing() {
+    drain_and_cut_power(Fencing::Automatic);
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Fencing {
+    Manual,
+    Automatic,
+}
+
+fn drain_and_cut_power(fencing: Fencing) {
     bed(|bed| {
         let [master, first, mut second] = bed.hosts(["m1", "n1", "n2"]);
         master.sh(&format!(
             "trireme init --address {} --start",
             master.address
         ));
+        if fencing == Fencing::Automatic { master.sh(ENABLE_FENCING); }
         let (kubectl, storage) = (
             master.kubectl(),
             Storage::new("/run/trireme-bed/shared/volumes"),
@@ -53,18 +83,31 @@ fn soak_acknowledged_rows_survive_a_drain_and_a_fenced_power_cut() {
             drain(&kubectl, "n1");
             database.assert_serves_on("n2");
 
+            // A power cut just after a heartbeat is noticed last.
+            let renewed = || kubectl.path(&["--namespace=kube-node-lease", "lease", "n2"], RENEWED);
+            let before = renewed();
+            until("n2 renews its Lease", || renewed() != before);
+            let cut = Instant::now();
             // The driver's thread would keep the host's namespaces alive.
             drop(second_driver);
             second.power_off();
             storage.record_power_cut("n2");
-            kubectl.must(&["taint", "node", "n2", FENCE]);
+            match fencing {
+                Fencing::Manual => _ = kubectl.must(&["taint", "node", "n2", FENCE]),
+                Fencing::Automatic => _ = master.sh("echo off >/var/lib/power-n2"),
+            }
+            database.wait_ready_on("n1");
+            until("the database answers", || database.query(["SELECT 1".into()]).0);
+            println!("it answers {:.1?} after the power cut", cut.elapsed());
             database.assert_serves_on("n1");
             kubectl.prints(&["logs", "db-0"], "automatic recovery in progress");
 
+            master.sh("echo on >/var/lib/power-n2");
             second.power_on();
             let _second_driver = driver(&second);
             kubectl.shows(&["node", "n2"], "{.status.volumesInUse[*]}", "");
-            kubectl.must(&["taint", "node", "n2", &format!("{FENCE}-")]);
+            if fencing == Fencing::Manual { kubectl.must(&["taint", "node", "n2", &format!("{FENCE}-")]); }
+            kubectl.shows(&["node", "n2"], "{.spec.taints[*].key}", "");
             drain(&kubectl, "n1");
             database.assert_serves_on("n2");
         });
