@@ -252,6 +252,18 @@ pub(super) struct ControlPlaneFlags {
     /// Whether the scheduler runs [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Scheduler")]
     enable_scheduler: Option<String>,
+    /// Power off silent nodes through the machine provider, so that their pods and volumes move [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Fencing")]
+    fencing: Option<String>,
+    /// The time since a node's last heartbeat after which it is powered off [default: 20s]
+    #[arg(long, value_name = "TIME", help_heading = "Fencing")]
+    fencing_delay: Option<String>,
+    /// The limit of open and recently ended fences [default: 3]
+    #[arg(long, value_name = "N", help_heading = "Fencing")]
+    fencing_budget: Option<String>,
+    /// Pause fencing if more nodes are silent at once [default: 1]
+    #[arg(long, value_name = "N", help_heading = "Fencing")]
+    fencing_max_silent: Option<String>,
     /// Directory of manifests to keep applied; the same on all masters [default: none]
     #[arg(long, value_name = "DIR", help_heading = "Manifests")]
     manifests_dir: Option<String>,

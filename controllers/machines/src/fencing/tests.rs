@@ -36,7 +36,9 @@ struct OneMaster;
 
 #[async_trait]
 impl StoreView for OneMaster {
-async fn is_upgrading(&self, node: &str) -> bool { node == "c" }
+    async fn is_upgrading(&self, node: &str) -> bool {
+        node == "c"
+    }
 
     async fn members(&self) -> Option<Vec<Member>> {
         Some(vec![Member {

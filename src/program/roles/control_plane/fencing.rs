@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use deploy::config::MachinesConfig;
 use deploy::config::values::Url;
-use machines::fencing::{self, StoreView, Policy};
+use machines::fencing::{self, Policy, StoreView};
 use raft_store::member::Member;
 use upgrader::Machine;
 

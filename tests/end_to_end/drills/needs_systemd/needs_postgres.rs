@@ -59,7 +59,9 @@ fn drain_and_cut_power(fencing: Fencing) {
             "trireme init --address {} --start",
             master.address
         ));
-        if fencing == Fencing::Automatic { master.sh(ENABLE_FENCING); }
+        if fencing == Fencing::Automatic {
+            master.sh(ENABLE_FENCING);
+        }
         let (kubectl, storage) = (
             master.kubectl(),
             Storage::new("/run/trireme-bed/shared/volumes"),
@@ -97,7 +99,9 @@ fn drain_and_cut_power(fencing: Fencing) {
                 Fencing::Automatic => _ = master.sh("echo off >/var/lib/power-n2"),
             }
             database.wait_ready_on("n1");
-            until("the database answers", || database.query(["SELECT 1".into()]).0);
+            until("the database answers", || {
+                database.query(["SELECT 1".into()]).0
+            });
             println!("it answers {:.1?} after the power cut", cut.elapsed());
             database.assert_serves_on("n1");
             kubectl.prints(&["logs", "db-0"], "automatic recovery in progress");
@@ -106,7 +110,9 @@ fn drain_and_cut_power(fencing: Fencing) {
             second.power_on();
             let _second_driver = driver(&second);
             kubectl.shows(&["node", "n2"], "{.status.volumesInUse[*]}", "");
-            if fencing == Fencing::Manual { kubectl.must(&["taint", "node", "n2", &format!("{FENCE}-")]); }
+            if fencing == Fencing::Manual {
+                kubectl.must(&["taint", "node", "n2", &format!("{FENCE}-")]);
+            }
             kubectl.shows(&["node", "n2"], "{.spec.taints[*].key}", "");
             drain(&kubectl, "n1");
             database.assert_serves_on("n2");
