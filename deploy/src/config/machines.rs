@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use super::values::Span;
 use super::{Problem, ServerConfig};
 
-/// Heartbeats are up to 12 s apart, and the check of an overdue node takes some seconds more.
-const FENCING_DELAY_MIN: Duration = Duration::from_secs(17);
+/// Heartbeats are up to 12 s apart, and the probe of an overdue node takes 7 s.
+const FENCING_DELAY_MIN: Duration = Duration::from_secs(20);
 
 /// The machine provider, and what uses it.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -32,7 +32,7 @@ impl Default for MachinesConfig {
         Self {
             machine_provider_config: None,
             fencing: false,
-            fencing_delay: Span(Duration::from_secs(20)),
+            fencing_delay: Span(FENCING_DELAY_MIN),
             fencing_budget: 3,
             fencing_max_silent: 1,
         }

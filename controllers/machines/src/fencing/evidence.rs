@@ -22,8 +22,8 @@ use super::{Fencing, quorum};
 
 /// A control plane that reads more slowly may also be failing to take heartbeats.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// Enough for a relay and a TLS handshake between continents. It is the last part of the delay.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The last part of the delay. An API server reports a refused connection only after it has waited 5 s for a tunnel.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
 /// With more undecided nodes than this, their next heartbeats decide.
 const PROBES_MAX: usize = 128;
 /// A probe's error may come from the node.
