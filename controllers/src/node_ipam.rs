@@ -1,6 +1,7 @@
 //! Gives nodes their blocks of pod addresses.
 
 pub mod plan;
+pub mod ranges;
 
 use std::collections::HashSet;
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -27,7 +28,7 @@ const ATTEMPTS: usize = 3;
 /// From which blocks nodes get theirs.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Settings {
-    /// The cluster's blocks, at most one per family, with the length of the nodes' prefixes; none: no
+    /// The cluster's ranges in the order of their use, with the length of the nodes' prefixes; none: no
     /// addresses are given.
     pub cluster: Vec<(Cidr, u8)>,
     /// Blocks of Services, which are left out.
@@ -45,7 +46,9 @@ impl Settings {
             }
             Ok(pool)
         });
-        pools.collect()
+        let pools = pools.collect::<Result<Vec<Pool>, PoolError>>()?;
+        plan::validate(&pools)?;
+        Ok(pools)
     }
 }
 
@@ -131,6 +134,7 @@ impl Controller for NodeIpam {
             if let Err(error) = plan::occupy(&mut self.pools(), name, &blocks) {
                 tracing::debug!(node = name, error, "cannot reserve the node's podCIDR");
             }
+            self.update_annotation(&node).await?;
         }
         Ok(Again::Done)
     }
@@ -180,7 +184,7 @@ impl NodeIpam {
                 if waiting.insert(node.name().to_owned()) {
                     self.tell(node, "CIDRNotAvailable");
                     if waiting.len() == 1 {
-                        tracing::warn!(node = node.name(), error, "the cluster CIDR is exhausted");
+                        tracing::warn!(node = node.name(), %error, "the cluster CIDR is exhausted");
                     }
                 }
                 None
@@ -188,11 +192,27 @@ impl NodeIpam {
         }
     }
 
+    fn annotation(&self, node: &Node) -> String {
+        let cluster = self.context.settings.node_ipam.cluster.iter();
+        ranges::annotation(node, &Vec::from_iter(cluster.map(|(range, _)| *range)))
+    }
+
+    /// A node without the annotation does not get it: that could make a network it lives with count as an overlap.
+    async fn update_annotation(&self, node: &Node) -> Result<(), Error> {
+        let wanted = self.annotation(node);
+        if node.annotation(CLUSTER_CIDR_ANNOTATION).is_none_or(|it| it == wanted) {
+            return Ok(());
+        }
+        let patch = Patch::Strategic(json!({"metadata": {"uid": node.uid(), "annotations": {CLUSTER_CIDR_ANNOTATION: wanted}}}));
+        match self.api().patch(node.name(), &PatchParams::default(), &patch).await {
+            Err(error) if !errors::is_not_found(&error) => Err(error.into()),
+            _ => Ok(()),
+        }
+    }
+
     async fn give(&self, node: &Node, blocks: &[Cidr]) -> Result<(), Error> {
         let texts: Vec<_> = blocks.iter().map(Cidr::canonical).collect();
-        let cluster = self.context.settings.node_ipam.cluster.iter();
-        let cluster: Vec<_> = cluster.map(|(range, _)| range.canonical()).collect();
-        let mut annotations = json!({CLUSTER_CIDR_ANNOTATION: cluster.join(",")});
+        let mut annotations = json!({CLUSTER_CIDR_ANNOTATION: self.annotation(node)});
         // In the same write, so that no pod of a new node sends plain text first.
         if let Some(mode) = self.context.settings.pod_encryption {
             annotations[MODE_ANNOTATION] = json!(mode);

@@ -5,6 +5,8 @@ use std::net::IpAddr;
 
 use api::values::ip::Cidr;
 
+use super::ranges::{families, overlap};
+
 /// A cluster's block of addresses and which parts of it are taken.
 #[derive(Debug, Clone)]
 pub struct Pool {
@@ -18,6 +20,9 @@ pub struct Pool {
 
 /// How much longer a node's prefix may be than its cluster's, since every part is a bit here.
 const PREFIX_DIFFERENCE_MAX: u8 = 16;
+
+/// A node's VXLAN MAC address is unique only among podCIDRs that differ within this many adjacent bits.
+const MAC_BITS: u8 = 40;
 
 /// What is wrong with a block.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -39,6 +44,12 @@ pub enum PoolError {
     /// A node's block is not one of the cluster's.
     #[error("cidr {0} is out the range of cluster cidr {1}")]
     OutOfRange(String, String),
+    /// Two of the cluster's ranges share addresses.
+    #[error("{0} overlaps {1}: choose separate ranges")]
+    Overlap(String, String),
+    /// Nodes of two IPv6 ranges could get the same MAC address.
+    #[error("{0} is too far from the first range: choose one within {1}")]
+    TooFar(String, String),
 }
 
 impl Pool {
@@ -152,6 +163,21 @@ impl Pool {
     }
 }
 
+/// Rejects pools that cannot be used together.
+pub(super) fn validate(pools: &[Pool]) -> Result<(), PoolError> {
+    for (at, Pool { cluster, node_bits, .. }) in pools.iter().enumerate() {
+        if let Some(other) = pools[..at].iter().find(|it| overlap(&it.cluster, cluster)) {
+            return Err(PoolError::Overlap(cluster.canonical(), other.cluster.canonical()));
+        }
+        let first = pools[0].cluster;
+        let near = Cidr { bits: node_bits.saturating_sub(MAC_BITS), ..first };
+        if first.is_v6() && cluster.is_v6() && !near.contains(cluster.network()) {
+            return Err(PoolError::TooFar(cluster.canonical(), near.canonical()));
+        }
+    }
+    Ok(())
+}
+
 /// Takes what a node has in the pools.
 pub fn occupy(pools: &mut [Pool], node: &str, blocks: &[&str]) -> Result<(), String> {
     each(pools, node, blocks, |pool, block, index| {
@@ -179,43 +205,26 @@ fn each(
     blocks: &[&str],
     mut act: impl FnMut(&mut Pool, &Cidr, usize) -> Result<(), String>,
 ) -> Result<(), String> {
+    let mut result = Ok(());
     for (index, text) in blocks.iter().enumerate() {
         let block =
             Cidr::parse(text).ok_or_else(|| format!("failed to parse node {node}, CIDR {text}"))?;
-        let pool = pools.get_mut(index).ok_or_else(|| {
-            format!(
-                "node:{node} has an allocated cidr: {text} at index:{index} that does not exist in \
-                 cluster cidrs configuration"
-            )
-        })?;
-        act(pool, &block, index)?;
+        let mut found = pools.iter_mut().filter(|pool| overlap(&pool.cluster, &block)).peekable();
+        if found.peek().is_none() {
+            result = Err(format!("the podCIDR {text} of node {node} is in no range of cluster-cidr"));
+        }
+        found.try_for_each(|pool| act(pool, &block, index))?;
     }
-    Ok(())
+    result
 }
 
-/// Takes a block of every pool; if one has none left, none is taken.
-pub fn allocate(pools: &mut [Pool]) -> Result<Vec<Cidr>, String> {
-    let mut blocks = Vec::with_capacity(pools.len());
-    let mut failure = None;
-    for (index, pool) in pools.iter_mut().enumerate() {
-        match pool.allocate() {
-            Ok(block) => blocks.push(block),
-            Err(error) => {
-                let message =
-                    format!("failed to allocate cidr from cluster cidr at idx:{index}: {error}");
-                failure = Some(message);
-                break;
-            }
-        }
-    }
-    let Some(failure) = failure else {
-        return Ok(blocks);
-    };
-    for (pool, block) in pools.iter_mut().zip(&blocks) {
-        // It was just taken from there.
-        let _ = pool.release(block);
-    }
-    Err(failure)
+/// Takes a block of each family, from its first pool with room. If a family has none left, none is taken.
+pub fn allocate(pools: &mut [Pool]) -> Result<Vec<Cidr>, PoolError> {
+    let families = families(&Vec::from_iter(pools.iter().map(|pool| pool.cluster)));
+    let with_room = |is_v6: bool| pools.iter().position(|pool| pool.cluster.is_v6() == is_v6 && pool.free > 0);
+    let chosen: Option<Vec<usize>> = families.into_iter().map(with_room).collect();
+    let chosen = chosen.ok_or(PoolError::Exhausted)?;
+    chosen.into_iter().map(|at| pools[at].allocate()).collect()
 }
 
 #[cfg(test)]
@@ -276,6 +285,27 @@ mod tests {
     }
 
     #[test]
+    fn the_ranges_of_a_family_fill_in_order() {
+        let mut pools = [pool("10.0.0.0/24", 24), pool("fd00::/56", 64), pool("10.9.0.0/23", 24)];
+        assert_eq!(validate(&pools), Ok(()));
+        occupy(&mut pools, "n", &["10.9.0.0/24", "fd00::/64"]).unwrap();
+        for wanted in [["10.0.0.0/24", "fd00:0:0:1::/64"], ["10.9.1.0/24", "fd00:0:0:2::/64"]] {
+            assert_eq!(allocate(&mut pools).unwrap(), wanted.map(cidr));
+        }
+        assert_eq!(allocate(&mut pools), Err(PoolError::Exhausted));
+        release(&mut pools, "n", &["10.9.0.0/24", "fd00::/64"]).unwrap();
+        assert_eq!(allocate(&mut pools).unwrap()[0], cidr("10.9.0.0/24"));
+    }
+
+    #[test]
+    fn ranges_must_keep_podcidrs_and_mac_addresses_unique() {
+        let with = |other| validate(&[pool("fd00:100::/56", 64), pool(other, 64)]);
+        assert_eq!(with("fd00:101::/56"), Ok(()));
+        assert!(matches!(with("fd00:100::/60"), Err(PoolError::Overlap(..))));
+        assert!(matches!(with("fd00:200::/56"), Err(PoolError::TooFar(..))));
+    }
+
+    #[test]
     fn odd_sizes_are_refused() {
         let fails = |cluster, bits| Pool::new(cidr(cluster), bits).unwrap_err();
         assert_eq!(fails("beef:1234::/32", 49), PoolError::TooManyParts);
@@ -288,11 +318,8 @@ mod tests {
         let blocks = allocate(&mut pools).unwrap();
         let texts: Vec<_> = blocks.iter().map(Cidr::canonical).collect();
         assert_eq!(texts, ["10.0.0.0/24", "fd00::/64"]);
-        let error = allocate(&mut pools).unwrap_err();
-        assert!(
-            error.starts_with("failed to allocate cidr from cluster cidr at idx:1: CIDR alloc")
-        );
-        assert_eq!(pools[0].free, 1, "the first family was given back");
+        assert_eq!(allocate(&mut pools), Err(PoolError::Exhausted));
+        assert_eq!(pools[0].free, 1, "the first family lost no block");
         release(&mut pools, "n", &["10.0.0.0/24", "fd00::/64"]).unwrap();
         assert!(
             occupy(

@@ -88,7 +88,7 @@ pub struct ControllersConfig {
     /// Whether nodes are given blocks of `cluster-cidr` for their pods. Default: false; true in a master.
     #[serde(with = "text")]
     pub allocate_node_cidrs: bool,
-    /// The network of pods, one block per family of addresses.
+    /// The pod ranges. Those of one IP family are used in order.
     #[serde(with = "texts")]
     pub cluster_cidr: Vec<String>,
     /// The length of the prefix of a node's block of IPv4. Default: 24.

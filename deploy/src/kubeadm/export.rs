@@ -120,6 +120,8 @@ impl Export {
             let path = export.add_file("encryption.yaml", file);
             api.push(argument("encryption-provider-config", &path));
         }
+        let added = pod_ranges(config).1.into_iter();
+        export.left_out.extend(added.map(|range| format!("{range} of cluster-cidr")));
         let mut controllers = Vec::new();
         for (key, mut value) in config::listed(&shared.settings) {
             let is_in = |list: &[&str]| list.iter().any(|start| key.starts_with(start));
@@ -219,12 +221,19 @@ fn networking(shared: &Shared, config: &ServerConfig) -> Value {
         configuration["networking"]["dnsDomain"] = domain.into();
     }
     if controllers.allocate_node_cidrs {
-        configuration["networking"]["podSubnet"] = controllers.cluster_cidr.join(",").into();
+        configuration["networking"]["podSubnet"] = pod_ranges(config).0.join(",").into();
     }
     if let Some(url) = &shared.control_plane {
         configuration["controlPlaneEndpoint"] = url.trim_start_matches("https://").into();
     }
     configuration
+}
+
+/// The first pod range of each IP family, and the others, which kubeadm does not accept.
+fn pod_ranges(config: &ServerConfig) -> (Vec<&str>, Vec<&str>) {
+    let mut families = std::collections::BTreeSet::new();
+    let ranges = config.control_plane.controllers.cluster_cidr.iter();
+    ranges.map(String::as_str).partition(|range| families.insert(range.contains(':')))
 }
 
 fn argument(name: &str, value: &str) -> Value {

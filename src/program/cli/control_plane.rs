@@ -166,7 +166,7 @@ pub(super) struct ControllersFlags {
     /// Allocate each node a podCIDR from cluster-cidr [default: false; true in a master]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Controllers")]
     allocate_node_cidrs: Option<String>,
-    /// Pod network, one CIDR per IP family [default: none; 10.244.0.0/16 in a master]
+    /// Pod ranges; those of one IP family are used in order [default: none; 10.244.0.0/16 in a master]
     #[arg(long, value_name = "CIDR,...", help_heading = "Controllers")]
     cluster_cidr: Vec<String>,
     /// Prefix length of a node's IPv4 podCIDR [default: 24]

@@ -1,7 +1,9 @@
 //! `trireme config`: shows, compares, validates and changes the settings that all masters share.
 //!
 //! - [`proposal`]: new values, validated on this master; [`rollout`]: storing them, and waiting for the masters.
+//! - [`pod_ranges`]: the safe changes of `cluster-cidr`.
 
+mod pod_ranges;
 mod proposal;
 mod rollout;
 

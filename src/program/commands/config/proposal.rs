@@ -9,7 +9,9 @@ use deploy::config::{self, ServerConfig, Sources, StoreConfig};
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
 use services::settings::Board;
 
+use super::pod_ranges::{self, InUse};
 use crate::base::output::complain;
+use crate::base::this_master::ThisMaster;
 use crate::cli::NewValues;
 use crate::commands::init;
 use crate::roles::validate;
@@ -153,7 +155,7 @@ impl Proposal {
     }
 
     /// Rejects a hazardous change, unless it only brings a minority in line with the other masters.
-    pub(super) fn check_hazards(&self, board: &Board) -> Result<()> {
+    pub(super) async fn check_hazards(&self, master: &ThisMaster, board: &Board) -> Result<()> {
         for (key, new) in &self.settings {
             let old = board
                 .reports
@@ -161,8 +163,18 @@ impl Proposal {
                 .filter_map(|report| report.settings.get(key));
             let (equal, other): (Vec<_>, Vec<_>) =
                 old.partition(|old| old.identity() == new.identity());
-            let hazard = other.iter().find_map(|old| rules::hazard(key, &old.value));
-            if let Some(why) = hazard.filter(|_| equal.len() <= other.len()) {
+            if other.is_empty() || equal.len() > other.len() {
+                continue;
+            }
+            let hazard = if key == pod_ranges::KEY {
+                let used = InUse::read(master).await;
+                let used = used.context("cannot list Nodes and ServiceCIDRs; --force skips this check")?;
+                let hazard = other.iter().find_map(|old| used.check(&old.value, &new.value).err());
+                hazard.map(|it| it.to_string())
+            } else {
+                other.iter().find_map(|old| rules::hazard(key, &old.value)).map(String::from)
+            };
+            if let Some(why) = hazard {
                 bail!("{key} is not safe to change, since {why}: pass --force to change it anyway");
             }
         }

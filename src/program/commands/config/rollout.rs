@@ -42,7 +42,7 @@ pub(super) async fn run(
     ensure!(!edits.is_empty(), "no settings were given: pass KEY=VALUE");
     Proposal::new(directory, edits)?.print_warnings();
     let mut session = Session::open(master, arguments.wait.timeout.0).await?;
-    let Some((version, proposal)) = session.propose(directory, edits, arguments).await? else {
+    let Some((version, proposal)) = session.propose(master, directory, edits, arguments).await? else {
         say("nothing to change");
         return Ok(());
     };
@@ -88,6 +88,7 @@ impl Session {
     /// Stores the change after any earlier one has ended. Returns `None` if all masters have the values.
     async fn propose(
         &mut self,
+        master: &ThisMaster,
         directory: &Directory,
         edits: &Edits,
         arguments: &RolloutArguments,
@@ -108,7 +109,7 @@ impl Session {
                 continue;
             }
             if !arguments.force {
-                proposal.check_hazards(&self.board)?;
+                proposal.check_hazards(master, &self.board).await?;
             }
             let stored = match self
                 .check_masters(&proposal, arguments.allow_downtime)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow};
 use client::errors;
 use controllers::node::Node;
+use controllers::node_ipam::ranges::Usage;
 use http::Request;
 use http::header::ACCEPT;
 use kube::Api;
@@ -24,6 +25,10 @@ const TABLE: &str = "application/json;as=Table;g=meta.k8s.io;v=v1";
 const LIST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Conditions are only in whole Nodes, which take about 10 kB each.
 const CONDITIONS_MAX: usize = 1000;
+/// In larger clusters, the pod ranges are read from this many Nodes.
+const SAMPLE: u32 = 100;
+/// Pod ranges get a warning once they are this full.
+const FULL_PERCENT: u64 = 80;
 /// The text names this many nodes; JSON has all.
 const NAMED_MAX: usize = 5;
 
@@ -45,6 +50,8 @@ pub(super) struct Nodes {
     network_unavailable: Option<Vec<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pod_encryption: Option<pod_encryption::Report>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pod_ranges: Option<Box<Usage>>,
     /// From the cache of a server that does not reach the store.
     stale: bool,
 }
@@ -92,16 +99,20 @@ async fn list(cluster: &Cluster, servers: &[masters::Report], has_quorum: bool) 
     anyhow::ensure!(listed.kind == "Table", "the server did not return a table");
     let mut nodes = count(&listed.rows.unwrap_or_default(), stale);
     if !stale && nodes.total <= CONDITIONS_MAX {
-        let whole = list_whole(client).await?;
+        let whole = list_whole(client, ListParams::default().match_any()).await?;
+        nodes.pod_ranges = Usage::of(&whole, nodes.total).map(Box::new);
         nodes.pod_encryption = pod_encryption::Report::of(&whole);
         nodes.network_unavailable = Some(without_network(whole));
+    } else if !stale {
+        let sample = list_whole(client, ListParams::default().limit(SAMPLE)).await?;
+        nodes.pod_ranges = Usage::of(&sample, nodes.total).map(Box::new);
     }
     Ok(nodes)
 }
 
-async fn list_whole(client: kube::Client) -> Result<Vec<Node>> {
-    let (api, cached) = (Api::<Node>::all(client), ListParams::default().match_any());
-    let response = timeout(LIST_TIMEOUT, api.list(&cached)).await;
+async fn list_whole(client: kube::Client, params: ListParams) -> Result<Vec<Node>> {
+    let api = Api::<Node>::all(client);
+    let response = timeout(LIST_TIMEOUT, api.list(&params)).await;
     let response = response.map_err(|_| anyhow!(masters::late(LIST_TIMEOUT)))?;
     let nodes = response.map_err(|error| anyhow!(errors::message(&error)))?;
     Ok(nodes.items)
@@ -168,6 +179,20 @@ impl Report {
             Report::Listed(nodes) => nodes.pod_encryption.as_ref(),
             Report::Unreadable { .. } => None,
         }
+    }
+
+    pub(super) fn pod_range_warning(&self) -> Option<String> {
+        let Report::Listed(listed) = self else {
+            return None;
+        };
+        let Usage { ranges, capacity, nodes } = listed.pod_ranges.as_deref()?;
+        (nodes * 100 >= capacity.saturating_mul(FULL_PERCENT)).then(|| {
+            format!(
+                "the pod network {} has room for {capacity} nodes, and there are {nodes}: \
+                 append a range to cluster-cidr with `trireme config set`",
+                ranges.join(",")
+            )
+        })
     }
 
     pub(super) fn summary(&self) -> String {
