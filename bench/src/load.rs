@@ -10,6 +10,7 @@ use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 
 use crate::encode::Encoder;
+use crate::library::Library;
 use crate::wire::{Connection, Rpc};
 
 /// Runs a future on a thread of its own kind: everything here is single-threaded.
@@ -41,6 +42,8 @@ pub(crate) struct Loop<'a> {
     /// Where the connections go, in turn.
     pub(crate) endpoints: &'a [String],
     pub(crate) token: Option<&'a str>,
+    /// Whether calls go through a client library, which takes no token.
+    pub(crate) uses_library: bool,
     pub(crate) clients: usize,
     pub(crate) connections: usize,
     pub(crate) threads: usize,
@@ -153,7 +156,10 @@ impl Loop<'_> {
             let mut open = Vec::new();
             for at in 0..connections.min(clients) {
                 let endpoint = &self.endpoints[(thread + at) % self.endpoints.len()];
-                open.push(Connection::open(endpoint).await?.with_token(self.token)?);
+                open.push(match self.uses_library {
+true => Caller::Library(Library::open(endpoint).await?),
+false => Caller::Frames(Connection::open(endpoint).await?.with_token(self.token)?),
+});
             }
             let shared = Rc::new(Shared {
                 encoder: RefCell::new(Encoder::default()),
@@ -177,20 +183,29 @@ impl Loop<'_> {
     }
 }
 
+#[derive(Clone)]
+enum Caller {
+Frames(Connection),
+Library(Library),
+}
+
 struct Shared {
     encoder: RefCell<Encoder>,
     requests: RefCell<Requests>,
     measured: RefCell<Measured>,
 }
 
-async fn client_loop(connection: Connection, shared: Rc<Shared>, begin: Instant, end: Instant) {
+async fn client_loop(mut caller: Caller, shared: Rc<Shared>, begin: Instant, end: Instant) {
     loop {
         let asked = Instant::now();
         if asked >= end {
             break;
         }
         let (rpc, request) = (shared.requests.borrow_mut())(&mut shared.encoder.borrow_mut());
-        let answer = connection.call(rpc, request).await;
+        let answer = match &mut caller {
+Caller::Frames(connection) => connection.call(rpc, request).await,
+Caller::Library(library) => library.call(rpc, request).await,
+};
         let answered = Instant::now();
         if let Err(error) = &answer {
             shared.measured.borrow_mut().failed(error);

@@ -7,7 +7,7 @@
 //! generator is kept cheap for the same reason: one thread, HTTP/2 frames without a client
 //! library above them, requests encoded by hand, answers counted rather than decoded.
 //!
-//! - [`wire`] and [`encode`]: calls; [`load`]: closed loops of clients.
+//! - [`wire`] and [`encode`]: calls; [`library`]: the same through a client library; [`load`]: closed loops of clients.
 //! - [`cluster`]: starting, killing and measuring members.
 //! - [`throughput`], [`fanout`], [`failover`], [`auth`], [`big`]: the measurements.
 //! - [`regions`] and [`outage`]: the measurements between regions; [`faults`]: under lasting faults.
@@ -25,6 +25,7 @@ mod encode;
 mod failover;
 mod fanout;
 mod faults;
+mod library;
 mod load;
 mod outage;
 mod regions;
@@ -157,6 +158,10 @@ const MEASUREMENTS: &[(&str, &str)] = &[
     ("range-1", "linearizable reads of one key, 1 client"),
     ("range-100", "linearizable reads of one key, 100 clients"),
     ("range-1000", "linearizable reads of one key, 1000 clients"),
+    ("lib-put-1", "put-1 through a client library"),
+    ("lib-put-100", "put-100 through a client library"),
+    ("lib-range-1", "range-1 through a client library"),
+    ("lib-range-100", "range-100 through a client library"),
     ("serial-100", "serializable reads of one key, 100 clients"),
     ("serial-1000", "serializable reads of one key, 1000 clients"),
     (

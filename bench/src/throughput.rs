@@ -24,7 +24,7 @@ pub(crate) fn measure(
     name: &str,
     results: &mut Results,
 ) -> Result<()> {
-    let (kind, clients) = match name.split_once('-') {
+    let (kind, clients) = match name.rsplit_once('-') {
         Some(("list", _)) => ("list", 2),
         Some(("txn", _)) => ("txn", 100),
         Some((kind, clients)) => (kind, clients.parse()?),
@@ -32,7 +32,7 @@ pub(crate) fn measure(
     };
     for cluster in clusters {
         match kind {
-            "range" | "serial" => load(cluster, b'k', KEYS, VALUE_BYTES)?,
+            "range" | "lib-range" | "serial" => load(cluster, b'k', KEYS, VALUE_BYTES)?,
             "list" => load(cluster, b'l', LIST_KEYS, LIST_VALUE_BYTES)?,
             _ => {}
         }
@@ -64,11 +64,12 @@ pub(crate) fn turn(
     let measured = Loop {
         endpoints,
         token,
+        uses_library: kind.starts_with("lib-"),
         clients,
         connections,
         threads: options.threads,
         window: options.window(),
-        requests: &|thread| requests(kind, thread),
+        requests: &|thread| requests(kind.trim_start_matches("lib-"), thread),
         cpu: &|| cluster.cpu(),
     }
     .run()?;
