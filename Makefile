@@ -103,7 +103,7 @@ test-console-lint: console
 	cd console && npm run lint && npm test
 
 .PHONY: bench
-bench: bench-store bench-api bench-control-plane bench-envtest bench-node bench-regions bench-faults ## every measurement
+bench: bench-store bench-api bench-control-plane bench-envtest bench-node bench-regions bench-faults bench-scale ## every measurement
 
 .PHONY: bench-api
 bench-api: setup-test ## the API of three masters on this machine
@@ -146,6 +146,15 @@ ifdef CAN_RUN_PODS
 	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --regions $(PROFILES) $(ARGS)
 else
 	@echo "Skipped: delaying packets needs root: sudo $$CARGO_TARGET_DIR/release/store-bench --trireme $$CARGO_TARGET_DIR/release/trireme --regions $(PROFILES)" >&2
+endif
+
+.PHONY: bench-scale
+bench-scale: setup-test ## a filled cluster, as root: memory, heartbeats, SLOs under churn, recovery
+	cargo build --release --locked --package trireme --package bench
+ifdef CAN_RUN_PODS
+	exec "$$CARGO_TARGET_DIR/release/scale-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
+else
+	@echo "Skipped: its network namespace needs root: sudo $$CARGO_TARGET_DIR/release/scale-bench --trireme $$CARGO_TARGET_DIR/release/trireme" >&2
 endif
 
 .PHONY: bench-store

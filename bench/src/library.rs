@@ -31,9 +31,18 @@ impl Library {
     pub(crate) async fn call(&mut self, rpc: Rpc, request: Bytes) -> Result<usize> {
         let message = request.slice(PREFIX_BYTES..);
         match rpc {
-            Rpc::Put => Ok(self.0.put(PutRequest::decode(message)?).await?.get_ref().encoded_len()),
+            Rpc::Put => Ok(self
+                .0
+                .put(PutRequest::decode(message)?)
+                .await?
+                .get_ref()
+                .encoded_len()),
             Rpc::Range => {
-                let response = self.0.range(RangeRequest::decode(message)?).await?.into_inner();
+                let response = self
+                    .0
+                    .range(RangeRequest::decode(message)?)
+                    .await?
+                    .into_inner();
                 ensure!(!response.kvs.is_empty(), "a loaded key is missing");
                 Ok(response.encoded_len())
             }

@@ -157,9 +157,11 @@ impl Loop<'_> {
             for at in 0..connections.min(clients) {
                 let endpoint = &self.endpoints[(thread + at) % self.endpoints.len()];
                 open.push(match self.uses_library {
-true => Caller::Library(Library::open(endpoint).await?),
-false => Caller::Frames(Connection::open(endpoint).await?.with_token(self.token)?),
-});
+                    true => Caller::Library(Library::open(endpoint).await?),
+                    false => {
+                        Caller::Frames(Connection::open(endpoint).await?.with_token(self.token)?)
+                    }
+                });
             }
             let shared = Rc::new(Shared {
                 encoder: RefCell::new(Encoder::default()),
@@ -185,8 +187,8 @@ false => Caller::Frames(Connection::open(endpoint).await?.with_token(self.token)
 
 #[derive(Clone)]
 enum Caller {
-Frames(Connection),
-Library(Library),
+    Frames(Connection),
+    Library(Library),
 }
 
 struct Shared {
@@ -203,9 +205,9 @@ async fn client_loop(mut caller: Caller, shared: Rc<Shared>, begin: Instant, end
         }
         let (rpc, request) = (shared.requests.borrow_mut())(&mut shared.encoder.borrow_mut());
         let answer = match &mut caller {
-Caller::Frames(connection) => connection.call(rpc, request).await,
-Caller::Library(library) => library.call(rpc, request).await,
-};
+            Caller::Frames(connection) => connection.call(rpc, request).await,
+            Caller::Library(library) => library.call(rpc, request).await,
+        };
         let answered = Instant::now();
         if let Err(error) = &answer {
             shared.measured.borrow_mut().failed(error);

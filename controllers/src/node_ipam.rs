@@ -200,11 +200,20 @@ impl NodeIpam {
     /// A node without the annotation does not get it: that could make a network it lives with count as an overlap.
     async fn update_annotation(&self, node: &Node) -> Result<(), Error> {
         let wanted = self.annotation(node);
-        if node.annotation(CLUSTER_CIDR_ANNOTATION).is_none_or(|it| it == wanted) {
+        if node
+            .annotation(CLUSTER_CIDR_ANNOTATION)
+            .is_none_or(|it| it == wanted)
+        {
             return Ok(());
         }
-        let patch = Patch::Strategic(json!({"metadata": {"uid": node.uid(), "annotations": {CLUSTER_CIDR_ANNOTATION: wanted}}}));
-        match self.api().patch(node.name(), &PatchParams::default(), &patch).await {
+        let patch = Patch::Strategic(
+            json!({"metadata": {"uid": node.uid(), "annotations": {CLUSTER_CIDR_ANNOTATION: wanted}}}),
+        );
+        match self
+            .api()
+            .patch(node.name(), &PatchParams::default(), &patch)
+            .await
+        {
             Err(error) if !errors::is_not_found(&error) => Err(error.into()),
             _ => Ok(()),
         }

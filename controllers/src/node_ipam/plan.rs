@@ -165,12 +165,24 @@ impl Pool {
 
 /// Rejects pools that cannot be used together.
 pub(super) fn validate(pools: &[Pool]) -> Result<(), PoolError> {
-    for (at, Pool { cluster, node_bits, .. }) in pools.iter().enumerate() {
+    for (
+        at,
+        Pool {
+            cluster, node_bits, ..
+        },
+    ) in pools.iter().enumerate()
+    {
         if let Some(other) = pools[..at].iter().find(|it| overlap(&it.cluster, cluster)) {
-            return Err(PoolError::Overlap(cluster.canonical(), other.cluster.canonical()));
+            return Err(PoolError::Overlap(
+                cluster.canonical(),
+                other.cluster.canonical(),
+            ));
         }
         let first = pools[0].cluster;
-        let near = Cidr { bits: node_bits.saturating_sub(MAC_BITS), ..first };
+        let near = Cidr {
+            bits: node_bits.saturating_sub(MAC_BITS),
+            ..first
+        };
         if first.is_v6() && cluster.is_v6() && !near.contains(cluster.network()) {
             return Err(PoolError::TooFar(cluster.canonical(), near.canonical()));
         }
@@ -209,9 +221,14 @@ fn each(
     for (index, text) in blocks.iter().enumerate() {
         let block =
             Cidr::parse(text).ok_or_else(|| format!("failed to parse node {node}, CIDR {text}"))?;
-        let mut found = pools.iter_mut().filter(|pool| overlap(&pool.cluster, &block)).peekable();
+        let mut found = pools
+            .iter_mut()
+            .filter(|pool| overlap(&pool.cluster, &block))
+            .peekable();
         if found.peek().is_none() {
-            result = Err(format!("the podCIDR {text} of node {node} is in no range of cluster-cidr"));
+            result = Err(format!(
+                "the podCIDR {text} of node {node} is in no range of cluster-cidr"
+            ));
         }
         found.try_for_each(|pool| act(pool, &block, index))?;
     }
@@ -221,7 +238,11 @@ fn each(
 /// Takes a block of each family, from its first pool with room. If a family has none left, none is taken.
 pub fn allocate(pools: &mut [Pool]) -> Result<Vec<Cidr>, PoolError> {
     let families = families(&Vec::from_iter(pools.iter().map(|pool| pool.cluster)));
-    let with_room = |is_v6: bool| pools.iter().position(|pool| pool.cluster.is_v6() == is_v6 && pool.free > 0);
+    let with_room = |is_v6: bool| {
+        pools
+            .iter()
+            .position(|pool| pool.cluster.is_v6() == is_v6 && pool.free > 0)
+    };
     let chosen: Option<Vec<usize>> = families.into_iter().map(with_room).collect();
     let chosen = chosen.ok_or(PoolError::Exhausted)?;
     chosen.into_iter().map(|at| pools[at].allocate()).collect()
@@ -286,10 +307,17 @@ mod tests {
 
     #[test]
     fn the_ranges_of_a_family_fill_in_order() {
-        let mut pools = [pool("10.0.0.0/24", 24), pool("fd00::/56", 64), pool("10.9.0.0/23", 24)];
+        let mut pools = [
+            pool("10.0.0.0/24", 24),
+            pool("fd00::/56", 64),
+            pool("10.9.0.0/23", 24),
+        ];
         assert_eq!(validate(&pools), Ok(()));
         occupy(&mut pools, "n", &["10.9.0.0/24", "fd00::/64"]).unwrap();
-        for wanted in [["10.0.0.0/24", "fd00:0:0:1::/64"], ["10.9.1.0/24", "fd00:0:0:2::/64"]] {
+        for wanted in [
+            ["10.0.0.0/24", "fd00:0:0:1::/64"],
+            ["10.9.1.0/24", "fd00:0:0:2::/64"],
+        ] {
             assert_eq!(allocate(&mut pools).unwrap(), wanted.map(cidr));
         }
         assert_eq!(allocate(&mut pools), Err(PoolError::Exhausted));

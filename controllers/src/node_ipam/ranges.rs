@@ -22,7 +22,10 @@ pub fn any_covers(ranges: &[Cidr], inner: &Cidr) -> bool {
 
 /// The valid entries of a comma-separated list.
 pub fn parse(list: &str) -> Vec<Cidr> {
-    list.split(',').map(str::trim).filter_map(Cidr::parse).collect()
+    list.split(',')
+        .map(str::trim)
+        .filter_map(Cidr::parse)
+        .collect()
 }
 
 /// The IP families in the order of their first ranges; `true` is IPv6.
@@ -35,7 +38,10 @@ pub fn families(ranges: &[Cidr]) -> Vec<bool> {
 
 /// A node's podCIDRs.
 pub fn blocks(node: &Node) -> Vec<Cidr> {
-    node.pod_cidrs().into_iter().filter_map(Cidr::parse).collect()
+    node.pod_cidrs()
+        .into_iter()
+        .filter_map(Cidr::parse)
+        .collect()
 }
 
 /// The wanted annotation of a node. The range that it was allocated from stays, and comes first if the cluster no longer
@@ -70,7 +76,9 @@ impl Usage {
     pub fn of(sample: &[Node], total: usize) -> Option<Usage> {
         let rooms = sample.iter().flat_map(|node| {
             let ranges = recorded(node);
-            blocks(node).into_iter().filter_map(move |block| room(&ranges, &block))
+            blocks(node)
+                .into_iter()
+                .filter_map(move |block| room(&ranges, &block))
         });
         let (capacity, ranges) = rooms.min_by_key(|(capacity, _)| *capacity)?;
         let elsewhere = sample.iter().map(blocks).filter(|blocks| {
@@ -91,8 +99,12 @@ fn room(ranges: &[Cidr], block: &Cidr) -> Option<(u64, Vec<Cidr>)> {
         let is_wider = |other: &Cidr| other.bits < range.bits && covers(other, range);
         range.is_v6() == block.is_v6() && !ranges.iter().any(is_wider)
     });
-    let bits = widest.iter().filter_map(|range| block.bits.checked_sub(range.bits));
-    let capacity = bits.map(|bits| 2_u64.saturating_pow(bits.into())).reduce(u64::saturating_add)?;
+    let bits = widest
+        .iter()
+        .filter_map(|range| block.bits.checked_sub(range.bits));
+    let capacity = bits
+        .map(|bits| 2_u64.saturating_pow(bits.into()))
+        .reduce(u64::saturating_add)?;
     Some((capacity, widest))
 }
 
@@ -115,7 +127,10 @@ mod tests {
             ("10.9.0.0/16", "10.0.0.0/16,10.9.0.0/16"),
         ] {
             for before in ["10.0.0.0/16,10.5.0.0/16", wanted] {
-                assert_eq!(annotation(&node("10.0.1.0/24", before), &parse(cluster)), wanted);
+                assert_eq!(
+                    annotation(&node("10.0.1.0/24", before), &parse(cluster)),
+                    wanted
+                );
             }
         }
     }
@@ -125,12 +140,20 @@ mod tests {
         for (blocks, ranges, wanted) in [
             ("10.0.1.0/24", "10.0.0.0/16,10.9.0.0/22", Some((260, 6))),
             ("10.0.1.0/24", "10.0.0.0/16,10.0.0.0/15", Some((512, 6))),
-            ("10.0.1.0/24,fd00::/64", "10.0.0.0/16,fd00::/60", Some((16, 6))),
+            (
+                "10.0.1.0/24,fd00::/64",
+                "10.0.0.0/16,fd00::/60",
+                Some((16, 6)),
+            ),
             ("fd00::/128", "::/0", Some((u64::MAX, 6))),
             ("10.0.1.0/24", "nonsense", None),
         ] {
             let sample = [node(blocks, ranges), node("", ""), node("192.0.2.0/24", "")];
-            assert_eq!(Usage::of(&sample, 7).map(|it| (it.capacity, it.nodes)), wanted, "{ranges}");
+            assert_eq!(
+                Usage::of(&sample, 7).map(|it| (it.capacity, it.nodes)),
+                wanted,
+                "{ranges}"
+            );
         }
     }
 }

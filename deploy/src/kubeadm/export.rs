@@ -121,7 +121,9 @@ impl Export {
             api.push(argument("encryption-provider-config", &path));
         }
         let added = pod_ranges(config).1.into_iter();
-        export.left_out.extend(added.map(|range| format!("{range} of cluster-cidr")));
+        export
+            .left_out
+            .extend(added.map(|range| format!("{range} of cluster-cidr")));
         let mut controllers = Vec::new();
         for (key, mut value) in config::listed(&shared.settings) {
             let is_in = |list: &[&str]| list.iter().any(|start| key.starts_with(start));
@@ -233,7 +235,9 @@ fn networking(shared: &Shared, config: &ServerConfig) -> Value {
 fn pod_ranges(config: &ServerConfig) -> (Vec<&str>, Vec<&str>) {
     let mut families = std::collections::BTreeSet::new();
     let ranges = config.control_plane.controllers.cluster_cidr.iter();
-    ranges.map(String::as_str).partition(|range| families.insert(range.contains(':')))
+    ranges
+        .map(String::as_str)
+        .partition(|range| families.insert(range.contains(':')))
 }
 
 fn argument(name: &str, value: &str) -> Value {

@@ -153,6 +153,11 @@ impl Agent {
         }
     }
 
+    /// The informers of the pods: one for each node that has its own client, in their order, or else one for all.
+    pub fn pods(&self) -> impl Iterator<Item = &Informer<Pod>> {
+        self.shared.watches.iter().map(|watches| &watches.pods)
+    }
+
     /// Runs the nodes until the tasks end.
     pub async fn run(&self, tasks: &Tasks) {
         let shared = &self.shared;

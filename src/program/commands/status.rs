@@ -382,7 +382,11 @@ impl Report {
         lines.extend(self.backups.iter().flat_map(backups::warnings));
         let encryption = self.nodes.iter().filter_map(nodes::Report::pod_encryption);
         lines.extend(encryption.flat_map(pod_encryption::Report::warnings));
-        lines.extend(self.nodes.iter().filter_map(nodes::Report::pod_range_warning));
+        lines.extend(
+            self.nodes
+                .iter()
+                .filter_map(nodes::Report::pod_range_warning),
+        );
         let authorities = self.authorities.iter();
         lines.extend(authorities.filter_map(|one| certificates::authority_warning(one, self.now)));
         lines.extend_from_slice(&self.spares.warnings);

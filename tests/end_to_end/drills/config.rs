@@ -81,17 +81,25 @@ fn a_full_pod_network_gets_a_warning_and_another_range() {
         let m1 = &site.cluster(1, "--set cluster-cidr=10.244.0.0/24")[0];
         let kubectl = "kubectl --kubeconfig /etc/trireme/admin.kubeconfig";
         let create = |name: &str| {
-            let node = serde_json::json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
-            m1.sh(&format!("echo '{node}' | {kubectl} create --validate=false -f -"));
+            let node =
+                serde_json::json!({"apiVersion": "v1", "kind": "Node", "metadata": {"name": name}});
+            m1.sh(&format!(
+                "echo '{node}' | {kubectl} create --validate=false -f -"
+            ));
         };
         let wait_for = |name: &str, text: &str| {
-            until(text, || m1.sh(&format!("{kubectl} get node {name} -o yaml")).contains(text));
+            until(text, || {
+                m1.sh(&format!("{kubectl} get node {name} -o yaml"))
+                    .contains(text)
+            });
         };
         create("a");
         wait_for("a", "podCIDR: 10.244.0.0/24");
         create("b");
         let status = || m1.sh("trireme status 2>&1 || true");
-        until("status warns", || status().contains("has room for 1 nodes, and there are 2"));
+        until("status warns", || {
+            status().contains("has room for 1 nodes, and there are 2")
+        });
 
         m1.sh("trireme config set cluster-cidr=10.244.0.0/24,10.128.0.0/16");
         wait_for("b", "podCIDR: 10.128.0.0/24");

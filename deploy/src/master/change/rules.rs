@@ -32,9 +32,9 @@ pub fn refusal(key: &str) -> Option<&'static str> {
 pub fn hazard(key: &str, current: &str) -> Option<&'static str> {
     Some(match key {
         "service-cluster-ip-range" => "existing Services keep their addresses",
-        "allocate-node-cidrs"
-        | "node-cidr-mask-size-ipv4"
-        | "node-cidr-mask-size-ipv6" => "existing nodes keep their podCIDRs",
+        "allocate-node-cidrs" | "node-cidr-mask-size-ipv4" | "node-cidr-mask-size-ipv6" => {
+            "existing nodes keep their podCIDRs"
+        }
         "service-account-issuer" | "api-audiences" => "the tokens of running pods may be rejected",
         "vip" if !current.is_empty() => "kubeconfigs and join commands name the current address",
         _ => return None,

@@ -29,7 +29,11 @@ pub(super) enum Hazard {
     #[error("it replaces {0} instead of adding to the list")]
     Replaced(String),
     #[error("{range} contains the address {address} of the node {node}")]
-    NodeAddress { range: String, node: String, address: String },
+    NodeAddress {
+        range: String,
+        node: String,
+        address: String,
+    },
     #[error("{range} overlaps the ServiceCIDR {services}")]
     Services { range: String, services: String },
 }
@@ -44,11 +48,18 @@ impl InUse {
     pub(super) async fn read(master: &ThisMaster) -> Result<InUse> {
         let cluster = Cluster::open(&[master.kubeconfig()], None).await?;
         let (client, all) = (cluster.client()?, ListParams::default());
-        let (nodes, cidrs) = (Api::<Node>::all(client.clone()), Api::<ServiceCIDR>::all(client));
+        let (nodes, cidrs) = (
+            Api::<Node>::all(client.clone()),
+            Api::<ServiceCIDR>::all(client),
+        );
         let lists = futures::future::try_join(nodes.list(&all), cidrs.list(&all));
         let listed = timeout(LIST_TIMEOUT, lists).await.context("timed out")?;
         let (nodes, cidrs) = listed.map_err(|error| anyhow!(errors::message(&error)))?;
-        let services = cidrs.items.into_iter().filter_map(|it| it.spec?.cidrs).flatten();
+        let services = cidrs
+            .items
+            .into_iter()
+            .filter_map(|it| it.spec?.cidrs)
+            .flatten();
         Ok(InUse {
             nodes: nodes.items,
             services: services.filter_map(|it| Cidr::parse(&it)).collect(),
@@ -64,7 +75,10 @@ impl InUse {
         let is_removed = |range: &Cidr| any_covers(&old, range) && !any_covers(&new, range);
         for node in &self.nodes {
             if let Some(block) = blocks(node).into_iter().find(is_removed) {
-                return Err(Hazard::InUse { node: node.name().into(), block: block.canonical() });
+                return Err(Hazard::InUse {
+                    node: node.name().into(),
+                    block: block.canonical(),
+                });
             }
         }
         for added in new.iter().filter(|range| !any_covers(&old, range)) {
@@ -79,12 +93,23 @@ impl InUse {
     fn check_unused(&self, added: &Cidr) -> Result<(), Hazard> {
         let range = added.canonical();
         if let Some(services) = self.services.iter().find(|it| overlap(it, added)) {
-            return Err(Hazard::Services { range, services: services.canonical() });
+            return Err(Hazard::Services {
+                range,
+                services: services.canonical(),
+            });
         }
         for node in &self.nodes {
-            let mut addresses = node.status.addresses.iter().filter_map(|it| ip::parse(&it.address));
+            let mut addresses = node
+                .status
+                .addresses
+                .iter()
+                .filter_map(|it| ip::parse(&it.address));
             if let Some(address) = addresses.find(|it| added.contains(*it)) {
-                return Err(Hazard::NodeAddress { range, node: node.name().into(), address: address.to_string() });
+                return Err(Hazard::NodeAddress {
+                    range,
+                    node: node.name().into(),
+                    address: address.to_string(),
+                });
             }
         }
         Ok(())
@@ -102,9 +127,16 @@ mod tests {
             "spec": {"podCIDRs": ["10.0.1.0/24"]},
             "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.7"}]},
         });
-        let used = InUse { nodes: vec![serde_json::from_value(node).unwrap()], services: parse("10.96.0.0/12") };
+        let used = InUse {
+            nodes: vec![serde_json::from_value(node).unwrap()],
+            services: parse("10.96.0.0/12"),
+        };
         let old = "10.0.0.0/16,10.1.0.0/16";
-        for new in ["10.0.0.0/16,10.1.0.0/16,10.9.0.0/20", "10.0.0.0/14", "10.0.0.0/16"] {
+        for new in [
+            "10.0.0.0/16,10.1.0.0/16,10.9.0.0/20",
+            "10.0.0.0/14",
+            "10.0.0.0/16",
+        ] {
             assert_eq!(used.check(old, new), Ok(()), "{new}");
         }
         for (new, cause) in [

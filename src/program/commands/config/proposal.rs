@@ -168,11 +168,17 @@ impl Proposal {
             }
             let hazard = if key == pod_ranges::KEY {
                 let used = InUse::read(master).await;
-                let used = used.context("cannot list Nodes and ServiceCIDRs; --force skips this check")?;
-                let hazard = other.iter().find_map(|old| used.check(&old.value, &new.value).err());
+                let used =
+                    used.context("cannot list Nodes and ServiceCIDRs; --force skips this check")?;
+                let hazard = other
+                    .iter()
+                    .find_map(|old| used.check(&old.value, &new.value).err());
                 hazard.map(|it| it.to_string())
             } else {
-                other.iter().find_map(|old| rules::hazard(key, &old.value)).map(String::from)
+                other
+                    .iter()
+                    .find_map(|old| rules::hazard(key, &old.value))
+                    .map(String::from)
             };
             if let Some(why) = hazard {
                 bail!("{key} is not safe to change, since {why}: pass --force to change it anyway");

@@ -42,7 +42,8 @@ pub(super) async fn run(
     ensure!(!edits.is_empty(), "no settings were given: pass KEY=VALUE");
     Proposal::new(directory, edits)?.print_warnings();
     let mut session = Session::open(master, arguments.wait.timeout.0).await?;
-    let Some((version, proposal)) = session.propose(master, directory, edits, arguments).await? else {
+    let Some((version, proposal)) = session.propose(master, directory, edits, arguments).await?
+    else {
         say("nothing to change");
         return Ok(());
     };

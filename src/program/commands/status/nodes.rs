@@ -185,7 +185,11 @@ impl Report {
         let Report::Listed(listed) = self else {
             return None;
         };
-        let Usage { ranges, capacity, nodes } = listed.pod_ranges.as_deref()?;
+        let Usage {
+            ranges,
+            capacity,
+            nodes,
+        } = listed.pod_ranges.as_deref()?;
         (nodes * 100 >= capacity.saturating_mul(FULL_PERCENT)).then(|| {
             format!(
                 "the pod network {} has room for {capacity} nodes, and there are {nodes}: \

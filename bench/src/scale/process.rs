@@ -1,0 +1,127 @@
+//! Child processes that end with this one, in a network namespace without a route to the outside.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+
+use anyhow::{Context, Result};
+use chaos::sandbox::system;
+use nix::sched::{CloneFlags, unshare};
+use rustix::process::{Resource, getrlimit, setrlimit};
+use tokio::sync::mpsc;
+
+/// The address of the balancer (0) or of a server. Kubernetes publishes no loopback address.
+pub(crate) fn address(number: u8) -> String {
+    format!("192.0.2.{}", 100 + number)
+}
+
+/// Call it before any thread starts. Process IDs stay those of the machine, for profilers.
+pub(crate) fn isolate_network() -> Result<()> {
+    unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace; run as root")?;
+    system("ip", &["link", "set", "lo", "up"])?;
+    // On the loopback link, this makes the whole subnet local.
+    system("ip", &["address", "add", "192.0.2.1/24", "dev", "lo"])?;
+    // Ports count per destination. A node has two connections to a master.
+    Ok(fs::write(
+        "/proc/sys/net/ipv4/ip_local_port_range",
+        "7000 65535",
+    )?)
+}
+
+/// Raises the limit on open files to the hard limit, and returns that.
+pub(crate) fn raise_file_limit() -> Result<u64> {
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = limit.maximum;
+    setrlimit(Resource::Nofile, limit)?;
+    Ok(limit.maximum.unwrap_or(u64::MAX))
+}
+
+/// The lines of standard input. Their thread ends with the process.
+pub(crate) fn input_lines() -> mpsc::Receiver<String> {
+    let (sender, receiver) = mpsc::channel(1);
+    std::thread::spawn(move || {
+        std::io::stdin()
+            .lines()
+            .map_while(Result::ok)
+            .try_for_each(|line| sender.blocking_send(line))
+    });
+    receiver
+}
+
+/// A server that can be killed and started again.
+pub(crate) struct Process {
+    command: Command,
+    child: Option<Child>,
+    log: PathBuf,
+}
+
+impl Process {
+    /// Starts the program and arguments of `wanted`. Relative paths are in the directory of `log`.
+    pub(crate) fn spawn(wanted: &Command, log: PathBuf) -> Result<Self> {
+        let file = File::create(&log)?;
+        let program = Path::new(wanted.get_program());
+        let program = program
+            .canonicalize()
+            .with_context(|| program.display().to_string())?;
+        let mut command = Command::new("setpriv");
+        command
+            .args(["--pdeathsig", "KILL"])
+            .arg(program)
+            .args(wanted.get_args());
+        command.current_dir(log.parent().context("a log needs a directory")?);
+        command
+            .stdin(Stdio::null())
+            .stdout(file.try_clone()?)
+            .stderr(file);
+        let mut process = Self {
+            command,
+            child: None,
+            log,
+        };
+        process.start()?;
+        Ok(process)
+    }
+
+    pub(crate) fn start(&mut self) -> Result<()> {
+        if self.child.is_none() {
+            self.child = Some(self.command.spawn().context("cannot run setpriv")?);
+        }
+        Ok(())
+    }
+
+    /// Sends SIGKILL without waiting.
+    pub(crate) fn signal(&mut self) {
+        if let Some(child) = &mut self.child {
+            let _ = child.kill();
+        }
+    }
+
+    pub(crate) fn kill(&mut self) {
+        self.signal();
+        if let Some(mut child) = self.child.take() {
+            let _ = child.wait();
+        }
+    }
+
+    /// The exit status and the last line of the log, once, if it has exited by itself.
+    pub(crate) fn take_exit(&mut self) -> Option<String> {
+        let status = self.child.as_mut()?.try_wait().ok()??;
+        self.child = None;
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        let last = log.lines().next_back().unwrap_or_default();
+        Some(format!(
+            "{status}; {} ends with: {last}",
+            self.log.display()
+        ))
+    }
+
+    pub(crate) fn pid(&self) -> Option<i32> {
+        Some(self.child.as_ref()?.id().cast_signed())
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        self.kill();
+    }
+}
