@@ -2,6 +2,7 @@
 //!
 //! - `host`: a [`Host`], and how to run code on it; `mounts`: the [`Mounts`] that give it files of its own.
 //! - `bridge`: the [`Bridge`] between hosts; `relay`: a [`Relay`] that delays and drops their packets.
+//! - [`bed`]: hosts that boot systemd and have the package installed.
 //! - `balancer`: a TCP [`Balancer`]; `capture`: a packet [`Capture`].
 //! - `containerd`: a host's [`Containerd`]; [`images`]: images that need no registry; [`cgroups`]: its cgroup root.
 //! - [`process`], [`log`]: child processes and their output; [`programs`]: the machine's tools; `error`: [`Error`].
@@ -18,6 +19,7 @@
 )]
 
 mod balancer;
+pub mod bed;
 mod bridge;
 mod capture;
 pub mod cgroups;

@@ -1,6 +1,5 @@
 //! Runs a drill on the test bed of `deploy/hosts/bed.sh`, which CONTRIBUTING.md describes.
 
-use std::fs;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -14,9 +13,6 @@ use crate::support::text;
 
 pub(super) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/hosts/bed.sh");
 
-/// Exists only inside a bed.
-const HOSTS: &str = "/run/trireme-bed/hosts";
-
 /// A site whose hosts boot systemd. The test itself is 10.0.0.254.
 pub(crate) struct Bed {
     bridge: Bridge,
@@ -24,7 +20,7 @@ pub(crate) struct Bed {
 
 /// Runs the body of the current test inside a new bed with the package of the binary under test.
 pub(crate) fn bed(run: impl FnOnce(&Bed)) {
-    if !Path::new(HOSTS).exists() {
+    if !hosts::bed::is_inside() {
         let test = std::thread::current().name().unwrap().to_string();
         let mut command = in_new_bed(&unique_name());
         command.arg(std::env::current_exe().unwrap());
@@ -33,10 +29,9 @@ pub(crate) fn bed(run: impl FnOnce(&Bed)) {
         assert!(status.success(), "{test} in its bed: {status}");
         return;
     }
-    let bridge = Bridge::existing(&hosts::Host::current().unwrap(), "site");
+    let bridge = hosts::bed::bridge().unwrap();
     if let Err(panic) = catch_unwind(AssertUnwindSafe(|| run(&Bed { bridge }))) {
-        for host in fs::read_dir(HOSTS).unwrap() {
-            let name = host.unwrap().file_name().into_string().unwrap();
+        for name in hosts::bed::names().unwrap() {
             let tail = journal(&name, &LOG_LINES.to_string());
             eprintln!("---- the log of {name}\n{tail}");
         }
@@ -49,7 +44,7 @@ impl Bed {
     #[track_caller]
     pub(crate) fn host_with_disk(&self, name: &str, size: &str) -> Host {
         system("env", &[&format!("BED_DISK={size}"), SCRIPT, "add", name]);
-        Host::of_bed(&self.bridge, &Path::new(HOSTS).join(name), name)
+        Host::of_bed(&self.bridge, name)
     }
 
     /// Boots hosts with the next addresses. A name that ends in `:nat` puts its host behind NAT.
@@ -57,7 +52,7 @@ impl Bed {
     pub(crate) fn hosts<const N: usize>(&self, names: [&str; N]) -> [Host; N] {
         system(SCRIPT, &[&["add"], &names[..]].concat());
         let names = names.map(|name| name.trim_end_matches(":nat"));
-        names.map(|name| Host::of_bed(&self.bridge, &Path::new(HOSTS).join(name), name))
+        names.map(|name| Host::of_bed(&self.bridge, name))
     }
 }
 
@@ -68,27 +63,15 @@ pub(super) fn unique_name() -> String {
 
 /// A command that runs its further arguments in a new bed, which ends with the calling thread at the latest.
 pub(super) fn in_new_bed(name: &str) -> Command {
-    let mut command = Command::new("setpriv");
-    command.args([
-        "--pdeathsig=KILL",
-        SCRIPT,
-        "with",
-        env!("CARGO_BIN_EXE_trireme"),
-    ]);
-    command.env("BED", name).stdin(Stdio::null());
+    let trireme = Path::new(env!("CARGO_BIN_EXE_trireme"));
+    let mut command = hosts::bed::with(Path::new(SCRIPT), name, trireme);
+    command.stdin(Stdio::null());
     command
 }
 
 /// The last lines that Trireme's units logged on a host: a number of them, or `all`.
 pub(super) fn journal(host: &str, lines: &str) -> String {
-    let mut command = Command::new(SCRIPT);
-    command.args([
-        "log",
-        host,
-        "--unit=trireme-*",
-        "--output=cat",
-        "--lines",
-        lines,
-    ]);
+    let mut command = hosts::bed::journal(Path::new(SCRIPT), host);
+    command.args(["--lines", lines]);
     text(&command.output().unwrap().stdout)
 }

@@ -59,23 +59,16 @@ impl Host {
         }
     }
 
-    /// The running host of a bed that keeps its state in `dir`.
-    pub(super) fn of_bed(bridge: &Bridge, dir: &Path, name: &str) -> Host {
-        let read = |file| {
-            fs::read_to_string(dir.join(file))
-                .unwrap()
-                .trim()
-                .to_string()
-        };
-        let address = read("address");
+    /// A running host of the bed.
+    pub(super) fn of_bed(bridge: &Bridge, name: &str) -> Host {
         Host {
             name: name.into(),
-            port: format!("host{}", address.rsplit('.').next().unwrap()),
-            address,
-            dir: dir.to_path_buf(),
+            port: hosts::bed::port(name).unwrap(),
+            address: hosts::bed::address(name).unwrap(),
+            dir: Path::new(hosts::bed::HOSTS).join(name),
             bridge: bridge.clone(),
             service: Mutex::new(None),
-            namespaces: hosts::Host::of_holder(read("pid").parse().unwrap()).unwrap(),
+            namespaces: hosts::bed::namespaces(name).unwrap(),
             has_systemd: true,
         }
     }
@@ -95,7 +88,7 @@ impl Host {
     #[track_caller]
     pub(crate) fn power_on(&mut self) {
         system(bed::SCRIPT, &["on", &self.name]);
-        *self = Host::of_bed(&self.bridge, &self.dir, &self.name);
+        *self = Host::of_bed(&self.bridge, &self.name);
     }
 
     /// A shell command as root in the home directory, with `trireme` on the path and no variable that names a cluster.
