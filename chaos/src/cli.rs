@@ -1,8 +1,9 @@
 //! The command line of `trireme-chaos` and `chaos`.
 //!
 //! `options` defines it; `store` and `kubernetes` run the two families of scenarios; `output` prepares a run's
-//! directory; `verdict` checks it and writes the results; `programs` finds binaries.
+//! directory; `verdict` checks it and writes the results; `programs` finds binaries; `bed` enters the test bed.
 
+mod bed;
 mod kubernetes;
 mod options;
 mod output;
@@ -17,7 +18,7 @@ use std::process::ExitCode;
 use anyhow::{Context, Result, ensure};
 use clap::{CommandFactory, FromArgMatches};
 
-use crate::kubernetes::{elle, scenarios::PREFIX};
+use crate::kubernetes::{bed::Story, elle, scenarios::PREFIX};
 use options::{Command, Options, Run};
 
 /// The exit code when the tool itself fails. Verdicts have 0 to 2.
@@ -46,7 +47,8 @@ fn execute(command: Command, mut definition: clap::Command) -> Result<ExitCode> 
         Command::Scenarios => {
             let store = crate::scenarios::all().into_iter().map(|one| one.name);
             let kubernetes = crate::kubernetes::scenarios::all().into_iter();
-            print_lines(store.chain(kubernetes.map(|one| one.name)));
+            let on_bed = Story::ALL.map(|story| story.name().to_owned());
+            print_lines(store.chain(kubernetes.map(|one| one.name)).chain(on_bed));
         }
         Command::Workloads => {
             let all = crate::kubernetes::workloads::all();
@@ -89,6 +91,14 @@ fn run(options: &Run) -> Result<ExitCode> {
             .is_none_or(|count| (1..=options.members).contains(&count)),
         "--old-members must be between 1 and the number of members, {}",
         options.members
+    );
+    ensure!(
+        options.bed == Default::default()
+            || options
+                .scenario
+                .iter()
+                .any(|name| Story::named(name).is_some()),
+        "--bed, --outage-bound and --step-timeout need a scenario on the test bed"
     );
     let is_kubernetes = |name: &String| name.starts_with(PREFIX);
     if !options.scenario.iter().any(is_kubernetes) {

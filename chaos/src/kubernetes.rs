@@ -8,9 +8,11 @@
 //! - [`evidence`] is the input of the [`checkers`]; [`operation`] pairs its records; [`elle`] exports them.
 //! - [`cluster`] runs whole masters and nodes; [`nemesis`] injects faults into them.
 //! - [`scenarios`] names sets of faults; [`run`] runs one, and [`coverage`] checks that it met them.
+//! - [`bed`] has the scenarios that lose, add and upgrade installed machines.
 //! - [`external`] is a cluster that exists already; [`operator`] is the user's own workload and invariant. Both use
 //!   `endpoints`, `discovery` and `shell`.
 
+pub mod bed;
 #[cfg(test)]
 mod canned;
 pub mod checkers;

@@ -6,7 +6,7 @@
 
 use std::io::Read;
 use std::os::unix::fs::MetadataExt;
-use std::process::{ExitCode, ExitStatus, Stdio};
+use std::process::{Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -45,7 +45,9 @@ pub fn is_possible() -> bool {
 ///
 /// When it cannot be started.
 pub async fn enter() -> Result<ExitCode> {
-    let mut child = inner()?.spawn().context("start unshare (util-linux)")?;
+    let mut child = inner(unshare())?
+        .spawn()
+        .context("start unshare (util-linux)")?;
     // The inner program ends when this pipe does, so it cannot outlive us.
     let _lifeline = child.stdin.take();
     let mut interrupt = signal(SignalKind::interrupt())?;
@@ -64,9 +66,15 @@ pub async fn enter() -> Result<ExitCode> {
 ///
 /// When it cannot be started.
 pub async fn enter_until(interrupt: &Interrupt) -> Result<ExitCode> {
+    enter_through(unshare(), interrupt).await
+}
+
+/// As [`enter_until`], in the namespaces of a `launcher` that runs its further arguments.
+pub(crate) async fn enter_through(launcher: Command, interrupt: &Interrupt) -> Result<ExitCode> {
+    let failure = format!("start {} (util-linux)", launcher.get_program().display());
     // In its own process group, so that the terminal's Ctrl-C does not reach the cluster.
-    let child = inner()?.process_group(0).spawn();
-    let mut child = child.context("start unshare (util-linux)")?;
+    let child = inner(launcher)?.process_group(0).spawn();
+    let mut child = child.context(failure)?;
     let lifeline = child.stdin.take();
     tokio::select! {
         status = child.wait() => return Ok(exit_code(status?)),
@@ -76,12 +84,17 @@ pub async fn enter_until(interrupt: &Interrupt) -> Result<ExitCode> {
     Ok(interrupt.exit_code().unwrap_or(exit_code(status)))
 }
 
-fn inner() -> Result<tokio::process::Command> {
-    let program = std::env::current_exe().context("find this program")?;
-    let mut command = tokio::process::Command::new("unshare");
+fn unshare() -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--mount", "--fork", "--kill-child"]);
+    command.args(["--mount-proc", "--"]);
     command
-        .args(["--net", "--pid", "--mount", "--fork", "--kill-child"])
-        .args(["--mount-proc", "--"])
+}
+
+fn inner(launcher: Command) -> Result<tokio::process::Command> {
+    let program = std::env::current_exe().context("find this program")?;
+    let mut command = tokio::process::Command::from(launcher);
+    command
         .arg(program)
         .args(std::env::args_os().skip(1))
         .env(MARK, "1")

@@ -9,8 +9,9 @@ use seams::Mutant;
 
 use super::options::{Run, UserFlags};
 use super::verdict::{self, Summary};
-use super::{output, programs};
+use super::{bed, output, programs};
 use crate::checkers::Verdict;
+use crate::kubernetes::bed::Story;
 use crate::kubernetes::cluster::{Need, Plan};
 use crate::kubernetes::nemesis::{self, Fault};
 use crate::kubernetes::operator::{UserWorkload, manifests};
@@ -40,6 +41,11 @@ pub(super) async fn run(options: &Run) -> Result<ExitCode> {
         sandbox::system("ip", &["link", "set", "lo", "up"])?;
     } else if runs.iter().any(needs_sandbox) {
         return sandbox::enter_until(&interrupt).await;
+    } else if let [run] = runs.as_slice()
+        && let Subject::Bed(plan) = &run.subject
+        && plan.missing().is_empty()
+    {
+        return bed::enter(options, plan, &interrupt).await;
     }
     let mut worst = Verdict::Valid;
     for settings in runs {
@@ -55,16 +61,16 @@ async fn run_one(options: &Run, mut settings: Settings, interrupt: &Interrupt) -
     let dir = output::prepare(options, &settings.scenario)?;
     if let Subject::Own { plan, .. } = &mut settings.subject {
         plan.dir = std::fs::canonicalize(&dir)?;
-        let missing = plan.missing();
-        if !missing.is_empty() {
-            let summary = Summary {
-                scenario: settings.scenario,
-                seed: options.seed,
-                seconds: options.seconds,
-                system: "trireme".to_owned(),
-            };
-            return verdict::unknown(&dir, &summary, "prerequisites", &missing.join("; "));
-        }
+    }
+    let missing = settings.missing();
+    if !missing.is_empty() {
+        let summary = Summary {
+            scenario: settings.scenario,
+            seed: options.seed,
+            seconds: options.seconds,
+            system: "trireme".to_owned(),
+        };
+        return verdict::unknown(&dir, &summary, "prerequisites", &missing.join("; "));
     }
     let result = crate::kubernetes::run::run(settings, &dir, interrupt.received()).await;
     let verdict = verdict::check(&dir);
@@ -76,11 +82,6 @@ async fn run_one(options: &Run, mut settings: Settings, interrupt: &Interrupt) -
 }
 
 fn settings(options: &Run, name: &str) -> Result<Settings> {
-    let mut scenario = scenarios::find(name)
-        .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
-    if !options.cluster.faults.is_empty() {
-        scenario.faults = faults(&options.cluster.faults)?;
-    }
     let mut named = Vec::new();
     for name in &options.load.workloads {
         let known = Vec::from_iter(workloads::all().iter().map(|one| one.name()));
@@ -93,21 +94,29 @@ fn settings(options: &Run, name: &str) -> Result<Settings> {
             named.push(name.clone());
         }
     }
-    let (subject, workloads) = match &options.external.kubeconfig {
-        Some(kubeconfig) => existing_cluster(options, kubeconfig.clone(), named)?,
-        None => own_cluster(options, &scenario, named)?,
+    let story = Story::named(name);
+    let mut is_lasting = false;
+    let (subject, workloads) = if let Some(story) = story {
+        bed::subject(options, story, named)?
+    } else {
+        let scenario = scenario(options, name)?;
+        is_lasting = scenario.is_lasting;
+        match &options.external.kubeconfig {
+            Some(kubeconfig) => existing_cluster(options, kubeconfig.clone(), named)?,
+            None => own_cluster(options, &scenario, named)?,
+        }
     };
     let mut length = Duration::from_secs(options.seconds);
-    if scenario.is_lasting
+    if is_lasting
         && let Subject::Own { strikes, .. } = &subject
         && let Some(last) = strikes.last()
     {
         length = last.at + last.lasts;
     }
     Ok(Settings {
-        liveness_bound: options.liveness_bound(),
-        has_lasting_faults: scenario.is_lasting,
-        scenario: scenario.name,
+        liveness_bound: options.liveness_bound().filter(|_| story.is_none()),
+        has_lasting_faults: is_lasting,
+        scenario: name.to_owned(),
         seed: options.seed,
         length,
         workloads,
@@ -115,6 +124,15 @@ fn settings(options: &Run, name: &str) -> Result<Settings> {
         subject,
         user: user_workload(&options.user)?,
     })
+}
+
+fn scenario(options: &Run, name: &str) -> Result<Scenario> {
+    let mut scenario = scenarios::find(name)
+        .with_context(|| format!("no scenario is called {name}; `scenarios` lists them"))?;
+    if !options.cluster.faults.is_empty() {
+        scenario.faults = faults(&options.cluster.faults)?;
+    }
+    Ok(scenario)
 }
 
 fn faults(names: &[String]) -> Result<Vec<Fault>> {

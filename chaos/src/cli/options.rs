@@ -106,6 +106,8 @@ pub(super) struct Run {
     #[command(flatten)]
     pub(super) cluster: ClusterFlags,
     #[command(flatten)]
+    pub(super) bed: BedFlags,
+    #[command(flatten)]
     pub(super) external: ExternalFlags,
     #[command(flatten)]
     pub(super) user: UserFlags,
@@ -161,6 +163,20 @@ pub(super) struct ClusterFlags {
     /// Enable a planted bug. Only the binary of the test suite has them.
     #[arg(long, value_name = "NAME")]
     pub(super) mutant: Option<String>,
+}
+
+#[derive(Args, Default, PartialEq)]
+#[command(next_help_heading = "The scenarios on the test bed")]
+pub(super) struct BedFlags {
+    /// The bed's script in a clone of Trireme [default: deploy/hosts/bed.sh]
+    #[arg(long, value_name = "FILE")]
+    pub(super) bed: Option<PathBuf>,
+    /// Seconds that requests may fail after a node is lost [default: 3; 30 for kubernetes-fencing]
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
+    pub(super) outage_bound: Option<u64>,
+    /// Seconds that a command may run, and that the cluster has to reach each state [default: 300]
+    #[arg(long, value_name = "SECONDS", value_parser = value_parser!(u64).range(1..=SECONDS_MAX))]
+    pub(super) step_timeout: Option<u64>,
 }
 
 #[derive(Args, Default, PartialEq)]

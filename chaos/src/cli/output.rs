@@ -83,7 +83,7 @@ fn evidence(dir: &Path) -> Result<Vec<PathBuf>> {
     if dir.join(LOGS).is_dir() {
         paths.extend(entries(&dir.join(LOGS), |name| {
             let hosts = ["master-", "hollow-", "node-"];
-            ["witness.log", "operator.log", "commands.log"].contains(&name)
+            ["witness.log", "operator.log", "commands.log", "pool.log"].contains(&name)
                 || hosts.iter().any(|host| is_numbered(name, host, ".log"))
         })?);
     }

@@ -16,7 +16,7 @@ pub mod watches;
 pub mod bindings;
 pub mod containers;
 pub mod fences;
-mod folding;
+pub(super) mod folding;
 pub mod identities;
 pub mod jobs;
 pub mod leadership;

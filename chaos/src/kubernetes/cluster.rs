@@ -21,7 +21,7 @@ mod volumes;
 
 pub use health::Leaders;
 pub(super) use health::retry;
-pub(super) use host::{Host, Role};
+pub(super) use host::{Host, Role, crashes};
 pub use needs::Need;
 pub use plan::Plan;
 pub use runtime::{IMAGE, RealNode};

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::request::Request;
-use super::resource::{CONFIG_MAPS, NAMESPACES};
+use super::resource::{CONFIG_MAPS, LEASES, NAMESPACES};
 use super::servers::Servers;
 
 /// A healed server must accept a write within this time. It includes the start of a process on a busy machine.
@@ -74,6 +74,24 @@ impl Endpoints {
             }
             sleep(RETRY_INTERVAL).await;
         }
+    }
+
+    /// The holders of the leader Leases; `null` if none is visible.
+    pub(super) async fn lease_holders(&self) -> Value {
+        let mut leaders = Value::Null;
+        for (role, lease) in [
+            ("controllers", "kube-controller-manager"),
+            ("scheduler", "kube-scheduler"),
+        ] {
+            let request = Request::get(LEASES, "kube-system", lease);
+            let deadline = Duration::from_secs(1);
+            let reply = self.servers.retry(&request, deadline).await;
+            if let Some(holder) = reply.body["spec"]["holderIdentity"].as_str() {
+                // An identity is HOST_UUID.
+                leaders[role] = json!(holder.split('_').next().filter(|host| !host.is_empty()));
+            }
+        }
+        leaders
     }
 
     /// A kubeconfig with our context alone, for the server at `url`. It is read anew, as certificates rotate.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::endpoints::Endpoints;
 use super::request::Request;
-use super::resource::{LEASES, NAMESPACES};
+use super::resource::NAMESPACES;
 use super::run::say;
 use super::shell::{self, Shell};
 use crate::history::Recorder;
@@ -187,24 +187,6 @@ impl External {
             bail!("`{command}` failed ({status}): {output}");
         }
         Ok(())
-    }
-
-    /// The holders of the leader Leases; `null` if none is visible.
-    pub(super) async fn leaders(&self) -> Value {
-        let mut leaders = Value::Null;
-        for (role, lease) in [
-            ("controllers", "kube-controller-manager"),
-            ("scheduler", "kube-scheduler"),
-        ] {
-            let request = Request::get(LEASES, "kube-system", lease);
-            let deadline = Duration::from_secs(1);
-            let reply = self.endpoints.servers.retry(&request, deadline).await;
-            if let Some(holder) = reply.body["spec"]["holderIdentity"].as_str() {
-                // An identity is HOST_UUID.
-                leaders[role] = json!(holder.split('_').next().filter(|host| !host.is_empty()));
-            }
-        }
-        leaders
     }
 
     /// Deletes the namespace and waits until it is gone.

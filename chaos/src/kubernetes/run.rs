@@ -24,7 +24,7 @@ use super::load::Load;
 use super::nemesis::Strike;
 use super::operator::{self, Session, UserWorkload};
 use super::probes::Probes;
-use super::{external, scenarios};
+use super::{bed, external, scenarios};
 use crate::checkers::Report;
 use crate::evidence::Trouble;
 use crate::history::{Record, Recorder, read_lines};
@@ -67,6 +67,8 @@ pub enum Subject {
         /// Its faults.
         strikes: Vec<Strike>,
     },
+    /// A cluster that the run installs on the test bed.
+    Bed(bed::Plan),
     /// A cluster that exists.
     External(external::Plan),
 }
@@ -90,11 +92,20 @@ pub struct RunInfo {
 }
 
 impl Settings {
-    /// The cluster to start, unless an existing one is tested.
+    /// The cluster to start, unless it exists or is on the test bed.
     pub fn plan(&self) -> Option<&Plan> {
         match &self.subject {
             Subject::Own { plan, .. } => Some(plan),
-            Subject::External(_) => None,
+            Subject::Bed(_) | Subject::External(_) => None,
+        }
+    }
+
+    /// A sentence for each prerequisite that this machine lacks.
+    pub fn missing(&self) -> Vec<String> {
+        match &self.subject {
+            Subject::Own { plan, .. } => plan.missing(),
+            Subject::Bed(plan) => plan.missing(),
+            Subject::External(_) => Vec::new(),
         }
     }
 }
@@ -162,7 +173,7 @@ async fn exercise(
             namespace: target.namespace.clone(),
             seed: settings.seed,
             rate: settings.rate,
-            is_foreign: settings.plan().is_none(),
+            is_foreign: target.endpoints.is_foreign,
             workloads: settings.workloads.clone(),
         };
         let servers = &target.endpoints.servers;
@@ -230,6 +241,9 @@ pub fn check(info: &RunInfo, dir: &Path) -> Result<(Vec<Record>, Vec<Report>)> {
     let evidence = Evidence::load(dir)?;
     let mut reports = vec![process];
     reports.extend(evidence.check());
+    if let Some(story) = bed::Story::named(&info.scenario) {
+        reports.extend(bed::check(story, &evidence)?);
+    }
     if info.has_check {
         reports.push(operator::check(&evidence.records));
     }
@@ -265,6 +279,14 @@ impl RunInfo {
                 if let Some(mutant) = &plan.mutant {
                     fact("planted bug", mutant.clone());
                 }
+            }
+            Subject::Bed(plan) => {
+                required
+                    .faults
+                    .extend(plan.story.faults().iter().map(|fault| (*fault).to_owned()));
+                fact("binary", plan.binary.display().to_string());
+                fact("masters", plan.masters.to_string());
+                fact("nodes", format!("{} installed", plan.story.regions().len()));
             }
             Subject::External(plan) => {
                 for (number, fault) in plan.faults.iter().enumerate() {

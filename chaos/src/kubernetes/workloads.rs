@@ -17,7 +17,7 @@ mod bindings;
 mod containers;
 mod fences;
 mod jobs;
-mod journals;
+pub(super) mod journals;
 mod leadership;
 mod namespaces;
 pub(super) mod objects;

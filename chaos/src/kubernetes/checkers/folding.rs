@@ -80,19 +80,19 @@ pub(super) fn not_converged(evidence: &Evidence, report: &mut Report, kind: &str
 }
 
 /// Makes the report unknown if a count is zero.
-pub(super) fn require_count(report: &mut Report, count: &str, otherwise: &str) {
+pub(in crate::kubernetes) fn require_count(report: &mut Report, count: &str, otherwise: &str) {
     if *report.counts.entry(count.to_owned()).or_default() == 0 {
         report.unknown(otherwise);
     }
 }
 
 /// Nanoseconds as milliseconds, for a count.
-pub(super) fn millis(nanos: u64) -> i64 {
+pub(in crate::kubernetes) fn millis(nanos: u64) -> i64 {
     i64::try_from(nanos / 1_000_000).unwrap_or(i64::MAX)
 }
 
 #[cfg(test)]
-pub(super) mod testing {
+pub(in crate::kubernetes) mod testing {
     use serde_json::{Value, json};
 
     use crate::checkers::{Report, Verdict};

@@ -36,8 +36,14 @@ pub(crate) struct Stint {
 
 /// Checks the journals of the workload `containers`.
 pub fn check(evidence: &Evidence) -> Report {
-    let mut report = Report::new("K10 identities");
+    let mut report = check_journals(evidence);
     evidence.require(&[PODS], &mut report);
+    report
+}
+
+/// As [`check`], for a run without restores, which needs no log of pods.
+pub(crate) fn check_journals(evidence: &Evidence) -> Report {
+    let mut report = Report::new("K10 identities");
     let (preceding, epochs) = (Preceding::new(evidence, &[MOVE]), last_epochs(evidence));
     for note in evidence.notes(JOURNAL) {
         let Ok(Journal { identity, stints }) = Journal::deserialize(&note.value) else {

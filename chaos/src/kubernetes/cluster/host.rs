@@ -372,12 +372,7 @@ impl Host {
 
     pub(super) fn troubles(&self) -> Vec<Trouble> {
         let mut troubles = self.state().troubles.clone();
-        let is_crash = |line: &String| CRASH_MARKERS.iter().any(|word| line.contains(word));
-        let crashes = self.lines().filter(is_crash).take(TROUBLES_MAX);
-        troubles.extend(crashes.map(|line| Trouble {
-            of_store: true,
-            message: format!("log of {}: {line}", self.name),
-        }));
+        troubles.extend(crashes(&self.name, self.lines()));
         troubles
     }
 
@@ -391,6 +386,22 @@ impl Host {
             let _ = child.wait();
         }
     }
+}
+
+/// The first crashes in the log of a host.
+pub(in crate::kubernetes) fn crashes(
+    host: &str,
+    log: impl Iterator<Item = String>,
+) -> Vec<Trouble> {
+    let is_crash = |line: &String| CRASH_MARKERS.iter().any(|word| line.contains(word));
+    let trouble = |line| Trouble {
+        of_store: true,
+        message: format!("log of {host}: {line}"),
+    };
+    log.filter(is_crash)
+        .take(TROUBLES_MAX)
+        .map(trouble)
+        .collect()
 }
 
 #[cfg(test)]

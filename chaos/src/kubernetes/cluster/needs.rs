@@ -32,13 +32,15 @@ pub enum Need {
     DiskDelay,
     /// containerd, runc, the CNI plugins and a static busybox.
     Containerd,
+    /// systemd and dpkg, for the test bed.
+    Systemd,
     /// The binary of an earlier release.
     OldBinary,
 }
 
 impl Need {
     /// A sentence that names the need, unless it is met.
-    pub(super) fn missing(self, plan: &Plan) -> Option<String> {
+    pub(in crate::kubernetes) fn missing(self, plan: &Plan) -> Option<String> {
         let is_root = nix::unistd::geteuid().is_root();
         let unless = |is_met: bool, message: &str| (!is_met).then(|| message.to_owned());
         let controller = |controller: Controller| {
@@ -78,6 +80,11 @@ impl Need {
                     "the CNI plugins are missing (apt-get install containernetworking-plugins)";
                 unless(hosts::programs::cni_plugin_dir().is_some(), message)
             }),
+            Need::Systemd => programs(&[
+                ("systemctl", "systemd"),
+                ("dbus-daemon", "dbus"),
+                ("dpkg-deb", "dpkg"),
+            ]),
             Need::OldBinary => match &plan.old_binary {
                 Some(path) => unless(
                     path.is_file(),

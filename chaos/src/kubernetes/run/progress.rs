@@ -35,11 +35,10 @@ async fn tail(recorder: &Recorder, dir: &Path, length: Duration) -> Result<Infal
     loop {
         sleep(POLL_INTERVAL).await;
         recorder.flush()?;
-        let time = format!(
-            "[{:>4} s of {}]",
-            began.elapsed().as_secs(),
-            length.as_secs()
-        );
+        let time = match (began.elapsed().as_secs(), length.as_secs()) {
+            (elapsed, length) if elapsed <= length => format!("[{elapsed:>4} s of {length}]"),
+            (elapsed, _) => format!("[{elapsed:>4} s]"),
+        };
         while history.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
             // Parsing every record would cost as much CPU as writing it.
             operations += u64::from(holds(&line, r#""type":"invoke""#));

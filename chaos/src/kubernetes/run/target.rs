@@ -15,6 +15,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use super::{Settings, Subject, deposing_strike, say};
 use crate::evidence::Trouble;
 use crate::history::Recorder;
+use crate::kubernetes::bed::{self, Bed};
 use crate::kubernetes::cluster::{Cluster, Need};
 use crate::kubernetes::coverage::{LEADERS, OBSERVER, RECOVERY};
 use crate::kubernetes::endpoints::Endpoints;
@@ -42,6 +43,7 @@ pub(super) struct Target {
 
 enum Kind {
     Own(Box<Cluster>),
+    Bed(Box<Bed>),
     External(Box<External>),
 }
 
@@ -68,6 +70,13 @@ impl Target {
                 // These follow a rotation of the certificates, and learn of a restore.
                 endpoints.servers = cluster.api()?.clone();
                 (Kind::Own(Box::new(cluster)), endpoints, "chaos".to_owned())
+            }
+            Subject::Bed(plan) => {
+                say("installing a cluster on the test bed");
+                let bed = Bed::start(plan, dir, recorder, seams, tasks).await;
+                let bed = Box::new(bed.context("cannot start the cluster")?);
+                let endpoints = bed.endpoints.clone();
+                (Kind::Bed(bed), endpoints, bed::NAMESPACE.to_owned())
             }
             Subject::External(plan) => {
                 let (external, endpoints) = External::open(plan, dir, recorder, seams, tasks)?;
@@ -105,7 +114,7 @@ impl Target {
     pub(super) fn storage(&self) -> Option<&Storage> {
         match &self.kind {
             Kind::Own(cluster) => cluster.storage(),
-            Kind::External(_) => None,
+            Kind::Bed(_) | Kind::External(_) => None,
         }
     }
 
@@ -154,6 +163,9 @@ impl Target {
         if let Kind::External(external) = &self.kind {
             external.inject(end).await?;
         }
+        if let Kind::Bed(bed) = &self.kind {
+            bed::run(bed).await?;
+        }
         if let (Kind::Own(cluster), Subject::Own { plan, strikes }) =
             (&self.kind, &settings.subject)
         {
@@ -194,7 +206,7 @@ impl Target {
                     }
                     json!(leaders)
                 }
-                Kind::External(external) => external.leaders().await,
+                Kind::Bed(_) | Kind::External(_) => self.endpoints.lease_holders().await,
             };
             if let Some(store) = leaders["store"].as_str() {
                 let mut seen = lock(&self.store_leaders);
@@ -224,6 +236,7 @@ impl Target {
     pub(super) async fn close(self) -> Vec<Trouble> {
         match self.kind {
             Kind::Own(cluster) => cluster.troubles(),
+            Kind::Bed(bed) => bed.close().await,
             Kind::External(external) => {
                 let trouble = |error: anyhow::Error| {
                     let message = format!("{error:#}");

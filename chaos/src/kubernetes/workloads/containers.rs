@@ -145,10 +145,7 @@ fn pod_spec(nodes: &[String], journals: &Path) -> Value {
     ]);
     spec["affinity"]["nodeAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
         json!({"nodeSelectorTerms": [node_term("In", &names)]});
-    spec["volumes"] =
-        json!([{"name": "journals", "hostPath": {"path": journals, "type": "Directory"}}]);
-    spec["containers"][0]["volumeMounts"] =
-        json!([{"name": "journals", "mountPath": journals::MOUNT_PATH}]);
+    journals::mount_host_path(&mut spec, journals);
     spec
 }
 

@@ -24,7 +24,7 @@ while :; do
 done"#;
 
 /// The spec of a pod that writes a journal, whose name may contain `$(POD_NAME)`. The caller mounts [`MOUNT_PATH`].
-pub(super) fn writer_spec(journal: &str) -> Value {
+pub(in crate::kubernetes) fn writer_spec(journal: &str) -> Value {
     let field = |name, path| json!({"name": name, "valueFrom": {"fieldRef": {"fieldPath": path}}});
     let mut spec = objects::inert_pod_spec();
     spec["securityContext"] = json!({});
@@ -44,16 +44,22 @@ pub(super) fn writer_spec(journal: &str) -> Value {
     spec
 }
 
+/// Keeps the journal of a [`writer_spec`] in a directory that all nodes share.
+pub(in crate::kubernetes) fn mount_host_path(spec: &mut Value, dir: &Path) {
+    spec["volumes"] = json!([{"name": "journals", "hostPath": {"path": dir, "type": "Directory"}}]);
+    spec["containers"][0]["volumeMounts"] = json!([{"name": "journals", "mountPath": MOUNT_PATH}]);
+}
+
 /// The contents of all journals at one moment.
-pub(super) struct Journals {
+pub(in crate::kubernetes) struct Journals {
     /// The text of each, by file name.
-    pub(super) files: Vec<(String, String)>,
+    pub(in crate::kubernetes) files: Vec<(String, String)>,
     /// The machine's uptime in seconds.
     pub(super) uptime: f64,
 }
 
 impl Journals {
-    pub(super) fn read(dir: &Path) -> Result<Journals> {
+    pub(in crate::kubernetes) fn read(dir: &Path) -> Result<Journals> {
         let read = || -> Result<Journals> {
             let uptime = fs::read_to_string("/proc/uptime")?;
             let uptime = uptime.split(' ').next().unwrap_or_default().parse()?;
@@ -78,7 +84,7 @@ impl Journals {
     }
 
     /// Merges the consecutive lines of each pod. `now_ns` is the history's time at which the journals were read.
-    pub(super) fn stints(&self, text: &str, now_ns: u64) -> Vec<Stint> {
+    pub(in crate::kubernetes) fn stints(&self, text: &str, now_ns: u64) -> Vec<Stint> {
         let mut stints: Vec<Stint> = Vec::new();
         for (uid, node, written) in lines(text) {
             if stints.last().is_none_or(|last| last.uid != uid) {
