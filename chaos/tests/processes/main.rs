@@ -9,12 +9,14 @@
 //! - [`control`]: the harness finds etcd valid.
 //! - [`catching_up`]: a new member gets a large database.
 //! - [`kubernetes`]: whole clusters; [`kubernetes_external`]: existing ones; [`kubernetes_operator`]: the user's workload.
+//! - [`bed`]: installed machines are lost, added and upgraded.
 #![allow(
     clippy::unwrap_used,
     clippy::disallowed_methods,
     reason = "tests fail by panicking, and these run real processes in real time"
 )]
 
+mod bed;
 mod catching_up;
 mod churn;
 mod control;
