@@ -192,6 +192,8 @@ pub struct Config {
     pub edit_host_firewall: bool,
     /// Whether the agent implements Services.
     pub service_proxy: bool,
+    /// Whether Services avoid the endpoints on nodes that do not answer probes.
+    pub dead_node_detection: bool,
     /// Whether the agent serves cluster DNS.
     pub dns: bool,
     /// The name servers of `ClusterFirst` pods. Empty: the addresses of the Service `kube-dns`.
@@ -265,6 +267,7 @@ impl Config {
             tunnel: true,
             edit_host_firewall: true,
             service_proxy: true,
+            dead_node_detection: true,
             dns: true,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".into(),

@@ -140,6 +140,10 @@ families! {
         PROXY_SYNC_BUCKETS, "Time to compute and load the NetworkPolicy rules.";
     POLICY_SYNC_FAILURES: Counter = "trireme_network_policy_sync_failures_total", &[], (),
         "Failed attempts to load the NetworkPolicy rules.";
+    UNREACHABLE_NODES: Gauge = "trireme_proxy_unreachable_nodes", &[], (),
+        "Nodes whose endpoints this node avoids because they do not answer.";
+    NODE_PROBES: Counter = "trireme_proxy_node_probes_total", &[], (),
+        "ICMP echo requests sent to other nodes.";
     PROXY_SYNCS: Histogram = "kubeproxy_sync_proxy_rules_duration_seconds", IP_FAMILY,
         PROXY_SYNC_BUCKETS, "Time to compute and load the Service rules.";
     NETWORK_PROGRAMMING: Histogram = "kubeproxy_network_programming_duration_seconds", IP_FAMILY,

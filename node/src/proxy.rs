@@ -3,6 +3,7 @@
 //! - `service`: from a Service to frontends and their backends; `endpoints`: their selection
 //! - `layout`: the tables' chains and maps; `ruleset`: conflicts between Services, and diffs
 //! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale UDP flows
+//! - `liveness`: detection of dead nodes
 //! - `overlap`: networks of the machine inside a Service range
 //! - `masters`: liveness of the API servers; `health`: HTTP health checks; `timing`: metrics
 
@@ -10,6 +11,7 @@ mod conntrack;
 mod endpoints;
 mod health;
 mod layout;
+mod liveness;
 mod masters;
 mod overlap;
 mod ruleset;
@@ -43,7 +45,11 @@ pub(crate) fn start(ctx: &Context) {
 /// Removes the rules of both families, even if that fails for one.
 pub(crate) async fn remove(tasks: &Tasks) -> io::Result<()> {
     let mut removed = Ok(());
-    for table in Family::ALL.map(layout::table) {
+    for table in Family::ALL
+        .map(layout::table)
+        .into_iter()
+        .chain([liveness::TABLE])
+    {
         removed = removed.and(table.remove(tasks).await);
     }
     removed

@@ -18,9 +18,10 @@ pub(crate) const DNS_ZONE: &str = "dns-zone.v1.json";
 pub(crate) const IPAM: &str = "ipam";
 pub(crate) const POLICY_JOURNAL: &str = "network-policy.v1.jsonl";
 pub(crate) const SERVICE_LINKS: &str = "service-links.json";
+pub(crate) const UNREACHABLE_ENDPOINTS: &str = "unreachable-endpoints.v1.json";
 pub(crate) const VOLUMES: &str = "volumes";
 /// All that the agent keeps in `run_dir`, and a reset removes. Copies of objects are under their resource's name.
-const ENTRIES: [&str; 8] = [
+const ENTRIES: [&str; 9] = [
     "configmaps",
     "secrets",
     DNS_ADDRESSES,
@@ -28,6 +29,7 @@ const ENTRIES: [&str; 8] = [
     IPAM,
     POLICY_JOURNAL,
     SERVICE_LINKS,
+    UNREACHABLE_ENDPOINTS,
     VOLUMES,
 ];
 

@@ -42,6 +42,7 @@ pub(crate) struct Flow {
     pub(crate) destination: SocketAddr,
     /// The destination after NAT.
     pub(crate) endpoint: SocketAddr,
+    pub(crate) has_reply: bool,
 }
 
 /// Reads the whole table, deletes the flows that match, and returns their number. It blocks.
@@ -88,10 +89,13 @@ pub(crate) fn for_each_open(
     Ok(())
 }
 
+fn has_reply(entry: Attribute) -> bool {
+    entry.get(STATUS).number().unwrap_or(0) & SEEN_REPLY != 0
+}
+
 fn is_open(entry: Attribute) -> bool {
-    let status = entry.get(STATUS).number().unwrap_or(0);
     let tcp_state = entry.get(PROTOCOL_INFO).get(INFO_TCP).get(TCP_STATE).0;
-    status & SEEN_REPLY != 0 && matches!(tcp_state, [] | [TCP_ESTABLISHED])
+    has_reply(entry) && matches!(tcp_state, [] | [TCP_ESTABLISHED])
 }
 
 fn key(entry: Attribute) -> Vec<DefaultNla> {
@@ -127,5 +131,6 @@ fn decode(family: Family, entry: Attribute) -> Option<Flow> {
         source: end(original, 0)?,
         destination: end(original, 1)?,
         endpoint: end(entry.get(TUPLE_REPLY), 0)?,
+        has_reply: has_reply(entry),
     })
 }

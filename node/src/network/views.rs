@@ -125,6 +125,7 @@ pub(crate) struct NodeView {
     pub(crate) is_leaving: bool,
     /// Its condition `Ready` is false or unknown.
     pub(crate) is_down: bool,
+    pub(crate) is_hollow: bool,
     pub(crate) wireguard_problem: Option<String>,
 }
 
@@ -141,6 +142,13 @@ pub(crate) struct NodeNetwork {
     pub(crate) wireguard: Member,
 }
 
+impl NodeNetwork {
+    /// Whether pod traffic between the two nodes passes WireGuard.
+    pub(crate) fn encrypts_with(&self, other: &Self) -> bool {
+        self.wireguard.must_encrypt_with(&other.wireguard)
+    }
+}
+
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct WireNode {
@@ -154,6 +162,14 @@ struct WireNode {
 struct WireNodeStatus {
     addresses: Vec<NodeAddress>,
     conditions: Vec<WireCondition>,
+    #[serde(rename = "nodeInfo")]
+    info: WireNodeInfo,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct WireNodeInfo {
+    container_runtime_version: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -188,6 +204,7 @@ impl From<WireNode> for NodeView {
                 wireguard,
             },
             is_down: conditions.any(|it| it.r#type == "Ready" && it.status != "True"),
+            is_hollow: (node.status.info.container_runtime_version).starts_with("hollow://"),
             wireguard_problem: annotations.get(PROBLEM_ANNOTATION).cloned(),
             zone: labels.and_then(|mut labels| labels.remove(ZONE_LABEL)),
             is_leaving: node.metadata.deletion_timestamp.is_some()

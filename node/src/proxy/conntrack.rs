@@ -57,6 +57,8 @@ pub(super) async fn track_liberally(tasks: &Tasks) -> io::Result<()> {
 #[derive(Clone, Default)]
 pub(super) struct Cleaner {
     pending: Arc<Mutex<Serving>>,
+    /// Endpoints that have become unreachable.
+    lost: Arc<Mutex<BTreeSet<IpAddr>>>,
     added: Arc<Notify>,
 }
 
@@ -74,10 +76,25 @@ impl Cleaner {
         }
     }
 
+    /// Forgets the unanswered connections to these endpoints, so that the next SYN of each gets
+    /// another endpoint.
+    pub(super) fn redirect_attempts(&self, lost: BTreeSet<IpAddr>) {
+        if !lost.is_empty() {
+            lock(&self.lost).extend(lost);
+            self.added.notify_one();
+        }
+    }
+
     async fn run(self, ctx: Context) {
         let mut backoff = network::backoff();
         loop {
             self.added.notified().await;
+            let lost = std::mem::take(&mut *lock(&self.lost));
+            if !lost.is_empty()
+                && let Err(error) = ctx.tasks.blocking(move || delete_attempts(&lost)).await
+            {
+                tracing::warn!(%error, "cannot redirect connection attempts to unreachable nodes");
+            }
             let serving = std::mem::take(&mut *lock(&self.pending));
             let Err(error) = pass(&ctx.tasks, serving.clone()).await else {
                 backoff.reset();
@@ -99,6 +116,13 @@ async fn pass(tasks: &Tasks, serving: Serving) -> io::Result<()> {
     let local = local.await?.into_iter().map(|(address, _)| address);
     let local = local.filter(|address| !address.is_loopback()).collect();
     tasks.blocking(move || delete_stale(&serving, &local)).await
+}
+
+fn delete_attempts(lost: &BTreeSet<IpAddr>) -> io::Result<usize> {
+    let families: BTreeSet<_> = lost.iter().copied().map(Family::of).collect();
+    conntrack::delete(families, |flow| {
+        !flow.has_reply && flow.destination != flow.endpoint && lost.contains(&flow.endpoint.ip())
+    })
 }
 
 fn delete_stale(serving: &Serving, node_addresses: &BTreeSet<IpAddr>) -> io::Result<()> {

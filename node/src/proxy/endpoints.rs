@@ -17,6 +17,8 @@ pub(super) struct Locality<'a> {
     pub(super) node_ips: &'a [IpAddr],
     /// Whether the agent answers on the addresses of `kube-dns`.
     pub(super) serves_dns: bool,
+    /// The addresses of endpoints on nodes that do not answer.
+    pub(super) unreachable: &'a BTreeSet<IpAddr>,
 }
 
 pub(super) type Candidates<'a> = BTreeMap<SocketAddr, &'a Endpoint>;
@@ -45,6 +47,20 @@ pub(super) fn candidates<'a>(
         }
     }
     by_port
+}
+
+/// Removes the unreachable endpoints of a port, unless no usable one would remain.
+pub(super) fn avoid_unreachable(candidates: &mut Candidates, locality: &Locality) {
+    let is_reachable = |one: &Endpoint| {
+        !locality.unreachable.contains(&one.address) || one.node.as_deref() == Some(locality.node)
+    };
+    let is_usable = |one: &Endpoint| one.is_ready || (one.is_serving && one.is_terminating);
+    if candidates
+        .values()
+        .any(|one| is_reachable(one) && is_usable(one))
+    {
+        candidates.retain(|_, one| is_reachable(one));
+    }
 }
 
 /// The endpoints of one port under either traffic policy.

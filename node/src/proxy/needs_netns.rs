@@ -1,5 +1,6 @@
 //! Traffic through the proxy's rules in the kernel.
 
+mod dead_nodes;
 mod tables;
 
 use std::collections::BTreeSet;

@@ -8,7 +8,7 @@ use client::Key;
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::{Service, ServicePort, ServiceSpec};
 
-use super::endpoints::{Candidates, Choice, Endpoints, Locality, candidates};
+use super::endpoints::{Candidates, Choice, Endpoints, Locality, avoid_unreachable, candidates};
 use crate::network::Family;
 use crate::network::views::{
     HEADLESS_LABEL, Protocol, SliceView, cluster_ips, parsed, port_number,
@@ -102,7 +102,10 @@ pub(super) fn translate(
         return translation;
     };
     let is_dns = locality.serves_dns && Key::of(service) == crate::dns::service_key();
-    let by_port = candidates(slices, excluded);
+    let mut by_port = candidates(slices, excluded);
+    for candidates in by_port.values_mut() {
+        avoid_unreachable(candidates, locality);
+    }
     let ports = spec.ports.as_deref().unwrap_or_default();
     let cluster_ips = cluster_ips(service);
     let mut budget = MAX_FRONTENDS;

@@ -21,6 +21,7 @@ use super::conntrack::{self, Cleaner};
 use super::endpoints::Locality;
 use super::health::Health;
 use super::layout::Ranges;
+use super::liveness::Liveness;
 use super::masters::{self, Masters};
 use super::overlap::Overlap;
 use super::ruleset::Ruleset;
@@ -43,6 +44,7 @@ struct Proxy {
     nodes: Informer<NodeView>,
     service_cidrs: Informer<ServiceCIDR>,
     masters: Masters,
+    liveness: Liveness,
     health: Health,
     cleaner: Cleaner,
     /// The zone and the node addresses that the Services were translated for.
@@ -69,6 +71,7 @@ enum Kernel {
 }
 
 pub(super) async fn run(ctx: Context) {
+    let liveness = Liveness::start(&ctx).await;
     let timing = super::timing::Timing::new(&ctx);
     let nodes = ctx.informers.of::<NodeView>();
     let mut proxy = Proxy {
@@ -86,6 +89,7 @@ pub(super) async fn run(ctx: Context) {
             ruleset: Ruleset::new(family),
             kernel: Kernel::Unknown,
         }),
+        liveness,
         nodes,
         ctx,
     };
@@ -132,6 +136,7 @@ pub(super) async fn run(ctx: Context) {
         tokio::select! {
             () = proxy.changes.changed() => {}
             () = reconfigured.notified() => {}
+            () = proxy.liveness.changed() => {}
             () = proxy.masters.changed() => drop(changed.insert(masters::service_key())),
             () = sleep_until(next_check) => {
             }
@@ -157,6 +162,8 @@ impl Proxy {
             let services = self.ctx.informers.of::<Service>().list();
             changed.extend(services.iter().map(|service| Key::of(&**service)));
         }
+        let (affected, lost) = self.liveness.refresh();
+        changed.extend(affected);
         for key in changed {
             self.update(&key);
             tokio::task::coop::consume_budget().await;
@@ -179,6 +186,7 @@ impl Proxy {
             }
             result = result.and(has_committed.map(drop));
         }
+        self.cleaner.redirect_attempts(lost);
         result
     }
 
@@ -191,6 +199,7 @@ impl Proxy {
                 zone: self.zone.as_deref(),
                 node_ips: &self.node_ips,
                 serves_dns: config.dns,
+                unreachable: &self.liveness.unreachable,
             };
             let mut excluded = BTreeSet::new();
             if *key == masters::service_key() {

@@ -19,13 +19,14 @@ use crate::network::nft::{Object, Tuple};
 use crate::network::testing::{endpoint, service, slice};
 use crate::network::views::Protocol;
 
-/// The translation on node `n1` in zone `z1`.
+/// The translation on node `n1` in zone `z1`, which does not reach 10.0.0.99.
 pub(super) fn translated(service: &Service, endpoints: &[Value]) -> Translation {
     let locality = Locality {
         node: "n1",
         zone: Some("z1"),
         node_ips: &[],
         serves_dns: true,
+        unreachable: &BTreeSet::from([Ipv4Addr::new(10, 0, 0, 99).into()]),
     };
     let slices = [slice("web", endpoints)];
     translate(service, &slices, &BTreeSet::new(), &locality)
@@ -62,6 +63,27 @@ fn selected(spec: Value, endpoints: &[Value]) -> Vec<u8> {
     let number = |it: &SocketAddr| it.ip().to_string()["10.0.0.".len()..].parse().unwrap();
     let backend = frontends.values().next().unwrap();
     backend.endpoints.iter().map(number).collect()
+}
+
+#[test]
+fn unreachable_endpoints_serve_only_if_no_other_can() {
+    let in_zone =
+        |n, node, zone| numbered(n, node, "hints", json!({ "forZones": [{ "name": zone }] }));
+    let unready = |serving: bool| {
+        let state = json!({ "ready": false, "serving": serving, "terminating": true });
+        numbered(1, "n3", "conditions", state)
+    };
+    for (policy, other, expected) in [
+        ("Cluster", in_zone(1, "n3", "z1"), vec![1]),
+        ("Cluster", in_zone(1, "n3", "z2"), vec![1]),
+        ("Cluster", unready(true), vec![1]),
+        ("Cluster", unready(false), vec![99]),
+        ("Local", in_zone(1, "n3", "z1"), vec![]),
+        ("Local", in_zone(1, "n1", "z1"), vec![1]),
+    ] {
+        let spec = json!({ "internalTrafficPolicy": policy });
+        assert_eq!(selected(spec, &[in_zone(99, "n2", "z1"), other]), expected);
+    }
 }
 
 #[test]

@@ -199,6 +199,9 @@ struct AgentFlags {
     /// Implement Services, as kube-proxy does [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
     service_proxy: Option<String>,
+    /// Keep Service traffic away from nodes that do not answer probes [default: true]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
+    dead_node_detection: Option<String>,
     /// Serve cluster DNS [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Network of a real node")]
     dns: Option<String>,

@@ -122,6 +122,9 @@ pub struct AgentConfig {
     /// Whether the agent implements Services.
     #[serde(with = "text")]
     pub service_proxy: bool,
+    /// Whether Services avoid the endpoints on nodes that do not answer probes.
+    #[serde(with = "text")]
+    pub dead_node_detection: bool,
     /// Whether the agent serves cluster DNS.
     #[serde(with = "text")]
     pub dns: bool,
@@ -187,6 +190,7 @@ impl Default for AgentConfig {
             tunnel: true,
             edit_host_firewall: true,
             service_proxy: true,
+            dead_node_detection: true,
             dns: true,
             cluster_dns: Vec::new(),
             cluster_domain: "cluster.local".into(),

@@ -36,6 +36,7 @@ const BYTEORDER_SIZE: u16 = 5;
 const CT_KEY: u16 = 2;
 const CT_SOURCE_REGISTER: u16 = 4;
 const CT_STATE: (u16, u32) = (CT_KEY, 0);
+const CT_DIRECTION: (u16, u32) = (CT_KEY, 1);
 const CT_STATUS: (u16, u32) = (CT_KEY, 2);
 const CT_MARK: (u16, u32) = (CT_KEY, 3);
 const DYNSET_NAME: u16 = 1;
@@ -213,6 +214,7 @@ fn load(field: Field, register: Register) -> Expressions {
             None,
         ),
         Field::Mark => meta(MetaKey::Mark),
+        Field::ConnectionDirection => untyped("ct", &[to, CT_DIRECTION], None),
         Field::ConnectionMark => untyped("ct", &[to, CT_MARK], None),
         Field::ConnectionState => untyped("ct", &[to, CT_STATE], None),
         Field::ConnectionStatus => untyped("ct", &[to, CT_STATUS], None),

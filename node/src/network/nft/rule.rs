@@ -34,6 +34,7 @@ pub(crate) enum Field {
     /// Zero unless the route to the source address leads over the input link.
     ReversePath,
     Mark,
+    ConnectionDirection,
     ConnectionMark,
     ConnectionState,
     ConnectionStatus,
@@ -93,8 +94,11 @@ impl Field {
     pub(crate) const LOCAL: u32 = RTN_LOCAL as u32;
     pub(crate) const MULTICAST: u32 = RTN_MULTICAST as u32;
     /// Bits of [`Self::ConnectionStatus`].
+    pub(crate) const SEEN_REPLY: u32 = 0x02;
     pub(crate) const SNAT: u32 = 0x10;
     pub(crate) const DNAT: u32 = 0x20;
+    /// A value of [`Self::ConnectionDirection`].
+    pub(crate) const REPLY: u32 = 1;
     /// A bit of [`Self::TcpFlags`].
     pub(crate) const SYN: u32 = 0x02;
     /// Bits of [`Self::ConnectionState`].
@@ -107,6 +111,7 @@ impl Field {
     pub(super) fn size_bytes(self) -> u32 {
         match self {
             Self::Family | Self::Protocol | Self::IcmpType | Self::TcpFlags => 1,
+            Self::ConnectionDirection => 1,
             Self::SourcePort | Self::DestinationPort => 2,
             Self::VxlanId => 3,
             Self::InputLinkName | Self::OutputLinkName => 16,

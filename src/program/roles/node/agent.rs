@@ -101,6 +101,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         tunnel: agent.tunnel,
         edit_host_firewall: agent.edit_host_firewall,
         service_proxy: agent.service_proxy,
+        dead_node_detection: agent.dead_node_detection,
         dns: agent.dns,
         cluster_dns: agent.cluster_dns,
         cluster_domain: agent.cluster_domain,
