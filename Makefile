@@ -130,7 +130,7 @@ else
 endif
 
 .PHONY: bench-node
-bench-node: setup-test ## the node agent, as root: memory, idle CPU, pod start with and without a volume, the tunnel, Services, NetworkPolicies
+bench-node: setup-test ## the node agent, as root: memory, idle CPU, pod start with and without a volume, the tunnel, Services, NetworkPolicies, a lost node
 	cargo build --release --locked --package trireme --package bench
 ifdef CAN_RUN_PODS
 	exec "$$CARGO_TARGET_DIR/release/node-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)

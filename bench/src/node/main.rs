@@ -2,7 +2,7 @@
 //! local cluster. `docs/performance.md` describes the method.
 //!
 //! - [`testbed`]: the cluster; [`machine`]: one of its nodes; [`stock`]: kubelet and kube-proxy.
-//! - [`idle`], [`pod_start`], [`volume_start`], [`tunnel`], [`services`], [`policies`]: the measurements; [`pods`]: their workload.
+//! - [`idle`], [`pod_start`], [`volume_start`], [`tunnel`], [`services`], [`policies`], [`node_loss`]: the measurements; [`pods`]: their workload.
 //! - [`report`]: the table with ratios.
 #![allow(
     clippy::disallowed_methods,
@@ -11,6 +11,7 @@
 
 mod idle;
 mod machine;
+mod node_loss;
 mod pod_start;
 mod pods;
 mod policies;
@@ -24,7 +25,7 @@ mod volume_start;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
 use bench::only;
 use clap::{Parser, value_parser};
 use tokio::signal::unix::{SignalKind, signal};
@@ -50,7 +51,10 @@ pub(crate) struct Options {
     /// A stock kube-proxy to compare with.
     #[arg(long, requires = "kubelet")]
     pub(crate) kube_proxy: Option<PathBuf>,
-    /// Only these measurements: idle, pod-start, volume-start, tunnel, services, policies.
+    /// A stock kube-controller-manager, for the peer of node-loss.
+    #[arg(long, requires = "kubelet")]
+    pub(crate) kube_controller_manager: Option<PathBuf>,
+    /// Only these measurements: idle, pod-start, volume-start, tunnel, services, policies, node-loss.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
     /// The number of masters.
@@ -65,7 +69,7 @@ pub(crate) struct Options {
     /// Seconds of the idle window.
     #[arg(long, default_value_t = 60, value_parser = value_parser!(u64).range(1..))]
     pub(crate) seconds: u64,
-    /// Bursts per node.
+    /// Bursts per node, and losses of a node.
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
     /// Timed pods with a CSI volume, per node.
@@ -105,7 +109,10 @@ const MEASUREMENTS: &[(&str, &str)] = &[
     ("tunnel", "a webhook call; the peer is a direct connection"),
     ("services", "an EndpointSlice change until it is in effect"),
     ("policies", "a NetworkPolicy change; throughput"),
+    (NODE_LOSS, "failing requests after the loss of a node"),
 ];
+/// It starts its own clusters.
+const NODE_LOSS: &str = "node-loss";
 
 fn main() -> ExitCode {
     let mut report = Report::default();
@@ -124,6 +131,14 @@ fn run(options: &Options, report: &mut Report) -> Result<()> {
     if let Some(unknown) = only::unknown(&options.only, MEASUREMENTS) {
         bail!("unknown measurement {unknown}; --help lists them");
     }
+    let programs = [
+        &options.kubelet,
+        &options.kube_proxy,
+        &options.kube_controller_manager,
+    ];
+    for program in programs.into_iter().flatten() {
+        ensure!(program.is_file(), "{} is not a file", program.display());
+    }
     testbed::isolate()?;
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -141,18 +156,27 @@ fn run(options: &Options, report: &mut Report) -> Result<()> {
 }
 
 async fn measure(options: &Options, report: &mut Report) -> Result<()> {
-    let mut testbed = Testbed::start(options).await?;
-    let result = measure_on(&mut testbed, options, report).await;
-    if result.is_err() {
-        testbed.print_logs();
+    if options.only != [NODE_LOSS] {
+        let mut testbed = Testbed::start(options).await?;
+        let result = measure_on(&mut testbed, options, report).await;
+        if result.is_err() {
+            testbed.print_logs();
+        }
+        result?;
     }
-    result
+    if only::wants(&options.only, NODE_LOSS) {
+        eprintln!("{NODE_LOSS}");
+        node_loss::measure(options, report)
+            .await
+            .context(NODE_LOSS)?;
+    }
+    Ok(())
 }
 
 async fn measure_on(testbed: &mut Testbed, options: &Options, report: &mut Report) -> Result<()> {
     pods::warm_up(testbed).await.context("warm-up")?;
     for (name, what) in MEASUREMENTS {
-        if !only::wants(&options.only, name) {
+        if *name == NODE_LOSS || !only::wants(&options.only, name) {
             continue;
         }
         eprintln!("{name}: {what}");

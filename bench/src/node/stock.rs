@@ -86,6 +86,28 @@ impl Stock {
     }
 }
 
+/// Starts a stock controller manager beside the masters, which must not run these controllers.
+pub(crate) fn controller_manager(
+    cluster: &Cluster,
+    program: &Path,
+    controllers: &str,
+) -> Result<Daemon> {
+    let log = File::create(cluster.dir().join("kube-controller-manager.log"))?;
+    let mut command = Command::new(program.canonicalize()?);
+    command
+        .arg("--kubeconfig")
+        .arg(cluster.dir().join("kubeconfig"));
+    command.args([
+        "--leader-elect=false",
+        "--secure-port=0",
+        "--controllers",
+        controllers,
+    ]);
+    Ok(Daemon(
+        command.stdout(log.try_clone()?).stderr(log).spawn()?,
+    ))
+}
+
 /// A command with the flags that both programs share.
 fn node_command(machine: &Machine, program: &Path) -> Command {
     let mut command = machine.command(program);
@@ -137,8 +159,8 @@ fn mask_kernel_tunables(machine: &Machine) -> Result<()> {
     Ok(())
 }
 
-/// A process on a node, killed when this is dropped.
-struct Daemon(Child);
+/// A process that is killed when this is dropped.
+pub(crate) struct Daemon(Child);
 
 impl Daemon {
     fn start(machine: &Machine, mut command: Command, log: &str) -> Result<Self> {

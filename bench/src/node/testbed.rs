@@ -5,7 +5,7 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Context, Result};
 use bench::http::{Connection, Request, insist};
 use bench::masters::{self, Cluster};
 use nix::sched::{CloneFlags, unshare};
@@ -14,7 +14,7 @@ use crate::Options;
 use crate::machine::{Machine, run};
 use crate::stock::Stock;
 
-const SERVICE_RANGE: &str = "10.96.0.0/16";
+pub(crate) const SERVICE_RANGE: &str = "10.96.0.0/16";
 /// The address of `kube-dns` in that range.
 pub(crate) const CLUSTER_DNS: &str = "10.96.0.10";
 
@@ -46,12 +46,6 @@ pub(crate) struct Testbed {
 impl Testbed {
     pub(crate) async fn start(options: &Options) -> Result<Self> {
         let programs = options.kubelet.as_ref().zip(options.kube_proxy.as_ref());
-        for program in [&options.kubelet, &options.kube_proxy]
-            .into_iter()
-            .flatten()
-        {
-            ensure!(program.is_file(), "{} is not a file", program.display());
-        }
         let cluster = Cluster::start(&masters::Options {
             masters: options.masters,
             nodes: if programs.is_some() { 2 } else { 1 },
@@ -114,7 +108,11 @@ impl Testbed {
 }
 
 /// Stops a node's agent and removes its rules. The CNI configuration and the routes stay.
-async fn remove_agent(cluster: &Cluster, machine: &Machine, api: &Connection) -> Result<()> {
+pub(crate) async fn remove_agent(
+    cluster: &Cluster,
+    machine: &Machine,
+    api: &Connection,
+) -> Result<()> {
     run(&mut cluster.command(&["dev", "stop", machine.name]))?;
     run(machine.command("nft").args(["flush", "ruleset"]))?;
     // A stock kubelet signs its own serving certificate, and opens no tunnel.
