@@ -252,6 +252,9 @@ pub(super) struct ControlPlaneFlags {
     /// Whether the scheduler runs [default: true]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Scheduler")]
     enable_scheduler: Option<String>,
+    /// A MachineProviderConfiguration, for fencing and node pools [default: none]
+    #[arg(long, value_name = "FILE", help_heading = "Fencing")]
+    machine_provider_config: Option<String>,
     /// Power off silent nodes through the machine provider, so that their pods and volumes move [default: false]
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Fencing")]
     fencing: Option<String>,
