@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::Span;
+use super::values::{Span, text};
 use super::{Problem, ServerConfig};
 
 /// Heartbeats are up to 12 s apart, and the probe of an overdue node takes 7 s.
@@ -18,12 +18,16 @@ pub struct MachinesConfig {
     /// A MachineProviderConfiguration. Default: no provider.
     pub machine_provider_config: Option<PathBuf>,
     /// Whether silent nodes are powered off. Default: false.
+    #[serde(with = "text")]
     pub fencing: bool,
     /// The time since a node's last heartbeat after which it is powered off. Default: 20 s.
+    #[serde(with = "text")]
     pub fencing_delay: Span,
     /// The limit of open and recently ended fences. Default: 3.
+    #[serde(with = "text")]
     pub fencing_budget: usize,
     /// Fencing pauses if more nodes are silent at once. Default: 1.
+    #[serde(with = "text")]
     pub fencing_max_silent: usize,
 }
 
@@ -48,8 +52,7 @@ pub(super) fn problems(config: &ServerConfig) -> Vec<Problem> {
         });
     }
     let machines = &config.machines;
-    // A trial inherits the original's settings without its provider.
-    if machines.fencing && machines.machine_provider_config.is_none() && !config.trial {
+    if machines.fencing && machines.machine_provider_config.is_none() {
         problems.push(Problem {
             key: "fencing",
             message: "needs machine-provider-config".into(),

@@ -32,10 +32,8 @@ pub(super) fn load(config: &ServerConfig, seams: &Seams) -> Result<Option<machin
     if config.machines.fencing
         && !(supports(Operation::PowerOff) && supports(Operation::PowerState))
     {
-        Err(wrong(
-            "fencing",
-            "needs a machine provider with powerOff and powerState".to_string(),
-        ))?;
+        let message = "needs a machine provider with powerOff and powerState";
+        return Err(wrong("fencing", message.into()).into());
     }
     Ok(Some(loaded))
 }
