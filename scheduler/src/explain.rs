@@ -233,7 +233,7 @@ pub async fn live(
     let mut cache = Cache::default();
     let surroundings = Surroundings {
         now,
-        ..fill(client, &mut cache, pod.uid()).await?
+        ..fill(client, &mut cache, pod.uid()).await?.0
     };
     let bound_to = pod
         .is_assigned()
@@ -246,17 +246,17 @@ pub async fn live(
 }
 
 /// Everything a cycle looks at, as the API holds it, but for the pod itself. Kinds that a server does not
-/// have are empty.
-async fn fill(
+/// have are empty. Also returns the pods that have neither a node nor a nomination.
+pub(crate) async fn fill(
     client: &Client,
     cache: &mut Cache,
     subject: &str,
-) -> Result<Surroundings, kube::Error> {
+) -> Result<(Surroundings, Vec<Arc<Pod>>), kube::Error> {
     macro_rules! list {
         ($view:ty, $fields:expr) => {{
             let all: Api<$view> = Api::all(client.clone());
-            match client::lenient::list(&all, &ListParams::default().fields($fields)).await {
-                Ok(list) => list.items,
+            match list_in_pages(&all, ListParams::default().fields($fields)).await {
+                Ok(items) => items,
                 Err(error) if errors::status(&error).is_some_and(|status| status.code == 404) => {
                     Vec::new()
                 }
@@ -323,6 +323,7 @@ async fn fill(
     for budget in list!(PodDisruptionBudget) {
         surroundings.budgets.push(Arc::new(budget));
     }
+    let mut pending = Vec::new();
     let pods = list!(Pod, "status.phase!=Succeeded,status.phase!=Failed");
     for pod in pods.into_iter().filter(|pod| pod.uid() != subject) {
         let pod = Arc::new(pod);
@@ -330,9 +331,31 @@ async fn fill(
             cache.set_pod(&pod);
         } else if pod.occupies_node() {
             surroundings.nominated.push(pod);
+        } else {
+            pending.push(pod);
         }
     }
-    Ok(surroundings)
+    Ok((surroundings, pending))
+}
+
+/// Lists views without holding the JSON of all objects at once.
+///
+/// # Errors
+/// If a request fails, or an object is unreadable.
+pub async fn list_in_pages<K>(api: &Api<K>, params: ListParams) -> Result<Vec<K>, kube::Error>
+where
+    K: kube::Resource + Clone + serde::de::DeserializeOwned,
+{
+    const PAGE_SIZE: u32 = 2000;
+    let (mut params, mut items) = (params.limit(PAGE_SIZE), Vec::new());
+    loop {
+        let page = client::lenient::list(api, &params).await?;
+        items.extend(page.items);
+        params.continue_token = page.metadata.continue_.filter(|token| !token.is_empty());
+        if params.continue_token.is_none() {
+            return Ok(items);
+        }
+    }
 }
 
 impl fmt::Display for Explanation {

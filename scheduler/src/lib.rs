@@ -10,6 +10,7 @@
 //! - [`queue`]: which pod is next; [`config`]: KubeSchedulerConfiguration
 //! - [`run`]: the loop; `inbox`: what changed; `binding`: what is written; [`metrics`]
 //! - [`extenders`]: services that have a say in where pods go
+//! - [`simulation`]: what-if placement for node pools
 //! - [`explain`]: why a pod is pending, node by node; `testing`: clusters in a few lines
 //!
 //! It leaves reaching the API server, informers and leadership to `client`, and everything that
@@ -33,6 +34,7 @@ pub mod queue;
 pub mod run;
 mod scores;
 mod selector;
+pub mod simulation;
 pub mod snapshot;
 #[cfg(test)]
 mod testing;

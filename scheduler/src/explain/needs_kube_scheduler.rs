@@ -177,7 +177,7 @@ impl Peers {
         let mut cache = Cache::default();
         let surroundings = Surroundings {
             now: Timestamp::now(),
-            ..fill(&self.client, &mut cache, pod.uid()).await.unwrap()
+            ..fill(&self.client, &mut cache, pod.uid()).await.unwrap().0
         };
         let profile = Profile::default();
         let explained = explain(&mut cache, &pod, &profile, &surroundings);
