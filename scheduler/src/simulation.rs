@@ -26,7 +26,11 @@ impl Simulation {
     pub async fn load(client: &kube::Client, config: Config) -> Result<Self, kube::Error> {
         let mut cache = Cache::default();
         let (surroundings, pending) = fill(client, &mut cache, "").await?;
-        let mut simulation = Self { config, cache, pending };
+        let mut simulation = Self {
+            config,
+            cache,
+            pending,
+        };
         for pod in surroundings.nominated {
             simulation.bind(&pod, &pod.nominated_node);
         }
@@ -46,7 +50,10 @@ impl Simulation {
 
     /// The number of pods on a node.
     pub fn pod_count(&self, node: &str) -> usize {
-        self.cache.snapshot().node_named(node).map_or(0, |info| info.pods.len())
+        self.cache
+            .snapshot()
+            .node_named(node)
+            .map_or(0, |info| info.pods.len())
     }
 
     /// Adds or replaces a node.
@@ -82,7 +89,11 @@ impl Simulation {
             let fits = |node: &&NodeInfo| state.filter(node, &WhatIf::default()).is_ok();
             let found = match only_on {
                 Some(name) => snapshot.node_named(name).filter(fits),
-                None => snapshot.order().iter().map(|id| snapshot.node(*id)).find(fits),
+                None => snapshot
+                    .order()
+                    .iter()
+                    .map(|id| snapshot.node(*id))
+                    .find(fits),
             };
             found?.node.name().to_string()
         };
@@ -92,5 +103,8 @@ impl Simulation {
 }
 
 fn with_node(pod: &Pod, node: &str) -> Arc<Pod> {
-    Arc::new(Pod { node_name: node.to_string(), ..pod.clone() })
+    Arc::new(Pod {
+        node_name: node.to_string(),
+        ..pod.clone()
+    })
 }

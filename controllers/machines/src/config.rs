@@ -23,6 +23,8 @@ pub struct Config {
     pub timeouts: Timeouts,
     /// Without it, the fencing controller does not run.
     pub fencing: Option<crate::fencing::Config>,
+    /// Without it, the node pool controller does not run.
+    pub pools: Option<crate::pools::Config>,
     /// The API URL at which new machines join, if the provider's configuration names one.
     pub join_url: Option<String>,
 }
@@ -36,6 +38,7 @@ impl Config {
             probe_interval: None,
             timeouts: Timeouts::default(),
             fencing: None,
+            pools: None,
             join_url: None,
         }
     }

@@ -3,6 +3,7 @@
 //! - [`provider`]: the trait and its implementations
 //! - `handle`: [`Machines`], through which controllers call the provider
 //! - [`fencing`]: powers off silent nodes, so that their pods and volumes can move
+//! - [`pools`]: creates, replaces and removes the machines of NodePools
 //! - [`status`]: the problems that `trireme status` shows; `monitor`: the probe that finds them early
 //!
 //! The controllers run in a master's controller manager, with its informers and its term, and only if there is a
@@ -12,6 +13,7 @@ mod config;
 pub mod fencing;
 mod handle;
 mod monitor;
+pub mod pools;
 pub mod provider;
 pub mod status;
 #[cfg(test)]
@@ -40,5 +42,6 @@ fn enabled(config: &Config) -> Vec<Row> {
         IDENTITY,
     )];
     rows.extend(config.fencing.is_some().then_some(fencing::ROW));
+    rows.extend(pools::is_enabled(config).then_some(pools::ROW));
     rows
 }

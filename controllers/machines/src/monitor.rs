@@ -11,9 +11,8 @@ use controllers::{Again, Context, Controller};
 use seams::lock;
 
 use crate::Machines;
+use crate::pools::POOL_LABEL;
 use crate::provider::{Error, Operation};
-
-const POOL_LABEL: &str = "trireme.io/node-pool";
 
 pub(crate) struct Monitor {
     machines: Machines,

@@ -9,6 +9,7 @@ mod extenders;
 mod fencing;
 mod locality;
 mod machine_provider;
+mod node_pools;
 pub(super) mod pools;
 pub(crate) mod settings;
 mod term;

@@ -60,6 +60,8 @@ pub(super) fn config(
         return Ok(None);
     };
     machines.fencing = Some(super::fencing::config(&config.machines, member));
+    let join_url = machines.join_url.clone();
+    machines.pools = Some(super::node_pools::config(config, join_url, member, seams)?);
     machines.current_epoch = Some(epoch_reader(member.clone()));
     Ok(Some(machines))
 }

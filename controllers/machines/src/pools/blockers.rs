@@ -1,0 +1,268 @@
+//! What keeps a machine from being removed. The annotations are those of cluster-autoscaler.
+
+use std::sync::Arc;
+
+use client::View;
+use controllers::node::Node;
+use controllers::volumes::{Claim, Present, SELECTED_NODE};
+use k8s_openapi::api::core::v1::{self as core, NodeSelectorRequirement, NodeSelectorTerm};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
+use serde::Deserialize;
+
+use super::record::Removal;
+use super::template::HOSTNAME_LABEL;
+
+/// On a pool, with the store's cluster ID: its records from before a restore may be acted on.
+pub(super) const CONFIRM_RESTORE: &str = "trireme.io/confirm-restore";
+const SAFE_TO_EVICT: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict";
+const SAFE_VOLUMES: &str = "cluster-autoscaler.kubernetes.io/safe-to-evict-local-volumes";
+const SCALE_DOWN_DISABLED: &str = "cluster-autoscaler.kubernetes.io/scale-down-disabled";
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub(super) enum Blocker {
+    #[error("it holds the local volume {0}")]
+    LocalVolume(String),
+    #[error("a volume is being provisioned on it for the claim {0}")]
+    Provisioning(String),
+    #[error("its Node has the annotation {SCALE_DOWN_DISABLED}")]
+    Disabled,
+    #[error("it is a master")]
+    Master,
+    #[error("its record was restored from a backup")]
+    Restored,
+    #[error("a former leader's call to create it may still be in flight")]
+    CreateInFlight,
+    #[error("pod {0} has no controller")]
+    BarePod(String),
+    #[error("pod {0} is annotated as not safe to evict")]
+    NotSafeToEvict(String),
+    #[error("pod {0} has an emptyDir or hostPath volume")]
+    LocalStorage(String),
+    #[error("cannot evict pod {pod}: {message}")]
+    Eviction { pod: String, message: String },
+}
+
+/// A PersistentVolume.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct Volume {
+    metadata: ObjectMeta,
+    spec: VolumeSpec,
+}
+
+client::view!(Volume, core::PersistentVolume);
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct VolumeSpec {
+    local: Option<Present>,
+    host_path: Option<Present>,
+    node_affinity: Option<core::VolumeNodeAffinity>,
+    claim_ref: Option<core::ObjectReference>,
+}
+
+/// The cluster's volumes and claims, and its nodes for comparing labels.
+#[derive(Default)]
+pub(super) struct Storage {
+    pub claims: Vec<Claim>,
+    pub volumes: Vec<Volume>,
+    pub nodes: Vec<Arc<Node>>,
+}
+
+/// The checks that hold for dead nodes too.
+pub(super) fn check_node(
+    node: &Node,
+    pods: &[core::Pod],
+    storage: &Storage,
+) -> Result<(), Blocker> {
+    let is_provisioning = |claim: &&Claim| {
+        claim.spec.volume_name.is_empty() && claim.annotation(SELECTED_NODE) == Some(node.name())
+    };
+    let is_local = |volume: &&Volume| volume.is_on(node, pods, &storage.nodes);
+    if let Some(volume) = storage.volumes.iter().find(is_local) {
+        Err(Blocker::LocalVolume(volume.name().to_string()))
+    } else if let Some(claim) = storage.claims.iter().find(is_provisioning) {
+        Err(Blocker::Provisioning(claim.key()))
+    } else if node.annotation(SCALE_DOWN_DISABLED) == Some("true") {
+        Err(Blocker::Disabled)
+    } else if node.has_label("node-role.kubernetes.io/control-plane") {
+        Err(Blocker::Master)
+    } else {
+        Ok(())
+    }
+}
+
+impl Volume {
+    /// In any phase: a released volume still has its data.
+    fn is_on(&self, node: &Node, pods: &[core::Pod], nodes: &[Arc<Node>]) -> bool {
+        let is_path = self.spec.local.is_some() || self.spec.host_path.is_some();
+        let affinity = self.spec.node_affinity.as_ref();
+        let Some(selector) = affinity.and_then(|affinity| affinity.required.as_ref()) else {
+            return is_path && pods.iter().any(|pod| self.is_used_by(pod));
+        };
+        selector.node_selector_terms.iter().any(|term| {
+            requirements(term).any(|one| identifies(one, node, nodes))
+                || (is_path && requirements(term).all(|one| may_match(one, node)))
+        })
+    }
+
+    fn is_used_by(&self, pod: &core::Pod) -> bool {
+        let mut claims = volumes(pod).filter_map(|volume| volume.persistent_volume_claim.as_ref());
+        self.spec.claim_ref.as_ref().is_some_and(|bound| {
+            bound.namespace == pod.metadata.namespace
+                && claims.any(|claim| bound.name.as_ref() == Some(&claim.claim_name))
+        })
+    }
+}
+
+fn requirements(term: &NodeSelectorTerm) -> impl Iterator<Item = &NodeSelectorRequirement> {
+    term.match_expressions
+        .iter()
+        .chain(&term.match_fields)
+        .flatten()
+}
+
+fn lists(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
+    requirement
+        .values
+        .iter()
+        .flatten()
+        .any(|one| Some(one.as_str()) == value)
+}
+
+/// Whether a requirement singles out the node: by its name, or by a label of its own, as local CSI drivers set.
+fn identifies(requirement: &NodeSelectorRequirement, node: &Node, nodes: &[Arc<Node>]) -> bool {
+    let key = requirement.key.as_str();
+    let is_shared = || {
+        let is_like =
+            |other: &Arc<Node>| other.name() != node.name() && other.label(key) == node.label(key);
+        key != HOSTNAME_LABEL
+            && (key.ends_with("zone") || key.ends_with("region") || nodes.iter().any(is_like))
+    };
+    requirement.operator == "In"
+        && (lists(requirement, Some(node.name()))
+            || (lists(requirement, node.label(key)) && !is_shared()))
+}
+
+fn may_match(requirement: &NodeSelectorRequirement, node: &Node) -> bool {
+    let labels = node.metadata.labels.as_ref();
+    let value = labels
+        .and_then(|labels| labels.get(&requirement.key))
+        .map(String::as_str);
+    match requirement.operator.as_str() {
+        "In" => lists(requirement, value),
+        "NotIn" => !lists(requirement, value),
+        "DoesNotExist" => value.is_none(),
+        _ => value.is_some(),
+    }
+}
+
+fn volumes(pod: &core::Pod) -> impl Iterator<Item = &core::Volume> {
+    pod.spec
+        .iter()
+        .flat_map(|spec| spec.volumes.iter().flatten())
+}
+
+/// DaemonSet and static pods end with their node.
+pub(super) fn belongs_to_node(pod: &impl View) -> bool {
+    pod.controller()
+        .is_some_and(|owner| matches!(owner.kind.as_str(), "DaemonSet" | "Node"))
+}
+
+/// Whether a drain waits for the pod.
+pub(super) fn must_leave(pod: &core::Pod) -> bool {
+    let phase = pod
+        .status
+        .as_ref()
+        .and_then(|status| status.phase.as_deref());
+    !belongs_to_node(pod) && !matches!(phase, Some("Succeeded" | "Failed"))
+}
+
+/// Scratch space only blocks a removal that nobody asked for.
+pub(super) fn check_pod(pod: &core::Pod, reason: Removal) -> Result<(), Blocker> {
+    let name = client::Key::of(pod).to_string();
+    let safe = pod.annotation(SAFE_VOLUMES).unwrap_or_default();
+    let is_on_disk = |volume: &core::Volume| {
+        let is_scratch = volume
+            .empty_dir
+            .as_ref()
+            .is_some_and(|dir| dir.medium.as_deref() != Some("Memory"));
+        (is_scratch || volume.host_path.is_some())
+            && !safe.split(',').any(|one| one.trim() == volume.name)
+    };
+    match pod.annotation(SAFE_TO_EVICT) {
+        Some("true") => Ok(()),
+        Some("false") => Err(Blocker::NotSafeToEvict(name)),
+        _ if pod.controller().is_none() => Err(Blocker::BarePod(name)),
+        _ if reason == Removal::Idle && volumes(pod).any(is_on_disk) => {
+            Err(Blocker::LocalStorage(name))
+        }
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{from_value, json};
+
+    use super::*;
+
+    #[test]
+    fn local_volumes_are_told_from_network_volumes() {
+        let node = |name: &str| -> Arc<Node> {
+            let own = format!("of-{name}");
+            let labels = json!({HOSTNAME_LABEL: own, "lvm/id": own, "disk/zone": own, "rack": "1"});
+            Arc::new(from_value(json!({"metadata": {"name": name, "labels": labels}})).unwrap())
+        };
+        for (source, key, value, is_local) in [
+            ("local", HOSTNAME_LABEL, "of-a", true),
+            ("local", HOSTNAME_LABEL, "of-b", false),
+            ("local", "rack", "1", true),
+            ("csi", "rack", "1", false),
+            ("csi", "lvm/id", "of-a", true),
+            ("csi", "label/removed", "a", true),
+            ("csi", "disk/zone", "of-a", false),
+        ] {
+            let terms =
+                json!([{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]);
+            let spec =
+                json!({source: {}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}});
+            let storage = Storage {
+                volumes: vec![from_value(json!({"metadata": {}, "spec": spec})).unwrap()],
+                nodes: vec![node("a"), node("b")],
+                ..Storage::default()
+            };
+            assert_eq!(
+                check_node(&node("a"), &[], &storage).is_err(),
+                is_local,
+                "{source} {key}={value}"
+            );
+        }
+    }
+
+    #[test]
+    fn pods_follow_the_conventions_of_cluster_autoscaler() {
+        for (is_owned, annotations, reason, may_evict) in [
+            (true, json!({}), Removal::Surplus, true),
+            (true, json!({}), Removal::Idle, false),
+            (true, json!({SAFE_VOLUMES: "x,tmp"}), Removal::Idle, true),
+            (
+                true,
+                json!({SAFE_TO_EVICT: "false"}),
+                Removal::Surplus,
+                false,
+            ),
+            (false, json!({}), Removal::Surplus, false),
+            (false, json!({SAFE_TO_EVICT: "true"}), Removal::Idle, true),
+        ] {
+            let pod = json!({
+                "metadata": {"annotations": annotations, "ownerReferences": [{"kind": "Job", "controller": is_owned}]},
+                "spec": {"volumes": [{"name": "tmp", "emptyDir": {}}]},
+            });
+            assert_eq!(
+                check_pod(&from_value(pod.clone()).unwrap(), reason).is_ok(),
+                may_evict,
+                "{pod}"
+            );
+        }
+    }
+}

@@ -1,0 +1,288 @@
+//! The controller over a real API server.
+
+mod harness;
+
+use std::time::Duration;
+
+use apiserver::testing::until;
+use controllers::taint::NO_SCHEDULE;
+use serde_json::json;
+
+use self::harness::{Harness, PODS, POOLS};
+use super::template::STARTUP_TAINT;
+use crate::provider::Operation::{Create, Delete, List};
+use crate::provider::Power;
+use crate::provider::memory::Fault;
+
+const WEB: &str = "/apis/trireme.io/v1/nodepools/web";
+const LONG: Duration = Duration::from_secs(300);
+const SHORT: Duration = Duration::from_millis(200);
+
+#[tokio::test]
+async fn a_pool_is_validated_created_changed_and_deleted() {
+    let test = Harness::start().await;
+    let role = "node-role.kubernetes.io/web";
+    let taints = json!([{"key": "k", "value": "v", "effect": "NoSchedule"}]);
+    let names = test
+        .ready_pool(json!({"size": 2, "zone": "z", "labels": {role: ""}, "taints": taints}))
+        .await;
+    for spec in [
+        json!({}),
+        json!({"size": 1001}),
+        json!({"size": 2, "maxSize": 1}),
+        json!({"size": 1, "zone": "--flag"}),
+        json!({"size": 1, "replaceAfter": "soon"}),
+        json!({"size": 1, "labels": {"a b": "c"}}),
+        json!({"size": 1, "labels": {"kubernetes.io/hostname": "c"}}),
+        json!({"size": 1, "taints": [{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]}),
+    ] {
+        assert_eq!(test.post_pool("other", &spec).await, 422, "{spec}");
+    }
+    let created = test.provider.state().created.clone();
+    assert_eq!(
+        created[0].taints,
+        ["k=v:NoSchedule", "trireme.io/uninitialized:NoSchedule"]
+    );
+    assert_eq!(
+        json!(created[0].labels),
+        json!({"trireme.io/node-pool": "web", "topology.kubernetes.io/zone": "z"})
+    );
+    assert_ne!(created[0].join.token, created[1].join.token);
+    let token = format!(
+        "/api/v1/namespaces/kube-system/secrets/bootstrap-token-{}",
+        &created[0].join.token[..6]
+    );
+    assert!(!test.exists(&token).await);
+    let node = test.node(&names[0]).await;
+    assert!(
+        node.has_label(role)
+            && node.has_taint("k", NO_SCHEDULE)
+            && !node.has_taint(STARTUP_TAINT, NO_SCHEDULE)
+    );
+
+    test.patch(
+        POOLS,
+        "web",
+        json!({"spec": {"labels": {role: null, "a": "b"}, "taints": []}}),
+    )
+    .await;
+    until("new labels", || async {
+        test.node(&names[0]).await.has_label("a")
+    })
+    .await;
+    let node = test.node(&names[0]).await;
+    assert!(!node.has_label(role) && !node.has_taint("k", NO_SCHEDULE));
+
+    let stray = "web-bcdfghjk";
+    test.provider
+        .state()
+        .machines
+        .insert(stray.into(), Power::On);
+    test.create(
+        "/api/v1/nodes",
+        json!({"metadata": {"name": stray, "labels": {"trireme.io/node-pool": "web"}}}),
+    )
+    .await;
+    test.delete(WEB).await;
+    test.until_gone(WEB).await;
+    assert_eq!(test.until_machines(1).await, [stray]);
+    assert!(!test.exists(&format!("/api/v1/nodes/{}", names[0])).await);
+}
+
+#[tokio::test]
+async fn lost_and_late_calls_leak_nothing() {
+    let mut test = Harness::start().await;
+    test.inject(&[(Create, Fault::LoseResponse)]);
+    test.create_pool(json!({"size": 1})).await;
+    test.until_status("injected failure").await;
+    let name = test.until_machines(1).await.remove(0);
+    // The test's leaders all have the epoch 0.
+    let mut record = test.records.get(&name).await.unwrap().unwrap();
+    record.create_epoch = Some(-1);
+    test.records.write(&mut record).await.unwrap();
+    test.elect(1, LONG).await;
+    test.inject(&[]);
+    test.join(&name).await;
+    test.until_status("1 of 1").await;
+    test.scale(0).await;
+    test.until_status("may still be in flight").await;
+    assert!(test.deletions().is_empty());
+
+    test.inject(&[(Delete, Fault::Fail)]);
+    test.elect(1, SHORT).await;
+    test.until_status("injected failure").await;
+    test.elect(1, LONG).await;
+    test.inject(&[]);
+    test.until_status("0 of 0").await;
+    test.provider
+        .state()
+        .machines
+        .insert(name.clone(), Power::On);
+    test.until_machines(0).await;
+    test.elect(1, SHORT).await;
+    until("no record", || async {
+        test.records.list().await.unwrap().is_empty()
+    })
+    .await;
+    assert_eq!(test.provider.state().created.len(), 1);
+}
+
+#[tokio::test]
+async fn a_faulty_provider_deletes_nothing() {
+    let mut test = Harness::start().await;
+    let name = test.ready_pool(json!({"size": 1})).await.remove(0);
+    for (fault, message) in [
+        (Fault::Fail, "injected failure"),
+        (Fault::Ignore, "lists no machines"),
+    ] {
+        test.inject(&[(List, fault)]);
+        test.scale(0).await;
+        test.until_status(message).await;
+        assert!(test.deletions().is_empty() && !test.node(&name).await.spec.unschedulable);
+    }
+    for (fault, message) in [(Fault::Hang, "no response"), (Fault::Ignore, "still lists")] {
+        test.elect(1, SHORT).await;
+        test.inject(&[(Delete, fault)]);
+        test.until_status(message).await;
+        assert!(test.node(&name).await.spec.unschedulable);
+    }
+}
+
+#[tokio::test]
+async fn a_drain_respects_budgets_and_a_volume_that_appears_during_it() {
+    let test = Harness::start().await;
+    let name = test.ready_pool(json!({"size": 1})).await.remove(0);
+    test.pod(
+        "p",
+        &name,
+        json!({"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}),
+    )
+    .await;
+    let budgets = "/apis/policy/v1/namespaces/apps/poddisruptionbudgets";
+    test.create(
+        budgets,
+        json!({"metadata": {"name": "b"}, "spec": {"minAvailable": 1, "selector": {}}}),
+    )
+    .await;
+    test.delete(WEB).await;
+    test.until_status("cannot evict pod apps/p").await;
+    assert!(!test.node(&name).await.spec.unschedulable);
+
+    test.delete(&format!("{budgets}/b")).await;
+    test.until_evicted("p").await;
+    assert!(test.node(&name).await.spec.unschedulable);
+    test.local_volume(&name).await;
+    test.delete(&format!("{PODS}/p?gracePeriodSeconds=0")).await;
+    test.until_status("holds the local volume data").await;
+    until("an uncordon", || async {
+        !test.node(&name).await.spec.unschedulable
+    })
+    .await;
+    assert!(test.deletions().is_empty());
+}
+
+#[tokio::test]
+async fn dead_machines_are_replaced_unless_many_are_silent_or_hold_data() {
+    let test = Harness::start().await;
+    test.remove_validation().await;
+    until("a malformed pool", || async {
+        test.post_pool("bad", &json!({"size": "x"})).await == 201
+    })
+    .await;
+    let names = test
+        .ready_pool(
+            json!({"size": 3, "replaceAfter": "1h", "joinTimeout": "1h", "idleAfter": "1h"}),
+        )
+        .await;
+    test.local_volume(&names[0]).await;
+    test.pod("p", &names[1], json!({"phase": "Running"})).await;
+    test.set_ready(&names[0], "Unknown").await;
+    test.set_ready(&names[1], "Unknown").await;
+    test.until_status("ReplacementPaused").await;
+    test.patch(POOLS, "web", json!({"spec": {"replaceAfter": "1ns"}}))
+        .await;
+    test.until_status(r#""observedGeneration":2"#).await;
+    assert!(
+        test.records
+            .get(&names[1])
+            .await
+            .unwrap()
+            .unwrap()
+            .is_active()
+    );
+
+    let fenced = json!([{"key": "node.kubernetes.io/out-of-service", "effect": "NoExecute"}]);
+    test.patch(
+        "/api/v1/nodes",
+        &names[0],
+        json!({"spec": {"taints": fenced}}),
+    )
+    .await;
+    test.until_status("holds the local volume data").await;
+    until("a replacement", || async {
+        test.provider.state().created.len() == 4
+    })
+    .await;
+    assert!(!test.exists(&format!("/api/v1/nodes/{}", names[1])).await);
+
+    test.patch(POOLS, "web", json!({"spec": {"joinTimeout": "100ms"}}))
+        .await;
+    test.until_status("did not join").await;
+    until("another attempt", || async {
+        test.provider.state().created.len() > 4
+    })
+    .await;
+    assert!(!test.deletions().contains(&names[0]) && !test.deletions().contains(&names[2]));
+}
+
+#[tokio::test]
+async fn machines_outlast_the_definition_orphaning_and_a_restore() {
+    let mut test = Harness::start().await;
+    test.ready_pool(json!({"size": 1})).await;
+    test.delete("/apis/apiextensions.k8s.io/v1/customresourcedefinitions/nodepools.trireme.io")
+        .await;
+    test.create_pool(json!({"size": 1})).await;
+    test.until_status("1 of 1").await;
+
+    test.delete(&format!("{WEB}?propagationPolicy=Orphan"))
+        .await;
+    let pools = kube::Api::<super::NodePool>::all(test.cluster.admin.clone());
+    until("a release", || async {
+        !pools
+            .get("web")
+            .await
+            .unwrap()
+            .has_finalizer(super::finalizer::FINALIZER)
+    })
+    .await;
+    test.patch(POOLS, "web", json!({"metadata": {"finalizers": null}}))
+        .await;
+
+    test.elect(2, LONG).await;
+    test.create_pool(json!({"size": 0})).await;
+    test.until_status("restored from a backup").await;
+    assert!(test.deletions().is_empty());
+    let confirmation = json!({"trireme.io/confirm-restore": "0000000000000002"});
+    test.patch(
+        POOLS,
+        "web",
+        json!({"metadata": {"annotations": confirmation}}),
+    )
+    .await;
+    test.until_machines(0).await;
+    assert_eq!(test.provider.state().created.len(), 1);
+}
+
+#[tokio::test]
+async fn a_pool_grows_from_zero_and_shrinks_back() {
+    let test = Harness::start().await;
+    test.remove_validation().await;
+    let unschedulable = json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
+    test.pod("p", "", unschedulable).await;
+    test.create_pool(json!({"size": 0, "maxSize": 5, "replaceAfter": "1h", "joinTimeout": "1h", "idleAfter": "200ms"})).await;
+    let name = test.until_machines(1).await.remove(0);
+    test.delete(&format!("{PODS}/p")).await;
+    test.join(&name).await;
+    test.until_machines(0).await;
+    assert_eq!(test.provider.state().created.len(), 1);
+}
