@@ -257,7 +257,7 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
         masters.iter().any(masters::answers) && backups.as_ref().is_some_and(Vec::is_empty);
     let is_trial = OptionFuture::from(cluster.filter(|_| may_be_trial).map(trial::ask)).await;
     Ok(Report {
-        machines: machines,
+        machines,
         manifests: manifests.unwrap_or_default(),
         settings: settings.unwrap_or_default(),
         rollout: rollout.flatten(),
