@@ -43,7 +43,7 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
                 status.contains(warning.unwrap_or(r#""machineWarnings":[]"#))
             });
         }
-        let metrics = m1.sh("kubectl get --raw /metrics");
+        let metrics = m1.kubectl().must(&["get", "--raw", "/metrics"]);
         assert!(metrics.contains(r#"trireme_machine_provider_healthy{provider="rack"} 0"#));
 
         until("the program hangs", is_hanging);
