@@ -12,11 +12,13 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::error::failed;
 use crate::host::{self, OWN_PROGRAM, systemctl};
 use crate::installation::{Installation, Unit};
-use crate::journal::{Journal, Step, boot_id};
+use crate::journal::{Journal, Step};
 use crate::workspace::ROOT;
 use crate::{Error, Order, Result, Service, State, Workspace};
 
 const UNIT: &str = "trireme-upgrade.service";
+/// Exists if the order was taken since the last boot. In a container, the sandbox sees another boot ID than the installer.
+const BOOT_MARKER: &str = "/run/trireme-upgrade.ordered";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// One process must be ready at both ends of this time. It exposes early crashes, and lets clients return.
@@ -41,7 +43,7 @@ pub async fn install<P: Probe>() -> Result<()> {
     };
     loop {
         journal.step = match journal.step.clone() {
-            Step::Try if is_outdated(&journal).await? => return Journal::remove().await,
+            Step::Try if is_outdated(&journal).await => return Journal::remove().await,
             Step::Try => match try_program::<P>(&mut journal).await {
                 Ok(()) => Step::Complete,
                 Err(error) => Step::RollBack(error_chain(&error)),
@@ -79,10 +81,8 @@ pub(crate) async fn begin(order: &Order, installation: Installation) -> Result<(
         "/etc/systemd/system/multi-user.target.wants",
     ];
     host::run(tokio::process::Command::new("sync").args(links)).await?;
-    Journal::new(order.clone(), installation)
-        .await?
-        .write()
-        .await?;
+    host::write(Path::new(BOOT_MARKER), b"").await?;
+    Journal::new(order.clone(), installation).write().await?;
     ensure_running().await;
     Ok(())
 }
@@ -113,13 +113,9 @@ fn unit_file(installation: &Installation) -> PathBuf {
 }
 
 /// Whether the machine rebooted before anything changed. It may have lost its turn since, so it needs a new order.
-async fn is_outdated(journal: &Journal) -> Result<bool> {
-    Ok(journal.boot != boot_id().await?
-        && !has_checksum(
-            &journal.installation.program,
-            &journal.order.package.program_sha256,
-        )
-        .await)
+async fn is_outdated(journal: &Journal) -> bool {
+    let (program, package) = (&journal.installation.program, &journal.order.package);
+    !Path::new(BOOT_MARKER).exists() && !has_checksum(program, &package.program_sha256).await
 }
 
 async fn try_program<P: Probe>(journal: &mut Journal) -> Result<()> {

@@ -16,8 +16,6 @@ pub(crate) struct Journal {
     format: u32,
     pub(crate) order: Order,
     pub(crate) installation: Installation,
-    /// The boot in which the order was taken.
-    pub(crate) boot: String,
     /// How often the installer began to try the program.
     pub(crate) attempts: u32,
     pub(crate) step: Step,
@@ -38,15 +36,14 @@ pub(crate) enum Step {
 }
 
 impl Journal {
-    pub(crate) async fn new(order: Order, installation: Installation) -> Result<Journal> {
-        Ok(Journal {
+    pub(crate) fn new(order: Order, installation: Installation) -> Journal {
+        Journal {
             format: FORMAT,
             order,
             installation,
-            boot: boot_id().await?,
             attempts: 0,
             step: Step::Try,
-        })
+        }
     }
 
     pub(crate) async fn read() -> Result<Option<Journal>> {
@@ -90,11 +87,6 @@ impl Journal {
     }
 }
 
-pub(crate) async fn boot_id() -> Result<String> {
-    let path = Path::new("/proc/sys/kernel/random/boot_id");
-    fs::read_to_string(path).await.map_err(failed("read", path))
-}
-
 fn path() -> PathBuf {
     Path::new(ROOT).join("journal.json")
 }
@@ -105,7 +97,7 @@ mod tests {
 
     #[test]
     fn format_1_is_read() {
-        let text = r#"{"format": 1, "boot": "b", "attempts": 1, "step": {"ended": "upgraded"},
+        let text = r#"{"format": 1, "attempts": 1, "step": {"ended": "upgraded"},
             "order": {"rollout": 7, "action": "install", "readyTimeoutSeconds": 120,
                 "package": {"kind": "tarball", "bytes": 9, "sha256": "aa", "programSha256": "bb", "architecture": "x86_64",
                     "description": {"release": "0.2.0", "formatLevel": 3, "rolloutFormats": [1]}}},

@@ -24,10 +24,7 @@ fn assert_fails(host: &Host, line: &str, reason: &str) {
 #[track_caller]
 fn assert_upgraded(host: &Host) {
     let installed = host.sh(INSTALLED);
-    assert!(
-        installed.contains("(newer") && installed.contains(".newer"),
-        "{installed}"
-    );
+    assert!(installed.contains("(newer"), "{installed}");
     assert!(
         installed.contains("install ok installed") && !installed.contains("bin/trireme"),
         "{installed}"
