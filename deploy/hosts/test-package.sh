@@ -24,7 +24,7 @@ trap 'rm -rf "$work"' EXIT
 read -r _ version commit _ < <("$1" --version | tr -d '()')
 padded=${2}0000000000
 # Of equal length, so that no offset in the binary moves.
-rename="s/$version ($commit /$version (${padded:0:${#commit}} /g"
+rename="s/$version ($commit/$version (${padded:0:${#commit}}/g"
 
 if [ "$2" = newer ]; then
     LC_ALL=C sed "$rename" "$1" >"$work/trireme"
