@@ -18,7 +18,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::Options;
 use crate::api::{Api, Credentials, PORT, until};
-use crate::process::{Process, address};
+use crate::process::{Process, add_address, address};
 use crate::stats::metric;
 
 pub(crate) const MASTERS: [u8; 3] = [1, 2, 3];
@@ -91,6 +91,7 @@ impl Cluster {
     pub(crate) async fn add(&self, role: Role) -> Result<u8> {
         let number = u8::try_from(self.servers.borrow().len() + 1)?;
         ensure!(number <= 100, "no address is left for another server");
+        add_address(number)?;
         let processes = match &self.system {
             System::Trireme(program) => vec![trireme::start(self, program, number, role).await?],
             System::Stock { bin, etcd } => stock::start(self, bin, etcd, number, role)?,

@@ -23,6 +23,7 @@ mod report;
 mod stats;
 
 use std::path::PathBuf;
+use std::process::ExitCode;
 use std::time::Duration;
 
 use anyhow::{Result, bail, ensure};
@@ -158,8 +159,15 @@ impl Options {
     }
 }
 
-fn main() -> Result<()> {
-    let options = Options::parse();
+fn main() -> ExitCode {
+    if let Err(error) = run(&Options::parse()) {
+        eprintln!("error: {error:#}");
+        return ExitCode::FAILURE;
+    }
+    ExitCode::SUCCESS
+}
+
+fn run(options: &Options) -> Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
@@ -171,7 +179,7 @@ fn main() -> Result<()> {
     runtime.block_on(async {
         let (interrupt, report) = (Interrupt::listen()?, Report::default());
         tokio::select! {
-            () = measure_all(&options, &report) => {}
+            () = measure_all(options, &report) => {}
             () = interrupt.received() => if !options.hold {
                 bail!("interrupted");
             }

@@ -19,13 +19,17 @@ pub(crate) fn address(number: u8) -> String {
 pub(crate) fn isolate_network() -> Result<()> {
     unshare(CloneFlags::CLONE_NEWNET).context("cannot create a network namespace; run as root")?;
     system("ip", &["link", "set", "lo", "up"])?;
-    // On the loopback link, this makes the whole subnet local.
-    system("ip", &["address", "add", "192.0.2.1/24", "dev", "lo"])?;
+    add_address(0)?;
     // Ports count per destination. A node has two connections to a master.
     Ok(fs::write(
         "/proc/sys/net/ipv4/ip_local_port_range",
         "7000 65535",
     )?)
+}
+
+/// Makes an [`address`] local.
+pub(crate) fn add_address(number: u8) -> Result<()> {
+    system("ip", &["address", "replace", &address(number), "dev", "lo"]).map(drop)
 }
 
 /// Raises the limit on open files to the hard limit, and returns that.
