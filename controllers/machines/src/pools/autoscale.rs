@@ -27,7 +27,7 @@ const UNCHANGED_TICKS: u32 = 60;
 /// For so long a new node is taken to be like the template, while its plugins start and its startup taints go.
 const WARM_UP_TICKS: u32 = 60;
 /// The pause after a simulation, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 10;
+const PAUSE_FACTOR: u32 = 3;
 
 /// The triggers of the last simulation and its time, if it had no advice.
 #[derive(Default)]

@@ -1,5 +1,7 @@
 //! Takes a machine from the decision to remove it to the point of no return. Every check reads from the API server.
 
+use std::collections::BTreeSet;
+
 use client::{View, errors};
 use controllers::node::Node;
 use controllers::taint::{self, NO_SCHEDULE};
@@ -11,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::blockers::{self, Blocker, CONFIRM_RESTORE, Storage};
 use super::plan::Decision;
-use super::record::Record;
+use super::record::{self, Record};
 use super::resource::NodePool;
 use super::{Error, Pools};
 
@@ -115,12 +117,29 @@ impl Pools {
 
     /// A provider that lists nothing, although a node exists, may be looking in the wrong place. Its `delete` would then
     /// succeed while the machine runs.
-    pub(super) async fn check_provider(&self, has_node: bool) -> Result<(), Error> {
-        let _permit = self.permit()?;
-        match self.machines.list().await?.is_empty() && has_node {
+    pub(super) async fn list_machines(&self, has_node: bool) -> Result<BTreeSet<String>, Error> {
+        let listed = self.machines.list().await?;
+        match listed.is_empty() && (has_node || self.has_working_machine()) {
             true => Err(Error::EmptyList),
-            false => Ok(()),
+            false => Ok(listed),
         }
+    }
+
+    fn has_working_machine(&self) -> bool {
+        let groups = record::group(&self.cached_records.list());
+        let mut records = groups.values().flat_map(|group| &group.records);
+        records.any(|one| {
+            one.is_active()
+                && self
+                    .nodes
+                    .get("", &one.name)
+                    .is_some_and(|node| node.is_ready())
+        })
+    }
+
+    async fn check_provider(&self, has_node: bool) -> Result<(), Error> {
+        let _permit = self.permit()?;
+        self.list_machines(has_node).await.map(drop)
     }
 
     pub(super) async fn set_draining(&self, node: &Node, is_draining: bool) -> Result<(), Error> {

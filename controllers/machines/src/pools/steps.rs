@@ -45,7 +45,8 @@ impl Pools {
     pub(super) fn has_work(&self, record: &Record, spec: Option<&Spec>) -> bool {
         let node = self.nodes.get("", &record.name);
         match record.phase {
-            Phase::Creating | Phase::Deleting => true,
+            Phase::Creating if spec.is_some() => true,
+            Phase::Deleting => true,
             Phase::Deleted => node.is_some() || self.is_expired(record),
             _ if record.removal.is_some() => true,
             _ if record.create_epoch.is_some() && self.has_outlasted_calls() => true,
@@ -202,7 +203,7 @@ impl Pools {
         let _permit = self.permit()?;
         self.revoke_token(record).await?;
         self.machines.delete(&record.name).await?;
-        if self.machines.list().await?.contains(&record.name) {
+        if self.list_machines(false).await?.contains(&record.name) {
             return Err(Error::StillListed);
         }
         errors::if_found(
@@ -218,7 +219,7 @@ impl Pools {
         let is_expired = self.is_expired(record);
         let listed = {
             let _permit = self.permit()?;
-            self.machines.list().await?
+            self.list_machines(false).await?
         };
         if has_node {
             // If the Node registered again, its machine runs, and may have received pods and volumes.

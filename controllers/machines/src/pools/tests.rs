@@ -131,6 +131,11 @@ async fn lost_and_late_calls_leak_nothing() {
 async fn a_faulty_provider_deletes_nothing() {
     let mut test = Harness::start().await;
     let name = test.ready_pool(json!({"size": 1})).await.remove(0);
+    test.inject(&[(List, Fault::Ignore)]);
+    test.scale(2).await;
+    test.until_machines(2).await;
+    test.scale(1).await;
+    test.until_status("lists no machines").await;
     for (fault, message) in [
         (Fault::Fail, "injected failure"),
         (Fault::Ignore, "lists no machines"),
@@ -140,10 +145,13 @@ async fn a_faulty_provider_deletes_nothing() {
         test.until_status(message).await;
         assert!(test.deletions().is_empty() && !test.node(&name).await.spec.unschedulable);
     }
-    for (fault, message) in [(Fault::Hang, "no response"), (Fault::Ignore, "still lists")] {
+    for (fault, message) in [
+        (Fault::Hang, "machine provider: no response"),
+        (Fault::Ignore, "the provider still lists"),
+    ] {
         test.elect(1, SHORT).await;
         test.inject(&[(Delete, fault)]);
-        test.until_status(message).await;
+        test.until_status(&format!("{name}: {message}")).await;
         assert!(test.node(&name).await.spec.unschedulable);
     }
 }
