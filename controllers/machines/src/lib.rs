@@ -5,6 +5,7 @@
 //! - [`fencing`]: powers off silent nodes, so that their pods and volumes can move
 //! - [`pools`]: creates, replaces and removes the machines of NodePools
 //! - [`status`]: the problems that `trireme status` shows; `monitor`: the probe that finds them early
+//! - `config`: what a master gives the controllers; `testing`: an API server for their tests
 //!
 //! The controllers run in a master's controller manager, with its informers and its term, and only if there is a
 //! provider.

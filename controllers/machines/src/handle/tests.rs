@@ -1,3 +1,5 @@
+//! The term check, the deadlines, and what `status` shows of failed calls.
+
 use std::time::Duration;
 
 use super::*;

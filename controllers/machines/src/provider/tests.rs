@@ -1,3 +1,5 @@
+//! The validation of values, and fixtures for the tests of providers.
+
 use super::*;
 
 pub(crate) fn call() -> Call {

@@ -1,3 +1,4 @@
+//! The exec provider with real programs.
 #![allow(clippy::disallowed_methods, reason = "observes real processes")]
 
 use std::fs;
@@ -10,7 +11,7 @@ use crate::provider::tests::{call, new_machine};
 
 /// The real watchdog is part of the binary, and is tested end to end.
 fn exec(programs: Value) -> Exec {
-    let programs = serde_json::from_value(programs).unwrap();
+    let programs = client::from_value(programs).unwrap();
     Exec::new("test".into(), programs, &["/bin/sh", "-c", "read line"]).unwrap()
 }
 
