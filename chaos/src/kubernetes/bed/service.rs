@@ -28,9 +28,6 @@ use crate::kubernetes::workloads::{journals, objects};
 const SERVICES: Resource = Resource::namespaced("v1", "services");
 const NAME: &str = "app";
 const PORT: u16 = 8080;
-/// Serves the container's [`Instance`] in the background.
-const SERVER: &str =
-    r#"echo "$NODE $(cat /proc/sys/kernel/random/uuid)" >/tmp/index.html; httpd -h /tmp -p"#;
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Less than the first retransmission, so that a lost SYN counts as a failure.
@@ -203,9 +200,17 @@ fn pod_spec() -> Value {
     spec["affinity"]["podAntiAffinity"]["requiredDuringSchedulingIgnoredDuringExecution"] =
         json!([apart]);
     journals::mount_host_path(&mut spec, journals_dir().as_ref());
+    // The image has no Perl, but it runs the host's programs.
+    let usr = json!({"name": "usr", "hostPath": {"path": "/usr"}});
+    spec["volumes"] = json!([spec["volumes"][0], usr]);
     let container = &mut spec["containers"][0];
+    let usr = json!({"name": "usr", "mountPath": "/usr", "readOnly": true});
+    container["volumeMounts"] = json!([container["volumeMounts"][0], usr]);
     let writer = fields::text(container, "/command/2");
-    container["command"][2] = format!("{SERVER} {PORT}\n{writer}").into();
+    let script = format!("perl -e \"$0\" {PORT} &\n{writer}");
+    container["command"] = json!(["/bin/sh", "-c", script, include_str!("server.pl")]);
+    // A pod without a request starves on a busy machine.
+    container["resources"] = json!({"requests": {"cpu": "500m"}});
     container["image"] = bed::IMAGE.into();
     container["readinessProbe"] =
         json!({"tcpSocket": {"port": PORT}, "periodSeconds": 1, "timeoutSeconds": 5});
