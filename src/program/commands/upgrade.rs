@@ -11,7 +11,6 @@ pub(crate) mod survey;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail, ensure};
-use raft_store::Store;
 use raft_store::release::{self, NEWEST, OLDEST};
 use serde_json::json;
 use services::store_key;
@@ -51,17 +50,6 @@ pub(crate) async fn run(arguments: UpgradeArguments) -> Result<()> {
         }
         UpgradeCommand::Install => Ok(upgrader::install::<probe::Readiness>().await?),
     }
-}
-
-/// Fails unless the cluster has the format level `needed`. `feature` is the subject of the error message.
-pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str) -> Result<()> {
-    let level = release::level(store).await?;
-    ensure!(
-        level >= needed,
-        "{feature} needs format level {needed}, and the cluster has level {level}: upgrade all masters, then run \
-         `trireme upgrade finalize`"
-    );
-    Ok(())
 }
 
 async fn status(client: &Client, output: Format) -> Result<()> {

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use raft_store::Store;
 use raft_store::member::{FailureKind, Member};
 use raft_store::pb::etcdserverpb::RangeResponse;
@@ -81,6 +81,17 @@ pub(crate) fn check_known(level: u32) -> Result<(), Stopped> {
             "the cluster has format level {level}, and this program reads up to {NEWEST}: use a newer trireme"
         ),
     })
+}
+
+/// Fails unless the cluster has the format level `needed`. `feature` is the subject of the error message.
+pub(crate) async fn require_level(store: &dyn Store, needed: u32, feature: &str) -> Result<()> {
+    let level = release::level(store).await?;
+    ensure!(
+        level >= needed,
+        "{feature} needs format level {needed}, and the cluster has level {level}: upgrade all masters, then run \
+         `trireme upgrade finalize`"
+    );
+    Ok(())
 }
 
 fn level_in(response: &RangeResponse) -> Result<u32, release::LevelError> {
