@@ -69,7 +69,8 @@ impl Session {
                 "previous keys are being retired: wait for that with `retire`, then run this again"
             );
         }
-        crate::roles::format_level::require_level(&self.client.store, FORMAT_LEVEL, command).await?;
+        crate::roles::format_level::require_level(&self.client.store, FORMAT_LEVEL, command)
+            .await?;
         self.drive(idle.rotating(), timeout).await
     }
 

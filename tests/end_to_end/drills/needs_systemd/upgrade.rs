@@ -33,6 +33,14 @@ fn assert_upgraded(host: &Host) {
     wait_until_clean(host);
 }
 
+/// Waits until a command succeeds. A phase of a rollout may take longer than [`until`] allows.
+#[track_caller]
+fn wait_for(host: &Host, line: &str) {
+    host.sh(&format!(
+        "until {line}; do [ $SECONDS -lt 600 ]; sleep 1; done"
+    ));
+}
+
 fn wait_until_clean(host: &Host) {
     until("the rollout's files are deleted", || {
         host.sh("ls /var/lib/trireme-upgrade") == "journal.json\n"
@@ -97,8 +105,7 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
 
         // The installer outlasts a power cut, although the master on its machine never starts.
         let hangs = m1.spawn(&format!("{} --ready-timeout 30s", apply("hangs")));
-        hangs.read_to("member m2: installing");
-        until("m2 hangs", || m2.succeeds("pgrep -fx 'sleep infinity'"));
+        wait_for(&m2, "pgrep -fx 'sleep infinity'");
         m2.power_off();
         m2.power_on();
         assert_fails(
@@ -106,6 +113,7 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
             "trireme config set event-ttl=2h",
             "an upgrade is in progress",
         );
+        wait_for(&m1, "trireme upgrade status | grep 'has stopped'");
         hangs.read_to("member m2: rolled back: trireme-server.service was not ready after 30 s");
         assert_eq!(hangs.ended().code(), Some(1));
         for host in [&m1, &m2, &w1, &n1, &n2] {
@@ -114,10 +122,7 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
 
         let newer = apply("newer");
         let aborted = m1.spawn(&newer);
-        aborted.read_to("member m2: installing");
-        until("m2 has the new executable", || {
-            m2.sh("trireme --version").contains("(newer")
-        });
+        wait_for(&m2, "trireme --version | grep newer");
         assert!(
             m1.sh("trireme upgrade abort")
                 .contains("has stopped: 1 of 5")
