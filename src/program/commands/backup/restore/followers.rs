@@ -2,12 +2,14 @@
 
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use deploy::config::values::Url;
 use futures::future::join_all;
 use http::Request;
+use raft_store::Store;
 use raft_store::pb::etcdserverpb::Member;
 use seams::Backoff;
+use services::spares::Record;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::original::accepts_connections;
@@ -98,6 +100,24 @@ impl Followers {
         let awaits_promotion = member.is_learner && self.voters.contains(url);
         member.peer_ur_ls.contains(url) && !member.name.is_empty() && !awaits_promotion
     }
+}
+
+/// A master that accepts connections gets the full timeout, since a restore often happens under overload.
+pub(super) async fn is_running_spare(master: &ThisMaster) -> Result<bool> {
+    let Some(url) = master.config.store.advertise_client_urls.first() else {
+        return Ok(false);
+    };
+    if !accepts_connections(&url.authority(), PROBE_TIMEOUT).await {
+        return Ok(false);
+    }
+    let client = Client::new(&master.connection())?;
+    let status = client
+        .store
+        .status()
+        .await
+        .context("cannot read its role")?;
+    let id = status.header.map_or(0, |header| header.member_id);
+    Ok(status.is_learner && Record::read(&client.store).await?.masters.contains_key(&id))
 }
 
 async fn check_api(master: &ThisMaster) -> Result<()> {

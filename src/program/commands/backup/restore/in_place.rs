@@ -16,7 +16,7 @@ use raft_store::pb::mvccpb::KeyValue;
 use raft_store::{Store, release};
 use seams::Seams;
 
-use super::followers::Followers;
+use super::followers::{Followers, is_running_spare};
 use super::values::Values;
 use crate::base::client::Client;
 use crate::base::output::{complain, confirm, say};
@@ -54,15 +54,16 @@ pub(super) async fn run(arguments: &RestoreArguments) -> Result<()> {
          what it holds, and --force replaces this cluster's objects with it"
     );
     let client = Client::new(&master.connection())?.impatient()?;
-    // It would get a vote beside all present voters.
-    ensure!(
-        !client
-            .store
-            .status()
-            .await
-            .is_ok_and(|status| status.is_learner),
-        "this master has no vote now: restore on a master that votes, or stop this one first if none is left"
-    );
+    match is_running_spare(&master).await {
+        // It would get a vote beside all present voters.
+        Ok(is_spare) => ensure!(
+            !is_spare,
+            "this master is a spare and has no vote: restore on a voter, or stop this one first if none is left"
+        ),
+        Err(error) => complain(&format!(
+            "warning: if this master is a spare, the restore makes it an additional voter: {error:#}"
+        )),
+    }
     let followers = Followers::find(&restore.peer_urls, &client).await;
     say(&plan(
         &master,
