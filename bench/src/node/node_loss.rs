@@ -1,5 +1,5 @@
 //! How long connections to a Service fail after the loss of a node with one of its two endpoints.
-//! Each side gets a cluster of its own, since the stock side needs other controllers.
+//! Each loss gets a new cluster, so that no timer or backoff of an earlier one is still running.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -50,6 +50,16 @@ pub(crate) async fn measure(options: &Options, report: &mut Report) -> Result<()
 }
 
 async fn outages(options: &Options, is_stock: bool) -> Result<Vec<Duration>> {
+    let mut outages = Vec::new();
+    for _ in 0..options.rounds {
+        let outage = on_new_cluster(options, is_stock).await?;
+        eprintln!("  requests failed for {outage:.2?}");
+        outages.push(outage);
+    }
+    Ok(outages)
+}
+
+async fn on_new_cluster(options: &Options, is_stock: bool) -> Result<Duration> {
     let controllers = match is_stock {
         true => format!("controllers=*,-{}", CONTROLLERS.replace(',', ",-")),
         false => "controllers=*".into(),
@@ -89,14 +99,8 @@ async fn outages(options: &Options, is_stock: bool) -> Result<Vec<Duration>> {
         async { tokio::try_join!(start_server(api, &client, 0), start_server(api, &victim, 1)) };
     let _servers = timeout(deadline, start).await.context("start the pods")??;
     let service = create_service(api).await?;
-    let mut outages = Vec::new();
-    for _ in 0..options.rounds {
-        let round = timeout(deadline * 2, outage(&client, &victim, service));
-        let outage = round.await.context("the Service did not settle")??;
-        eprintln!("  requests failed for {outage:.2?}");
-        outages.push(outage);
-    }
-    Ok(outages)
+    let round = timeout(deadline * 2, outage(&client, &victim, service));
+    round.await.context("the Service did not settle")?
 }
 
 /// The time from the loss until the start of the last request that failed.
@@ -115,7 +119,6 @@ async fn outage(client: &Machine, victim: &Machine, service: SocketAddr) -> Resu
     run(victim.command("nft").arg(table))?;
     let outage = last_failure(client, service).await?;
     ensure!(!outage.is_zero(), "no request failed");
-    run(victim.command("nft").arg("delete table inet lost"))?;
     Ok(outage)
 }
 
