@@ -202,7 +202,8 @@ pub(super) fn check_pod(pod: &core::Pod, reason: Removal) -> Result<(), Blocker>
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{from_value, json};
+    use client::from_value;
+    use serde_json::json;
 
     use super::*;
 

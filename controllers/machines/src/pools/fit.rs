@@ -79,7 +79,7 @@ pub(super) fn daemon_pod(set: &DaemonSet) -> Option<Pod> {
     }
     pod["metadata"]["namespace"] = set.namespace().into();
     pod["metadata"]["uid"] = set.uid().into();
-    serde_json::from_value(pod).ok()
+    client::from_value(pod).ok()
 }
 
 pub(super) fn advise(simulation: Simulation, mut input: Input) -> Advice {
@@ -151,7 +151,7 @@ fn template_node(pool: &Candidate, name: &str, pending: &[Arc<Pod>]) -> Option<A
         "spec": {"taints": pool.template.taints},
         "status": {"allocatable": allocatable},
     });
-    serde_json::from_value(node).ok().map(Arc::new)
+    client::from_value(node).ok().map(Arc::new)
 }
 
 struct Run<'a> {

@@ -176,7 +176,7 @@ mod tests {
             observed.machines.push(one);
         }
         change(&mut observed);
-        let plan = plan(&serde_json::from_value(spec).unwrap(), &observed);
+        let plan = plan(&client::from_value(spec).unwrap(), &observed);
         let mut words = vec![format!("+{}", plan.create)];
         words.extend(
             plan.remove

@@ -240,7 +240,7 @@ mod tests {
     fn version_1_is_read_and_anything_else_counts_as_a_machine() {
         let map = |name: &str, text: &str| {
             let map = json!({"metadata": {"name": format!("trireme-machine-{name}")}, "data": {"record": text}});
-            Arc::new(serde_json::from_value::<ConfigMap>(map).unwrap())
+            Arc::new(client::from_value::<ConfigMap>(map).unwrap())
         };
         let groups = group(&[
             map("a-b-bcdfghjk", VERSION_1),

@@ -1,6 +1,6 @@
 //! Growth and shrinking on nodes with 4 CPUs.
 
-use serde_json::from_value;
+use client::from_value;
 
 use super::*;
 
