@@ -21,7 +21,6 @@ pub(super) async fn start(
             "apiserver",
             &format!("--name=server-{number}"),
             &format!("--listen-api-url={}", url(number)),
-            &format!("--advertise-api-urls={}", url(1)),
             &format!("--etcd-servers=https://{}:2379", address(master)),
             "--etcd-cafile=1/pki/ca.crt",
             "--etcd-certfile=1/pki/admin.crt",
@@ -37,6 +36,9 @@ pub(super) async fn start(
         command
             .args(["server", "--config"])
             .arg(cluster.dir().join(format!("{number}/server.yaml")));
+    }
+    if role != Role::Master {
+        command.arg(format!("--advertise-api-urls={}", url(1)));
     }
     Process::spawn(&command, cluster.dir().join(format!("{number}.log")))
 }
@@ -80,7 +82,6 @@ async fn configure(cluster: &Cluster, program: &Path, number: u8, role: Role) ->
     }
     if role == Role::ReadReplica {
         command.arg("--read-replica");
-        settings.push(format!("advertise-api-urls={}", url(1)));
     }
     command.args(["--name", &format!("server-{number}"), "--address", &ip]);
     command.arg("--dir").arg(dir.join(number.to_string()));
