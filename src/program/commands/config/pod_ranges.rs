@@ -128,7 +128,7 @@ mod tests {
             "status": {"addresses": [{"type": "InternalIP", "address": "192.0.2.7"}]},
         });
         let used = InUse {
-            nodes: vec![serde_json::from_value(node).unwrap()],
+            nodes: vec![client::from_value(node).unwrap()],
             services: parse("10.96.0.0/12"),
         };
         let old = "10.0.0.0/16,10.1.0.0/16";
