@@ -151,6 +151,7 @@ struct Pools {
     queue: Queue<Key>,
     calls: Semaphore,
     records: Records,
+    /// With the markers of `finalizer`.
     cached_records: Informer<ConfigMap>,
     definitions: Informer<Partial>,
     /// Started once this term has installed the CRD.

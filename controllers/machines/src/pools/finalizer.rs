@@ -4,15 +4,14 @@
 //! empty ConfigMap, whose missing owner reference is the lasting trace of `--cascade=orphan`.
 
 use client::{View, errors};
-use k8s_openapi::Resource;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
-use kube::api::{DeleteParams, Patch, PatchParams};
+use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use super::record::NAMESPACE;
 use super::resource::{DEFINITION, Definition, NodePool};
-use super::{Error, Pools};
+use super::{Error, POOL_LABEL, Pools};
 
 pub(super) const FINALIZER: &str = "trireme.io/machines";
 
@@ -21,14 +20,24 @@ fn marker_name(pool: &NodePool) -> String {
 }
 
 impl Pools {
-    pub(super) async fn add_finalizer(&self, pool: &NodePool) -> Result<(), Error> {
+    /// A pool that is created from an exported manifest has the finalizer already, but no marker.
+    pub(super) async fn ensure_finalizer(&self, pool: &NodePool) -> Result<(), Error> {
         let name = marker_name(pool);
-        let owner = json!({"apiVersion": NodePool::API_VERSION, "kind": NodePool::KIND, "name": pool.name(), "uid": pool.uid()});
-        let marker = json!({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": name, "ownerReferences": [owner]}});
-        self.markers()
-            .patch(&name, &PatchParams::apply("trireme"), &Patch::Apply(marker))
-            .await?;
-        self.set_finalizer(pool, true).await
+        if self.cached_records.get(NAMESPACE, &name).is_none() {
+            let mut marker = ConfigMap::default();
+            marker.metadata.name = Some(name);
+            marker.metadata.labels = Some([(POOL_LABEL.to_string(), pool.name().to_string())].into());
+            marker.metadata.owner_references = kube::Resource::owner_ref(pool, &()).map(|owner| vec![owner]);
+            // An update could restore an owner reference that the garbage collector has removed.
+            match self.markers().create(&PostParams::default(), &marker).await {
+                Err(error) if !errors::is_already_exists(&error) => return Err(error.into()),
+                _ => {}
+            }
+        }
+        match pool.has_finalizer(FINALIZER) {
+            true => Ok(()),
+            false => self.set_finalizer(pool, true).await,
+        }
     }
 
     pub(super) async fn remove_finalizer(&self, pool: &NodePool) -> Result<(), Error> {

@@ -243,7 +243,7 @@ impl Pools {
     async fn apply(&self, pass: &mut Pass) -> Result<(), Error> {
         if let Some(pool) = &pass.pool {
             match (pool.is_deleted(), pool.has_finalizer(FINALIZER)) {
-                (false, false) => self.add_finalizer(pool).await?,
+                (false, _) => self.ensure_finalizer(pool).await?,
                 (true, true)
                     if pass.group.machines() == 0 || self.orphans_machines(pool).await? =>
                 {

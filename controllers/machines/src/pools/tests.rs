@@ -294,3 +294,20 @@ async fn a_pool_grows_from_zero_and_shrinks_back() {
     test.until_machines(0).await;
     assert_eq!(test.provider.state().created.len(), 1);
 }
+
+#[tokio::test]
+async fn a_pool_from_an_exported_manifest_can_orphan_its_machines() {
+    let test = Harness::start().await;
+    let metadata = json!({"name": "web", "finalizers": [super::finalizer::FINALIZER]});
+    let pool = json!({"apiVersion": "trireme.io/v1", "kind": "NodePool", "metadata": metadata, "spec": {"size": 1}});
+    test.create(POOLS, pool).await;
+    test.until_machines(1).await;
+    let pools = kube::Api::<super::NodePool>::all(test.cluster.admin.clone());
+    let uid = pools.get("web").await.unwrap().metadata.uid.unwrap();
+    // All that the garbage collector leaves of `--cascade=orphan`.
+    let orphaned = json!({"metadata": {"ownerReferences": null}});
+    test.patch("/api/v1/namespaces/kube-system/configmaps", &format!("trireme-node-pool-{uid}"), orphaned).await;
+    test.delete(WEB).await;
+    test.until_gone(WEB).await;
+    assert!(test.deletions().is_empty());
+}
