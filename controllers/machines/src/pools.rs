@@ -107,6 +107,8 @@ enum Error {
     Provider(#[from] provider::Error),
     #[error("the provider lists no machines")]
     EmptyList,
+    #[error("the provider does not list {0}, although its node is ready")]
+    NotListed(String),
     #[error("the provider still lists the machine after deleting it")]
     StillListed,
     #[error("its Node exists although the provider has deleted the machine")]

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::blockers::{self, Blocker, CONFIRM_RESTORE, Storage};
 use super::plan::Decision;
-use super::record::{self, Record};
+use super::record::{self, Phase, Record};
 use super::resource::NodePool;
 use super::{Error, Pools};
 
@@ -93,7 +93,7 @@ impl Pools {
         decision: Decision,
     ) -> Result<bool, Error> {
         if let Some(node) = node.filter(|node| !is_draining(node) || !node.spec.unschedulable) {
-            self.check_provider(true).await?;
+            self.check_provider(record, true).await?;
             self.set_draining(node, true).await?;
             // Bindings that were in flight land before the next step.
             tokio::time::sleep(self.config.tick).await;
@@ -110,36 +110,41 @@ impl Pools {
                 other => return other,
             }
         }
-        self.check_provider(node.is_some()).await?;
+        self.check_provider(record, node.is_some()).await?;
         let storage = self.read_storage().await?;
         self.check_removal(record, decision, &storage).await
     }
 
-    /// A provider that lists nothing, although a node exists, may be looking in the wrong place. Its `delete` would then
-    /// succeed while the machine runs.
-    pub(super) async fn list_machines(&self, has_node: bool) -> Result<BTreeSet<String>, Error> {
+    /// A provider that omits working machines may be looking in the wrong place. Its `delete` would then succeed while
+    /// the machine runs.
+    pub(super) async fn list_machines(&self, pool: &str) -> Result<BTreeSet<String>, Error> {
+        let before = self.working_machines();
         let listed = self.machines.list().await?;
-        match listed.is_empty() && (has_node || self.has_working_machine()) {
-            true => Err(Error::EmptyList),
-            false => Ok(listed),
+        let omitted = &(&before & &self.working_machines()) - &listed;
+        if listed.is_empty() && !omitted.is_empty() {
+            return Err(Error::EmptyList);
+        }
+        match omitted.into_iter().find(|name| record::pool_of(name) == Some(pool)) {
+            Some(name) => Err(Error::NotListed(name)),
+            None => Ok(listed),
         }
     }
 
-    fn has_working_machine(&self) -> bool {
+    fn working_machines(&self) -> BTreeSet<String> {
         let groups = record::group(&self.cached_records.list());
-        let mut records = groups.values().flat_map(|group| &group.records);
-        records.any(|one| {
-            one.is_active()
-                && self
-                    .nodes
-                    .get("", &one.name)
-                    .is_some_and(|node| node.is_ready())
-        })
+        let records = groups.into_values().flat_map(|group| group.records);
+        let names = records.filter(|one| one.phase <= Phase::Running).map(|one| one.name);
+        names.filter(|name| self.nodes.get("", name).is_some_and(|node| node.is_ready())).collect()
     }
 
-    async fn check_provider(&self, has_node: bool) -> Result<(), Error> {
+    async fn check_provider(&self, record: &Record, has_node: bool) -> Result<(), Error> {
         let _permit = self.permit()?;
-        self.list_machines(has_node).await.map(drop)
+        let listed = self.list_machines(&record.pool).await?;
+        // After a `delete`, the Node outlasts its machine.
+        match listed.is_empty() && has_node && record.phase < Phase::Deleting {
+            true => Err(Error::EmptyList),
+            false => Ok(()),
+        }
     }
 
     pub(super) async fn set_draining(&self, node: &Node, is_draining: bool) -> Result<(), Error> {

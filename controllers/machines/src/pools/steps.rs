@@ -203,7 +203,7 @@ impl Pools {
         let _permit = self.permit()?;
         self.revoke_token(record).await?;
         self.machines.delete(&record.name).await?;
-        if self.list_machines(false).await?.contains(&record.name) {
+        if self.list_machines(&record.pool).await?.contains(&record.name) {
             return Err(Error::StillListed);
         }
         errors::if_found(
@@ -219,7 +219,7 @@ impl Pools {
         let is_expired = self.is_expired(record);
         let listed = {
             let _permit = self.permit()?;
-            self.list_machines(false).await?
+            self.list_machines(&record.pool).await?
         };
         if has_node {
             // If the Node registered again, its machine runs, and may have received pods and volumes.

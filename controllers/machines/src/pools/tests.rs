@@ -311,3 +311,18 @@ async fn a_pool_from_an_exported_manifest_can_orphan_its_machines() {
     test.until_gone(WEB).await;
     assert!(test.deletions().is_empty());
 }
+
+#[tokio::test]
+async fn a_partial_list_deletes_nothing() {
+    let test = Harness::start().await;
+    let names = test.ready_pool(json!({"size": 2})).await;
+    test.provider.state().machines = [("other".to_string(), Power::On)].into();
+    test.set_ready(&names[0], "Unknown").await;
+    test.until_status("1 of 2").await;
+    test.scale(1).await;
+    test.until_status(&format!("{}: the provider does not list {}", names[0], names[1])).await;
+    assert!(test.deletions().is_empty());
+    test.scale(0).await;
+    test.until_status(&format!("{0}: the provider does not list {0}", names[1])).await;
+    assert!(test.deletions().is_empty());
+}
