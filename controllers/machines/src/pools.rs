@@ -123,7 +123,7 @@ enum Error {
     Record(#[from] record::Unreadable),
     #[error(transparent)]
     Blocked(#[from] Blocker),
-    #[error("the drain is waiting: {0}")]
+    #[error("its removal is waiting: {0}")]
     Waiting(Blocker),
 }
 

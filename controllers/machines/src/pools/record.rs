@@ -74,7 +74,7 @@ pub(super) struct Record {
     version: u32,
     pub phase: Phase,
     pub removal: Option<Removal>,
-    /// The store's cluster ID when the record was created. Another ID means that the record comes from a backup.
+    /// The store's cluster ID when the record was created or became `Deleting`. Another ID means that it comes from a backup.
     pub store_id: String,
     /// The earliest term whose `create` may still be in flight.
     pub create_epoch: Option<i64>,

@@ -90,7 +90,7 @@ impl Pools {
         if pass.pool.is_some()
             && records
                 .iter()
-                .any(|one| one.is_active() && self.is_unconfirmed(one, pass.pool.as_deref()))
+                .any(|one| one.phase != Phase::Deleted && self.is_unconfirmed(one, pass.pool.as_deref()))
         {
             let command = format!(
                 "kubectl annotate --overwrite nodepool {name} {CONFIRM_RESTORE}={}",

@@ -14,7 +14,9 @@ use seams::{Backoff, lock};
 use tokio::sync::SemaphorePermit;
 use tokio::time::Instant;
 
+use super::blockers::Blocker;
 use super::drain::is_draining;
+use super::plan::Decision;
 use super::record::{Phase, Record, Removal};
 use super::resource::Spec;
 use super::template::{STARTUP_TAINT, Template};
@@ -87,7 +89,7 @@ impl Pools {
         let node = self.api::<Node>().get_opt(name).await?;
         match record.phase {
             Phase::Deleted => self.check_tombstone(&record, node.is_some()).await,
-            Phase::Deleting => self.finish_deletion(&mut record).await,
+            Phase::Deleting => self.resume_deletion(&mut record, node.as_ref()).await,
             _ if record.removal.is_some() => self.remove(&mut record, node.as_ref()).await,
             _ => self.bring_up(&mut record, node.as_ref()).await,
         }
@@ -170,11 +172,31 @@ impl Pools {
         if !self.drain(record, node, decision).await? || approved() != Some(decision) {
             return Ok(());
         }
+        // These two checks need no repetition.
+        (record.store_id, record.create_epoch) = (self.store_id(), None);
         self.advance(record, Phase::Deleting).await?;
         if decision.reason == Removal::NotJoined {
             self.back_off(&record.pool);
         }
         self.finish_deletion(record).await
+    }
+
+    /// Repeats the checks: the record may be restored or edited, and the node may have returned while `delete` failed.
+    async fn resume_deletion(&self, record: &mut Record, node: Option<&Node>) -> Result<(), Error> {
+        let decision = Decision {
+            reason: record.removal.unwrap_or(Removal::Surplus),
+            is_dead: !node.is_some_and(Node::is_ready),
+        };
+        if self.is_unconfirmed(record, self.pool(&record.pool).as_deref()) {
+            return Err(Error::Waiting(Blocker::Restored));
+        }
+        match self.drain(record, node, decision).await {
+            Ok(true) => self.finish_deletion(record).await,
+            Ok(false) => Ok(()),
+            // An earlier call may still take effect, so the removal cannot be cancelled.
+            Err(Error::Blocked(blocker)) => Err(Error::Waiting(blocker)),
+            Err(error) => Err(error),
+        }
     }
 
     fn back_off(&self, pool: &str) {
@@ -225,7 +247,8 @@ impl Pools {
             // If the Node registered again, its machine runs, and may have received pods and volumes.
             return Err(Error::NodeReturned);
         }
-        if is_expired || listed.contains(&record.name) {
+        let is_restored = self.is_unconfirmed(record, self.pool(&record.pool).as_deref());
+        if !is_restored && (is_expired || listed.contains(&record.name)) {
             self.delete(record).await?;
         }
         match is_expired {

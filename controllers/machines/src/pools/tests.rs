@@ -326,3 +326,18 @@ async fn a_partial_list_deletes_nothing() {
     test.until_status(&format!("{0}: the provider does not list {0}", names[1])).await;
     assert!(test.deletions().is_empty());
 }
+
+#[tokio::test]
+async fn a_repeated_delete_is_checked_again() {
+    let mut test = Harness::start().await;
+    let name = test.ready_pool(json!({"size": 1})).await.remove(0);
+    test.inject(&[(Delete, Fault::Fail)]);
+    test.scale(0).await;
+    test.until_status("injected failure").await;
+    test.local_volume(&name).await;
+    test.until_status("holds the local volume data").await;
+    test.inject(&[]);
+    test.elect(2, LONG).await;
+    test.until_status("restored from a backup").await;
+    assert!(test.provider.state().machines.contains_key(&name));
+}
