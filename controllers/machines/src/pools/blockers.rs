@@ -1,5 +1,6 @@
 //! What keeps a machine from being removed. The annotations are those of cluster-autoscaler.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use client::View;
@@ -22,6 +23,8 @@ const SCALE_DOWN_DISABLED: &str = "cluster-autoscaler.kubernetes.io/scale-down-d
 pub(super) enum Blocker {
     #[error("it holds the local volume {0}")]
     LocalVolume(String),
+    #[error("its Node is gone, and it may hold the volume {0}, which matches no other node")]
+    UnmatchedVolume(String),
     #[error("a volume is being provisioned on it for the claim {0}")]
     Provisioning(String),
     #[error("its Node has the annotation {SCALE_DOWN_DISABLED}")]
@@ -91,6 +94,28 @@ pub(super) fn check_node(
     }
 }
 
+/// The labels that CSI drivers set are lost with the Node, so a volume that needs an unknown label may be on its machine.
+pub(super) fn check_deleted_node(storage: &Storage) -> Result<(), Blocker> {
+    let labels = storage.nodes.iter().flat_map(|node| node.metadata.labels.iter().flatten());
+    let known = BTreeSet::from_iter(labels);
+    let is_unknown = |one: &NodeSelectorRequirement| {
+        one.operator == "In"
+            && one.key != HOSTNAME_LABEL
+            && !is_zonal(&one.key)
+            && !one.values.iter().flatten().any(|value| known.contains(&(&one.key, value)))
+    };
+    let unmatched = storage.volumes.iter().find(|volume| {
+        let selectors = volume.spec.node_affinity.iter().flat_map(|one| &one.required);
+        let terms = selectors.flat_map(|one| &one.node_selector_terms);
+        terms.flat_map(|term| term.match_expressions.iter().flatten()).any(is_unknown)
+    });
+    unmatched.map_or(Ok(()), |volume| Err(Blocker::UnmatchedVolume(volume.name().to_string())))
+}
+
+fn is_zonal(key: &str) -> bool {
+    key.ends_with("zone") || key.ends_with("region")
+}
+
 impl Volume {
     /// In any phase: a released volume still has its data.
     fn is_on(&self, node: &Node, pods: &[core::Pod], nodes: &[Arc<Node>]) -> bool {
@@ -136,7 +161,7 @@ fn identifies(requirement: &NodeSelectorRequirement, node: &Node, nodes: &[Arc<N
         let is_like =
             |other: &Arc<Node>| other.name() != node.name() && other.label(key) == node.label(key);
         key != HOSTNAME_LABEL
-            && (key.ends_with("zone") || key.ends_with("region") || nodes.iter().any(is_like))
+            && (is_zonal(key) || nodes.iter().any(is_like))
     };
     requirement.operator == "In"
         && (lists(requirement, Some(node.name()))
@@ -227,7 +252,7 @@ mod tests {
                 json!([{"matchExpressions": [{"key": key, "operator": "In", "values": [value]}]}]);
             let spec =
                 json!({source: {}, "nodeAffinity": {"required": {"nodeSelectorTerms": terms}}});
-            let storage = Storage {
+            let mut storage = Storage {
                 volumes: vec![from_value(json!({"metadata": {}, "spec": spec})).unwrap()],
                 nodes: vec![node("a"), node("b")],
                 ..Storage::default()
@@ -237,6 +262,8 @@ mod tests {
                 is_local,
                 "{source} {key}={value}"
             );
+            storage.nodes.remove(0);
+            assert_eq!(check_deleted_node(&storage).is_err(), matches!(key, "lvm/id" | "label/removed"), "{key}");
         }
     }
 

@@ -71,6 +71,9 @@ impl Pools {
             return Err(Blocker::CreateInFlight.into());
         }
         let node = self.api::<Node>().get_opt(&record.name).await?;
+        if node.is_none() && record.phase == Phase::Running {
+            blockers::check_deleted_node(storage)?;
+        }
         let node = node.unwrap_or_else(|| {
             let mut node = Node::default();
             node.metadata.name = Some(record.name.clone());
