@@ -149,11 +149,15 @@ impl Pools {
             if record.phase == Phase::Creating && state.error.is_some() {
                 // Another pool may be able to help.
                 is_failing = true;
-            } else if is_starting
-                || (node.is_some() && state.joined_at.is_some_and(|at| at.elapsed() < warm_up))
-            {
+                continue;
+            }
+            // If pods avoid a new node, as while its GPU driver installs, more such nodes would not help.
+            let is_unused = state.underused.elapsed().is_some() && record.template == spec.template;
+            let warm_up = if is_unused { spec.join_timeout.to_std() } else { warm_up };
+            if is_starting || (node.is_some() && state.joined_at.is_some_and(|at| at.elapsed() < warm_up)) {
                 upcoming.push(record.name.clone());
-            } else if state.underused.elapsed() >= Some(spec.idle_after.to_std()) {
+            }
+            if !is_starting && state.underused.elapsed() >= Some(spec.idle_after.to_std()) {
                 underused.push(record.name.clone());
             }
         }

@@ -108,6 +108,8 @@ pub(super) fn advise(simulation: Simulation, mut input: Input) -> Advice {
             )
         })
     });
+    let upcoming = input.pools.iter().flat_map(|pool| &pool.upcoming);
+    let registered = Vec::from_iter(upcoming.filter_map(|name| simulation.node(name)));
     let mut run = Run {
         simulation,
         input: &input,
@@ -115,7 +117,7 @@ pub(super) fn advise(simulation: Simulation, mut input: Input) -> Advice {
     };
     let wanted = run.grow();
     let idle = if wanted.is_empty() {
-        run.shrink()
+        run.shrink(&registered)
     } else {
         BTreeSet::new()
     };
@@ -207,7 +209,8 @@ impl Run<'_> {
         }
     }
 
-    fn shrink(&mut self) -> BTreeSet<String> {
+    /// `registered` has the real nodes that `grow` replaced by their templates.
+    fn shrink(&mut self, registered: &[Arc<Node>]) -> BTreeSet<String> {
         let input = self.input;
         // Running pods are not evicted for a node that may never work.
         for name in input.pools.iter().flat_map(|pool| &pool.upcoming) {
@@ -217,6 +220,9 @@ impl Run<'_> {
                     ..Node::clone(&node)
                 }));
             }
+        }
+        for node in registered {
+            self.simulation.set_node(node);
         }
         let mut idle = BTreeSet::new();
         for pool in &input.pools {
