@@ -59,6 +59,10 @@ const MAX_PROVIDER_CALLS: usize = 16;
 const SPARE_WORKERS: usize = 6;
 /// The part of a sync's deadline that is for API requests.
 const API_DEADLINE: Duration = Duration::from_secs(120);
+/// The pause after a pass or a simulation, as a multiple of its duration. Both may list much of a large cluster.
+const PAUSE_FACTOR: u32 = 3;
+/// The longest pause between two passes.
+const MAX_PAUSE_TICKS: u32 = 5;
 
 /// What a master gives the controller.
 #[derive(Clone)]
@@ -229,11 +233,13 @@ impl Controller for Pools {
             Key::Inventory => return Ok(self.take_inventory().await?),
             Key::Autoscale => ("node pool autoscaling", self.autoscale().await),
             Key::Reconcile => {
+                let (began, tick) = (Instant::now(), self.config.tick);
                 let result = self.reconcile().await;
+                let pause = (PAUSE_FACTOR * began.elapsed()).clamp(tick, MAX_PAUSE_TICKS * tick);
                 if result.is_err() {
                     lock(&self.tracker).reset();
                 }
-                ("node pools", result)
+                ("node pools", result.map(|()| Again::After(pause)))
             }
         };
         self.machines

@@ -19,15 +19,13 @@ use super::plan::MAX_STARTING;
 use super::record::{self, Group, Groups, Phase, Removal};
 use super::resource::{NodePool, Spec};
 use super::tracker::Advice;
-use super::{Error, Pools};
+use super::{Error, PAUSE_FACTOR, Pools};
 
 const INTERVAL_TICKS: u32 = 5;
 /// The interval while the last simulation had no advice and its triggers are unchanged.
 const UNCHANGED_TICKS: u32 = 60;
 /// For so long a new node is taken to be like the template, while its plugins start and its startup taints go.
 const WARM_UP_TICKS: u32 = 60;
-/// The pause after a simulation, as a multiple of its duration.
-const PAUSE_FACTOR: u32 = 3;
 
 /// The triggers of the last simulation and its time, if it had no advice.
 #[derive(Default)]
@@ -153,8 +151,14 @@ impl Pools {
             }
             // If pods avoid a new node, as while its GPU driver installs, more such nodes would not help.
             let is_unused = state.underused.elapsed().is_some() && record.template == spec.template;
-            let warm_up = if is_unused { spec.join_timeout.to_std() } else { warm_up };
-            if is_starting || (node.is_some() && state.joined_at.is_some_and(|at| at.elapsed() < warm_up)) {
+            let warm_up = if is_unused {
+                spec.join_timeout.to_std()
+            } else {
+                warm_up
+            };
+            if is_starting
+                || (node.is_some() && state.joined_at.is_some_and(|at| at.elapsed() < warm_up))
+            {
                 upcoming.push(record.name.clone());
             }
             if !is_starting && state.underused.elapsed() >= Some(spec.idle_after.to_std()) {

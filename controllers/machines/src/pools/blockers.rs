@@ -96,20 +96,35 @@ pub(super) fn check_node(
 
 /// The labels that CSI drivers set are lost with the Node, so a volume that needs an unknown label may be on its machine.
 pub(super) fn check_deleted_node(storage: &Storage) -> Result<(), Blocker> {
-    let labels = storage.nodes.iter().flat_map(|node| node.metadata.labels.iter().flatten());
+    let labels = storage
+        .nodes
+        .iter()
+        .flat_map(|node| node.metadata.labels.iter().flatten());
     let known = BTreeSet::from_iter(labels);
     let is_unknown = |one: &NodeSelectorRequirement| {
         one.operator == "In"
             && one.key != HOSTNAME_LABEL
             && !is_zonal(&one.key)
-            && !one.values.iter().flatten().any(|value| known.contains(&(&one.key, value)))
+            && !one
+                .values
+                .iter()
+                .flatten()
+                .any(|value| known.contains(&(&one.key, value)))
     };
     let unmatched = storage.volumes.iter().find(|volume| {
-        let selectors = volume.spec.node_affinity.iter().flat_map(|one| &one.required);
+        let selectors = volume
+            .spec
+            .node_affinity
+            .iter()
+            .flat_map(|one| &one.required);
         let terms = selectors.flat_map(|one| &one.node_selector_terms);
-        terms.flat_map(|term| term.match_expressions.iter().flatten()).any(is_unknown)
+        terms
+            .flat_map(|term| term.match_expressions.iter().flatten())
+            .any(is_unknown)
     });
-    unmatched.map_or(Ok(()), |volume| Err(Blocker::UnmatchedVolume(volume.name().to_string())))
+    unmatched.map_or(Ok(()), |volume| {
+        Err(Blocker::UnmatchedVolume(volume.name().to_string()))
+    })
 }
 
 fn is_zonal(key: &str) -> bool {
@@ -160,8 +175,7 @@ fn identifies(requirement: &NodeSelectorRequirement, node: &Node, nodes: &[Arc<N
     let is_shared = || {
         let is_like =
             |other: &Arc<Node>| other.name() != node.name() && other.label(key) == node.label(key);
-        key != HOSTNAME_LABEL
-            && (is_zonal(key) || nodes.iter().any(is_like))
+        key != HOSTNAME_LABEL && (is_zonal(key) || nodes.iter().any(is_like))
     };
     requirement.operator == "In"
         && (lists(requirement, Some(node.name()))
@@ -263,7 +277,11 @@ mod tests {
                 "{source} {key}={value}"
             );
             storage.nodes.remove(0);
-            assert_eq!(check_deleted_node(&storage).is_err(), matches!(key, "lvm/id" | "label/removed"), "{key}");
+            assert_eq!(
+                check_deleted_node(&storage).is_err(),
+                matches!(key, "lvm/id" | "label/removed"),
+                "{key}"
+            );
         }
     }
 

@@ -127,7 +127,10 @@ impl Pools {
         if listed.is_empty() && !omitted.is_empty() {
             return Err(Error::EmptyList);
         }
-        match omitted.into_iter().find(|name| record::pool_of(name) == Some(pool)) {
+        match omitted
+            .into_iter()
+            .find(|name| record::pool_of(name) == Some(pool))
+        {
             Some(name) => Err(Error::NotListed(name)),
             None => Ok(listed),
         }
@@ -136,8 +139,12 @@ impl Pools {
     fn working_machines(&self) -> BTreeSet<String> {
         let groups = record::group(&self.cached_records.list());
         let records = groups.into_values().flat_map(|group| group.records);
-        let names = records.filter(|one| one.phase <= Phase::Running).map(|one| one.name);
-        names.filter(|name| self.nodes.get("", name).is_some_and(|node| node.is_ready())).collect()
+        let names = records
+            .filter(|one| one.phase <= Phase::Running)
+            .map(|one| one.name);
+        names
+            .filter(|name| self.nodes.get("", name).is_some_and(|node| node.is_ready()))
+            .collect()
     }
 
     async fn check_provider(&self, record: &Record, has_node: bool) -> Result<(), Error> {

@@ -26,8 +26,10 @@ impl Pools {
         if self.cached_records.get(NAMESPACE, &name).is_none() {
             let mut marker = ConfigMap::default();
             marker.metadata.name = Some(name);
-            marker.metadata.labels = Some([(POOL_LABEL.to_string(), pool.name().to_string())].into());
-            marker.metadata.owner_references = kube::Resource::owner_ref(pool, &()).map(|owner| vec![owner]);
+            marker.metadata.labels =
+                Some([(POOL_LABEL.to_string(), pool.name().to_string())].into());
+            marker.metadata.owner_references =
+                kube::Resource::owner_ref(pool, &()).map(|owner| vec![owner]);
             // An update could restore an owner reference that the garbage collector has removed.
             match self.markers().create(&PostParams::default(), &marker).await {
                 Err(error) if !errors::is_already_exists(&error) => return Err(error.into()),

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{View, errors};
-use controllers::Again;
 use controllers::node::Node;
 use controllers::note::Note;
 use kube::api::ListParams;
@@ -61,8 +60,7 @@ fn is_silent(node: &Node) -> bool {
 }
 
 impl Pools {
-    pub(super) async fn reconcile(&self) -> Result<Again, Error> {
-        let again = Again::After(self.config.tick);
+    pub(super) async fn reconcile(&self) -> Result<(), Error> {
         let started = self.pools.get();
         if started.is_none() || self.definitions.get("", DEFINITION).is_none() {
             lock(&self.tracker).approved.clear();
@@ -75,10 +73,10 @@ impl Pools {
                 self.pools
                     .get_or_init(|| self.context.informers.handle().of());
             }
-            return Ok(again);
+            return Ok(());
         }
         if !started.is_some_and(|pools| pools.is_synced()) {
-            return Ok(again);
+            return Ok(());
         }
         let advice = std::mem::take(&mut lock(&self.tracker).advice);
         let mut passes = self.plan_all(
@@ -102,7 +100,7 @@ impl Pools {
         for pass in &passes {
             self.publish_status(pass).await;
         }
-        Ok(again)
+        Ok(())
     }
 
     fn plan_all(

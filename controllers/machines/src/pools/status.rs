@@ -88,9 +88,9 @@ impl Pools {
             _ => {}
         }
         if pass.pool.is_some()
-            && records
-                .iter()
-                .any(|one| one.phase != Phase::Deleted && self.is_unconfirmed(one, pass.pool.as_deref()))
+            && records.iter().any(|one| {
+                one.phase != Phase::Deleted && self.is_unconfirmed(one, pass.pool.as_deref())
+            })
         {
             let command = format!(
                 "kubectl annotate --overwrite nodepool {name} {CONFIRM_RESTORE}={}",

@@ -225,7 +225,11 @@ impl Pools {
         let _permit = self.permit()?;
         self.revoke_token(record).await?;
         self.machines.delete(&record.name).await?;
-        if self.list_machines(&record.pool).await?.contains(&record.name) {
+        if self
+            .list_machines(&record.pool)
+            .await?
+            .contains(&record.name)
+        {
             return Err(Error::StillListed);
         }
         errors::if_found(

@@ -306,7 +306,12 @@ async fn a_pool_from_an_exported_manifest_can_orphan_its_machines() {
     let uid = pools.get("web").await.unwrap().metadata.uid.unwrap();
     // All that the garbage collector leaves of `--cascade=orphan`.
     let orphaned = json!({"metadata": {"ownerReferences": null}});
-    test.patch("/api/v1/namespaces/kube-system/configmaps", &format!("trireme-node-pool-{uid}"), orphaned).await;
+    test.patch(
+        "/api/v1/namespaces/kube-system/configmaps",
+        &format!("trireme-node-pool-{uid}"),
+        orphaned,
+    )
+    .await;
     test.delete(WEB).await;
     test.until_gone(WEB).await;
     assert!(test.deletions().is_empty());
@@ -320,10 +325,15 @@ async fn a_partial_list_deletes_nothing() {
     test.set_ready(&names[0], "Unknown").await;
     test.until_status("1 of 2").await;
     test.scale(1).await;
-    test.until_status(&format!("{}: the provider does not list {}", names[0], names[1])).await;
+    test.until_status(&format!(
+        "{}: the provider does not list {}",
+        names[0], names[1]
+    ))
+    .await;
     assert!(test.deletions().is_empty());
     test.scale(0).await;
-    test.until_status(&format!("{0}: the provider does not list {0}", names[1])).await;
+    test.until_status(&format!("{0}: the provider does not list {0}", names[1]))
+        .await;
     assert!(test.deletions().is_empty());
 }
 

@@ -143,8 +143,18 @@ fn a_new_node_that_rejects_a_pod_is_neither_removed_nor_duplicated() {
     for (pending, idle) in [(1, 0), (0, 1)] {
         let mut simulation = Simulation::default();
         simulation.set_node(&template_node(&pool("a", "1"), "x", &[]).unwrap());
-        let candidate = Candidate { machines: 1, removable: 1, upcoming: vec!["x".into()], underused: vec!["x".into()], ..pool("a", "4") };
-        let input = Input { pools: vec![candidate], pending: pods("p", pending, "2", json!({})), ..Input::default() };
+        let candidate = Candidate {
+            machines: 1,
+            removable: 1,
+            upcoming: vec!["x".into()],
+            underused: vec!["x".into()],
+            ..pool("a", "4")
+        };
+        let input = Input {
+            pools: vec![candidate],
+            pending: pods("p", pending, "2", json!({})),
+            ..Input::default()
+        };
         let advice = advise(simulation, input);
         assert_eq!((advice.wanted.len(), advice.idle.len()), (0, idle));
     }
