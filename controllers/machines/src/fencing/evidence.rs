@@ -70,7 +70,7 @@ impl Fencing {
             may_be_rebooting: plan::may_be_rebooting(node, &last),
         });
         let silence = || last.seen_at.max(*lock(&self.observing_since)).elapsed();
-        let delay = policy.delay.max(last.interval_max * 5 / 4);
+        let delay = plan::delay(&last, policy);
         let remaining = delay.saturating_sub(silence());
         if remaining > PROBE_TIMEOUT {
             return Ok(Verdict::Wait(remaining - PROBE_TIMEOUT));

@@ -81,7 +81,7 @@ impl Fencing {
         silent.retain(|(_, last)| last.is_overdue(now) || !last.is_renewal);
         let missing = silent.len();
         silent.retain(|(_, last)| last.is_overdue(now));
-        let are_many = silent.len() > policy.max_silent;
+        let are_many = plan::starts_pause(silent.iter().map(|(_, last)| last), now, policy);
         if are_many {
             timers.many_silent_at = now;
         }
@@ -114,6 +114,10 @@ impl Fencing {
             .filter(|node| plan::is_fenced(node));
         let mut names: BTreeSet<_> = fenced.map(|node| node.name().to_string()).collect();
         names.extend(record.fences.keys().cloned());
+        if silent.len() > policy.max_silent {
+            // None of them can be fenced now, so a mass failure causes no reads or probes.
+            silent.retain(|(name, _)| lock(&self.tracked).contains_key(name));
+        }
         if !paused {
             names.extend(silent.into_iter().map(|(name, _)| name));
         }

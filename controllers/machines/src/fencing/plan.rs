@@ -179,6 +179,17 @@ pub(super) fn admit(
     }
 }
 
+/// The silence that counts as a failure. It is longer for a node that renews its Lease rarely.
+pub(super) fn delay(last: &Heartbeat, policy: &Policy) -> Duration {
+    policy.delay.max(last.interval_max * 5 / 4)
+}
+
+/// Whether too many nodes have failed. Overdue is not enough: the loss of a master delays the heartbeats of live nodes.
+pub(super) fn starts_pause<'a>(nodes: impl IntoIterator<Item = &'a Heartbeat>, now: Instant, policy: &Policy) -> bool {
+    let has_failed = |last: &&Heartbeat| now - last.seen_at >= delay(last, policy);
+    nodes.into_iter().filter(has_failed).count() > policy.max_silent
+}
+
 /// Whether a pause goes on, `calm` after too many nodes were last silent. The last nodes to return get time to boot.
 pub(super) fn stays_paused(missing: usize, calm: Duration, policy: &Policy) -> bool {
     missing > 0 && calm < policy.long_delay
@@ -268,6 +279,21 @@ mod tests {
         };
         assert!(census(&[10, 11, 12]).is_isolated(&[], &lenient));
         assert!(!census(&[9, 10, 11, 12]).is_isolated(&[], &lenient));
+    }
+
+    #[test]
+    fn a_late_heartbeat_beside_a_dead_node_starts_no_pause() {
+        let start = Instant::now();
+        let at = |seconds| start + Duration::from_secs(seconds);
+        let nodes = [0, 10].map(|seconds| Heartbeat {
+            revision: 1,
+            seen_at: at(seconds),
+            interval_max: Duration::from_secs(13),
+            is_renewal: true,
+        });
+        assert!(nodes[1].is_overdue(at(25)));
+        assert!(!starts_pause(&nodes, at(25), &POLICY));
+        assert!(starts_pause(&nodes, at(30), &POLICY));
     }
 
     #[test]
