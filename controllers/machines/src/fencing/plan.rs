@@ -185,7 +185,11 @@ pub(super) fn delay(last: &Heartbeat, policy: &Policy) -> Duration {
 }
 
 /// Whether too many nodes have failed. Overdue is not enough: the loss of a master delays the heartbeats of live nodes.
-pub(super) fn starts_pause<'a>(nodes: impl IntoIterator<Item = &'a Heartbeat>, now: Instant, policy: &Policy) -> bool {
+pub(super) fn starts_pause<'a>(
+    nodes: impl IntoIterator<Item = &'a Heartbeat>,
+    now: Instant,
+    policy: &Policy,
+) -> bool {
     let has_failed = |last: &&Heartbeat| now - last.seen_at >= delay(last, policy);
     nodes.into_iter().filter(has_failed).count() > policy.max_silent
 }

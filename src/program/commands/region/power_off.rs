@@ -82,13 +82,22 @@ pub(super) async fn withdraw(client: &kube::Client, nodes: &[Value]) -> Result<(
         record.fences.retain(|name, fence| {
             !(fence.requested && !fence.confirmed && nodes.contains_key(name.as_str()))
         });
+        let open = nodes.keys().filter_map(|name| record.fences.get(*name));
+        open.filter(|fence| fence.confirmed).count()
     };
-    match Records::new(client.clone()).update(withdraw).await {
+    let off = match Records::new(client.clone()).update(withdraw).await {
         // The right to change Nodes suffices for `unfence`, and an unreadable record powers nothing off.
-        Err(Error::Api(error)) if errors::is_forbidden(&error) => Ok(()),
-        Err(Error::Unreadable) => Ok(()),
-        done => done.context("cannot withdraw requests to power off"),
+        Err(Error::Api(error)) if errors::is_forbidden(&error) => 0,
+        Err(Error::Unreadable) => 0,
+        done => done.context("cannot withdraw requests to power off")?,
+    };
+    if off > 0 {
+        say(&format!(
+            "{off} of {} nodes were powered off, and keep their taint until they are Ready",
+            nodes.len()
+        ));
     }
+    Ok(())
 }
 
 /// Returns false if fencing is off.
