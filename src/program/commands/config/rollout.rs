@@ -134,6 +134,12 @@ impl Session {
         proposal: &Proposal,
         allow_downtime: bool,
     ) -> Result<BTreeSet<u64>> {
+        // First, since a master that restarts for it would be reported as down.
+        let upgrade = services::upgrade::Record::read(&self.client.store).await?;
+        ensure!(
+            upgrade.open().is_none(),
+            "an upgrade is in progress: see `trireme upgrade status`"
+        );
         let members = Survey::take(&self.client).await?.members.into_iter();
         let up = Vec::from_iter(members.filter_map(|member| member.release));
         let peers = self
