@@ -56,7 +56,15 @@ impl Liveness {
                 Ok(saved) => publish(&sender, saved.unwrap_or_default()),
                 Err(error) => tracing::warn!(%error, "cannot read the saved unreachable endpoints"),
             }
-            ctx.spawn("node probes", run(ctx.clone(), sender));
+            let (own, mut has_run) = (ctx.clone(), false);
+            ctx.tasks.supervise("node probes", move |tasks| {
+                // A prober that keeps panicking would never let a node return.
+                if std::mem::replace(&mut has_run, true) {
+                    publish(&sender, Addresses::new());
+                }
+                let probes = Box::pin(run(own.clone(), sender.clone()));
+                tasks.token().run_until_cancelled_owned(probes)
+            });
         } else if let Err(error) = TABLE.remove(&ctx.tasks).await {
             tracing::warn!(%error, "cannot remove the rules of dead node detection");
         }
