@@ -193,10 +193,14 @@ impl Prober {
         (now.elapsed() * LIST_COST_DIVISOR).min(MAX_LIST_PAUSE)
     }
 
-    /// Reads all evidence before it decides, so that a stall loses none.
+    /// Reads all evidence before it decides.
     fn round(&mut self) {
         let now = Instant::now();
-        if !self.peers.by_address.is_empty() && self.detector.is_full_round(now) {
+        self.probes
+            .echo_replies(|peer| self.detector.on_echo_reply(peer));
+        self.probes
+            .tcp_replies(|peer, at| self.detector.on_tcp_reply(peer, at));
+        if self.detector.needs_traffic(now) {
             let read = traffic::read(|endpoint, kind, at| {
                 if let Some(peer) = self.peers.by_endpoint.get(&endpoint) {
                     self.detector.on_traffic(*peer, kind, at);
@@ -206,10 +210,6 @@ impl Prober {
                 self.warn("read its sets", &error);
             }
         }
-        self.probes
-            .echo_replies(|peer| self.detector.on_echo_reply(peer));
-        self.probes
-            .tcp_replies(|peer, at| self.detector.on_tcp_reply(peer, at));
         let round = self.detector.round(now);
         let sent = NODE_PROBES.of(&[]);
         for peer in round.echo {

@@ -16,7 +16,7 @@ const SUSPECT_INTERVAL: Duration = Duration::from_millis(100);
 const MAX_MISSES: u8 = 15;
 /// After these numbers of misses an endpoint is probed too, in case only ICMP is filtered.
 const TCP_AFTER_MISSES: [u8; 3] = [4, 7, 10];
-/// An unreachable peer returns once its answers outnumber its misses by this many.
+/// An unreachable or filtered peer recovers once its answers outnumber its misses by this many.
 const RECOVERY_SCORE: u8 = 10;
 /// Bounds the harm of a wrong verdict. After it, only failing connections remove the peer again.
 const MAX_REMOVAL: Duration = Duration::from_secs(300);
@@ -72,8 +72,10 @@ enum State {
     /// Like `Unknown`, but a client has dialed it, so some reply is due.
     Dialed,
     Answering,
-    /// It is alive and ignores echo requests.
-    Filtered,
+    /// It is alive and ignores echo requests, or most of them, as under a rate limit.
+    Filtered {
+        score: u8,
+    },
     Unreachable {
         since: Instant,
         score: u8,
@@ -120,17 +122,14 @@ impl Detector {
 
     pub(super) fn on_echo_reply(&mut self, address: IpAddr) {
         self.update(address, |peer| match peer.state {
-            State::Unreachable { .. } => peer.count_recovery(),
+            State::Unreachable { .. } | State::Filtered { .. } => peer.count_recovery(),
             _ => peer.enter(State::Answering),
         });
     }
 
     /// An endpoint has accepted or refused the connection that was opened `at` that time.
     pub(super) fn on_tcp_reply(&mut self, address: IpAddr, at: Instant) {
-        self.update(address, |peer| {
-            peer.replied = peer.replied.max(Some(at));
-            peer.count_recovery();
-        });
+        self.update(address, |peer| peer.count_endpoint_reply(at));
     }
 
     pub(super) fn on_traffic(&mut self, address: IpAddr, traffic: Traffic, at: Instant) {
@@ -139,7 +138,7 @@ impl Detector {
             match traffic {
                 Traffic::Dialed if peer.state == State::Unknown => peer.enter(State::Dialed),
                 Traffic::Dialed => {}
-                Traffic::Replied => peer.replied = peer.replied.max(Some(at)),
+                Traffic::Replied => peer.count_endpoint_reply(at),
             }
         });
     }
@@ -151,21 +150,27 @@ impl Detector {
 
     pub(super) fn unreachable(&self) -> impl Iterator<Item = IpAddr> {
         let peers = self.peers.iter();
-        peers.filter_map(|(address, peer)| peer.score().map(|_| *address))
+        peers.filter_map(|(address, peer)| peer.is_unreachable().then_some(*address))
     }
 
     pub(super) fn next_round(&self) -> Instant {
         self.next_round
     }
 
-    /// Other rounds probe only suspects.
-    pub(super) fn is_full_round(&self, now: Instant) -> bool {
-        now >= self.next_full_round
+    /// Whether a round at this time depends on Service traffic. It does not while all peers get
+    /// routine probes and answer them.
+    pub(super) fn needs_traffic(&self, now: Instant) -> bool {
+        let probes_all = self.probes_idle && self.peers.len() <= ROUTINE_BUDGET;
+        self.peers.values().any(|peer| {
+            let is_covered = probes_all && peer.state == State::Answering && peer.misses == 0;
+            peer.misses >= MAX_MISSES || (now >= self.next_full_round && !is_covered)
+        })
     }
 
     /// Call it no earlier than [`Self::next_round`], and after reporting all replies.
     pub(super) fn round(&mut self, now: Instant) -> Round {
-        let is_full = self.is_full_round(now);
+        // Other rounds probe only suspects.
+        let is_full = now >= self.next_full_round;
         if is_full {
             self.next_full_round = now + INTERVAL;
         }
@@ -183,7 +188,7 @@ impl Detector {
                 continue;
             } else if peer.needs_probe(now) {
                 urgent.push((address, peer));
-            } else if peer.score().is_some() {
+            } else if peer.is_unreachable() {
                 lost.push((address, peer));
             } else if self.probes_idle || peer.used.is_some_and(|at| now < at + IN_USE) {
                 routine.push((address, peer));
@@ -216,12 +221,8 @@ impl Peer {
         (self.state, self.misses, self.silent_since) = (state, 0, None);
     }
 
-    /// `None` unless it is unreachable.
-    fn score(&self) -> Option<u8> {
-        match self.state {
-            State::Unreachable { score, .. } => Some(score),
-            _ => None,
-        }
+    fn is_unreachable(&self) -> bool {
+        matches!(self.state, State::Unreachable { .. })
     }
 
     fn is_suspect(&self, now: Instant) -> bool {
@@ -233,8 +234,7 @@ impl Peer {
         match self.state {
             State::Unknown | State::Dialed => self.used > self.probed,
             State::Answering => self.used > self.probed && has_paused,
-            State::Filtered => false,
-            State::Unreachable { score, .. } => score > 0,
+            State::Unreachable { score, .. } | State::Filtered { score } => score > 0,
         }
     }
 
@@ -248,8 +248,8 @@ impl Peer {
     fn count_probe(&mut self, now: Instant) {
         self.probed = Some(now);
         match &mut self.state {
-            State::Unknown | State::Filtered => {}
-            State::Unreachable { score, .. } => {
+            State::Unknown => {}
+            State::Unreachable { score, .. } | State::Filtered { score } => {
                 *score = score.saturating_sub(self.misses);
                 self.misses = 1;
             }
@@ -258,9 +258,16 @@ impl Peer {
         }
     }
 
+    fn count_endpoint_reply(&mut self, at: Instant) {
+        self.replied = self.replied.max(Some(at));
+        if self.is_unreachable() {
+            self.count_recovery();
+        }
+    }
+
     /// Counts one answer for each probe, however many replies were queued.
     fn count_recovery(&mut self) {
-        if let State::Unreachable { score, .. } = &mut self.state {
+        if let State::Unreachable { score, .. } | State::Filtered { score } = &mut self.state {
             *score += std::mem::take(&mut self.misses);
         }
     }
@@ -270,6 +277,10 @@ impl Peer {
             (State::Unreachable { score, .. }, _) if score >= RECOVERY_SCORE => {
                 (State::Answering, Change::Recovered)
             }
+            (State::Filtered { score }, _) if score >= RECOVERY_SCORE => {
+                self.enter(State::Answering);
+                return None;
+            }
             (State::Unreachable { since, .. }, _) if now >= since + MAX_REMOVAL => {
                 (State::Unknown, Change::Expired)
             }
@@ -277,7 +288,7 @@ impl Peer {
                 // Replies that were in flight when the peer died do not count.
                 let proves_life = |at| state == State::Dialed || at > since + INTERVAL;
                 match self.replied.take().is_some_and(proves_life) {
-                    true => (State::Filtered, Change::Filtered),
+                    true => (State::Filtered { score: 0 }, Change::Filtered),
                     false => (
                         State::Unreachable {
                             since: now,

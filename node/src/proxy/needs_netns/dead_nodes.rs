@@ -115,11 +115,11 @@ async fn a_new_firewall_for_probes_removes_nothing() {
     cluster
         .set_endpoints("web", &[a.endpoint(), b.endpoint()])
         .await;
-    let filter_a_whole_series = async || {
-        receives(&n2.host, 1, "icmp type echo-request", "accept").await;
+    let filter_a_whole_series = async |answers| {
+        receives(&n2.host, answers, "icmp type echo-request", "accept").await;
         receives(&n2.host, 17, "icmp type echo-request", "drop").await;
     };
-    filter_a_whole_series().await;
+    filter_a_whole_series(1).await;
     assert_eq!(saved(&n1), None);
 
     // As under a NetworkPolicy, only the clients' own traffic shows that the pod is alive.
@@ -131,7 +131,8 @@ async fn a_new_firewall_for_probes_removes_nothing() {
     };
     tokio::select! {
         () = traffic => {}
-        () = filter_a_whole_series() => {}
+        // A filtered peer is monitored again after ten answers.
+        () = filter_a_whole_series(12) => {}
     }
     assert_eq!(saved(&n1), None);
     let reload = r#"saved=$(nft list ruleset); echo "flush ruleset; $saved" | nft -f -"#;

@@ -35,6 +35,11 @@ const FAILING: Link = Link {
     is_dialed: true,
     ..SILENT
 };
+/// Only clients get replies.
+const ISOLATED: Link = Link {
+    serves: true,
+    ..FAILING
+};
 
 struct Network {
     detector: Detector,
@@ -81,7 +86,8 @@ impl Network {
         loop {
             let next = self.detector.next_round() + self.stall;
             self.now = next.min(end);
-            for (address, link) in &self.links {
+            let is_read = self.detector.needs_traffic(next);
+            for (address, link) in self.links.iter().filter(|_| is_read) {
                 if link.is_dialed {
                     self.detector
                         .on_traffic(*address, Traffic::Dialed, self.now);
@@ -128,28 +134,23 @@ fn a_dead_peer_is_lost_in_time_and_returns_after_steady_answers() {
 
 #[test]
 fn filtered_probes_remove_nothing() {
-    let isolated = Link {
-        echo: false,
-        tcp: false,
-        ..BUSY
-    };
     for filtered in [
         Link {
             echo: false,
             ..IDLE
         },
-        isolated,
+        ISOLATED,
     ] {
         let mut network = Network::new(1, IDLE);
         network.run(1.0);
         assert_eq!(network.set(1, filtered).run(10.0), [Change::Filtered]);
         assert_eq!(network.set(1, SILENT).run(10.0), []);
-        network.set(1, IDLE).run(1.0);
+        network.set(1, IDLE).run(6.0);
         assert_eq!(network.set(1, SILENT).run(3.0), [Change::Lost]);
     }
     let mut network = Network::new(1, SILENT);
     assert_eq!(network.run(60.0), []);
-    assert_eq!(network.set(1, isolated).run(60.0), [Change::Filtered]);
+    assert_eq!(network.set(1, ISOLATED).run(60.0), [Change::Filtered]);
 }
 
 #[test]
@@ -166,6 +167,25 @@ fn a_peer_that_returns_behind_a_firewall_recovers() {
         )
         .run(10.0);
     assert_eq!(changes, [Change::Recovered, Change::Filtered]);
+}
+
+#[test]
+fn replies_to_clients_prevent_and_end_a_removal() {
+    use Change::{Filtered, Lost, Recovered};
+    for (silence, expected) in [(1.7, &[Filtered][..]), (3.0, &[Lost, Recovered, Filtered])] {
+        let mut network = Network::new(1, FAILING);
+        let mut changes = network.run(silence);
+        changes.extend(network.set(1, ISOLATED).run(10.0));
+        assert_eq!(changes, expected);
+    }
+}
+
+#[test]
+fn a_rate_limit_for_probes_is_reported_once() {
+    let mut network = Network::new(1, IDLE);
+    network.loss_percent = 90;
+    assert_eq!(network.run(600.0), [Change::Filtered]);
+    assert_eq!(network.set(1, Link { tcp: false, ..IDLE }).run(600.0), []);
 }
 
 #[test]
