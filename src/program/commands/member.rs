@@ -190,6 +190,13 @@ async fn replace(client: &Client, old: &str, peer_urls: Vec<String>, wait: Durat
         );
     }
     let at = |members: &[Member]| members.iter().find(|m| m.peer_ur_ls == peer_urls).cloned();
+    if old.is_learner && at(&members).is_none() && Record::read(&client.store).await?.is_spare(&old)
+    {
+        bail!(
+            "{} is a spare, so this would add a voter: remove it, and join its successor with --spare",
+            describe(&old)
+        );
+    }
     let new = match at(&members) {
         // Added before an interruption.
         Some(new) => new,

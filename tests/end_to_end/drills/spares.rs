@@ -66,15 +66,23 @@ fn start(master: &Host) {
 fn a_spare_votes_for_a_dead_master_until_that_restores_the_spread() {
     drill(|site| {
         let m1 = &site.cluster(1, &format!("--zone a {TIMEOUT}"))[0];
-        let m2 = &join(site, m1, "m2", "--zone b");
-        let m3 = &join(site, m1, "m3", "--zone c");
         let spare = &join(site, m1, "s", "--zone a --spare");
+        until("status warns of too few voters", || {
+            let warnings = document(m1, "status")["spares"]["warnings"].to_string();
+            warnings.contains("the spare s cannot take over")
+        });
+        let plan = m1.sh("trireme reset --dry-run");
+        assert!(plan.contains("trireme member promote"), "{plan}");
+        let m2 = &join(site, m1, "m2", "--zone b");
+        let m3 = &join(site, spare, "m3", "--zone c");
         wait_roles(spare, &["s"], 3, 0);
         let load = Load::start(&[spare]);
         load.wait_for(5);
 
         m3.kill();
         assert_eq!(wait_roles(m2, &["m3"], 3, 1), ["DeadVoter m3 s"]);
+        let error = m2.fails("trireme member replace m3 https://10.0.0.9:2380 --wait 1");
+        assert!(error.contains("is a spare"), "{error}");
         // Without the swap, this would lose the quorum.
         m1.kill();
         load.wait_for(5);

@@ -64,8 +64,10 @@ enum Cluster {
     Unknown,
     /// It is not a member: it never joined, or was removed.
     None,
-    /// It is the only voter.
+    /// It is the only member.
     Alone,
+    /// The other members are spares, read replicas or still joining.
+    OnlyVoter,
     /// It has this ID among other voters.
     Shared {
         client: Box<Client>,
@@ -144,7 +146,8 @@ impl Member {
         Ok(
             match (own.is_empty(), others.iter().all(|other| other.is_learner)) {
                 (true, _) => Cluster::None,
-                (false, true) => Cluster::Alone,
+                (false, true) if others.is_empty() => Cluster::Alone,
+                (false, true) => Cluster::OnlyVoter,
                 (false, false) => Cluster::Shared {
                     client: Box::new(client.of_all(&others)?),
                     id: identity.member_id,
@@ -205,6 +208,10 @@ impl Member {
             ],
             Cluster::None => vec![data],
             Cluster::Alone => vec![format!("{data}. This is the only master: THE CLUSTER AND ALL ITS OBJECTS ARE LOST")],
+            Cluster::OnlyVoter => vec![format!(
+                "{data}. This is the only master that votes: THE CLUSTER AND ALL ITS OBJECTS ARE LOST. To keep \
+                 them, first give another master a vote with `trireme member promote`"
+            )],
             Cluster::Shared { others, .. } => {
                 vec![format!("remove this master from its cluster, which continues with {}", others.join(", ")), data]
             }

@@ -9,6 +9,9 @@ use services::spares::{Reason, Record, Swap};
 use crate::base::client::Client;
 use crate::base::output::{chain, table};
 
+/// A swap needs a quorum without the dead voter.
+const MIN_VOTERS: usize = 3;
+
 #[derive(Default)]
 pub(super) struct Report {
     spares: Vec<Member>,
@@ -54,11 +57,19 @@ async fn read(client: &Client) -> Result<Report> {
             leader.name
         )
     });
+    let voters = others.iter().filter(|one| !one.is_learner).count();
+    let too_few = spares.first().filter(|_| voters < MIN_VOTERS).map(|spare| {
+        format!(
+            "the spare {} cannot take over, since fewer than three voters have no quorum once one is dead: \
+             join more masters, or use `trireme member promote`",
+            spare.name
+        )
+    });
     Ok(Report {
         spares,
         swaps: record.swaps,
         timeout_seconds,
-        warnings: Vec::from_iter(warning),
+        warnings: warning.into_iter().chain(too_few).collect(),
     })
 }
 
