@@ -30,7 +30,7 @@ const ROOT: &str = "trireme-support";
 enum Content {
     Text(String),
     Json(Value),
-    /// Names and numbers, which the values of secrets could garble but do not appear in.
+    /// Mostly names and numbers, which the values of secrets could garble but do not appear in.
     Metrics(String),
 }
 
@@ -130,7 +130,7 @@ fn archive(bundle: Bundle, file: File, now: Timestamp) -> Result<()> {
     for (name, content) in bundle.files.into_iter().chain([errors]) {
         let text = match content {
             Content::Text(text) => redactor.text(&text),
-            Content::Metrics(text) => redactor.patterns(&text),
+            Content::Metrics(text) => redactor.metrics(&text),
             Content::Json(mut value) => {
                 redactor.strings(&mut value);
                 serde_json::to_string_pretty(&value)?

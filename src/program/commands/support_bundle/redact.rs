@@ -155,8 +155,17 @@ impl Redactor {
         self.patterns(&self.secrets.iter().fold(text.to_string(), replace))
     }
 
+    /// The only free text on a metrics page is in the comments that carry reports for `status`.
+    pub(super) fn metrics(&self, page: &str) -> String {
+        let redact = |line: &str| match line.starts_with("# trireme") {
+            true => self.text(line),
+            false => line.to_string(),
+        };
+        self.patterns(&page.split_inclusive('\n').map(redact).collect::<String>())
+    }
+
     /// Removes only the usual forms of credentials.
-    pub(super) fn patterns(&self, text: &str) -> String {
+    fn patterns(&self, text: &str) -> String {
         let replacement = format!("${{1}}{REDACTED}");
         let replace =
             |text: String, pattern: &Regex| pattern.replace_all(&text, &replacement).into_owned();
@@ -319,6 +328,15 @@ mod tests {
         let ordinary =
             "lease=\"kube-scheduler\" secret \"db\" not found at https://10.0.0.1:6443/api";
         assert_eq!(redactor.text(ordinary), ordinary);
+    }
+
+    #[test]
+    fn a_metrics_page_loses_known_secrets_only_in_its_reports() {
+        let redactor = Redactor::new(&Secrets(["requests".to_string()].into())).unwrap();
+        assert_eq!(
+            redactor.metrics("requests 1\n# trireme-machines-v1 requests\n"),
+            "requests 1\n# trireme-machines-v1 [redacted]\n"
+        );
     }
 
     #[test]
