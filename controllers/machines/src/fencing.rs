@@ -97,6 +97,10 @@ impl Config {
             heartbeats: Arc::default(),
         }
     }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.policy.is_enabled
+    }
 }
 
 struct Fencing {

@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use client::{Informer, Queue};
-use controllers::controller::names_of;
 use controllers::node::Node;
 use controllers::{Again, Context, Controller};
 use seams::lock;
 
 use crate::Machines;
+use crate::fencing::{self, EXCLUDE_LABEL};
 use crate::pools::POOL_LABEL;
 use crate::provider::{Error, Operation};
 
@@ -56,10 +56,17 @@ impl Controller for Monitor {
         let lists_nothing = is_empty && expected_machines && self.expects_machines();
         self.machines
             .update(|term| term.lists_nothing = lists_nothing);
-        if matches!(listed, Err(Error::Unsupported))
-            && self.machines.supports(Operation::PowerState)
-        {
-            self.probe_power().await;
+        match listed {
+            // A working list says nothing about the calls that fencing needs.
+            Ok(listed) if self.is_fencing() => {
+                let mut names = self.fenceable_nodes();
+                names.retain(|name| listed.contains(name));
+                self.probe_power(&names).await;
+            }
+            Err(Error::Unsupported) if self.machines.supports(Operation::PowerState) => {
+                self.probe_power(&self.fenceable_nodes()).await;
+            }
+            _ => {}
         }
         Ok(Again::After(interval))
     }
@@ -72,21 +79,33 @@ impl Controller for Monitor {
 }
 
 impl Monitor {
-    /// A provider that creates machines has none until a pool asks. A node that is being removed is cordoned.
+    fn is_fencing(&self) -> bool {
+        let config = self.machines.config().fencing.as_ref();
+        config.is_some_and(fencing::Config::is_enabled)
+    }
+
+    /// Omits cordoned nodes, which may be in maintenance or about to be deleted.
+    fn nodes_in_service(&self, is_wanted: impl Fn(&Node) -> bool) -> Vec<String> {
+        let mut nodes = self.nodes.list();
+        nodes.retain(|node| !node.spec.unschedulable && is_wanted(node));
+        nodes.iter().map(|node| node.name().to_string()).collect()
+    }
+
+    fn fenceable_nodes(&self) -> Vec<String> {
+        self.nodes_in_service(|node| !node.has_label(EXCLUDE_LABEL))
+    }
+
+    /// A provider that creates machines may have none, unless a pool or fencing relies on one.
     fn expects_machines(&self) -> bool {
-        let is_in_pool = |node: &Node| {
-            let labels = node.metadata.labels.as_ref();
-            labels.is_some_and(|labels| labels.contains_key(POOL_LABEL)) && !node.spec.unschedulable
-        };
         !self.machines.supports(Operation::Create)
-            || self.nodes.list().iter().any(|node| is_in_pool(node))
+            || !self.nodes_in_service(|node| node.has_label(POOL_LABEL)).is_empty()
+            || (self.is_fencing() && !self.fenceable_nodes().is_empty())
     }
 
     /// Reads the power state of the nodes in turn, and stays with one that fails.
-    async fn probe_power(&self) {
-        let (last, has_failed) = lock(&self.probed).clone();
-        let names: Vec<String> = names_of(&self.nodes);
-        if !names.contains(&last) {
+    async fn probe_power(&self, names: &[String]) {
+        let (last, has_failed) = std::mem::take(&mut *lock(&self.probed));
+        if has_failed && !names.contains(&last) {
             self.machines.forget(&[Operation::PowerState], &last);
         }
         let later = names

@@ -36,7 +36,12 @@ pub struct Report {
 impl Report {
     /// The report on a metrics page, if the master has a provider.
     pub fn from_metrics(page: &str) -> Option<Self> {
-        serde_json::from_str(page.lines().find_map(|line| line.strip_prefix(COMMENT))?).ok()
+        let json = page.lines().find_map(|line| line.strip_prefix(COMMENT))?;
+        Some(serde_json::from_str(json).unwrap_or_else(|error| Self {
+            provider: "unknown".into(),
+            local_problem: Some(format!("its report is unreadable: {error}")),
+            ..Self::default()
+        }))
     }
 }
 
@@ -213,5 +218,11 @@ mod tests {
             warnings: vec!["w".into()],
         };
         assert_eq!(Report::from_metrics(page), Some(expected));
+    }
+
+    #[test]
+    fn an_unreadable_report_is_a_problem() {
+        let report = Report::from_metrics("# trireme-machines-v1 {").unwrap();
+        assert!(report.local_problem.unwrap().contains("unreadable"));
     }
 }

@@ -9,18 +9,20 @@ use crate::support::until;
 fn write_config(timeout: &str) -> String {
     format!(
         "echo \"{{apiVersion: trireme.io/v1, kind: MachineProviderConfiguration, name: rack, timeout: {timeout}, \
-         exec: {{env: {{DIR: $PWD}}, list: [/bin/sh, $PWD/list.sh]}}}}\" >provider.yaml"
+         exec: {{env: {{DIR: $PWD}}, list: [/bin/sh, $PWD/list.sh], \
+         powerOff: [/bin/false], powerState: [/bin/echo, asleep]}}}}\" >provider.yaml"
     )
 }
 
 /// A child of the program holds a lock for as long as it lives.
 const HANG: &str = "flock $DIR/lock sleep 900 & wait";
+const NODE: &str = r#"{"apiVersion":"v1","kind":"Node","metadata":{"name":"n2"}}"#;
 
 #[test]
 fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
     drill(|site| {
         let m1 = &site.cluster(1, "")[0];
-        let set = "trireme config set machine-provider-config=provider.yaml";
+        let set = "trireme config set machine-provider-config=provider.yaml fencing=true";
         let list_with =
             |script: &str| m1.sh(&format!("echo '{script}' >next.sh; mv next.sh list.sh"));
         let is_hanging = || !m1.succeeds("flock -n lock true");
@@ -28,12 +30,14 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
         assert!(m1.fails(set).contains("timeout: must be between"));
         m1.sh(&write_config("2s"));
         m1.sh(set);
+        m1.sh(&format!("echo '{NODE}' | kubectl --kubeconfig /etc/trireme/admin.kubeconfig create --raw /api/v1/nodes -f -"));
         for (script, warning) in [
             (
                 "echo no route to the rack >&2; exit 1",
                 Some("rack: list: /bin/sh failed (exit status: 1): no route to the rack"),
             ),
             ("true", Some("rack: lists no machines")),
+            ("echo n2", Some("rack: powerState n2: unexpected response")),
             ("echo n1", None),
             (HANG, Some("rack: list: no response within 2s")),
         ] {
