@@ -98,7 +98,9 @@ impl Monitor {
     /// A provider that creates machines may have none, unless a pool or fencing relies on one.
     fn expects_machines(&self) -> bool {
         !self.machines.supports(Operation::Create)
-            || !self.nodes_in_service(|node| node.has_label(POOL_LABEL)).is_empty()
+            || !self
+                .nodes_in_service(|node| node.has_label(POOL_LABEL))
+                .is_empty()
             || (self.is_fencing() && !self.fenceable_nodes().is_empty())
     }
 

@@ -216,6 +216,9 @@ pub enum Error {
     /// The provider does not manage the machine.
     #[error("the provider does not know this machine")]
     UnknownMachine,
+    /// The file does not allow a machine of this name to be created or deleted.
+    #[error("the name matches no entry of exec.machines in the provider's file")]
+    NameNotAllowed,
     /// The call was not made, since the term may be over.
     #[error("cannot confirm that this master is the leader")]
     NotLeader,

@@ -51,6 +51,17 @@ pub fn load(bytes: &[u8], watchdog: &[&str], seams: &Seams) -> Result<Config, Fi
         }
     }
     let file: File = config::from_node(document.root())?;
+    // Null decodes as absent, so removing the last entry would allow every machine.
+    let machines = document
+        .root()
+        .get("exec")
+        .and_then(|exec| exec.get("machines"));
+    if machines.is_some_and(|machines| machines.is_null()) {
+        return Err(FileError::invalid(
+            "exec.machines",
+            "has no entries: write {} to allow no machine, or omit it to allow all",
+        ));
+    }
     let defaults = Timeouts::default();
     let timeouts = Timeouts {
         call: timeout("timeout", file.timeout, defaults.call)?,
@@ -178,6 +189,18 @@ mod tests {
             ),
             ("exec: {list: [/a], env: {A=B: x}}", "not a variable name"),
             ("exec: {list: [/a], machines: {'a*b': {}}}", "exec.machines"),
+            (
+                "exec:\n  list: [/a]\n  machines:\n  # a: {}",
+                "has no entries",
+            ),
+            (
+                "exec: {delete: [/a, $MACHINE_NAME]}",
+                "write $(MACHINE_NAME)",
+            ),
+            (
+                "exec: {delete: [/a, '${MACHINE_NAME}']}",
+                "write $(MACHINE_NAME)",
+            ),
             ("exec: {powerOff: [/a]}", "exec.powerState"),
             ("exec: {create: [/a]}", "exec.delete"),
             (

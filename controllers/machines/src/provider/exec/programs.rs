@@ -9,7 +9,7 @@ use crate::provider::{Call, Error, FileError, NewMachine, Operation, Power};
 const TOKEN: &str = "JOIN_TOKEN";
 const DEFAULT_PATH: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 /// The value of a variable with one of these in its name is removed from messages.
-const SECRET_WORDS: [&str; 4] = ["PASS", "SECRET", "TOKEN", "KEY"];
+const SECRET_WORDS: [&str; 6] = ["PASS", "SECRET", "TOKEN", "KEY", "CREDENTIAL", "AUTH"];
 /// Ours, virsh's and ipmitool's.
 const ON_STATES: [&str; 3] = ["on", "running", "Chassis Power is on"];
 const OFF_STATES: [&str; 3] = ["off", "shut off", "Chassis Power is off"];
@@ -56,8 +56,18 @@ impl Invocation {
                 .any(|word| name.to_uppercase().contains(word))
         };
         let secrets = self.env.iter().filter(|(name, _)| is_secret(name));
-        secrets.map(|(_, value)| value.as_str()).collect()
+        // A YAML block ends in a newline, which a program may not print.
+        let lines = secrets.flat_map(|(_, value)| value.lines().map(str::trim));
+        let values = self.env.values().chain(&self.arguments);
+        lines
+            .chain(values.filter_map(|value| url_password(value)))
+            .collect()
     }
+}
+
+fn url_password(text: &str) -> Option<&str> {
+    let (user_info, _) = text.split_once("://")?.1.rsplit_once('@')?;
+    Some(user_info.split_once(':')?.1)
 }
 
 impl Programs {
@@ -88,7 +98,10 @@ impl Programs {
         let mut env = Variables::from([("PATH".into(), DEFAULT_PATH.into())]);
         env.extend(self.env.clone());
         if let Some(name) = target.name() {
-            env.extend(self.entry(name).ok_or(Error::UnknownMachine)?);
+            env.extend(self.entry(name).ok_or(match operation {
+                Operation::Create | Operation::Delete => Error::NameNotAllowed,
+                _ => Error::UnknownMachine,
+            })?);
         }
         env.extend(built_in(&call.cluster, call.epoch, target));
         let argument = |template: &String| match expand(template, &env) {
@@ -286,10 +299,19 @@ enum TemplateError {
     Unclosed,
     #[error("all users can read arguments: read JOIN_TOKEN from the environment")]
     Token,
+    #[error("no shell expands this argument: write $({0})")]
+    ShellSyntax(String),
 }
 
 /// Replaces each `$(NAME)`, in one pass. Unlike in a container's command, an undefined name is an error.
 fn expand(template: &str, variables: &Variables) -> Result<String, TemplateError> {
+    // Given the literal text, an idempotent `delete` would succeed without deleting anything.
+    let shell_name = template
+        .strip_prefix('$')
+        .map(|name| name.trim_matches(['{', '}']));
+    if let Some(name) = shell_name.filter(|name| variables.contains_key(*name)) {
+        return Err(TemplateError::ShellSyntax(name.into()));
+    }
     let (mut expanded, mut rest) = (String::new(), template);
     while let Some((before, after)) = rest.split_once("$(") {
         expanded.push_str(before);

@@ -55,14 +55,14 @@ fn a_value_stays_within_its_argument() {
     assert_eq!(arguments("a2").unwrap()[0], "short-f");
     assert_eq!(arguments("abc").unwrap()[0], "long-f");
     assert!(matches!(arguments("e"), Err(Error::InvalidValue { .. })));
-    assert!(matches!(arguments("other"), Err(Error::UnknownMachine)));
+    assert!(matches!(arguments("other"), Err(Error::NameNotAllowed)));
 }
 
 #[tokio::test]
 async fn a_program_gets_its_variables_and_its_errors_lose_their_secrets() {
-    let script = "seq 99999 >&2; echo $CLUSTER_NAME $LEADER_EPOCH $MACHINE_NAME $MACHINE_LABELS $JOIN_TOKEN $PASSWORD >&2; exit 3";
+    let script = "seq 99999 >&2; echo $CLUSTER_NAME $LEADER_EPOCH $MACHINE_NAME $MACHINE_LABELS $JOIN_TOKEN $PASSWORD $URL >&2; exit 3";
     let exec = exec(
-        json!({"env": {"PASSWORD": "hunter2"}, "create": sh(script), "delete": ["/absent"], "list": ["/usr/bin/env"]}),
+        json!({"env": {"PASSWORD": "hunter2\n", "URL": "x://me:p@ss@host"}, "create": sh(script), "delete": ["/absent"], "list": ["/usr/bin/env"]}),
     );
     let error = exec
         .create(&call(), &new_machine("a"))
@@ -74,14 +74,21 @@ async fn a_program_gets_its_variables_and_its_errors_lose_their_secrets() {
         "{error}"
     );
     assert!(
-        error.ends_with("prod 7 a disk=ssd [redacted] [redacted]"),
+        error.ends_with("prod 7 a disk=ssd [redacted] [redacted] x://me:[redacted]@host"),
         "{error}"
     );
     let env = exec.list(&call()).await.unwrap();
     let names = Vec::from_iter(env.iter().filter_map(|pair| Some(pair.split_once('=')?.0)));
     assert_eq!(
         names,
-        ["CLUSTER_NAME", "HOME", "LEADER_EPOCH", "PASSWORD", "PATH"]
+        [
+            "CLUSTER_NAME",
+            "HOME",
+            "LEADER_EPOCH",
+            "PASSWORD",
+            "PATH",
+            "URL"
+        ]
     );
     assert!(
         exec.check_installed()
