@@ -159,7 +159,7 @@ impl Agent {
             {
                 return Ok(false);
             }
-            installer::remove_unit(&installation).await?;
+            installer::remove_unit(&installer::unit_file(&installation)).await?;
             Workspace::of(rollout).remove().await.map(|()| true)
         };
         clean.await.unwrap_or_else(|error: Error| {

@@ -148,7 +148,7 @@ impl Unit {
     }
 
     /// Its executable and its settings. `None` for a wrapper such as `taskset`, which must not be replaced.
-    fn command(&self) -> Option<(PathBuf, PathBuf)> {
+    pub(crate) fn command(&self) -> Option<(PathBuf, PathBuf)> {
         let mut words = self
             .get("ExecStart")
             .split_once("argv[]=")?

@@ -3,6 +3,8 @@
 //! It is a copy of the previous program, in a unit that is outside the master's sandbox and starts again after a
 //! reboot. Only the executable is tried, so a rollback is one rename, and dpkg sees only a release that became ready.
 
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,9 +18,13 @@ use crate::journal::{Journal, Step};
 use crate::workspace::ROOT;
 use crate::{Error, Order, Result, Service, State, Workspace};
 
-const UNIT: &str = "trireme-upgrade.service";
+pub(crate) const UNIT: &str = "trireme-upgrade.service";
 /// Exists if the order was taken since the last boot. In a container, the sandbox sees another boot ID than the installer.
 const BOOT_MARKER: &str = "/run/trireme-upgrade.ordered";
+/// Held by the installer while it runs, and by `trireme reset`.
+const LOCK_FILE: &str = "/run/trireme-upgrade.lock";
+/// Covers an installation and its rollback at the default ready timeout.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(600);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// One process must be ready at both ends of this time. It exposes early crashes, and lets clients return.
@@ -38,6 +44,7 @@ pub trait Probe: Default {
 
 /// Runs the journal's installation to its end. After an error systemd starts it again.
 pub async fn install<P: Probe>() -> Result<()> {
+    let _lock = lock().await?;
     let Some(mut journal) = Journal::read().await? else {
         return Ok(());
     };
@@ -58,6 +65,21 @@ pub async fn install<P: Probe>() -> Result<()> {
             (written, _) => written?,
         }
     }
+}
+
+/// Waits for [`LOCK_FILE`], which stays locked until the result is dropped.
+pub(crate) async fn lock() -> Result<File> {
+    let (path, began) = (Path::new(LOCK_FILE), Instant::now());
+    let file = File::options().create(true).append(true).mode(deploy::files::SECRET).open(path);
+    let file = file.map_err(failed("open", path))?;
+    while began.elapsed() < LOCK_TIMEOUT {
+        match file.try_lock() {
+            Ok(()) => return Ok(file),
+            Err(TryLockError::WouldBlock) => sleep(POLL_INTERVAL).await,
+            Err(TryLockError::Error(error)) => return Err(failed("lock", path)(error)),
+        }
+    }
+    Err(Error::Busy)
 }
 
 /// Does the slow work ahead of [`begin`].
@@ -94,21 +116,21 @@ pub(crate) async fn ensure_running() {
     }
 }
 
-pub(crate) async fn remove_unit(installation: &Installation) -> Result<()> {
-    let file = unit_file(installation);
+pub(crate) async fn remove_unit(file: &Path) -> Result<()> {
     if file.exists() {
         if systemctl(&["is-enabled", UNIT]).await.is_ok() {
+            systemctl(&["stop", UNIT]).await?;
             systemctl(&["disable", UNIT]).await?;
         }
-        tokio::fs::remove_file(&file)
+        tokio::fs::remove_file(file)
             .await
-            .map_err(failed("remove", &file))?;
+            .map_err(failed("remove", file))?;
     }
     Ok(())
 }
 
 /// Beside the other units: the sandbox allows it, and /var may not be mounted when systemd loads units.
-fn unit_file(installation: &Installation) -> PathBuf {
+pub(crate) fn unit_file(installation: &Installation) -> PathBuf {
     installation.owner.config.with_file_name(UNIT)
 }
 
@@ -154,7 +176,8 @@ async fn complete(journal: &Journal) -> State {
     State::Upgraded
 }
 
-async fn roll_back<P: Probe>(journal: &Journal, why: &str) -> Result<State> {
+/// Puts the previous executable back, and returns its checksum.
+pub(crate) async fn restore_previous(journal: &Journal) -> Result<String> {
     let (previous, installation) = (
         Workspace::of(journal.order.rollout).previous(),
         &journal.installation,
@@ -163,8 +186,13 @@ async fn roll_back<P: Probe>(journal: &Journal, why: &str) -> Result<State> {
     if !has_checksum(&installation.program, &sha256).await {
         host::copy_program(&previous, &installation.program).await?;
     }
+    Ok(sha256)
+}
+
+async fn roll_back<P: Probe>(journal: &Journal, why: &str) -> Result<State> {
+    let sha256 = restore_previous(journal).await?;
     let mut text = format!("rolled back: {why}");
-    for service in installation.services() {
+    for service in journal.installation.services() {
         restart(service, &sha256).await?;
         if let Err(error) = wait_until_ready::<P>(service, &journal.order, Duration::ZERO).await {
             text += &format!("; with the previous release, {error}");

@@ -3,7 +3,7 @@
 //! - Without IO: `rollout` (the record, orders and reports) and `plan` (its state machine).
 //! - The file: `checksums`, `package`.
 //! - On each machine: `agent` follows orders, and starts `installer` in its own unit. They share `journal`,
-//!   `workspace` (the files of a rollout) and `installation` (the executable and its units).
+//!   `workspace` (the files of a rollout) and `installation` (the executable and its units). `reset` removes them.
 //! - `host`, `error`: the machine's programs and files.
 //!
 //! The store and the network are in `services::upgrade`.
@@ -21,6 +21,7 @@ mod installer;
 mod journal;
 mod package;
 mod plan;
+mod reset;
 mod rollout;
 mod workspace;
 
@@ -30,6 +31,7 @@ pub use installation::{Role, Service};
 pub use installer::{Probe, install};
 pub use package::{Description, Kind, Package};
 pub use plan::{View, plan, restart_blocker};
+pub use reset::Reset;
 pub use rollout::{Action, FORMAT, Machine, Order, Phase, Report, Rollout, State};
 pub use workspace::Workspace;
 

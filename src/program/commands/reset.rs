@@ -213,7 +213,12 @@ impl Plan {
     }
 
     async fn apply(&self) -> Result<()> {
-        let progress = Progress::start("stopping the node");
+        let progress = Progress::start("waiting for any upgrade of this machine");
+        let upgrades = match super::systemctl::is_booted() {
+            true => upgrader::Reset::begin(&self.dir).await?,
+            false => None,
+        };
+        progress.step("stopping the node");
         let node_file = self.dir.join(NODE_FILE);
         service::stop("node", &node_file).await?;
         service::ensure_ended("node", &node_file)?;
@@ -224,6 +229,10 @@ impl Plan {
         progress.step("stopping the master");
         service::stop("server", &self.dir.join(CONFIG_FILE)).await?;
         service::stop("store", &self.dir.join(WITNESS_FILE)).await?;
+        if let Some(upgrades) = upgrades {
+            let removed = upgrades.finish().await;
+            self.unless_forced(removed.context("cannot clean up after the last upgrade"))?;
+        }
         if let Some(member) = &self.member {
             member.delete_data().await?;
         }

@@ -73,6 +73,7 @@ fn the_only_master_rolls_a_broken_release_back() {
         assert_eq!(m1.sh(INSTALLED), installed);
         m1.sh("trireme backup verify /var/backups/trireme/*.db");
         wait_until_clean(&m1);
+        m1.sh("trireme reset --yes; test ! -e /var/lib/trireme-upgrade");
     });
 }
 
