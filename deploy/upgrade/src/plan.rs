@@ -16,6 +16,7 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 /// For a download or a reboot, in addition to the time for becoming ready and for rolling back.
 const STALL_MARGIN: Duration = Duration::from_secs(600);
 
+const LEFT: &str = "it has left the cluster";
 const SILENT: &str = "it does not respond: it is down, is not a systemd service, or runs a release without `upgrade apply`";
 
 /// What one member observes.
@@ -108,6 +109,9 @@ fn watch_batch(rollout: &mut Rollout, view: View<'_>) {
         match view.states.get(machine) {
             Some(State::Failed(_)) => failed.push(view.describe(machine)),
             Some(State::Unable(_)) => unavailable.push(view.describe(machine)),
+            Some(State::Prepared) if view.has_left(machine) => unavailable.push((machine.clone(), LEFT.into())),
+            // The new release may be why it was removed.
+            _ if view.has_left(machine) => failed.push((machine.clone(), LEFT.into())),
             // A node reports its download before it installs, so this one has not begun.
             Some(State::Prepared) if machine.is_node() && is_overdue => {
                 unavailable.push((machine.clone(), "it no longer responds".into()));
@@ -130,7 +134,7 @@ fn watch_batch(rollout: &mut Rollout, view: View<'_>) {
 
 fn settle(rollout: &mut Rollout, view: View<'_>) {
     let has_ended = |machine| {
-        view.is_done(machine)
+        view.is_done(machine) || view.has_left(machine)
             || matches!(
                 view.states.get(machine),
                 Some(State::Failed(_) | State::Unable(_) | State::Cancelled)
@@ -154,6 +158,10 @@ impl View<'_> {
             self.states.get(machine),
             Some(State::Upgraded | State::WithMember)
         )
+    }
+
+    fn has_left(&self, machine: &Machine) -> bool {
+        matches!(machine, Machine::Member(name) if self.peers.iter().all(|peer| peer.name != *name))
     }
 
     fn is_stalled(&self, rollout: &Rollout) -> bool {

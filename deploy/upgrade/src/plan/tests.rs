@@ -136,6 +136,18 @@ fn a_member_that_dies_after_its_upgrade_holds_the_nodes_back() {
 }
 
 #[test]
+fn a_removed_member_is_skipped_only_if_it_had_not_begun() {
+    let mut cluster = Cluster::prepared();
+    cluster.rollout.skip_unavailable = true;
+    cluster.peers.remove(0);
+    cluster.expect(0, Phase::Installing, "m2");
+    cluster.report("m2", State::Installing);
+    cluster.peers.remove(0);
+    cluster.expect(0, Phase::Stopped, "");
+    assert!(cluster.reason().ends_with("member m2: it has left the cluster"));
+}
+
+#[test]
 fn a_failure_stops_once_the_batch_has_settled() {
     let mut cluster = Cluster::prepared();
     cluster.rollout.skip_unavailable = true;
