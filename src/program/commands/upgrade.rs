@@ -58,6 +58,7 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     let board = board
         .inspect_err(|error| complain(&format!("warning: {}", chain(error))))
         .ok();
+    let is_open = board.as_ref().is_some_and(|board| board.record.open().is_some());
     if output == Format::Json {
         let members = survey.members.iter().map(|member| {
             let release = member.release.as_ref();
@@ -71,7 +72,12 @@ async fn status(client: &Client, output: Format) -> Result<()> {
         });
         let mut document = survey.summary();
         document["members"] = members.collect();
-        document["blockers"] = survey.blockers().into();
+        let mut blockers = survey.blockers();
+        if is_open {
+            blockers.push("an upgrade is in progress".into());
+            document["canFinalize"] = false.into();
+        }
+        document["blockers"] = blockers.into();
         document["rollout"] = board.as_ref().and_then(progress::document).into();
         say(&document.to_string());
         return Ok(());
@@ -87,7 +93,10 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     });
     let head = ["NAME", "ID", "RELEASE", "READS LEVEL"];
     say(&table(&head, &rows.collect::<Vec<_>>()));
-    say(&format!("\n{}", survey.verdict()));
+    say(&match is_open {
+        true => format!("\nThe format level is {}.", survey.level),
+        false => format!("\n{}", survey.verdict()),
+    });
     if let Some(text) = board.as_ref().and_then(progress::text) {
         say(&format!("\n{text}"));
     }
@@ -102,11 +111,11 @@ async fn finalize(client: &Client) -> Result<()> {
         None => OLDEST,
     };
     crate::roles::format_level::check_known(level)?;
+    ensure!(
+        Record::read(&client.store).await?.open().is_none(),
+        "cannot finalize while an upgrade is in progress, since its machines may have to roll back"
+    );
     if level < NEWEST {
-        ensure!(
-            Record::read(&client.store).await?.open().is_none(),
-            "cannot finalize while an upgrade is in progress, since its machines may have to roll back"
-        );
         let blockers = Survey::take(client).await?.blockers();
         ensure!(
             blockers.is_empty(),

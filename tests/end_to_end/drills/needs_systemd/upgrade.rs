@@ -108,12 +108,10 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
         let hangs = m1.spawn(&format!("{} --ready-timeout 30s", apply("hangs")));
         wait_for(&m2, "pgrep -fx 'sleep infinity'");
         m2.power_off();
+        for line in ["trireme config set event-ttl=2h", "trireme upgrade finalize"] {
+            assert_fails(&m1, line, "an upgrade is in progress");
+        }
         m2.power_on();
-        assert_fails(
-            &m1,
-            "trireme config set event-ttl=2h",
-            "an upgrade is in progress",
-        );
         wait_for(&m1, "trireme upgrade status | grep 'has stopped'");
         hangs.read_to("member m2: rolled back: trireme-server.service was not ready after 30 s");
         assert_eq!(hangs.ended().code(), Some(1));
