@@ -70,7 +70,11 @@ pub async fn install<P: Probe>() -> Result<()> {
 /// Waits for [`LOCK_FILE`], which stays locked until the result is dropped.
 pub(crate) async fn lock() -> Result<File> {
     let (path, began) = (Path::new(LOCK_FILE), Instant::now());
-    let file = File::options().create(true).append(true).mode(deploy::files::SECRET).open(path);
+    let file = File::options()
+        .create(true)
+        .append(true)
+        .mode(deploy::files::SECRET)
+        .open(path);
     let file = file.map_err(failed("open", path))?;
     while began.elapsed() < LOCK_TIMEOUT {
         match file.try_lock() {

@@ -109,7 +109,9 @@ fn watch_batch(rollout: &mut Rollout, view: View<'_>) {
         match view.states.get(machine) {
             Some(State::Failed(_)) => failed.push(view.describe(machine)),
             Some(State::Unable(_)) => unavailable.push(view.describe(machine)),
-            Some(State::Prepared) if view.has_left(machine) => unavailable.push((machine.clone(), LEFT.into())),
+            Some(State::Prepared) if view.has_left(machine) => {
+                unavailable.push((machine.clone(), LEFT.into()))
+            }
             // The new release may be why it was removed.
             _ if view.has_left(machine) => failed.push((machine.clone(), LEFT.into())),
             // A node reports its download before it installs, so this one has not begun.
@@ -134,7 +136,8 @@ fn watch_batch(rollout: &mut Rollout, view: View<'_>) {
 
 fn settle(rollout: &mut Rollout, view: View<'_>) {
     let has_ended = |machine| {
-        view.is_done(machine) || view.has_left(machine)
+        view.is_done(machine)
+            || view.has_left(machine)
             || matches!(
                 view.states.get(machine),
                 Some(State::Failed(_) | State::Unable(_) | State::Cancelled)

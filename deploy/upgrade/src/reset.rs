@@ -28,7 +28,10 @@ impl Reset {
         if !is_managed {
             return Ok(None);
         }
-        Ok(Some(Reset { dir: dir.into(), _lock: installer::lock().await? }))
+        Ok(Some(Reset {
+            dir: dir.into(),
+            _lock: installer::lock().await?,
+        }))
     }
 
     /// Removes the installer and the files of all upgrades. The services must have stopped.

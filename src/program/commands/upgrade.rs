@@ -58,7 +58,9 @@ async fn status(client: &Client, output: Format) -> Result<()> {
     let board = board
         .inspect_err(|error| complain(&format!("warning: {}", chain(error))))
         .ok();
-    let is_open = board.as_ref().is_some_and(|board| board.record.open().is_some());
+    let is_open = board
+        .as_ref()
+        .is_some_and(|board| board.record.open().is_some());
     if output == Format::Json {
         let members = survey.members.iter().map(|member| {
             let release = member.release.as_ref();

@@ -144,7 +144,11 @@ fn a_removed_member_is_skipped_only_if_it_had_not_begun() {
     cluster.report("m2", State::Installing);
     cluster.peers.remove(0);
     cluster.expect(0, Phase::Stopped, "");
-    assert!(cluster.reason().ends_with("member m2: it has left the cluster"));
+    assert!(
+        cluster
+            .reason()
+            .ends_with("member m2: it has left the cluster")
+    );
 }
 
 #[test]

@@ -108,7 +108,10 @@ fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
         let hangs = m1.spawn(&format!("{} --ready-timeout 30s", apply("hangs")));
         wait_for(&m2, "pgrep -fx 'sleep infinity'");
         m2.power_off();
-        for line in ["trireme config set event-ttl=2h", "trireme upgrade finalize"] {
+        for line in [
+            "trireme config set event-ttl=2h",
+            "trireme upgrade finalize",
+        ] {
             assert_fails(&m1, line, "an upgrade is in progress");
         }
         m2.power_on();
