@@ -18,6 +18,7 @@ mod probes;
 mod range_stream;
 mod shutdown;
 mod slow_disks;
+mod spares;
 mod stuck_apply;
 mod support;
 mod traces;
