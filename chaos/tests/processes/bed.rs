@@ -1,6 +1,6 @@
 //! The scenarios that lose, add and upgrade installed machines.
 
-use crate::harness::{Run, kubernetes};
+use crate::harness::{Run, kubernetes, run};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../deploy/hosts/bed.sh");
 
@@ -30,13 +30,15 @@ fn flags_that_do_not_apply_are_rejected() {
         (["--masters", "1"], "needs --masters 3"),
         (["--faults", "kill"], "its own cluster and faults"),
         (["--workloads", "containers"], "cannot run on the nodes"),
-        (["--scenario", "kubernetes-mixed"], "a command of its own"),
     ] {
         on_bed("kubernetes-fencing")
             .with(&flags)
             .outcome()
             .must_exit(3, error);
     }
+    run("kubernetes-fencing,kubernetes-mixed", 1, 1)
+        .outcome()
+        .must_exit(3, "a command of its own");
     on_bed("kubernetes-mixed")
         .outcome()
         .must_exit(3, "need a scenario on the test bed");
