@@ -82,7 +82,7 @@ impl Liveness {
         }
     }
 
-    /// Takes the latest results. Returns the affected Services and the newly unreachable addresses.
+    /// Takes the latest results. Returns the affected Services and the [`abandoned`] addresses.
     pub(super) fn refresh(&mut self) -> (Vec<Key>, Addresses) {
         if *self.results.borrow() == self.unreachable {
             return Default::default();
@@ -97,8 +97,22 @@ impl Liveness {
                 .any(|it| changed.contains(&it.address))
         });
         let services = slices.iter().filter_map(|slice| slice.service.clone());
-        (services.collect(), &self.unreachable - &before)
+        (
+            services.collect(),
+            abandoned(&before, &self.unreachable, &slices),
+        )
     }
+}
+
+/// The addresses whose unanswered connections should move: those that have become unreachable, and those that
+/// were withdrawn while unreachable. A Service's last endpoints get connections until then.
+fn abandoned(before: &Addresses, now: &Addresses, slices: &[Arc<SliceView>]) -> Addresses {
+    let mut withdrawn = before - now;
+    let endpoints = slices.iter().flat_map(|slice| slice.endpoints.iter());
+    for recovered in endpoints.filter(|it| it.is_ready || it.is_serving) {
+        withdrawn.remove(&recovered.address);
+    }
+    &withdrawn | &(now - before)
 }
 
 async fn run(ctx: Context, results: watch::Sender<Addresses>) {
@@ -280,5 +294,24 @@ fn log(node: &str, address: IpAddr, change: Change) {
         Change::Filtered => {
             tracing::warn!(node, %address, "a node ignores ICMP echo; admit it, or Services cannot detect the node's loss")
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::network::testing::{endpoint, slice};
+
+    #[test]
+    fn connections_leave_lost_and_withdrawn_endpoints_but_not_recovered_ones() {
+        let [lost, still_lost, recovered, withdrawn] =
+            [1, 2, 3, 4].map(|n| IpAddr::from([10, 0, 0, n]));
+        let listed = [lost, still_lost, recovered].map(|it| endpoint(it.to_string(), "n2"));
+        let (before, now) = (
+            [still_lost, recovered, withdrawn].into(),
+            [lost, still_lost].into(),
+        );
+        let found = abandoned(&before, &now, &[slice("web", &listed)]);
+        assert_eq!(found, Addresses::from([lost, withdrawn]));
     }
 }
