@@ -168,9 +168,10 @@ fn measured(transport: Transport) -> kube::Client {
                 lock(&STATS).counters.lists += 1;
             }
             if let Some(mut write) = write {
+                // The node authorizer may not know a new pod yet. Such a rejection is a timely response.
                 write.is_served = status
                     .as_ref()
-                    .is_ok_and(|it| matches!(it.as_u16(), 200..300 | 404 | 409));
+                    .is_ok_and(|it| matches!(it.as_u16(), 200..300 | 403 | 404 | 409));
                 if !write.is_served {
                     note_error(format!(
                         "{uri}: {}",
