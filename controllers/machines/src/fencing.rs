@@ -4,12 +4,13 @@
 //! - [`record`]: the open fences and the budget, which outlast a leader
 //! - `heartbeats`: when each node was last heard
 //! - `plan`, `quorum`: the decisions, without IO
-//! - `monitor`: the pass over all nodes; `evidence`: the checks before a power-off; `steps`: one node's fence
+//! - `monitor`: the pass over all nodes; `evidence`, `probe`: the checks before a power-off; `steps`: one node's fence
 
 mod evidence;
 mod heartbeats;
 mod monitor;
 mod plan;
+mod probe;
 mod quorum;
 pub mod record;
 mod steps;

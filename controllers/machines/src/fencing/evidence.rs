@@ -6,28 +6,22 @@ use client::View;
 use controllers::Error;
 use controllers::node::Node;
 use futures::future::join_all;
-use http_body_util::{BodyExt, Limited};
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::ListParams;
-use kube::client::Body;
-use kube::core::Request;
 use seams::lock;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::heartbeats::NAMESPACE;
 use super::plan::{self, Blocked, Census, Step};
+use super::probe::{PROBE_TIMEOUT, Probe};
 use super::record::Record;
 use super::{Fencing, quorum};
 
 /// A control plane that reads more slowly may also be failing to take heartbeats.
 const READ_TIMEOUT: Duration = Duration::from_secs(3);
-/// The last part of the delay. An API server reports a refused connection only after it has waited 5 s for a tunnel.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(7);
 /// With more undecided nodes than this, their next heartbeats decide.
 const PROBES_MAX: usize = 128;
-/// A probe's error may come from the node.
-const ERROR_BYTES_MAX: usize = 4096;
 
 /// What was known when a node was first found overdue.
 #[derive(Debug, Clone, Copy)]
@@ -38,6 +32,8 @@ pub(super) struct Suspicion {
     revision: u64,
     /// Kept, since the node controller later marks every silent node as not ready.
     may_be_rebooting: bool,
+    /// Its machine has responded since. Kept, so that a slow probe or a reboot does not end the long delay.
+    has_responded: bool,
 }
 
 pub(super) enum Verdict {
@@ -64,10 +60,11 @@ impl Fencing {
             return Ok(Verdict::Outdated);
         };
         suspicion.take_if(|known| known.heartbeat != last.revision);
-        let suspicion = *suspicion.get_or_insert(Suspicion {
+        let suspicion = suspicion.get_or_insert(Suspicion {
             heartbeat: last.revision,
             revision,
             may_be_rebooting: plan::may_be_rebooting(node, &last),
+            has_responded: false,
         });
         let silence = || last.seen_at.max(*lock(&self.observing_since)).elapsed();
         let delay = plan::delay(&last, policy);
@@ -132,63 +129,47 @@ impl Fencing {
         &self,
         name: &str,
         record: &Record,
-        suspicion: Suspicion,
+        suspicion: &mut Suspicion,
         silence: Duration,
     ) -> Result<(), Blocked> {
         let is_early = silence < self.policy.long_delay;
         if is_early && suspicion.may_be_rebooting {
             return Err(Blocked::MayBeRebooting);
         }
+        if is_early && suspicion.has_responded {
+            return Err(Blocked::MachineResponds);
+        }
         if is_early && timeout(READ_TIMEOUT, self.store.is_upgrading(name)).await != Ok(false) {
             return Err(Blocked::Upgrading);
         }
+        let revision = suspicion.revision;
         let census = || {
             let mut others = self.monitored(record);
             others.retain(|(other, _)| other != name);
-            Census::take(others, suspicion.revision, Instant::now())
+            Census::take(others, revision, Instant::now())
         };
         let mut targets = census().undecided;
         if targets.len() > PROBES_MAX {
             targets.clear();
         }
         targets.extend(is_early.then(|| name.to_string()));
-        let probes = targets
-            .into_iter()
-            .map(|target| async move { self.responds(&target).await.then_some(target) });
-        let responding: Vec<String> = join_all(probes).await.into_iter().flatten().collect();
-        if responding.iter().any(|one| one == name) {
-            return Err(Blocked::MachineResponds);
+        let client = &self.context.client;
+        let probes = targets.into_iter().map(|target| async move { (Probe::send(client, &target).await, target) });
+        let mut responding = Vec::new();
+        for (probe, target) in join_all(probes).await {
+            match probe {
+                Probe::Responds if target == name => {
+                    suspicion.has_responded = true;
+                    return Err(Blocked::MachineResponds);
+                }
+                Probe::Inconclusive if target == name => return Err(Blocked::ProbeInconclusive),
+                Probe::Responds => responding.push(target),
+                Probe::Inconclusive | Probe::Unreachable => {}
+            }
         }
         match census().is_isolated(&responding, &self.policy) {
             true => Ok(()),
             false => Err(Blocked::FewWitnesses),
         }
-    }
-
-    /// Probes the kubelet port through the node's tunnel, a relay or a direct connection. A refusal comes from a live
-    /// kernel, whose containers outlast a stopped agent.
-    async fn responds(&self, name: &str) -> bool {
-        let Ok(request) = Request::new("/api/v1/nodes").get_subresource("proxy/healthz", name)
-        else {
-            return false;
-        };
-        let probe = async {
-            let response = self
-                .context
-                .client
-                .send(request.map(Body::from))
-                .await
-                .ok()?;
-            if response.status().is_success() {
-                return Some(true);
-            }
-            let body = Limited::new(response.into_body(), ERROR_BYTES_MAX)
-                .collect()
-                .await
-                .ok()?;
-            let message = String::from_utf8_lossy(&body.to_bytes()).to_lowercase();
-            Some(message.contains("connection refused"))
-        };
-        timeout(PROBE_TIMEOUT, probe).await == Ok(Some(true))
     }
 }

@@ -20,8 +20,10 @@ pub(super) enum Blocked {
     MayBeRebooting,
     #[error("it is being upgraded, so the long delay applies")]
     Upgrading,
-    #[error("its machine responds, so the long delay applies")]
+    #[error("its machine has responded, so the long delay applies")]
     MachineResponds,
+    #[error("the probe of its port was rejected, so the long delay applies")]
+    ProbeInconclusive,
     #[error("too many nodes went silent at once")]
     Paused,
     #[error("too few other nodes are known to be alive")]
