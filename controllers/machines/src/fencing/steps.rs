@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use client::{View, conditions};
+use client::{View, conditions, errors};
 use controllers::node::Node;
 use controllers::node_lifecycle::plan::health;
 use controllers::note::{self, Note};
@@ -25,6 +25,8 @@ const POLL: Duration = Duration::from_secs(1);
 /// Between reads of the power state, when a machine has long failed to turn off.
 const POLL_MAX: Duration = Duration::from_secs(15);
 const POWER_OFF_RETRY: Backoff = Backoff::new(Duration::from_secs(4), Duration::from_secs(60));
+/// The node controller writes a Node that has just become not ready.
+const CONFLICT_RETRIES: usize = 5;
 
 /// What a leader remembers of a tracked node.
 #[derive(Debug, Clone, Default)]
@@ -143,10 +145,21 @@ impl Fencing {
 
     /// Marks the node as not ready and out of service if its machine is off. Returns whether it did.
     async fn confirm(&self, suspect: &Node) -> Result<bool, Error> {
-        let (api, name) = (self.node_api(), suspect.name());
-        if self.machines.power_state(name).await? != Power::Off {
+        if self.machines.power_state(suspect.name()).await? != Power::Off {
             return Ok(false);
         }
+        for _ in 0..CONFLICT_RETRIES {
+            match self.taint_if_silent(suspect).await {
+                Err(Error::Api(error)) if errors::is_conflict(&error) => {}
+                done => return done,
+            }
+        }
+        self.taint_if_silent(suspect).await
+    }
+
+    /// Fails with a conflict if the Node changes after the checks, since it may have booted or been replaced.
+    async fn taint_if_silent(&self, suspect: &Node) -> Result<bool, Error> {
+        let (api, name) = (self.node_api(), suspect.name());
         let mut node = api.get(name).await?;
         // A heartbeat outweighs the provider, which may have the wrong machine.
         if node.uid() != suspect.uid() || self.read_overdue(name).await?.is_none() {
@@ -165,7 +178,13 @@ impl Fencing {
         }
         let mut added = plan::fence_taint();
         added.time_added = Some(Time(now));
-        taint::change(&api, &node, &[added], &[]).await?;
+        if let Some(taints) = taint::changed(&node.spec.taints, &[added], &[]) {
+            let patch = Patch::Merge(json!({
+                "metadata": {"resourceVersion": node.metadata.resource_version},
+                "spec": {"taints": taints},
+            }));
+            api.patch(name, &PatchParams::default(), &patch).await?;
+        }
         self.event(
             &node,
             Note::warning(
