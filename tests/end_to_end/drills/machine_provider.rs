@@ -64,3 +64,48 @@ fn a_broken_provider_is_named_and_its_programs_end_without_the_master() {
         until("the program of a killed master ends", || !is_hanging());
     });
 }
+
+#[test]
+fn a_region_is_tainted_only_once_its_machines_are_off() {
+    drill(|site| {
+        let m1 = &site.cluster(1, "")[0];
+        let lease =
+            r#"{"apiVersion":"coordination.k8s.io/v1","kind":"Lease","metadata":{"name":"n2"}}"#;
+        let leases = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        let kubectl = "kubectl --kubeconfig /etc/trireme/admin.kubeconfig";
+        for (object, path) in [(NODE, "/api/v1/nodes"), (lease, leases)] {
+            m1.sh(&format!(
+                "echo '{object}' | {kubectl} create --raw {path} -f -"
+            ));
+        }
+        m1.sh(&format!(
+            "{kubectl} label node n2 topology.kubernetes.io/region=a"
+        ));
+        let fence = "trireme region fence a --power-off";
+        assert!(m1.fails(fence).contains("fencing=true"));
+
+        m1.sh("echo on >power; echo \"{apiVersion: trireme.io/v1, kind: MachineProviderConfiguration, \
+               exec: {powerOff: [/bin/touch, $PWD/called], powerState: [/bin/cat, $PWD/power]}}\" >provider.yaml");
+        m1.sh("trireme config set machine-provider-config=provider.yaml fencing=true");
+        let record = format!(
+            "{kubectl} get --raw /api/v1/namespaces/kube-system/configmaps/trireme-fencing"
+        );
+        let is_tainted = || {
+            m1.sh(&format!("{kubectl} get --raw /api/v1/nodes/n2"))
+                .contains("out-of-service")
+        };
+        until("fencing is on", || m1.succeeds(&record));
+        let _waiting = m1.spawn(fence);
+        until("the provider is called", || m1.succeeds("test -e called"));
+        m1.sh("trireme region unfence a");
+        assert!(!m1.sh(&record).contains("n2") && !is_tainted());
+
+        m1.sh("echo off >power");
+        assert!(m1.sh(fence).contains("n2 is off"));
+        assert!(
+            m1.sh("trireme region unfence a")
+                .contains("keep their taint")
+        );
+        assert!(is_tainted());
+    });
+}

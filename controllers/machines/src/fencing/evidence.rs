@@ -154,7 +154,9 @@ impl Fencing {
         }
         targets.extend(is_early.then(|| name.to_string()));
         let client = &self.context.client;
-        let probes = targets.into_iter().map(|target| async move { (Probe::send(client, &target).await, target) });
+        let probes = targets
+            .into_iter()
+            .map(|target| async move { (Probe::send(client, &target).await, target) });
         let mut responding = Vec::new();
         for (probe, target) in join_all(probes).await {
             match probe {

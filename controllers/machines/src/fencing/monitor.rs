@@ -52,7 +52,8 @@ impl Fencing {
 
     /// The heartbeats of the nodes that should be alive. An automatic fence excuses a node only once it is tainted.
     pub(super) fn monitored(&self, record: &Record) -> Vec<(String, Heartbeat)> {
-        let is_requested = |name: &str| record.fences.get(name).is_some_and(|fence| fence.requested);
+        let is_requested =
+            |name: &str| record.fences.get(name).is_some_and(|fence| fence.requested);
         let nodes = self.nodes.list().into_iter();
         nodes
             .filter(|node| plan::is_monitored(node) && !is_requested(node.name()))

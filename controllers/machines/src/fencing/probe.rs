@@ -24,11 +24,19 @@ pub(super) enum Probe {
 impl Probe {
     pub(super) async fn send(client: &kube::Client, node: &str) -> Self {
         let probe = async {
-            let request = Request::new("/api/v1/nodes").get_subresource("proxy/healthz", node).ok()?;
+            let request = Request::new("/api/v1/nodes")
+                .get_subresource("proxy/healthz", node)
+                .ok()?;
             let response = client.send(request.map(Body::from)).await.ok()?;
             let status = response.status().as_u16();
-            let body = Limited::new(response.into_body(), BODY_BYTES_MAX).collect().await.ok()?;
-            Some(Self::classify(status, &String::from_utf8_lossy(&body.to_bytes())))
+            let body = Limited::new(response.into_body(), BODY_BYTES_MAX)
+                .collect()
+                .await
+                .ok()?;
+            Some(Self::classify(
+                status,
+                &String::from_utf8_lossy(&body.to_bytes()),
+            ))
         };
         match timeout(PROBE_TIMEOUT, probe).await {
             Ok(result) => result.unwrap_or(Self::Inconclusive),

@@ -298,14 +298,25 @@ async fn nodes_get_time_after_an_outage_and_during_their_upgrade() {
 #[tokio::test]
 async fn a_node_with_an_unconfirmed_fence_counts_as_silent() {
     let world = World::start().await;
-    world.provider.state().faults.insert(Operation::PowerOff, Fault::Ignore);
+    world
+        .provider
+        .state()
+        .faults
+        .insert(Operation::PowerOff, Fault::Ignore);
     let first = world.lead(NEVER_PAUSED).await;
     world.silence("a");
     world.until_event("a", "powering it off").await;
     first.shutdown().await;
 
-    let _second = world.lead(Policy { budget: 2, ..POLICY }).await;
+    let _second = world
+        .lead(Policy {
+            budget: 2,
+            ..POLICY
+        })
+        .await;
     world.silence("b");
-    world.until_record("fencing pauses", |record| record.paused).await;
+    world
+        .until_record("fencing pauses", |record| record.paused)
+        .await;
     assert!(!world.calls(Operation::PowerOff).contains(&"b".into()));
 }
