@@ -60,7 +60,7 @@ pub(super) async fn fence(client: &kube::Client, region: &str, nodes: &[Value]) 
         };
         for name in pending.clone().into_keys() {
             let fence = record.fences.get(name).with_context(|| {
-                format!("the fence of {name} was cancelled, as it is for a node that sends heartbeats; the others continue")
+                format!("the fence of {name} was cancelled: the node sends heartbeats, or the request was withdrawn; `trireme status` shows the open fences")
             })?;
             if fence.confirmed {
                 say(&format!("{name} is off"));
