@@ -247,8 +247,10 @@ async fn ask(store: Option<&Client>, cluster: Option<&Cluster>) -> Result<Report
     let pages = OptionFuture::from(cluster.map(|cluster| metrics::fetch(cluster, urls))).await;
     let backups = pages.as_deref().map(backups::reports);
     let machines = match cluster.zip(pages) {
-        Some((cluster, pages)) => machine_provider::ask(cluster, pages).await,
-        None => Vec::new(),
+        Some((cluster, pages)) if masters.iter().any(masters::answers) => {
+            machine_provider::ask(cluster, pages).await
+        }
+        _ => Vec::new(),
     };
     let applying = cluster.filter(|_| leaders.as_deref().is_some_and(leaders::has_manifests));
     let manifests = OptionFuture::from(applying.map(manifests::ask)).await;

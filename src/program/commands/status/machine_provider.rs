@@ -25,6 +25,9 @@ pub(super) async fn ask(cluster: &Cluster, mut pages: Vec<Page>) -> Vec<String> 
 
 /// The warnings of all masters, each once.
 fn warnings(pages: &[Page]) -> Vec<String> {
+    if pages.is_empty() {
+        return vec!["cannot read /metrics of any master: the state of backups and of any machine provider is unknown".into()];
+    }
     let reports = pages
         .iter()
         .filter_map(|page| Some((&page.server, Report::from_metrics(&page.text)?)));

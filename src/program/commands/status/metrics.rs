@@ -12,7 +12,7 @@ pub(super) struct Page {
     pub(super) text: String,
 }
 
-/// The pages of the servers that respond. One that does not is reported as a master.
+/// The pages of the servers that respond. They are empty for a user who may not read them.
 pub(super) async fn fetch(cluster: &Cluster, urls: impl Iterator<Item = &str>) -> Vec<Page> {
     let pages = urls.map(async |url| {
         let client = cluster.of_one(url, PATIENCE).ok()?;
@@ -20,7 +20,10 @@ pub(super) async fn fetch(cluster: &Cluster, urls: impl Iterator<Item = &str>) -
         let text = timeout(PATIENCE, client.request_text(request)).await;
         Some(Page {
             server: url.to_string(),
-            text: text.ok()?.ok()?,
+            text: match text.ok()? {
+                Err(error) if client::errors::is_forbidden(&error) => String::new(),
+                text => text.ok()?,
+            },
         })
     });
     join_all(pages).await.into_iter().flatten().collect()
