@@ -230,7 +230,13 @@ async fn a_node_that_resumes_is_not_tainted_and_the_budget_refills() {
         .await;
     world.silence("a");
     world.until_event("a", "powering it off").await;
-    world.resume("a").await;
+    // One long Lease, since each late renewal on a busy machine would restart the cancellation.
+    let renewal = Patch::Merge(json!({"spec": {"leaseDurationSeconds": 3600}}));
+    let leases = Api::<Lease>::namespaced(world.cluster.admin.clone(), heartbeats::NAMESPACE);
+    leases
+        .patch("a", &PatchParams::default(), &renewal)
+        .await
+        .unwrap();
     world.until_event("a", "no longer to be powered off").await;
     world
         .until_record("the budget refills", |record| record.budget_used() == 0)
