@@ -81,7 +81,7 @@ test: setup-test ## everything that must hold before a change is merged
 test-lint: test-console-lint
 	cargo clippy --workspace --all-targets --locked -- -D warnings
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
-	shellcheck deploy/install.sh deploy/package.sh deploy/hosts/bed.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
+	shellcheck deploy/install.sh deploy/package.sh deploy/hosts/bed.sh deploy/hosts/test-package.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
 	@# Tests are built with the planted bugs: the binaries are built without.
 	cargo check --locked $(SHIPPED)
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
