@@ -14,6 +14,12 @@ const DISK_IS_FULL: &str = "[ $(stat -f -c %a /var/lib) -lt 256 ]";
 struct Node {
     host: Host,
     kubectl: Kubectl,
+    /// Before any pod ran. It depends on the size of the installed binary.
+    initial_free_blocks: u64,
+}
+
+fn free_blocks(host: &Host) -> u64 {
+    host.sh("stat -f -c %a /var/lib").trim().parse().unwrap()
 }
 
 /// `settings` are words for the node's shell.
@@ -30,6 +36,7 @@ fn with_node(settings: &[&str], run: impl FnOnce(&Node)) {
             flags.join(" --node-set ")
         ));
         let node = Node {
+            initial_free_blocks: free_blocks(&host),
             host,
             kubectl: m1.kubectl(),
         };
@@ -104,8 +111,7 @@ impl Node {
     #[track_caller]
     fn assert_recovers(&self) {
         until("the space returns", || {
-            self.host
-                .succeeds("[ $(($(stat -f -c '%a * 2 / %b' /var/lib))) = 1 ]")
+            free_blocks(&self.host) > self.initial_free_blocks * 9 / 10
         });
         let conditions = r#"{.status.conditions[?(@.status=="True")].type}"#;
         self.kubectl
