@@ -50,6 +50,7 @@ fn rule(key: &str) -> Option<BareNumber> {
         "shutdown-grace-period" | "shutdown-grace-period-critical-pods" => Millis(SECOND, "30s"),
         "backup-interval" => Millis(MINUTE, "12h"),
         "dead-voter-timeout" => Millis(5 * SECOND, "5m"),
+        "fencing-delay" => Millis(SECOND, "30s"),
         "backup-history" => Millis(MINUTE, "7d"),
         "cluster-signing-duration" => Millis(10 * MINUTE, "365d"),
         "container-log-max-size" => Bytes(8 << 10, "10MiB"),
