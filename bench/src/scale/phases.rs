@@ -48,7 +48,7 @@ pub(crate) enum Phase {
     Spread,
     /// The first write and the first new pod after all masters are killed
     KillAll,
-    /// What each added API server and read replica costs the leader
+    /// The leader's cost for each added API server and read replica
     Servers,
 }
 

@@ -44,7 +44,7 @@ impl Latencies {
     }
 }
 
-/// What the nodes did since the last reset.
+/// The nodes' activity since the last reset.
 #[derive(Default, Serialize, Deserialize)]
 pub(crate) struct Counters {
     pub(crate) writes: Latencies,

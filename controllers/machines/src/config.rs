@@ -1,4 +1,4 @@
-//! What a master gives the controllers.
+//! The controllers' configuration, supplied by the master.
 
 use std::sync::Arc;
 use std::time::Duration;

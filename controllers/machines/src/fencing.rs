@@ -70,7 +70,7 @@ impl Policy {
     pub const BUDGET_WINDOW: Duration = Duration::from_secs(3600);
 }
 
-/// What fencing reads from the store, outside the Kubernetes API. The caller sets the deadlines.
+/// Fencing's view of the store, outside the Kubernetes API. The caller sets the deadlines.
 #[async_trait]
 pub trait StoreView: Send + Sync + 'static {
     /// The current members, or `None` if they are unknown.
@@ -80,7 +80,7 @@ pub trait StoreView: Send + Sync + 'static {
     async fn is_upgrading(&self, node: &str) -> bool;
 }
 
-/// What a master gives the controller.
+/// The controller's configuration, supplied by the master.
 #[derive(Clone)]
 pub struct Config {
     policy: Policy,

@@ -64,7 +64,7 @@ const PAUSE_FACTOR: u32 = 3;
 /// The longest pause between two passes.
 const MAX_PAUSE_TICKS: u32 = 5;
 
-/// What a master gives the controller.
+/// The controller's configuration, supplied by the master.
 #[derive(Clone)]
 pub struct Config {
     /// Creates the tokens of new machines.

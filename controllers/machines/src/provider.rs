@@ -89,7 +89,7 @@ impl fmt::Display for Operation {
     }
 }
 
-/// What every call carries.
+/// The parameters common to all calls.
 #[derive(Debug, Clone)]
 pub struct Call {
     /// The setting `cluster-name`.
@@ -225,7 +225,7 @@ pub enum Error {
     /// The call was not made, since a program could misread this value.
     #[error("invalid {field}: {value:?}")]
     InvalidValue {
-        /// What the value is.
+        /// The name of the field.
         field: &'static str,
         /// The value.
         value: String,
@@ -269,7 +269,7 @@ pub enum FileError {
     Invalid {
         /// Its path.
         field: String,
-        /// What is wrong.
+        /// A description of the problem.
         message: String,
     },
 }

@@ -19,7 +19,7 @@ const FAILURE_TTL: Duration = Duration::from_secs(20 * 60);
 /// For failed calls and for problems, each.
 const MAX_ENTRIES: usize = 100;
 
-/// What one master knows.
+/// One master's status report.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct Report {
@@ -27,7 +27,7 @@ pub struct Report {
     pub provider: String,
     /// Whether this master calls it.
     pub is_leader: bool,
-    /// What keeps this master from calling it, such as a missing program.
+    /// The reason why this master cannot call it, such as a missing program.
     pub local_problem: Option<String>,
     /// The leader's failed calls, and the problems of its controllers.
     pub warnings: Vec<String>,
@@ -51,7 +51,7 @@ pub(crate) struct Status {
     calls: Mutex<BTreeMap<(Operation, &'static str), u64>>,
 }
 
-/// What is known in the latest term of this master.
+/// The state of this master's latest term.
 #[derive(Default)]
 pub(crate) struct Term {
     epoch: i64,

@@ -9,7 +9,7 @@ use tokio::process::Command;
 use crate::host::{self, systemctl};
 use crate::{Error, Kind, Package, Result};
 
-/// What a service runs.
+/// The role that a service runs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Role {
@@ -30,7 +30,7 @@ pub struct Service {
     pub config: PathBuf,
 }
 
-/// What an upgrade replaces and restarts.
+/// The executable that an upgrade replaces, and the services that it restarts.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Installation {
     pub(crate) program: PathBuf,

@@ -19,7 +19,7 @@ const STALL_MARGIN: Duration = Duration::from_secs(600);
 const LEFT: &str = "it has left the cluster";
 const SILENT: &str = "it does not respond: it is down, is not a systemd service, or runs a release without `upgrade apply`";
 
-/// What one member observes.
+/// The state that one member observes.
 #[derive(Debug, Clone, Copy)]
 pub struct View<'a> {
     /// The last reports for this rollout.

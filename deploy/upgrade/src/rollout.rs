@@ -16,7 +16,7 @@ pub const FORMAT: u32 = 1;
 pub struct Rollout {
     /// Random. Whoever knows it may download the package.
     pub id: u64,
-    /// What is installed.
+    /// The package to install.
     pub package: Package,
     /// The URLs of the API servers from which members download.
     pub servers: Vec<String>,
@@ -80,7 +80,7 @@ pub struct Order {
     pub ready_timeout_seconds: u32,
 }
 
-/// What a machine is to do. An installation that has begun always runs to its end.
+/// A machine's next action. An installation that has begun always runs to its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub enum Action {

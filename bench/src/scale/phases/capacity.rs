@@ -1,4 +1,4 @@
-//! What nodes, pods and further servers cost.
+//! The costs of nodes, pods and further servers.
 
 use std::time::Duration;
 

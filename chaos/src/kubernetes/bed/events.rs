@@ -16,7 +16,7 @@ pub(super) const PROCESS: &str = "bed";
 pub(super) enum Event {
     /// The cluster did not reach a state within the step timeout.
     Stuck { goal: String, reason: String },
-    /// What is required of the requests that begin from now on.
+    /// The requirement for requests that begin from now on.
     Phase { name: String, required: Required },
     /// A request to the Service has ended.
     Request(Exchange),
@@ -45,7 +45,7 @@ pub(super) enum Event {
     Upgraded(Upgrade),
 }
 
-/// What a phase requires of the requests to the Service.
+/// A phase's requirement for the requests to the Service.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(super) enum Required {

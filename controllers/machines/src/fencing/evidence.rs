@@ -23,7 +23,7 @@ const READ_TIMEOUT: Duration = Duration::from_secs(3);
 /// With more undecided nodes than this, their next heartbeats decide.
 const PROBES_MAX: usize = 128;
 
-/// What was known when a node was first found overdue.
+/// The evidence at the time a node was first found overdue.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Suspicion {
     /// The revision of its last heartbeat.

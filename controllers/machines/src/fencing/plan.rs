@@ -40,7 +40,7 @@ pub(super) enum Blocked {
     Changed,
 }
 
-/// What a node needs next.
+/// The next step for a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Step {
     Idle,

@@ -28,7 +28,7 @@ const POWER_OFF_RETRY: Backoff = Backoff::new(Duration::from_secs(4), Duration::
 /// The node controller writes a Node that has just become not ready.
 const CONFLICT_RETRIES: usize = 5;
 
-/// What a leader remembers of a tracked node.
+/// The leader's in-memory state for a tracked node.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Progress {
     suspicion: Option<Suspicion>,

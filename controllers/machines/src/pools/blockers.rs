@@ -1,4 +1,4 @@
-//! What keeps a machine from being removed. The annotations are those of cluster-autoscaler.
+//! Conditions that block a machine's removal. The annotations are those of cluster-autoscaler.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

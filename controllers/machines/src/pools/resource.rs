@@ -62,7 +62,7 @@ pub(super) struct Status {
     pub conditions: Vec<Condition>,
 }
 
-/// What a node reported. It outlasts the pool's last node, for growing from zero.
+/// The properties that a node reported. They outlast the pool's last node, for growing from zero.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub(super) struct NodeInfo {

@@ -1,4 +1,4 @@
-//! What one leader has observed, on the monotonic clock. A new leader starts every timer anew, so time without a control
+//! One leader's observations, on the monotonic clock. A new leader starts every timer anew, so time without a control
 //! plane counts against no machine.
 
 use std::collections::{BTreeMap, BTreeSet};

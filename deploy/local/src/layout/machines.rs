@@ -69,7 +69,7 @@ impl Layout {
         lock(&self.machines).keys().copied().collect()
     }
 
-    /// What the provider created a unit from, if it did.
+    /// The machine behind a unit, if the provider created it.
     pub(crate) fn machine(&self, unit: Unit) -> Option<Machine> {
         let Unit::Node(number) = unit else {
             return None;

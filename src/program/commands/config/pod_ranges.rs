@@ -19,7 +19,7 @@ pub(super) const KEY: &str = "cluster-cidr";
 /// For all Nodes of a large cluster.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// What a change would break.
+/// A way in which a change would break the network.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum Hazard {
     #[error("existing nodes keep their IP families")]

@@ -1,4 +1,4 @@
-//! What fencing needs from a master: its settings, and a view of the store.
+//! Fencing's inputs from a master: its settings, and a view of the store.
 
 use async_trait::async_trait;
 use deploy::config::MachinesConfig;

@@ -1,4 +1,4 @@
-//! What the node pool controller needs from its master.
+//! The node pool controller's inputs from its master.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use seams::{Rng, SeededRng};
 
 use super::*;
 
-/// What a peer answers, and whether clients dial it.
+/// A peer's responses, and whether clients dial it.
 #[derive(Clone, Copy)]
 struct Link {
     echo: bool,
