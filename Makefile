@@ -94,13 +94,14 @@ run chaos install package test: console
 
 .PHONY: test-console
 test-console: setup-test console test-console-lint ## the web console's linters, unit tests and browser tests
+	npm --prefix console test
 	cargo nextest run --workspace --locked --no-run
 	TRIREME="$$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh $(ARGS)
 
 .PHONY: test-console-lint
 test-console-lint: console
 	shellcheck console/build.sh console/e2e/run.sh
-	cd console && npm run lint && npm test
+	cd console && npm run lint
 
 .PHONY: bench
 bench: bench-store bench-api bench-control-plane bench-envtest bench-node bench-regions bench-faults bench-scale ## every measurement

@@ -23,6 +23,7 @@ lint=$!
 status=0
 stage tests cargo nextest run --binaries-metadata "$work/binaries" -E "$filter" "$@" || status=$?
 if [ $# = 0 ]; then
+    stage "console units" npm --prefix console test || status=$?
     stage console env TRIREME="$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh || status=$?
 fi
 wait "$lint" || {
