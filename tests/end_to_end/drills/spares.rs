@@ -50,6 +50,13 @@ fn wait_roles(via: &Host, spares: &[&str], voters: usize, swaps: usize) -> Vec<S
     )
 }
 
+/// A voter that dies earlier is replaced too, but is a spare only once it returns.
+fn wait_registered(master: &Host) {
+    until("the master has registered", || {
+        master.log().contains("registered for voter swaps")
+    });
+}
+
 fn join(site: &Site, via: &Host, name: &str, flags: &str) -> Host {
     let host = site.host(name);
     host.join_master(via, flags);
@@ -79,6 +86,7 @@ fn a_spare_votes_for_a_dead_master_until_that_restores_the_spread() {
         let load = Load::start(&[spare]);
         load.wait_for(5);
 
+        wait_registered(m3);
         m3.kill();
         assert_eq!(wait_roles(m2, &["m3"], 3, 1), ["DeadVoter m3 s"]);
         let error = m2.fails("trireme member replace m3 https://10.0.0.9:2380 --wait 1");
@@ -120,6 +128,7 @@ fn soak_a_swap_survives_the_death_of_the_leader_or_the_spare() {
             let count = |master: &Host| master.log().matches(STEPS[round % 2]).count();
             let before = Vec::from_iter(masters.iter().map(|master| (master, count(master))));
             let dead = &masters[round];
+            wait_registered(dead);
             dead.kill();
             // It does not sleep, since a step takes one round trip.
             let began = Instant::now();

@@ -93,10 +93,12 @@ impl Agent {
             return Ok(());
         }
         let value = record.encode(member.cluster_id())?;
-        match (
-            store_key::swap(&member, KEY, revision, Some(value)).await,
-            swap,
-        ) {
+        let written = store_key::swap(&member, KEY, revision, Some(value)).await;
+        let is_new = !self.is_read_replica && !stored.masters.contains_key(&member.id());
+        if is_new && matches!(written, Ok(Some(_))) {
+            tracing::info!("registered for voter swaps");
+        }
+        match (written, swap) {
             // A full store still changes its membership. Only the history lacks the swap.
             (Ok(Some(_)) | Err(Error::NoSpace), Some(swap)) => self.apply(&swap).await,
             (written, _) => written.map(drop).context("cannot store their record"),
