@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
 use crate::endpointslice::services_of_pod;
 use crate::note::{self, Note};
+use crate::pace::Pace;
 use crate::pod::Pod;
 use crate::service_endpoints::trigger_time::TriggerTimes;
 use crate::service_endpoints::{LEADER_ANNOTATION, is_selecting, selects, strings};
@@ -37,6 +38,7 @@ pub struct EndpointsController {
     trigger_times: TriggerTimes,
     /// The versions that were written over, so that a cache that still shows one is known as stale.
     overwritten: Mutex<HashMap<Key, Option<String>>>,
+    pace: Pace,
     _subscriptions: [Subscription; 3],
 }
 
@@ -79,6 +81,7 @@ impl Controller for EndpointsController {
             endpoints,
             trigger_times: TriggerTimes::default(),
             overwritten: Mutex::default(),
+            pace: Pace::default(),
             _subscriptions: subscriptions,
         }
     }
@@ -94,6 +97,9 @@ impl Controller for EndpointsController {
     }
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        if let Some(pause) = self.pace.remaining(key) {
+            return Ok(Again::After(pause));
+        }
         require_readable(&self.services, key)?;
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);
         let Some(service) = self.services.get(&key.namespace, &key.name) else {
@@ -110,6 +116,7 @@ impl Controller for EndpointsController {
         }
         let mut pods = self.pods.in_namespace(&key.namespace);
         pods.retain(|pod| selects(&service, strings(&pod.metadata.labels)));
+        self.pace.record(key, pods.len());
         let trigger_time = self.trigger_times.next(key, &service, &pods);
         let current = self.endpoints.get(&key.namespace, &key.name);
         if let Some(current) = &current {

@@ -24,6 +24,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::node::{Node, ZONE_LABEL};
 use crate::note::{self, Note};
+use crate::pace::Pace;
 use crate::pod::Pod;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::trigger_time::TriggerTimes;
@@ -63,6 +64,7 @@ pub struct EndpointSlices {
     hinted: Mutex<HashMap<Key, Hinted>>,
     /// None before they were looked at.
     zones: Mutex<Option<Option<Arc<Zones>>>>,
+    pace: Pace,
     _subscriptions: [Subscription; 5],
 }
 
@@ -127,6 +129,7 @@ impl Controller for EndpointSlices {
             trigger_times: TriggerTimes::default(),
             hinted: Mutex::default(),
             zones: Mutex::default(),
+            pace: Pace::default(),
             _subscriptions: subscriptions,
         }
     }
@@ -134,7 +137,10 @@ impl Controller for EndpointSlices {
     async fn sync(&self, wake: &Wake) -> Result<Again, Error> {
         match wake {
             Wake::Zones => self.sync_zones(),
-            Wake::Service(key) => self.sync_service(key).await?,
+            Wake::Service(key) => match self.pace.remaining(key) {
+                Some(pause) => return Ok(Again::After(pause)),
+                None => self.sync_service(key).await?,
+            },
         }
         Ok(Again::Done)
     }
@@ -270,6 +276,7 @@ impl EndpointSlices {
         }
         let mut pods = self.pods.in_namespace(&key.namespace);
         pods.retain(|pod| selects(&service, strings(&pod.metadata.labels)));
+        self.pace.record(key, pods.len());
         let slices = slices_of(&self.slices, key, NAME);
         if self
             .tracker

@@ -7,7 +7,7 @@
 //! - [`manager`]: the table of controllers, and what runs them; [`settings`]
 //! - [`controller`]: what a controller is; [`context`]: what it gets; [`note`]: what it tells users;
 //!   [`fresh`] and [`merge`]: how it changes objects; `testing`: a server for its tests
-//! - `standby`: waits that a new leader continues
+//! - `standby`: waits that a new leader continues; `pace`: pauses between the syncs of an object with many pods
 //! - `retained`: state that outlasts a term; `steady_clock`: durations that ignore steps of the wall clock
 //! - What all see of objects: [`pod`], [`node`], [`apps`], [`metadata`], with [`selector`], [`template`]
 //!   and [`raw`]; [`go`]: how messages show them
@@ -68,6 +68,7 @@ pub mod node;
 pub mod node_ipam;
 pub mod node_lifecycle;
 pub mod note;
+mod pace;
 pub mod pod;
 pub mod pod_control;
 pub mod pod_encryption;

@@ -17,6 +17,7 @@ use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::expectations::UNSEEN;
 use crate::node::Node;
+use crate::pace::Pace;
 use crate::pod::Pod;
 use crate::pod_control::{PodControl, pod_of, slow_start};
 use crate::status;
@@ -71,6 +72,7 @@ pub struct Replication<S> {
     by_controller: Index<Pod>,
     /// Read only when scaling down, so their changes wake nothing.
     nodes: Informer<Node>,
+    pace: Pace,
     _subscriptions: [Subscription; 3],
 }
 
@@ -96,11 +98,15 @@ impl<S: Replicated> Controller for Replication<S> {
             nodes: context.informers.of(),
             sets,
             pods,
+            pace: Pace::default(),
             _subscriptions: subscriptions,
         }
     }
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
+        if let Some(pause) = self.pace.remaining(key) {
+            return Ok(Again::After(pause));
+        }
         let Some(set) = self.sets.get(&key.namespace, &key.name) else {
             return Ok(Again::Done);
         };
@@ -114,6 +120,7 @@ impl<S: Replicated> Controller for Replication<S> {
         let leaving = candidates.iter().filter(|pod| is_leaving(pod)).count();
         let active = candidates.into_iter().filter(|pod| pod.is_active());
         let active = adoption::claim_all(&self.context.client, &*set, active, is_match).await?;
+        self.pace.record(key, active.len());
         let mut managed = Ok(());
         let is_short =
             usize::try_from(set.spec().replicas).is_ok_and(|wanted| active.len() < wanted);

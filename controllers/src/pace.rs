@@ -1,0 +1,58 @@
+//! Batches the changes of an object with many pods.
+//!
+//! A sync reads all of its pods, and the EndpointSlices that it writes go to every node. Without pauses, a rollout costs the
+//! square of its size. The first change after a quiet period is still synced at once.
+
+use std::collections::HashMap;
+use std::sync::Mutex;
+use std::time::Duration;
+
+use client::Key;
+use seams::lock;
+use tokio::time::Instant;
+
+/// Objects with up to this many pods are never delayed.
+const FEW_PODS: usize = 50;
+const PAUSE_PER_POD: Duration = Duration::from_millis(5);
+/// kube-proxy's default `minSyncPeriod`.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+
+/// The ends of the current pauses.
+#[derive(Default)]
+pub(crate) struct Pace(Mutex<HashMap<Key, Instant>>);
+
+impl Pace {
+    /// The rest of a key's pause.
+    pub(crate) fn remaining(&self, key: &Key) -> Option<Duration> {
+        let end = *lock(&self.0).get(key)?;
+        Some(end - Instant::now()).filter(|rest| !rest.is_zero())
+    }
+
+    /// Starts the pause for a sync that has read this many pods.
+    pub(crate) fn record(&self, key: &Key, pods: usize) {
+        if pods > FEW_PODS {
+            let excess = u32::try_from(pods - FEW_PODS).unwrap_or(u32::MAX);
+            let (now, mut ends) = (Instant::now(), lock(&self.0));
+            ends.retain(|_, end| *end > now);
+            ends.insert(key.clone(), now + PAUSE_MAX.min(PAUSE_PER_POD * excess));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_pause_grows_with_the_pods_and_ends() {
+        let (pace, key) = (Pace::default(), Key::new("n", "a"));
+        for (pods, millis) in [(50, None), (70, Some(100)), (usize::MAX, Some(1000))] {
+            pace.record(&key, pods);
+            let pause = millis.map(Duration::from_millis);
+            assert_eq!(pace.remaining(&key), pause);
+            assert_eq!(pace.remaining(&Key::new("n", "b")), None);
+            tokio::time::advance(pause.unwrap_or_default()).await;
+            assert_eq!(pace.remaining(&key), None);
+        }
+    }
+}
