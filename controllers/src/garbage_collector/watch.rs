@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use client::{Informer, Informers, Queue, Subscription, View};
+use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
@@ -224,6 +225,7 @@ impl Watches {
             ("apps", "v1", "daemonsets") => self.subscribe::<DaemonSet>(&kind),
             ("apps", "v1", "controllerrevisions") => self.subscribe::<Revision>(&kind),
             ("batch", "v1", "jobs") => self.subscribe::<Job>(&kind),
+            ("coordination.k8s.io", "v1", "leases") => self.subscribe::<Lease>(&kind),
             ("discovery.k8s.io", "v1", "endpointslices") => self.subscribe::<EndpointSlice>(&kind),
             (group, version, name) => {
                 let informer = self.informers.of_resource::<Meta>(group, version, name);
