@@ -7,7 +7,7 @@
 //! - [`key`]: names of objects, and what is held of them
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
-//! - `json`, `precompiled`: one parser per type; `object`: views with their type erased
+//! - `json`, `precompiled`: one parser per type; `object`: views with their type erased; `tolerations`: shared among views
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes
@@ -43,6 +43,7 @@ pub mod remote;
 mod store;
 #[cfg(test)]
 pub(crate) mod testing;
+mod tolerations;
 pub mod transport;
 
 pub use api::fence::Fence;
@@ -54,4 +55,5 @@ pub use queue::Queue;
 pub use recorder::{EventType, Recorder};
 pub use remote::Remote;
 pub use store::{Index, IndexBy};
+pub use tolerations::shared_tolerations;
 pub use transport::{Access, Identity, Transport};

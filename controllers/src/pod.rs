@@ -4,6 +4,7 @@
 mod volumes;
 
 use std::cmp::Ordering;
+use std::sync::Arc;
 
 use client::View;
 use jiff::{SignedDuration, Timestamp};
@@ -64,7 +65,8 @@ pub struct PodSpec {
     /// The claims for devices that it has.
     pub resource_claims: Vec<PodResourceClaim>,
     /// The taints it bears.
-    pub tolerations: Vec<Toleration>,
+    #[serde(deserialize_with = "client::shared_tolerations")]
+    pub tolerations: Arc<[Toleration]>,
     /// The node that its required affinity names, as a DaemonSet's does before it is bound.
     #[serde(rename = "affinity", deserialize_with = "pinned_node")]
     pub pinned_node: Option<Box<str>>,

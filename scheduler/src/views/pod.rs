@@ -3,6 +3,7 @@
 mod extended;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use client::in_tree::{Plugin, Source, Sources};
 use k8s_openapi::api::core::v1 as core;
@@ -54,7 +55,7 @@ pub struct Pod {
     /// Labels that its node must have.
     pub node_selector: BTreeMap<String, String>,
     /// Taints that it tolerates.
-    pub tolerations: Box<[core::Toleration]>,
+    pub tolerations: Arc<[core::Toleration]>,
     /// Its own spread constraints.
     pub spread: Box<[core::TopologySpreadConstraint]>,
     /// Names of gates that keep it from being scheduled.
@@ -270,7 +271,8 @@ struct RawSpec {
     overhead: BTreeMap<String, Quantity>,
     affinity: Option<Box<core::Affinity>>,
     node_selector: BTreeMap<String, String>,
-    tolerations: Vec<core::Toleration>,
+    #[serde(deserialize_with = "client::shared_tolerations")]
+    tolerations: Arc<[core::Toleration]>,
     topology_spread_constraints: Vec<core::TopologySpreadConstraint>,
     scheduling_gates: Vec<core::PodSchedulingGate>,
     volumes: Vec<RawVolume>,
@@ -452,7 +454,7 @@ impl From<Raw> for Pod {
             start_time: raw.status.start_time,
             affinity: raw.spec.affinity,
             node_selector: raw.spec.node_selector,
-            tolerations: raw.spec.tolerations.into(),
+            tolerations: raw.spec.tolerations,
             spread: raw.spec.topology_spread_constraints.into(),
         }
     }
