@@ -3,8 +3,7 @@
 use std::borrow::Cow;
 
 use bytes::{Buf, Bytes, BytesMut};
-use memchr::memchr;
-use memchr::memmem;
+use memchr::{memchr, memchr_iter, memchr3, memmem};
 
 /// Cuts bytes into lines. A line that comes in one piece is not copied.
 #[derive(Default)]
@@ -67,23 +66,21 @@ pub(super) fn without_managed_fields(line: &[u8]) -> Cow<'_, [u8]> {
 
 /// Where a list ends whose bracket was opened before.
 fn end_of_list(bytes: &[u8]) -> Option<usize> {
-    let (mut depth, mut is_text, mut is_escaped) = (1, false, false);
-    for (at, byte) in bytes.iter().enumerate() {
-        match (is_text, byte) {
-            (true, _) if is_escaped => is_escaped = false,
-            (true, b'\\') => is_escaped = true,
-            (_, b'"') => is_text = !is_text,
-            (false, b'[' | b'{') => depth += 1,
-            (false, b']' | b'}') => {
-                depth -= 1;
-                if depth == 0 {
-                    return Some(at + 1);
-                }
-            }
+    let (mut depth, mut quotes, mut at) = (1, 0, 0);
+    while depth > 0 {
+        // Brackets and escapes are rare and quotes are not, so those are only counted.
+        let rest = bytes.get(at..)?;
+        let found = memchr3(b'[', b']', b'\\', rest)?;
+        quotes += memchr_iter(b'"', &rest[..found]).count();
+        at += found + 1;
+        match (rest[found], quotes % 2) {
+            (b'\\', _) => at += 1,
+            (b'[', 0) => depth += 1,
+            (b']', 0) => depth -= 1,
             _ => {}
         }
     }
-    None
+    Some(at)
 }
 
 #[cfg(test)]
