@@ -28,8 +28,10 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
 /// How long a certificate that was verified is believed without another look: verifying one costs more
 /// than most requests.
 const BELIEVED: Duration = Duration::from_secs(10);
+/// The same for a node's, if it needs no intermediate. Otherwise every heartbeat would pay for a signature check.
+const NODE_BELIEVED: Duration = Duration::from_secs(600);
 /// Certificates that are believed at once; beyond, all are looked at anew.
-const BELIEVED_MAX: usize = 4096;
+const BELIEVED_MAX: usize = 65_536;
 /// A rejected certificate is logged once in this interval, and at most this many are.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 const LOGGED_MAX: usize = 64;
@@ -142,8 +144,18 @@ async move {
         (now < *until).then(|| identity.clone())
     }
 
-    fn believe(&self, digest: Digest, until: SystemTime, identity: &Identity) {
+    /// Caches a result, unless the authorities were replaced during the verification.
+    fn believe(
+        &self,
+        by: &Arc<Authorities>,
+        digest: Digest,
+        until: SystemTime,
+        identity: &Identity,
+    ) {
         let mut believed = self.believed();
+        if !Arc::ptr_eq(by, &self.authorities.load()) {
+            return;
+        }
         if believed.len() >= BELIEVED_MAX {
             believed.clear();
         }
@@ -205,6 +217,7 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     }
     let (_, certificate) =
         x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
+    let authorities = trust.authorities.load_full();
     trust.verify(chain, now).map_err(|error| {
         let serial = &certificate.tbs_certificate.serial;
         if trust.should_log(digest, now) {
@@ -236,7 +249,11 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     let end = SystemTime::UNIX_EPOCH + Duration::from_secs(u64::try_from(end).unwrap_or_default());
     let left = end.duration_since(now).unwrap_or_default();
     trust.lifetimes.of(&[]).observe(left.as_secs_f64());
-    trust.believe(digest, end.min(now + BELIEVED), &identity);
+    let lifetime = match (identity.user.node_name(), chain) {
+        (Some(_), [_]) => NODE_BELIEVED,
+        _ => BELIEVED,
+    };
+    trust.believe(&authorities, digest, end.min(now + lifetime), &identity);
     Ok(Some(identity))
 }
 
