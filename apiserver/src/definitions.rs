@@ -34,7 +34,6 @@ use crate::instance::Api;
 use crate::kinds::apiextensions::status::{self, Names};
 use crate::registry::custom::{Definition, GROUP, RESOURCE};
 use crate::registry::myself;
-use crate::storage::bells::Interest;
 use crate::storage::{Along, WriteError, object};
 
 /// The least time between two passes, each of which visits all CRDs.
@@ -84,13 +83,13 @@ impl Controller {
     /// Visits all CRDs. One that fails does not hold up the others; the last error is returned.
     async fn pass(&mut self, api: &Arc<Api>) -> Outcome<()> {
         let index = api.registry.definitions();
-        self.bells = vec![index.collection().bell(Interest::All)];
+        self.bells = vec![index.collection().bell()];
         let services = api
             .registry
             .get(api_services::GROUP, "v1", api_services::RESOURCE);
         let services = services.as_ref().and_then(|row| row.stored.as_ref());
         self.bells
-            .extend(services.map(|stored| stored.collection.bell(Interest::All)));
+            .extend(services.map(|stored| stored.collection.bell()));
         let definitions = api
             .catch_up_with_definitions(Instant::now() + TIMEOUT)
             .await?;

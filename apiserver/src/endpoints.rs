@@ -2,7 +2,7 @@
 //!
 //! - [`resource`]: finds the resource, settles the encoding, and hands on to a verb; [`options`]: parameters
 //!   that make no sense; [`deprecated`]: which resources are old
-//! - [`get`], [`list`], [`watch`](mod@watch): the verbs that read, with [`selection`], `views`, `staleness` and [`mod@shape`]
+//! - [`get`], [`list`], [`watch`](mod@watch): the verbs that read, with [`selection`], `views`, `bookmarks`, `staleness` and [`mod@shape`]
 //! - [`write`](mod@write): the verbs that write, in front of the registry
 //! - [`subresource`], [`scale`], [`actions`] and [`eviction`]: parts of objects, and what can be done to them
 //! - [`virtual_kinds`] and [`component_statuses`]: kinds that are asked, not stored
@@ -11,6 +11,7 @@
 //! - [`paths`]: everything that is no resource, with `metrics` and [`zpages`] about the process
 
 pub mod actions;
+mod bookmarks;
 pub mod component_statuses;
 pub mod deprecated;
 pub mod eviction;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::flow::queues::Work;
 use crate::instance::Api;
+use crate::registry::long::is_small_selection;
 use crate::request::is_mutating;
 use crate::request::{Query, RequestInfo};
 use crate::storage::collection;
@@ -51,10 +52,13 @@ fn bytes(api: &Api, info: &RequestInfo, query: &Query) -> usize {
     let Some(stored) = row.as_ref().and_then(|row| row.stored.as_ref()) else {
         return 0;
     };
+    if is_small_selection(stored, query) {
+        return BYTES_PER_SEAT;
+    }
     let tree = stored.collection.tree();
     let mut total = 0;
     for (_, object) in collection::within(&tree, &info.namespace).take(query.limit()) {
-        total += object.json.len();
+        total += object.json_len();
         if total >= STREAMED_BYTES {
             return STREAMED_BYTES;
         }

@@ -4,7 +4,7 @@
 //! - [`object`]: one stored object, as bytes that are ready to be sent; `views`: other forms of a custom one
 //! - [`unreadable`]: stored values that cannot be decrypted or decoded
 //! - [`collection`]: the objects of one resource in memory, now and a while ago
-//! - [`bells`]: who is woken by which change
+//! - `watcher_index`, `field_index`: its watchers and its objects by node; `compression`: of its settled objects
 //! - [`cache`]: the watch cache, which keeps all of them
 //! - [`compaction`]: how far the past reaches
 //! - [`quorum`]: whether the store still commits
@@ -12,14 +12,15 @@
 //! - [`lookup`]: objects that another server may have written a moment ago
 //! - [`Objects`]: what the server itself reads of them
 
-pub mod bells;
 pub mod cache;
 pub mod collection;
 pub mod compaction;
+mod compression;
 mod doubt;
 mod endpoints;
 #[cfg(test)]
 pub(crate) mod fake;
+mod field_index;
 pub mod keys;
 pub mod lookup;
 pub mod object;
@@ -30,6 +31,7 @@ pub mod transact;
 pub mod unreadable;
 mod verify;
 mod views;
+mod watcher_index;
 
 use std::borrow::Cow;
 use std::collections::HashMap;
@@ -42,6 +44,7 @@ use seams::{Seams, Tasks};
 pub use cache::{Cache, Source};
 use collection::Pulled;
 pub use collection::{Change, Collection, Cursor};
+pub use field_index::indexed;
 pub use lookup::{CatchUp, Lookup};
 pub use object::Object;
 pub use quorum::Quorum;
@@ -49,6 +52,7 @@ pub use transact::{Along, WriteError, Writer};
 pub use unreadable::Unreadable;
 pub use verify::ReadSet;
 pub use views::ViewKey;
+pub use watcher_index::{Interest, Subscription};
 
 /// The objects for authorization, admission and strategies: the watch cache, as fresh as it is. Custom
 /// objects are as they are stored, in any version and without newer defaults.
@@ -61,6 +65,17 @@ pub trait Objects: Send + Sync + 'static {
     /// All objects of a resource in a namespace, or everywhere if it is empty, sorted by namespace
     /// and name.
     fn list(&self, group: &str, resource: &str, namespace: &str) -> Vec<Arc<Object>>;
+
+    /// The pods of a namespace that are bound to a node.
+    fn pods_on(&self, node: &str, namespace: &str) -> Vec<Arc<Object>> {
+        let mut pods = self.list("", "pods", namespace);
+        pods.retain(|pod| {
+            let doc = pod.doc();
+            doc.root().text(&["spec", "nodeName"]) == node
+                && doc.root().text(&["metadata", "namespace"]) == namespace
+        });
+        pods
+    }
 
     /// As [`Self::get`].
     ///
@@ -220,6 +235,11 @@ impl Objects for Storage {
         collection::within(&tree, namespace)
             .map(|(_, object)| object.readable().map(|()| object.clone()))
             .collect()
+    }
+
+    fn pods_on(&self, node: &str, namespace: &str) -> Vec<Arc<Object>> {
+        self.collection("", "pods")
+            .map_or_else(Vec::new, |pods| pods.indexed(node, namespace))
     }
 
     fn has_unreadable(&self, group: &str, resource: &str, namespace: &str) -> bool {

@@ -87,7 +87,7 @@ fn not_enforced(mode: Mode, nodes: &[Arc<Object>]) -> Option<String> {
 
 /// A text search, which spares parsing thousands of nodes.
 fn mentions(node: &Object, text: &str) -> bool {
-    str::from_utf8(&node.json).is_ok_and(|json| json.contains(text))
+    str::from_utf8(&node.json()).is_ok_and(|json| json.contains(text))
 }
 
 fn runs_pod_network(node: &Object) -> bool {

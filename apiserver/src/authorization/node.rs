@@ -19,9 +19,8 @@ const LEASES: &str = "kube-node-lease";
 
 /// Authorizes nodes.
 pub struct NodeAuthorizer {
-    graph: Arc<Graph>,
-    /// Where the graph is read from; none if somebody feeds it.
-    objects: Option<Arc<dyn Objects>>,
+    graph: Graph,
+    objects: Arc<dyn Objects>,
     /// What all nodes may do alike.
     rules: Vec<Rule>,
 }
@@ -53,23 +52,10 @@ impl NodeAuthorizer {
     /// Keeps the graph up to date with the objects: before it is asked, what changed is read.
     pub fn new(objects: Arc<dyn Objects>) -> Self {
         Self {
-            objects: Some(objects),
-            ..Self::fed(Arc::default())
-        }
-    }
-
-    /// Somebody who follows the objects keeps the graph up to date.
-    pub fn fed(graph: Arc<Graph>) -> Self {
-        Self {
-            graph,
-            objects: None,
+            graph: Graph::default(),
+            objects,
             rules: bootstrap_policy::node_rules(),
         }
-    }
-
-    /// The graph, for other questions about nodes.
-    pub fn graph(&self) -> &Arc<Graph> {
-        &self.graph
     }
 
     /// Whether a node may do it; about others it has no opinion.
@@ -198,12 +184,9 @@ impl NodeAuthorizer {
         if wanted.name.is_empty() {
             return no("No Object name found");
         }
-        if let Some(objects) = &self.objects {
-            self.graph.refresh(&**objects);
-        }
         match self
             .graph
-            .leads_to(node, kind, wanted.namespace, wanted.name)
+            .leads_to(&*self.objects, node, kind, wanted.namespace, wanted.name)
         {
             true => allow(),
             false if self.is_incomplete() => Decision::Failed(Cow::Borrowed(
@@ -217,10 +200,8 @@ impl NodeAuthorizer {
 
     /// Whether the graph lacks the edges of unreadable objects.
     fn is_incomplete(&self) -> bool {
-        self.objects.as_ref().is_some_and(|objects| {
-            let mut sources = graph::SOURCES.into_iter();
-            sources.any(|(group, resource)| objects.has_unreadable(group, resource, ""))
-        })
+        let mut sources = graph::SOURCES.into_iter().chain([("", "pods")]);
+        sources.any(|(group, resource)| self.objects.has_unreadable(group, resource, ""))
     }
 }
 

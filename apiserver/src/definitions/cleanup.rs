@@ -17,7 +17,6 @@ use crate::registry::custom::Definition;
 use crate::registry::delete::DeleteOptions;
 use crate::registry::{Own, Row, is_restart};
 use crate::storage::Object;
-use crate::storage::bells::Interest;
 
 /// Deletions in one pass, so that a large resource does not hold up other CRDs.
 const BATCH: usize = 1000;
@@ -46,7 +45,7 @@ pub(super) async fn delete_objects(
     }
     let row = api.registry.definitions().row_for_cleanup(definition)?;
     let stored = row.stored.as_ref().ok_or_else(Status::no_such_resource)?;
-    bells.push(stored.collection.bell(Interest::All));
+    bells.push(stored.collection.bell());
     let tree = stored.collection.tree();
     if tree.is_empty() {
         // Every create compares the CRD's revision, so none commits after this read.

@@ -127,7 +127,11 @@ async fn select(
     };
     let tree = match selection.needs_views() {
         true => reader.tree(&stored, selection, &start).await?,
-        false => stored.clone(),
+        false => call.stored()?.collection.narrow(
+            &stored,
+            revision,
+            &selection.interest(call.row.resource().namespaced),
+        ),
     };
     let mut page = Page {
         objects: Vec::new(),
@@ -367,7 +371,7 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
     let mut head = head.to_string().into_bytes();
     head.pop();
     head.extend_from_slice(b",\"items\":[");
-    let total: usize = page.objects.iter().map(|object| object.json.len()).sum();
+    let total: usize = page.objects.iter().map(|object| object.json_len()).sum();
     if total <= WHOLE_MAX || form.is_gzip || !row.is_stored_version() {
         let mut out = BytesMut::with_capacity(head.len() + total + 4);
         out.put_slice(&head);
@@ -398,7 +402,7 @@ fn json(row: &Row, page: Page, shape: Shape, head: &Doc, form: Form) -> Reply {
             if is_partial {
                 out.put_slice(shape::partial(&object.doc()).to_string().as_bytes());
             } else if is_custom {
-                out.put_slice(&object.json);
+                out.put_slice(&object.json());
             } else {
                 out.put_u8(b'{');
                 out.put_slice(&object.as_item());

@@ -12,8 +12,7 @@ use api::values::go;
 use crate::error::Outcome;
 use crate::registry::Call;
 use crate::registry::custom::Custom;
-use crate::storage::bells::{Interest, indexed};
-use crate::storage::{Object, Unreadable, keys};
+use crate::storage::{Interest, Object, Unreadable, indexed, keys};
 
 /// Which objects are meant.
 #[derive(Debug, Clone, Default)]
@@ -143,12 +142,10 @@ impl Selection {
     /// What a watcher of these has to be woken for.
     pub fn interest(&self, namespaced: bool) -> Interest {
         if let Some((namespace, name)) = self.one(namespaced) {
-            return Interest::Object(keys::local(namespace, name));
+            return Interest::Object(keys::local(namespace, name).into());
         }
         let value = indexed(self.known).and_then(|field| self.fields.exact(field));
-        value.map_or(Interest::All, |value| {
-            Interest::Field(self.known, value.to_string())
-        })
+        value.map_or(Interest::All, |value| Interest::Field(value.into()))
     }
 
     /// Whether an object is in the namespace, by its key.

@@ -69,7 +69,7 @@ pub fn partial(doc: &Doc) -> Doc {
 pub fn one(row: &Row, object: &Object, shape: Shape, encoding: Encoding) -> Bytes {
     let is_as_stored = row.is_stored_version() && shape == Shape::Whole;
     match encoding {
-        Encoding::Json if is_as_stored => return object.json.clone(),
+        Encoding::Json if is_as_stored => return object.json(),
         Encoding::Protobuf if is_as_stored => return object.protobuf(&row.schema),
         _ => {}
     }

@@ -18,7 +18,7 @@ pub fn one(call: &Call<'_>, object: &Object, include: Include, form: Form) -> Re
     let page = Page {
         objects: vec![std::sync::Arc::new(Object::new(
             object.revision,
-            object.json.clone(),
+            object.json(),
         ))],
         revision: object.revision,
         token: String::new(),

@@ -4,16 +4,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::selection::Selection;
 use super::shape::Shape;
 use crate::error::Outcome;
 use crate::registry::{Call, Context, Row};
-use crate::storage::bells::Interest;
 use crate::storage::collection::{self, Tree};
 use crate::storage::{Change, Object};
+use crate::storage::{Interest, Subscription};
 
 /// A read of metadata alone waits this long for a conversion webhook.
 const METADATA_TIMEOUT: Duration = Duration::from_secs(3);
@@ -147,20 +146,18 @@ impl<'a> Reader<'a> {
 }
 
 /// Rings when the CRD of a row changes; none for built-in kinds.
-pub(super) fn definition_bell(context: &Context, row: &Row) -> Option<watch::Receiver<u64>> {
-    let name = row.custom()?.definition.name().to_string();
+pub(super) fn definition_bell(context: &Context, row: &Row) -> Option<Subscription> {
+    let name = row.custom()?.definition.name().into();
     let crds = context.registry.definitions().collection();
-    Some(crds.bell(Interest::Object(name)))
+    Some(crds.subscribe(Interest::Object(name)))
 }
 
 /// Waits for such a bell; for ever without one.
-pub(super) async fn rung(bell: &mut Option<watch::Receiver<u64>>) {
-    if let Some(bell) = bell
-        && bell.changed().await.is_ok()
-    {
-        return;
+pub(super) async fn rung(bell: &mut Option<Subscription>) {
+    match bell {
+        Some(bell) => bell.changed().await,
+        None => std::future::pending().await,
     }
-    std::future::pending().await
 }
 
 /// Moves a watch on to the current row of its resource. If objects read differently there, or it is not served, the

@@ -14,10 +14,10 @@ use api::status::Status;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::stream;
 use seams::metrics::{Counter, Histogram};
-use tokio::sync::watch;
 use tokio::time::{Instant, Sleep, sleep_until};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
+use super::bookmarks::Schedule;
 use super::list::{wait_filled, wait_for};
 use super::selection::Selection;
 use super::shape::{self, Include, Shape};
@@ -32,15 +32,13 @@ use crate::registry::{Call, Row};
 use crate::respond::{self, Form, Reply};
 use crate::storage::cache::Behind;
 use crate::storage::collection::{self, Change, Collection, Cursor, Pulled, Tree};
-use crate::storage::{Cache, Object};
+use crate::storage::{Cache, Object, Subscription};
 use crate::table::ListMeta;
 
 /// Changes that are taken from the ring at once.
 const PULL: usize = 256;
 /// Frames are gathered into pieces of about this size.
 const PIECE: usize = 64 * 1024;
-/// Between two bookmarks while nothing else happens.
-const BOOKMARK_INTERVAL: Duration = Duration::from_secs(60);
 /// The last bookmark comes this long before the end.
 const LAST_BOOKMARK: Duration = Duration::from_secs(2);
 /// A watch without a timeout of its own ends after this long, and up to twice that.
@@ -66,13 +64,14 @@ struct Watcher {
     initial_end: Option<u64>,
     bookmarks: bool,
     with_columns: bool,
+    bookmark_schedule: Schedule,
     next_bookmark: Instant,
     /// One is sent once all is that happened before.
     is_bookmark_due: bool,
     end: Instant,
-    bell: watch::Receiver<u64>,
+    subscription: Subscription,
     /// Rings when the CRD of a custom resource changes.
-    definition_bell: Option<watch::Receiver<u64>>,
+    definition_bell: Option<Subscription>,
     /// Goes off when a bookmark is due or the watch ends. Set anew only then, and not for every event.
     alarm: Pin<Box<Sleep>>,
     /// The server ends, or is cut off from the store.
@@ -105,12 +104,17 @@ pub async fn watch(
         scope.ok_or_else(|| failure::of_read(&Behind::Late(api.storage.cache.applied())))?;
     let start = start(call, is_bounded).await?;
     let collection = call.stored()?.collection.clone();
-    let bell = collection.bell(selection.interest(row.resource().namespaced));
+    let interest = selection.interest(row.resource().namespaced);
+    let initial = start
+        .initial
+        .map(|tree| collection.narrow(&tree, start.after, &interest));
+    let subscription = collection.subscribe(interest);
+    let bookmarks = Schedule::of(call.user);
     let now = Instant::now();
     // Whoever resumes wants to know at once that nothing is missing any more.
     let first_bookmark = match start.is_resumed {
         true => now,
-        false => now + BOOKMARK_INTERVAL,
+        false => now + bookmarks.until_next(&*api.seams.clock),
     };
     let gvr = [
         row.resource().group,
@@ -134,7 +138,8 @@ pub async fn watch(
         next_bookmark: first_bookmark,
         is_bookmark_due: false,
         end: now + lifetime(call)?,
-        bell,
+        subscription,
+        bookmark_schedule: bookmarks,
         definition_bell: views::definition_bell(api, row),
         alarm: Box::pin(sleep_until(now)),
         stopped: Box::pin(scope.cancelled_owned()),
@@ -144,7 +149,7 @@ pub async fn watch(
         asked,
     };
     watcher.set_alarm();
-    if let Some(tree) = start.initial {
+    if let Some(tree) = initial {
         let reader = Reader::of(call, shape).selecting(&watcher.selection);
         if watcher.selection.needs_views() {
             watcher.take_initial(&reader.tree(&tree, &watcher.selection, "").await?)?;
@@ -295,6 +300,9 @@ impl Watcher {
             let frame = self.frame("ADDED", &object);
             self.put(&frame, &mut out);
         }
+        if self.initial.is_empty() {
+            self.initial.shrink_to_fit();
+        }
         if self.initial.is_empty()
             && let Some(revision) = self.initial_end.take()
         {
@@ -347,20 +355,41 @@ impl Watcher {
         self.alarm.as_mut().reset(next);
     }
 
+    fn schedule_bookmark(&mut self) {
+        self.next_bookmark =
+            Instant::now() + self.bookmark_schedule.until_next(&*self.api.seams.clock);
+    }
+
+    fn pull(&mut self) -> Pulled {
+        self.collection
+            .pull_for(&mut self.subscription, &mut self.cursor, PULL)
+    }
+
+    /// The revision from which the client resumes. An indexed watcher may have slept through many.
+    fn final_revision(&mut self) -> u64 {
+        let applied = self.api.storage.cache.applied();
+        match self.pull() {
+            // The CRD of a custom resource may have changed meanwhile.
+            Pulled::Changes(changes) if changes.is_empty() && self.row.custom().is_none() => {
+                self.after.max(applied)
+            }
+            _ => self.after,
+        }
+    }
+
     /// Waits for changes and gathers them.
     async fn follow(&mut self) -> Option<Bytes> {
         loop {
-            self.bell.borrow_and_update();
             let before = self.api.storage.cache.applied();
             if seams::Mutant::BookmarkAhead.is_planted()
                 && self.bookmarks
                 && self.next_bookmark <= Instant::now()
             {
-                self.next_bookmark = Instant::now() + BOOKMARK_INTERVAL;
+                self.schedule_bookmark();
                 self.set_alarm();
                 return Some(self.bookmark(before.max(self.after), false));
             }
-            match self.collection.pull(&mut self.cursor, PULL) {
+            match self.pull() {
                 Pulled::Behind => {
                     self.is_over = true;
                     let message = format!("too old resource version: {} ({before})", self.after);
@@ -393,7 +422,7 @@ impl Watcher {
                 }
             }
             tokio::select! {
-                rung = self.bell.changed() => rung.ok()?,
+                () = self.subscription.changed() => {}
                 () = views::rung(&mut self.definition_bell) => {}
                 () = self.alarm.as_mut() => {
                     let now = Instant::now();
@@ -401,7 +430,7 @@ impl Watcher {
                         return None;
                     }
                     let is_last = now >= self.last_bookmark();
-                    self.next_bookmark = now + BOOKMARK_INTERVAL;
+                    self.schedule_bookmark();
                     self.bookmarks &= !is_last;
                     self.set_alarm();
                     self.is_bookmark_due = true;
@@ -409,7 +438,7 @@ impl Watcher {
                 () = self.stopped.as_mut() => {
                     // The client goes on at another server from here.
                     self.is_over = true;
-                    let revision = self.after;
+                    let revision = self.final_revision();
                     return self.bookmarks.then(|| self.bookmark(revision, false));
                 }
             }

@@ -28,7 +28,7 @@ fn of_conversion(api: &Context) -> impl Iterator<Item = String> {
     let definitions = api.objects().list(group, resource, "").into_iter();
     // Most have no webhook, and are not parsed.
     let converting = definitions
-        .filter(|one| String::from_utf8_lossy(&one.json).contains(r#""strategy":"Webhook""#));
+        .filter(|one| String::from_utf8_lossy(&one.json()).contains(r#""strategy":"Webhook""#));
     converting.filter_map(|definition| {
         let doc = definition.doc();
         let webhook = At::root(&doc).path(&["spec", "conversion", "webhook"]);

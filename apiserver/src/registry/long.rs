@@ -2,8 +2,12 @@
 //! once would silence a leader until it is deposed. So they are done under `Tasks::computing`.
 
 use api::schema::Type;
+use api::selector::FieldSelector;
 
 use crate::registry::Call;
+use crate::registry::row::Stored;
+use crate::request::Query;
+use crate::storage::indexed;
 
 /// Above what most objects have, so that ordinary writes do not pay for a change of threads.
 const BYTES_MAX: usize = 32 * 1024;
@@ -41,5 +45,18 @@ pub fn is_long_read(call: &Call<'_>) -> bool {
         .any(|key| !query.text(key).is_empty());
     let is_page = info.verb != "watch" && !selects && query.limit() <= OBJECTS_MAX;
     let stored = call.row.stored.as_ref();
-    !is_page && stored.is_some_and(|stored| stored.collection.tree().len() > OBJECTS_MAX)
+    !is_page
+        && stored.is_some_and(|stored| {
+            stored.collection.tree().len() > OBJECTS_MAX && !is_small_selection(stored, query)
+        })
+}
+
+/// Whether an index serves a list, with few objects.
+pub fn is_small_selection(stored: &Stored, query: &Query) -> bool {
+    let count = || {
+        let field = indexed(stored.labels)?;
+        let selector = FieldSelector::parse(query.text("fieldSelector")).ok()?;
+        Some(stored.collection.count_indexed(selector.exact(field)?))
+    };
+    count().is_some_and(|count| count <= OBJECTS_MAX)
 }

@@ -228,7 +228,7 @@ fn described(definition: &Definition) -> openapi::Custom {
         plural: definition.plural.clone().into(),
         uid: definition.uid.clone(),
         generation: definition.generation,
-        json: definition.object.json.clone(),
+        json: definition.object.json(),
     }
 }
 

@@ -106,7 +106,10 @@ impl Row {
                 let labels = resources::resource(group, version, resource.name);
                 let labels = labels.map_or(resource.labels, |stored| stored.labels);
                 let prefix = keys::prefix(group, resource.name, false);
-                let collection = collections.entry(prefix.clone()).or_default().clone();
+                let collection = collections
+                    .entry(prefix.clone())
+                    .or_insert_with(|| Arc::new(Collection::new(labels)))
+                    .clone();
                 Some(Stored {
                     api_version: group_version(group, version),
                     schema: Link::Static(schema),

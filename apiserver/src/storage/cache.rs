@@ -7,6 +7,7 @@
 mod consistency;
 mod custom;
 mod reread;
+mod sweep;
 
 use std::collections::{BTreeMap, BinaryHeap};
 use std::ops::Bound;
@@ -25,6 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::collection::{Change, Pulled, Update};
 use super::compaction::Horizon;
+use super::compression::Compressor;
 use super::keys::{self, ROOT};
 use super::{Collection, Object, object};
 use api::schema::{Link, Type};
@@ -40,13 +42,17 @@ const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
 const RETRY_FIRST_MAX: Duration = Duration::from_millis(200);
 /// Bytes of former states that all rings together keep alive; whichever has most gives first.
-const RINGS_BYTES_MAX: usize = 32 << 20;
-/// They are trimmed to this, so that finding the longest is rare.
-const RINGS_BYTES_TRIMMED: usize = 31 << 20;
-/// What nobody has asked for during so long is made anew for who does.
+const RINGS_BYTES: usize = 32 << 20;
+/// A large cache gives them this fraction of its objects' size instead, since a relist costs more there.
+const RINGS_DIVISOR: usize = 16;
+/// They are trimmed by this much more, so that finding the longest is rare.
+const RINGS_HEADROOM: usize = 1 << 20;
+/// Between two checks for unused custom collections.
 const UNUSED: Duration = Duration::from_secs(60);
 /// A stream that has not brought an awaited revision after this long is asked how far it is.
 const PATIENCE: Duration = Duration::from_millis(20);
+/// Thousands of requests may wait for a fill, and must leave the CPU to it.
+const ASK_AGAIN: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(10));
 
 /// The floor of a cache until the store has answered.
 const UNKNOWN: u64 = u64::MAX;
@@ -74,8 +80,8 @@ pub struct Cache {
     custom: Mutex<custom::Custom>,
     /// The collections whose watchers are yet to be woken.
     unrung: Mutex<Vec<Arc<Collection>>>,
-    /// At least the bytes that all rings keep alive.
-    rings_bytes: AtomicUsize,
+    /// The growth of all rings since they were last trimmed.
+    rings_growth: AtomicUsize,
     store: Arc<dyn Store>,
     /// The revision up to which everything has been taken in; 0 until the cache is filled.
     applied: watch::Sender<u64>,
@@ -114,7 +120,7 @@ impl Cache {
             sources: ArcSwap::from_pointee(sources.collect()),
             custom: Mutex::default(),
             unrung: Mutex::default(),
-            rings_bytes: AtomicUsize::new(0),
+            rings_growth: AtomicUsize::new(0),
             store,
             applied: watch::Sender::new(0),
             position: AtomicU64::new(0),
@@ -172,7 +178,7 @@ impl Cache {
             return Ok(());
         }
         let mut progress = self.applied.subscribe();
-        let mut ask = Instant::now() + PATIENCE;
+        let (mut ask, mut asked) = (Instant::now() + PATIENCE, 0);
         loop {
             let until = ask.min(deadline);
             match timeout_at(until, progress.wait_for(|applied| *applied >= revision)).await {
@@ -181,7 +187,8 @@ impl Cache {
                 Err(_) if until == deadline => return Err(Behind::Late(self.applied())),
                 Err(_) => {
                     self.impatient.notify_one();
-                    ask = Instant::now() + PATIENCE * 5;
+                    ask = Instant::now() + ASK_AGAIN.nth(asked);
+                    asked += 1;
                 }
             }
         }
@@ -189,6 +196,12 @@ impl Cache {
 
     /// Fills the cache and follows the store until the tasks end.
     pub fn follow(self: &Arc<Self>, seams: &Seams, tasks: &Tasks) {
+        let (cache, clock) = (self.clone(), seams.clock.clone());
+        tasks.supervise("watch-cache-sweep", move |domain| {
+            let (cache, clock) = (cache.clone(), clock.clone());
+            let run = async move { cache.sweep(&*clock).await };
+            domain.token().run_until_cancelled_owned(run)
+        });
         let (cache, seams) = (self.clone(), seams.clone());
         tasks.supervise("watch-cache", move |domain| {
             let (cache, seams) = (cache.clone(), seams.clone());
@@ -348,6 +361,7 @@ impl Cache {
 
     async fn read_all(&self, revision: i64) -> Result<(), Error> {
         let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+        let mut compressor = Compressor::default();
         let take = |pair: KeyValue| {
             if let Some((source, local)) = self.source_for(&pair.key) {
                 let object = read(
@@ -360,6 +374,9 @@ impl Cache {
                     return;
                 }
                 let objects = found.entry(source.prefix.clone()).or_default();
+                if source.is_compressed(objects.len()) {
+                    compressor.visit(&object.json);
+                }
                 objects.push((local.into(), object));
             }
         };
@@ -436,7 +453,6 @@ impl Cache {
                     due = self.ring_due(now);
                     if now >= unused {
                         unused = now + UNUSED;
-                        collections(&self.sources.load()).for_each(Collection::forget_unused);
                         self.sweep_custom();
                     }
                     continue;
@@ -472,15 +488,17 @@ impl Cache {
         let sizes = rings.iter().map(|ring| ring.ring_bytes());
         let mut total: usize = sizes.clone().sum();
         let mut longest: BinaryHeap<(usize, usize)> = sizes.zip(0..).collect();
-        while total > RINGS_BYTES_TRIMMED
+        let cached: usize = rings.iter().map(|ring| ring.bytes()).sum();
+        let budget = RINGS_BYTES.max(cached / RINGS_DIVISOR) - RINGS_HEADROOM;
+        while total > budget
             && let Some((bytes, at)) = longest.pop()
         {
-            rings[at].trim(bytes - (total - RINGS_BYTES_TRIMMED).min(bytes.div_ceil(2)));
+            rings[at].trim(bytes - (total - budget).min(bytes.div_ceil(2)));
             let left = rings[at].ring_bytes();
             total = total - bytes + left;
             longest.push((left, at));
         }
-        self.rings_bytes.store(total, Ordering::Relaxed);
+        self.rings_growth.store(0, Ordering::Relaxed);
     }
 
     /// Takes in whole revisions; says when the watchers are to be woken that were not yet.
@@ -515,7 +533,7 @@ impl Cache {
         if let Some(policies) = policies {
             self.policies.store(policies, Ordering::Release);
         }
-        if self.rings_bytes.load(Ordering::Relaxed) > RINGS_BYTES_MAX {
+        if self.rings_growth.load(Ordering::Relaxed) > RINGS_HEADROOM {
             self.trim();
         }
         due
@@ -525,7 +543,7 @@ impl Cache {
         let before = collection.ring_bytes();
         let due = collection.apply(updates);
         let growth = collection.ring_bytes().saturating_sub(before);
-        self.rings_bytes.fetch_add(growth, Ordering::Relaxed);
+        self.rings_growth.fetch_add(growth, Ordering::Relaxed);
         let mut unrung = lock(&self.unrung);
         if due.is_some() && !unrung.iter().any(|other| Arc::ptr_eq(other, collection)) {
             unrung.push(collection.clone());
@@ -589,7 +607,8 @@ fn is_dropped(object: &Object) -> bool {
 
 /// The object of a stored value, or a placeholder. `local` is its key below the resource's prefix.
 fn read(source: &Source, local: &str, revision: u64, value: &[u8]) -> Arc<Object> {
-    let object = Object::from_stored(revision, value, &source.schema).unwrap_or_else(|reason| {
+    let object = Object::for_collection(revision, value, &source.schema, source.collection.labels);
+    let object = object.unwrap_or_else(|reason| {
         let key = format!("{}{local}", source.prefix);
         tracing::error!(
             key,

@@ -13,13 +13,15 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::time::Duration;
 
+use api::resources::Label;
 use bytes::Bytes;
 use imbl::OrdMap;
 use seams::lock;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use super::bells::{Bells, Interest};
+use super::field_index::FieldIndex;
+use super::watcher_index::{Interest, Subscription, WatcherIndex};
 use super::{Object, Unreadable};
 
 /// Objects by `namespace/name`, or `name`. Some may be placeholders: see [`Object::readable`].
@@ -143,8 +145,8 @@ pub struct Collection {
     version: AtomicU64,
     /// Rung for those who watch: says up to which version they were told.
     bell: watch::Sender<u64>,
-    /// Of those who need not be woken for every change.
-    bells: Bells,
+    /// The selectable fields of its objects.
+    pub(super) labels: &'static [Label],
     rung: Mutex<Option<Instant>>,
     ring_bytes: AtomicUsize,
     received: AtomicU64,
@@ -156,6 +158,9 @@ struct Inner {
     tree: Tree,
     /// The keys of the placeholders in the tree.
     unreadable: BTreeSet<Arc<str>>,
+    by_field: FieldIndex,
+    /// Marked under the write lock, so a reader never sees a change without its marks.
+    watchers: WatcherIndex,
     bytes: usize,
     ring: VecDeque<Arc<Change>>,
     ring_bytes: usize,
@@ -188,28 +193,40 @@ pub enum Pulled {
 
 impl Default for Collection {
     fn default() -> Self {
+        Self::new(&[])
+    }
+}
+
+impl Collection {
+    /// An empty collection of objects with these selectable fields.
+    pub fn new(labels: &'static [Label]) -> Self {
         Self {
-            inner: RwLock::default(),
+            inner: RwLock::new(Inner {
+                by_field: FieldIndex::new(labels),
+                ..Inner::default()
+            }),
             version: AtomicU64::new(0),
             bell: watch::Sender::new(0),
-            bells: Bells::default(),
+            labels,
             rung: Mutex::default(),
             ring_bytes: AtomicUsize::new(0),
             received: AtomicU64::new(0),
             fillings: AtomicU64::new(0),
         }
     }
-}
 
-impl Collection {
     /// Starts anew with all objects at a revision: nothing is known of what happened before.
     pub fn reset(&self, objects: impl IntoIterator<Item = (Arc<str>, Arc<Object>)>, revision: u64) {
+        let mut by_field = FieldIndex::new(self.labels);
+        let index = |(key, object): &_| by_field.update(key, None, Some(object));
+        let tree: Tree = objects.into_iter().inspect(index).collect();
         let mut inner = self.write();
-        let first = inner.first + inner.ring.len() as u64 + 1;
-        let tree: Tree = objects.into_iter().collect();
+        let first = inner.interrupt();
         let pins = std::mem::take(&mut inner.pins);
         *inner = Inner {
             pins,
+            by_field,
+            watchers: inner.watchers.clone(),
             unreadable: unreadable_keys(&tree),
             bytes: tree.values().map(|object| object.size()).sum(),
             tree,
@@ -243,7 +260,7 @@ impl Collection {
     }
 
     fn drop_history(&self, mut inner: RwLockWriteGuard<'_, Inner>) {
-        inner.first = inner.end().0 + 1;
+        inner.first = inner.interrupt();
         inner.complete_above = inner.latest;
         inner.ring.clear();
         inner.ring_bytes = 0;
@@ -254,8 +271,7 @@ impl Collection {
     }
 
     fn wake_all(&self) {
-        let version = self.version.fetch_add(1, Ordering::Release) + 1;
-        self.bells.ring_all(version);
+        self.version.fetch_add(1, Ordering::Release);
         self.ring_bell(Instant::now());
     }
 
@@ -272,20 +288,16 @@ impl Collection {
         now: Instant,
     ) -> Option<Instant> {
         let mut inner = self.write();
-        let (mut count, before) = (0, inner.end());
+        let mut count = 0;
         for update in updates {
             inner.take_in(update);
             count += 1;
         }
-        let for_few = match self.bells.is_empty() {
-            true => Vec::new(),
-            false => inner.since(before, usize::MAX).unwrap_or_default(),
-        };
         self.received.fetch_add(count, Ordering::Relaxed);
         self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
+        // Indexed watchers are awake already, and must not see the changes before this.
+        self.version.fetch_add(1, Ordering::Release);
         drop(inner);
-        let version = self.version.fetch_add(1, Ordering::Release) + 1;
-        self.bells.ring(&for_few, version);
         self.ring_if_due(now)
     }
 
@@ -342,22 +354,23 @@ impl Collection {
         self.ring_bytes.store(inner.ring_bytes, Ordering::Relaxed);
     }
 
-    /// Drops what was made of objects for readers who have not come again since the last call.
-    pub fn forget_unused(&self) {
-        for object in self.tree().values() {
-            object.forget_unused();
-        }
-    }
-
     /// How many are woken for every change.
     pub fn watchers(&self) -> usize {
         self.bell.receiver_count()
     }
 
-    /// Tells of changes that are of interest, and of some that are not.
-    pub fn bell(&self, interest: Interest) -> watch::Receiver<u64> {
-        let own = self.bells.of(interest);
-        own.unwrap_or_else(|| self.bell.subscribe())
+    /// Rings for every change.
+    pub fn bell(&self) -> watch::Receiver<u64> {
+        self.bell.subscribe()
+    }
+
+    /// Registers a watcher for [`Self::pull_for`].
+    pub fn subscribe(&self, interest: Interest) -> Subscription {
+        if interest == Interest::All {
+            return Subscription::All(self.bell());
+        }
+        let inner = self.read();
+        Subscription::Indexed(inner.watchers.add(interest, inner.end().0))
     }
 
     /// The present state.
@@ -432,6 +445,68 @@ impl Collection {
         Pulled::Changes(changes)
     }
 
+    /// As [`Self::pull`], but it may skip changes that are of no interest, even if the ring has dropped them.
+    pub fn pull_for(
+        &self,
+        subscription: &mut Subscription,
+        cursor: &mut Cursor,
+        most: usize,
+    ) -> Pulled {
+        let entry = match subscription {
+            Subscription::Indexed(entry) => entry,
+            Subscription::All(bell) => {
+                bell.mark_unchanged();
+                return self.pull(cursor, most);
+            }
+        };
+        let inner = self.read();
+        let pending = entry.take(cursor.0, most);
+        if pending.is_empty() {
+            *cursor = inner.end();
+            return Pulled::Changes(Vec::new());
+        }
+        *cursor = Cursor(pending.end);
+        inner
+            .since(Cursor(pending.start), pending.count())
+            .map_or(Pulled::Behind, Pulled::Changes)
+    }
+
+    /// The current objects of a namespace with a value in the indexed field.
+    pub fn indexed(&self, value: &str, namespace: &str) -> Vec<Arc<Object>> {
+        let inner = self.read();
+        let is_within = |key: &&Arc<str>| key.split_once('/').is_some_and(|key| key.0 == namespace);
+        let keys = inner.by_field.keys(value).filter(is_within);
+        keys.filter_map(|key| inner.tree.get(key).cloned())
+            .collect()
+    }
+
+    /// The number of objects with a value in the indexed field.
+    pub fn count_indexed(&self, value: &str) -> usize {
+        self.read().by_field.keys(value).len()
+    }
+
+    /// A subset of `tree`, the state at `revision`, that has all objects of interest and all placeholders.
+    pub fn narrow(&self, tree: &Tree, revision: u64, interest: &Interest) -> Tree {
+        let inner = self.read();
+        let (Interest::Field(value), true) = (
+            interest,
+            revision > inner.complete_above || inner.tree.ptr_eq(tree),
+        ) else {
+            return tree.clone();
+        };
+        let later = inner
+            .ring
+            .iter()
+            .rev()
+            .take_while(|change| change.revision > revision);
+        let keys = inner.by_field.keys(value).chain(&inner.unreadable);
+        let keys = Vec::from_iter(keys.chain(later.map(|change| &change.key)).cloned());
+        drop(inner);
+        keys.into_iter()
+            .filter_map(|key| tree.get(&key).cloned().map(|object| (key, object)))
+            .collect()
+    }
+
     /// The state at a revision that is not in the future; none if it is forgotten. `pin` keeps it for
     /// the next pages of a list.
     pub fn tree_at(&self, revision: u64, pin: bool) -> Option<Tree> {
@@ -482,6 +557,7 @@ impl Inner {
             true => self.unreadable.insert(key.clone()),
             false => self.unreadable.remove(key),
         };
+        self.by_field.update(key, before.as_ref(), now);
         let size = |object: Option<&Arc<Object>>| object.map_or(0, |o| o.size());
         self.bytes = (self.bytes + size(now)).saturating_sub(size(before.as_ref()));
         before
@@ -510,7 +586,29 @@ impl Inner {
         });
     }
 
+    /// Marks a position that the ring will never have, so that all watchers are behind. Returns the one after it.
+    fn interrupt(&self) -> u64 {
+        self.watchers.mark_all(self.end().0);
+        self.end().0 + 1
+    }
+
+    fn mark_watchers(&self, change: &Change) {
+        let position = self.end().0;
+        // The fields of an unreadable object are unknown.
+        if !change.is_readable() {
+            return self.watchers.mark_all(position);
+        }
+        self.watchers
+            .mark(&Interest::Object(change.key.clone()), position);
+        let [before, now] =
+            [&change.before, &change.now].map(|state| self.by_field.value(state.as_ref()));
+        for value in before.into_iter().chain(now.filter(|_| now != before)) {
+            self.watchers.mark(&Interest::Field(value.into()), position);
+        }
+    }
+
     fn push(&mut self, change: Change) {
+        self.mark_watchers(&change);
         self.ring_bytes += change.size();
         self.ring.push_back(Arc::new(change));
         if let Some(old) = self.ring.len().checked_sub(FRAMES_KEPT + 1) {

@@ -1,7 +1,7 @@
 //! A stored object, as bytes that are ready to be sent.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use api::codec::{json, protobuf};
 use api::conform::{Unknown, conform};
@@ -12,6 +12,8 @@ use api::schema::Type;
 use bytes::Bytes;
 use seams::lock;
 
+use super::compression::Json;
+use super::field_index::indexed;
 use super::unreadable::{ENCRYPTED, Placeholder, Unreadable, undecryptable};
 use super::views::{ViewKey, Views};
 
@@ -21,16 +23,26 @@ pub struct Object {
     /// Its resourceVersion: the store's revision of the write.
     pub revision: u64,
     /// Canonical JSON of the storage version, resourceVersion included.
-    pub json: Bytes,
-    /// The same as protobuf in its envelope, as long as somebody asks for it.
-    protobuf: Mutex<Option<Bytes>>,
-    /// Somebody asked for it of late.
-    is_asked: AtomicBool,
+    pub(super) json: Json,
     selectable: OnceLock<Box<Selectable>>,
-    kept: OnceLock<Box<Doc>>,
-    views: OnceLock<Box<Mutex<Views>>>,
+    derived: OnceLock<Box<Derived>>,
     /// Set if the stored value cannot be read; `json` is then `{}`.
     placeholder: Option<Box<Placeholder>>,
+}
+
+/// The names of the objects that an object refers to, each with a tag for its kind.
+pub type References = Box<[(u8, Box<str>)]>;
+
+/// Forms that are computed on demand. Most objects have none.
+#[derive(Debug, Default)]
+struct Derived {
+    /// In its envelope.
+    protobuf: Mutex<Option<Bytes>>,
+    views: Mutex<Views>,
+    /// One of the above was requested since the last sweep.
+    is_asked: AtomicBool,
+    doc: OnceLock<Box<Doc>>,
+    references: OnceLock<References>,
 }
 
 /// What selectors look at: all texts in one piece, since every object that is watched has it.
@@ -51,12 +63,9 @@ impl Object {
     pub fn new(revision: u64, json: impl Into<Bytes>) -> Self {
         Self {
             revision,
-            json: json.into(),
-            protobuf: Mutex::default(),
-            is_asked: AtomicBool::new(false),
+            json: Json::new(json.into()),
             selectable: OnceLock::new(),
-            kept: OnceLock::new(),
-            views: OnceLock::new(),
+            derived: OnceLock::new(),
             placeholder: None,
         }
     }
@@ -68,6 +77,16 @@ impl Object {
     ///
     /// If the value is still encrypted, or is no object of the type.
     pub fn from_stored(revision: u64, value: &[u8], schema: &Type) -> Result<Self, String> {
+        Self::for_collection(revision, value, schema, &[])
+    }
+
+    /// As [`Self::from_stored`]. If one of the fields is indexed, they are read while the object is parsed anyway.
+    pub(super) fn for_collection(
+        revision: u64,
+        value: &[u8],
+        schema: &Type,
+        labels: &'static [Label],
+    ) -> Result<Self, String> {
         if value.starts_with(ENCRYPTED) {
             return Err(undecryptable(value, "the key is not available"));
         }
@@ -75,8 +94,12 @@ impl Object {
         if is_current(value, schema)
             && let Some(json) = splice(value, revision)
         {
-            verify(value, schema).map_err(undecodable)?;
-            return Ok(Self::new(revision, json));
+            let doc = verify(value, schema).map_err(undecodable)?;
+            let mut object = Self::new(revision, json);
+            if indexed(labels).is_some() {
+                object.selectable = Box::new(Selectable::of(doc.root(), labels)).into();
+            }
+            return Ok(object);
         }
         let mut doc = decode(value, schema).map_err(undecodable)?;
         let json = splice(&to_stored(&mut doc), revision).unwrap_or_else(|| {
@@ -126,22 +149,40 @@ impl Object {
         self.placeholder.as_deref()
     }
 
+    /// Canonical JSON of the storage version, with the resourceVersion. It may have to be decompressed.
+    pub fn json(&self) -> Bytes {
+        self.json.bytes()
+    }
+
+    /// The length of [`Self::json`].
+    pub fn json_len(&self) -> usize {
+        self.json.len()
+    }
+
     /// The object as a document, in its storage version.
     pub fn doc(&self) -> Doc {
         // What stands here was encoded or checked by this process.
-        json::parse(self.json.to_vec()).unwrap_or_default()
+        json::parse(Vec::from(self.json())).unwrap_or_default()
     }
 
     /// The same, kept with the object: for the few small ones that every write looks at.
     pub fn kept_doc(&self) -> &Doc {
-        self.kept.get_or_init(|| Box::new(self.doc()))
+        self.derived().doc.get_or_init(|| Box::new(self.doc()))
+    }
+
+    /// The result of `read`, which is kept with the object.
+    pub fn references(&self, read: fn(Node<'_>) -> References) -> &References {
+        self.derived()
+            .references
+            .get_or_init(|| read(self.doc().root()))
     }
 
     /// Whether these are the bytes that are stored of it.
     pub fn is_stored_as(&self, value: &[u8]) -> bool {
-        match revision_span(&self.json) {
+        let json = self.json();
+        match revision_span(&json) {
             Some((start, end)) => {
-                let (before, after) = (&self.json[..start], &self.json[end..]);
+                let (before, after) = (&json[..start], &json[end..]);
                 value.len() == before.len() + after.len()
                     && value.starts_with(before)
                     && value.ends_with(after)
@@ -152,15 +193,15 @@ impl Object {
 
     /// The object as it stands in a list: without kind and apiVersion, which the list has.
     pub fn as_item(&self) -> Bytes {
-        let start = item_start(&self.json);
-        self.json.slice(start..)
+        let json = self.json();
+        json.slice(item_start(&json)..)
     }
 
     /// The object as an enveloped message.
     pub fn protobuf(&self, schema: &Type) -> Bytes {
-        self.is_asked.store(true, Ordering::Relaxed);
-        let mut known = self.encoded();
-        known
+        let derived = self.derived();
+        derived.is_asked.store(true, Ordering::Relaxed);
+        lock(&derived.protobuf)
             .get_or_insert_with(|| {
                 let mut out = Vec::with_capacity(self.json.len());
                 protobuf::encode_enveloped(&self.doc(), schema, &mut out);
@@ -169,33 +210,34 @@ impl Object {
             .clone()
     }
 
-    fn encoded(&self) -> MutexGuard<'_, Option<Bytes>> {
-        lock(&self.protobuf)
+    fn derived(&self) -> &Derived {
+        self.derived.get_or_init(Box::default)
     }
 
     /// Whether it is stored in this `group/version`.
     pub fn is_of(&self, api_version: &str) -> bool {
-        after_api_version(&self.json).is_some_and(|found| found.0 == api_version.as_bytes())
+        after_api_version(&self.json()).is_some_and(|found| found.0 == api_version.as_bytes())
     }
 
     /// A view of a custom object, if it is known.
     pub fn view(self: &Arc<Self>, key: ViewKey) -> Option<Arc<Self>> {
-        self.is_asked.store(true, Ordering::Relaxed);
-        lock(self.views.get()?).get(key, self)
+        let derived = self.derived();
+        derived.is_asked.store(true, Ordering::Relaxed);
+        lock(&derived.views).get(key, self)
     }
 
     /// Keeps a view; `None` if it equals the object.
     pub fn keep_view(&self, key: ViewKey, view: Option<Arc<Self>>) {
-        lock(self.views.get_or_init(Box::default)).insert(key, view);
+        lock(&self.derived().views).insert(key, view);
     }
 
     /// Drops the message and the views if nobody has asked for them since the last call.
     pub fn forget_unused(&self) {
-        if !self.is_asked.swap(false, Ordering::Relaxed) {
-            *self.encoded() = None;
-            if let Some(views) = self.views.get() {
-                lock(views).forget_copies();
-            }
+        if let Some(derived) = self.derived.get()
+            && !derived.is_asked.swap(false, Ordering::Relaxed)
+        {
+            *lock(&derived.protobuf) = None;
+            lock(&derived.views).forget_copies();
         }
     }
 
@@ -210,7 +252,8 @@ impl Object {
         if let Err(Unreadable { key, reason }) = self.readable() {
             return Arc::new(Self::unreadable(revision, key, &[], reason));
         }
-        let json = splice_over(&self.json, revision).unwrap_or_else(|| self.json.clone());
+        let json = self.json();
+        let json = splice_over(&json, revision).unwrap_or(json);
         Arc::new(Self::new(revision, json))
     }
 
@@ -361,11 +404,11 @@ fn decode(value: &[u8], schema: &Type) -> Result<Doc, String> {
 }
 
 /// Checks JSON that begins like ours: anybody with access to the store may have written the rest.
-fn verify(value: &[u8], schema: &Type) -> Result<(), String> {
+fn verify(value: &[u8], schema: &Type) -> Result<Doc, String> {
     let mut doc = json::parse(value.to_vec()).map_err(|e| e.to_string())?;
     has_name(&doc)?;
     conform(&mut doc, schema, Unknown::Keep).map_err(|e| e.to_string())?;
-    Ok(())
+    Ok(doc)
 }
 
 fn has_name(doc: &Doc) -> Result<(), String> {
@@ -412,11 +455,8 @@ fn splice(value: &[u8], revision: u64) -> Option<Vec<u8>> {
     if value.get(at) == Some(&b'}') {
         return None;
     }
-    let mut out = Vec::with_capacity(value.len() + 42);
-    out.extend_from_slice(&value[..at]);
-    out.extend_from_slice(format!("\"resourceVersion\":\"{revision}\",").as_bytes());
-    out.extend_from_slice(&value[at..]);
-    Some(out)
+    let field = format!("\"resourceVersion\":\"{revision}\",");
+    Some([&value[..at], field.as_bytes(), &value[at..]].concat())
 }
 
 /// Where a spliced resourceVersion stands, with its comma.
@@ -465,7 +505,7 @@ mod tests {
             "12"
         );
         assert_eq!(to_stored(&mut later.doc()), POD.as_bytes());
-        assert!(later.is_stored_as(POD.as_bytes()) && !later.is_stored_as(&later.json));
+        assert!(later.is_stored_as(POD.as_bytes()) && !later.is_stored_as(&later.json()));
         assert!(
             pod.as_item()
                 .starts_with(b"\"metadata\":{\"resourceVersion\":\"7\",\"name\"")

@@ -1,120 +1,143 @@
-//! Who is woken by which change.
+//! Watchers indexed by key or field (`spec.nodeName`).
 //!
-//! Most watchers of a large cluster are kubelets, which want the pods of their node and a few single objects. They
-//! have bells of their own, so that a change wakes those whom it is for, and not thousands.
+//! Most watchers of a large cluster are nodes, which want their own pods and a few single objects. A change wakes only
+//! those that match, and records its position in the ring for them, so they never read the changes of the others.
 
-use std::collections::HashMap;
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
+use std::sync::{Arc, Mutex};
 
-use api::resources::Label;
 use seams::lock;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 
-use super::collection::Change;
-
-/// So many changes after which all are woken: nobody's place may fall out of the ring of changes unseen.
-const ALL_AFTER: usize = 1024;
-
-/// What a watcher has to be woken for.
-#[derive(Debug, Clone)]
+/// The changes that a watcher needs.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub enum Interest {
     /// Every change.
     All,
     /// Changes of one object, by its key.
-    Object(String),
-    /// Changes of objects that have this value in the indexed one of the resource's fields.
-    Field(&'static [Label], String),
+    Object(Arc<str>),
+    /// Changes of objects that have or had this value in the indexed field.
+    Field(Arc<str>),
 }
 
-/// The bells of those who want little.
-#[derive(Default)]
-pub struct Bells(Mutex<Few>);
-
-#[derive(Default)]
-struct Few {
-    objects: Rings,
-    /// By the value of the indexed field.
-    fields: Rings,
-    labels: &'static [Label],
-    changes: usize,
+/// A watcher's registration with a collection.
+pub enum Subscription {
+    /// For every change. Its wake-ups are coalesced.
+    All(watch::Receiver<u64>),
+    /// For one key or one value of the indexed field.
+    Indexed(Entry),
 }
 
-type Rings = HashMap<String, watch::Sender<u64>>;
-
-impl Bells {
-    /// A bell that rings for this interest; none if it is for everything.
-    pub fn of(&self, interest: Interest) -> Option<watch::Receiver<u64>> {
-        let mut few = self.few();
-        let (rings, key) = match interest {
-            Interest::All => return None,
-            Interest::Object(key) => (&mut few.objects, key),
-            Interest::Field(labels, value) => {
-                few.labels = labels;
-                (&mut few.fields, value)
+impl Subscription {
+    /// Waits until there may be changes of interest. Cancel-safe.
+    pub async fn changed(&mut self) {
+        match self {
+            Self::All(bell) => {
+                if bell.changed().await.is_err() {
+                    std::future::pending().await
+                }
             }
-        };
-        Some(rings.entry(key).or_default().subscribe())
-    }
-
-    /// Whether anybody has one.
-    pub fn is_empty(&self) -> bool {
-        let few = self.few();
-        few.objects.is_empty() && few.fields.is_empty()
-    }
-
-    /// Rings for changes that are in the ring now.
-    pub fn ring(&self, changes: &[Arc<Change>], version: u64) {
-        let mut few = self.few();
-        few.changes += changes.len();
-        // The fields of an unreadable object are unknown.
-        if few.changes >= ALL_AFTER || changes.iter().any(|change| !change.is_readable()) {
-            few.ring_all(version);
-            return;
+            Self::Indexed(entry) => entry.slot.changed.notified().await,
         }
-        let field = indexed(few.labels);
-        for change in changes {
-            ring(&few.objects, &change.key, version);
-            let Some(field) = field else { continue };
-            let objects = [&change.before, &change.now].into_iter().flatten();
-            let mut values = objects.map(|object| object.selectable(few.labels).field(field));
-            let (first, second) = (values.next(), values.next());
-            for value in first.into_iter().chain(second.filter(|_| second != first)) {
-                ring(&few.fields, value, version);
+    }
+}
+
+/// Removes itself from the index when it is dropped.
+pub struct Entry {
+    index: WatcherIndex,
+    interest: Interest,
+    id: u64,
+    slot: Arc<Slot>,
+}
+
+struct Slot {
+    /// Covers all positions of interest that the watcher has not taken.
+    pending: Mutex<Range<u64>>,
+    changed: Notify,
+}
+
+#[derive(Clone, Default)]
+pub(super) struct WatcherIndex(Arc<Mutex<Slots>>);
+
+#[derive(Default)]
+struct Slots {
+    by_interest: HashMap<Interest, BTreeMap<u64, Arc<Slot>>>,
+    next_id: u64,
+}
+
+impl WatcherIndex {
+    /// Adds a watcher. All positions before `end` count as pending.
+    pub(super) fn add(&self, interest: Interest, end: u64) -> Entry {
+        let slot = Arc::new(Slot {
+            pending: Mutex::new(0..end),
+            changed: Notify::new(),
+        });
+        let mut slots = lock(&self.0);
+        let id = slots.next_id;
+        slots.next_id += 1;
+        slots
+            .by_interest
+            .entry(interest.clone())
+            .or_default()
+            .insert(id, slot.clone());
+        Entry {
+            index: self.clone(),
+            interest,
+            id,
+            slot,
+        }
+    }
+
+    /// Records a position for the watchers with an interest. Positions must not decrease.
+    pub(super) fn mark(&self, interest: &Interest, position: u64) {
+        if let Some(slots) = lock(&self.0).by_interest.get(interest) {
+            slots.values().for_each(|slot| slot.mark(position));
+        }
+    }
+
+    /// Wakes in the order of subscription, since simulations must be deterministic.
+    pub(super) fn mark_all(&self, position: u64) {
+        let slots = lock(&self.0);
+        let all = BTreeMap::from_iter(slots.by_interest.values().flatten());
+        all.values().for_each(|slot| slot.mark(position));
+    }
+
+    #[cfg(test)]
+    pub(super) fn is_empty(&self) -> bool {
+        lock(&self.0).by_interest.is_empty()
+    }
+}
+
+impl Slot {
+    fn mark(&self, position: u64) {
+        let mut pending = lock(&self.pending);
+        if pending.is_empty() {
+            pending.start = position;
+        }
+        pending.end = position + 1;
+        self.changed.notify_one();
+    }
+}
+
+impl Entry {
+    /// Takes at most `most` pending positions from `from` on.
+    pub(super) fn take(&self, from: u64, most: usize) -> Range<u64> {
+        let mut pending = lock(&self.slot.pending);
+        let start = pending.start.max(from).min(pending.end);
+        pending.start = pending.end.min(start.saturating_add(most as u64));
+        start..pending.start
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let by_interest = &mut lock(&self.index.0).by_interest;
+        if let Some(slots) = by_interest.get_mut(&self.interest) {
+            slots.remove(&self.id);
+            if slots.is_empty() {
+                by_interest.remove(&self.interest);
             }
         }
-    }
-
-    /// Rings all: the past is gone, or long.
-    pub fn ring_all(&self, version: u64) {
-        self.few().ring_all(version);
-    }
-
-    fn few(&self) -> MutexGuard<'_, Few> {
-        lock(&self.0)
-    }
-}
-
-/// The key of the field that lists and watches are often by.
-pub fn indexed(labels: &'static [Label]) -> Option<&'static str> {
-    let found = labels.iter().find(|label| label.indexed);
-    found.map(|label| label.key)
-}
-
-impl Few {
-    fn ring_all(&mut self, version: u64) {
-        self.changes = 0;
-        for rings in [&mut self.objects, &mut self.fields] {
-            // Whoever asks for a bell does so under the same lock.
-            rings.retain(|_, ring| ring.receiver_count() > 0);
-            rings.values().for_each(|ring| {
-                ring.send_replace(version);
-            });
-        }
-    }
-}
-
-fn ring(rings: &Rings, key: &str, version: u64) {
-    if let Some(ring) = rings.get(key) {
-        ring.send_replace(version);
     }
 }

@@ -4,13 +4,13 @@
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, PoisonError, RwLock};
 
-use api::doc::{Doc, Node};
+use api::doc::Node;
 
+use crate::storage::object::References;
 use crate::storage::{Change, Cursor, Object, Objects, Since};
 
 /// The resources that edges come from, and their groups.
-pub(super) const SOURCES: [(&str, &str); 4] = [
-    ("", "pods"),
+pub(super) const SOURCES: [(&str, &str); 3] = [
     ("", "persistentvolumes"),
     ("storage.k8s.io", "volumeattachments"),
     ("resource.k8s.io", "resourceslices"),
@@ -69,7 +69,7 @@ enum End {
 /// Edges, from and to.
 type Edges = Vec<(Vertex, End)>;
 
-/// The graph. Pods' edges go straight to their nodes, so that a walk has three steps at most.
+/// The graph. Pods have no edges in it: they are many, and the watch cache has an index of them by node.
 #[derive(Default)]
 pub struct Graph {
     state: RwLock<State>,
@@ -77,9 +77,9 @@ pub struct Graph {
 
 #[derive(Default)]
 struct State {
-    versions: Option<[u64; 4]>,
+    versions: Option<[u64; 3]>,
     /// Up to where the changes of each source were read.
-    places: [Option<Cursor>; 4],
+    places: [Option<Cursor>; 3],
     /// The edges that an object makes.
     made: HashMap<Vertex, Edges>,
     /// Edges and how many objects make them.
@@ -88,12 +88,28 @@ struct State {
 
 impl Graph {
     /// Whether a chain of references leads from an object to a node.
-    pub fn leads_to(&self, node: &str, kind: Kind, namespace: &str, name: &str) -> bool {
+    pub fn leads_to(
+        &self,
+        objects: &dyn Objects,
+        node: &str,
+        kind: Kind,
+        namespace: &str,
+        name: &str,
+    ) -> bool {
+        self.refresh(objects);
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         let wanted = End::Node(node.to_string());
         let mut seen = HashSet::new();
         let mut todo = vec![Vertex::new(kind, namespace, name)];
+        let mut pods: HashMap<String, Vec<Arc<Object>>> = HashMap::new();
         while let Some(vertex) = todo.pop() {
+            let pods = pods
+                .entry(vertex.namespace.clone())
+                .or_insert_with_key(|namespace| objects.pods_on(node, namespace));
+            let mut used = pods.iter().flat_map(|pod| pod.references(of_pod));
+            if used.any(|(kind, name)| *kind == vertex.kind as u8 && **name == vertex.name) {
+                return true;
+            }
             let Some(ends) = state.edges.get(&vertex) else {
                 continue;
             };
@@ -109,25 +125,8 @@ impl Graph {
         false
     }
 
-    /// Takes in an object that is new or changed. Resources without edges are ignored.
-    pub fn put(&self, group: &str, resource: &str, object: &Doc) {
-        let edges = edges_of(group, resource, object.root());
-        if let Some((vertex, edges)) = edges {
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-            state.replace(vertex, edges);
-        }
-    }
-
-    /// Forgets an object that is gone.
-    pub fn remove(&self, group: &str, resource: &str, namespace: &str, name: &str) {
-        if let Some(kind) = kind_of(group, resource) {
-            let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
-            state.replace(Vertex::new(kind, namespace, name), Vec::new());
-        }
-    }
-
     /// Reads what changed since the last time.
-    pub fn refresh(&self, objects: &dyn Objects) {
+    fn refresh(&self, objects: &dyn Objects) {
         let versions = || SOURCES.map(|(group, resource)| objects.version(group, resource));
         let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
         if state.versions == Some(versions()) {
@@ -223,12 +222,7 @@ fn kind_of(group: &str, resource: &str) -> Option<Kind> {
     let at = SOURCES
         .iter()
         .position(|source| *source == (group, resource))?;
-    let kinds = [
-        Kind::Pod,
-        Kind::Volume,
-        Kind::VolumeAttachment,
-        Kind::ResourceSlice,
-    ];
+    let kinds = [Kind::Volume, Kind::VolumeAttachment, Kind::ResourceSlice];
     Some(kinds[at])
 }
 
@@ -245,19 +239,20 @@ fn edges_of(group: &str, resource: &str, object: Node<'_>) -> Option<(Vertex, Ed
             edges
         }
         _ if node.is_empty() => Vec::new(),
-        Kind::Pod => of_pod(&vertex, node, object),
         _ => vec![(vertex.clone(), End::Node(node.to_string()))],
     };
     Some((vertex, edges))
 }
 
-fn of_pod(pod: &Vertex, node: &str, object: Node<'_>) -> Vec<(Vertex, End)> {
-    let mut used = vec![pod.clone()];
+/// A pod itself, and the objects of its namespace that it uses.
+fn of_pod(object: Node<'_>) -> References {
+    let pod = object.text(&["metadata", "name"]);
+    let mut used = vec![(Kind::Pod as u8, pod.into())];
     // A node must not get at other objects by making up a pod.
     if object.path(&["metadata", "annotations", MIRROR]).is_none() {
         let mut add = |kind: Kind, name: &str| {
             if !name.is_empty() {
-                used.push(Vertex::new(kind, &pod.namespace, name));
+                used.push((kind as u8, name.into()));
             }
         };
         add(
@@ -271,18 +266,14 @@ fn of_pod(pod: &Vertex, node: &str, object: Node<'_>) -> Vec<(Vertex, End)> {
         }
         each(object, "spec.volumes", &mut |volume| {
             if volume.get("ephemeral").is_some() {
-                add(
-                    Kind::Claim,
-                    &format!("{}-{}", pod.name, volume.text(&["name"])),
-                );
+                add(Kind::Claim, &format!("{pod}-{}", volume.text(&["name"])));
             }
         });
         for claim in resource_claims(object) {
             add(Kind::ResourceClaim, &claim);
         }
     }
-    let to = End::Node(node.to_string());
-    used.into_iter().map(|from| (from, to.clone())).collect()
+    used.into()
 }
 
 /// Where pods name what they use.

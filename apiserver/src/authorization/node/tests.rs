@@ -445,17 +445,17 @@ fn the_graph_follows_what_changes() {
     fake.remove("", "pods", ("a", "p"));
     assert!(!node.authorize(&stage).is_allowed());
 
-    let fed = Graph::default();
+    let graph = Graph::default();
     let pod = |node: &str| {
         Doc::literal(&format!(
             r#"{{"metadata":{{"name":"p","namespace":"a"}},"spec":{{"nodeName":"{node}","volumes":[{{"secret":{{"secretName":"s"}}}},{{"secret":{{"secretName":"s"}}}}]}}}}"#
         ))
     };
-    fed.put("", "pods", &pod("one"));
-    assert!(fed.leads_to("one", Kind::Secret, "a", "s"));
-    fed.put("", "pods", &pod("two"));
-    assert!(!fed.leads_to("one", Kind::Secret, "a", "s"));
-    assert!(fed.leads_to("two", Kind::Secret, "a", "s"));
-    fed.remove("", "pods", "a", "p");
-    assert!(!fed.leads_to("two", Kind::Secret, "a", "s"));
+    fake.put("", "pods", &pod("one"));
+    assert!(graph.leads_to(&*fake, "one", Kind::Secret, "a", "s"));
+    fake.put("", "pods", &pod("two"));
+    assert!(!graph.leads_to(&*fake, "one", Kind::Secret, "a", "s"));
+    assert!(graph.leads_to(&*fake, "two", Kind::Secret, "a", "s"));
+    fake.remove("", "pods", ("a", "p"));
+    assert!(!graph.leads_to(&*fake, "two", Kind::Secret, "a", "s"));
 }

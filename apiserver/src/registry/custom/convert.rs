@@ -59,7 +59,7 @@ impl Custom {
                 *object = view;
                 continue;
             }
-            bytes += object.json.len();
+            bytes += object.json_len();
             batch.push(object);
             if batch.len() == BATCH_OBJECTS || bytes >= BATCH_BYTES {
                 self.replace(context, std::mem::take(&mut batch), deadline)
@@ -115,14 +115,14 @@ impl Custom {
         if objects.is_empty() {
             return Ok(());
         }
-        let bytes = objects.iter().map(|object| object.json.len()).sum();
+        let bytes = objects.iter().map(|object| object.json_len()).sum();
         self.definition.compile(&context.tasks).await;
         let schema = &self.definition.kind(self.version)?.schema;
         let work = pin!(async {
             let mut docs = Vec::with_capacity(objects.len());
             for object in &objects {
                 object.readable()?;
-                docs.push(json::parse(object.json.to_vec()).map_err(Status::internal)?);
+                docs.push(json::parse(object.json().to_vec()).map_err(Status::internal)?);
             }
             self.load(context, &mut docs, deadline).await?;
             for (object, mut doc) in objects.into_iter().zip(docs) {

@@ -1,5 +1,7 @@
 //! Snapshots, history and wake-ups of one collection.
 
+use futures::FutureExt;
+
 use super::*;
 
 fn object(revision: u64) -> Arc<Object> {
@@ -58,9 +60,9 @@ fn many_watchers_are_woken_together() {
         let when = start + Duration::from_millis(millis);
         collection.apply_at([Update { revision, key, now }], when)
     };
-    let few: Vec<_> = (0..10).map(|_| collection.bell(Interest::All)).collect();
+    let few: Vec<_> = (0..10).map(|_| collection.bell()).collect();
     assert_eq!((write(1, 0), write(2, 0)), (None, None));
-    let many: Vec<_> = (0..490).map(|_| collection.bell(Interest::All)).collect();
+    let many: Vec<_> = (0..490).map(|_| collection.bell()).collect();
     assert_eq!(write(3, 50), None);
     let due = start + Duration::from_millis(100);
     assert_eq!(write(4, 51), Some(due));
@@ -71,37 +73,124 @@ fn many_watchers_are_woken_together() {
     assert_eq!(collection.ring_if_due(due), None);
 }
 
+fn pods() -> Collection {
+    Collection::new(api::resources::resource("", "v1", "pods").unwrap().labels)
+}
+
+fn pod(revision: u64, node: &str) -> Arc<Object> {
+    let json = format!(r#"{{"metadata":{{"name":"a"}},"spec":{{"nodeName":"{node}"}}}}"#);
+    Arc::new(Object::new(revision, json))
+}
+
+fn bind(collection: &Collection, revision: u64, key: &str, node: &str) {
+    change(collection, revision, key, Some(pod(revision, node)));
+}
+
+fn on(node: &str) -> Interest {
+    Interest::Field(node.into())
+}
+
+/// Pulls until nothing is left; `None` if the watcher is behind.
+fn drained(
+    collection: &Collection,
+    (subscription, cursor): &mut (Subscription, Cursor),
+) -> Option<Vec<u64>> {
+    let mut all = Vec::new();
+    loop {
+        match collection.pull_for(subscription, cursor, 2) {
+            Pulled::Changes(changes) if changes.is_empty() => return Some(all),
+            Pulled::Changes(changes) => all.extend(changes.iter().map(|change| change.revision)),
+            Pulled::Behind => return None,
+        }
+    }
+}
+
 #[test]
-fn whoever_wants_little_is_woken_for_little() {
-    let labels = api::resources::resource("", "v1", "pods").unwrap().labels;
-    let collection = Collection::default();
-    let pod = |revision: u64, node: &str| {
-        let json = format!(r#"{{"metadata":{{"name":"a"}},"spec":{{"nodeName":"{node}"}}}}"#);
-        Some(Arc::new(Object::new(revision, json)))
-    };
-    let mut one = collection.bell(Interest::Object("n/a".into()));
-    let mut first = collection.bell(Interest::Field(labels, "first".into()));
-    let mut second = collection.bell(Interest::Field(labels, "second".into()));
+fn a_change_wakes_only_the_watchers_that_match() {
+    let collection = pods();
+    let mut all = [Interest::Object("n/a".into()), on("first"), on("second")]
+        .map(|interest| collection.subscribe(interest));
     let mut woken = || {
-        let bells = [&mut one, &mut first, &mut second];
-        bells.map(|bell| {
-            let is_rung = bell.has_changed().unwrap();
-            bell.mark_unchanged();
-            is_rung
-        })
+        all.each_mut()
+            .map(|one| one.changed().now_or_never().is_some())
     };
-    change(&collection, 1, "n/a", pod(1, "first"));
+    bind(&collection, 1, "n/a", "first");
     assert_eq!(woken(), [true, true, false]);
-    change(&collection, 2, "n/b", pod(2, "second"));
+    bind(&collection, 2, "n/b", "second");
     assert_eq!(woken(), [false, false, true]);
-    change(&collection, 3, "n/b", pod(3, "first"));
+    bind(&collection, 3, "n/b", "first");
     assert_eq!(woken(), [false, true, true]);
     change(&collection, 4, "n/b", None);
     assert_eq!(woken(), [false, true, false]);
-    for revision in 5..2000 {
-        change(&collection, revision, "n/c", pod(revision, "third"));
-    }
+    let unreadable = Object::unreadable(5, "n/c".into(), b"", String::new());
+    change(&collection, 5, "n/c", Some(Arc::new(unreadable)));
     assert_eq!(woken(), [true; 3]);
+    drop(all);
+    assert!(collection.read().watchers.is_empty());
+}
+
+#[test]
+fn an_indexed_watcher_is_behind_only_if_its_own_changes_are_lost() {
+    let collection = pods();
+    let start = collection.state().2;
+    (1..=3).for_each(|revision| bind(&collection, revision, "n/a", "first"));
+    let [mut first, mut second] =
+        ["first", "second"].map(|node| (collection.subscribe(on(node)), start));
+    for watcher in [&mut first, &mut second] {
+        assert_eq!(drained(&collection, watcher).unwrap(), [1, 2, 3]);
+    }
+    bind(&collection, 4, "n/b", "second");
+    collection.trim(0);
+    bind(&collection, 5, "n/b", "second");
+    bind(&collection, 6, "n/a", "first");
+    bind(&collection, 7, "n/b", "second");
+    assert_eq!(drained(&collection, &mut first).unwrap(), [6]);
+    assert_eq!(drained(&collection, &mut second), None);
+}
+
+#[test]
+fn a_refill_ends_idle_indexed_watchers() {
+    for refill in [Collection::forget_history, |one: &Collection| {
+        one.reset([], 9)
+    }] {
+        let collection = pods();
+        let mut watcher = (collection.subscribe(on("first")), collection.state().2);
+        refill(&collection);
+        assert!(watcher.0.changed().now_or_never().is_some());
+        assert_eq!(drained(&collection, &mut watcher), None);
+    }
+}
+
+#[test]
+fn the_field_index_narrows_present_and_past_states() {
+    let collection = pods();
+    collection.reset(
+        [
+            ("n/a".into(), pod(1, "first")),
+            ("n/z".into(), pod(2, "second")),
+        ],
+        2,
+    );
+    let narrowed = |tree: &Tree, revision| collection.narrow(tree, revision, &on("first"));
+    assert_eq!(revisions(&narrowed(&collection.tree(), 2)), [("n/a", 1)]);
+    bind(&collection, 3, "n/b", "first");
+    let past = collection.tree();
+    change(&collection, 4, "n/a", None);
+    bind(&collection, 5, "n/b", "second");
+    bind(&collection, 6, "m/c", "first");
+    let unreadable = Object::unreadable(7, "n/d".into(), b"", String::new());
+    change(&collection, 7, "n/d", Some(Arc::new(unreadable)));
+    assert_eq!(revisions(&narrowed(&past, 3)), [("n/a", 1), ("n/b", 3)]);
+    assert_eq!(
+        revisions(&narrowed(&collection.tree(), 7)),
+        [("m/c", 6), ("n/d", 7)]
+    );
+    assert_eq!(
+        ["m", "n", ""].map(|namespace| collection.indexed("first", namespace).len()),
+        [1, 0, 0]
+    );
+    collection.trim(0);
+    assert_eq!(revisions(&narrowed(&past, 3)), revisions(&past));
 }
 
 #[test]

@@ -124,7 +124,7 @@ impl Snapshot {
         if let Some(schema) = api::schema::kind(&resource.group, &resource.version, &resource.kind)
         {
             let object = Object::from_stored(revision.unsigned_abs(), &value, schema);
-            value = object.map_err(|why| anyhow!(why))?.json.to_vec();
+            value = object.map_err(|why| anyhow!(why))?.json().to_vec();
         }
         let mut object: Value =
             serde_json::from_slice(&value).context("the stored value cannot be decoded")?;

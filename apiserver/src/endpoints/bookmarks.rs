@@ -1,0 +1,38 @@
+//! The times of a watch's periodic bookmarks.
+
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
+use std::time::Duration;
+
+use seams::Clock;
+
+use crate::user::User;
+
+const INTERVAL: Duration = Duration::from_secs(60);
+
+/// A node has dozens of watches on one connection. They share a phase, so their bookmarks leave in one packet.
+#[derive(Clone, Copy)]
+pub(super) struct Schedule {
+    phase: Option<Duration>,
+}
+
+impl Schedule {
+    pub(super) fn of(user: &User) -> Self {
+        let hash = |node| BuildHasherDefault::<DefaultHasher>::new().hash_one(node);
+        let phase = |node| Duration::from_millis(hash(node) % (INTERVAL.as_secs() * 1000));
+        Self {
+            phase: user.node_name().map(phase),
+        }
+    }
+
+    /// The interval, or up to half of it more or less to reach the phase.
+    pub(super) fn until_next(self, clock: &dyn Clock) -> Duration {
+        match self
+            .phase
+            .map_or(INTERVAL, |phase| clock.until_tick(INTERVAL) + phase)
+        {
+            wait if wait < INTERVAL / 2 => wait + INTERVAL,
+            wait if wait >= INTERVAL * 3 / 2 => wait - INTERVAL,
+            wait => wait,
+        }
+    }
+}
