@@ -20,6 +20,7 @@
 //! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
 //! - [`limits`]: how long the lists and maps of one object may be
 //! - [`page`]: resource versions and continue tokens; [`fence`]: what keeps deposed leaders from writing
+//! - [`slack`]: longer pings and timeouts for the nodes of large clusters
 //! - [`quota`]: what quotas count; [`in_tree`]: which drivers took over which old plugins;
 //!   [`legacy_token`]: where the use of old tokens is noted
 //! - [`mod@apply`]: server-side apply and the ownership of fields
@@ -52,6 +53,7 @@ pub mod resources;
 pub mod schema;
 pub mod selector;
 pub mod semantic;
+pub mod slack;
 pub mod status;
 pub mod structural;
 pub mod tls;

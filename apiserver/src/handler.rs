@@ -29,6 +29,7 @@ use crate::error::Outcome;
 use crate::estimate::estimate;
 use crate::failure;
 use crate::flow::{Class, Permit};
+use crate::heartbeats;
 use crate::instance::{Api, JOIN_PATH};
 use crate::request::Peer;
 use crate::request::is_mutating;
@@ -208,7 +209,8 @@ impl Asked<'_> {
             upgrade,
             peer: self.peer.address,
         };
-        let served = self.serve(arrival, &user, trail, deadline);
+        // Boxed, so that the futures around it are cheap to move, and to keep while the cache fills.
+        let served = Box::pin(self.serve(arrival, &user, trail, deadline));
         let outcome = served.instrument(span.clone()).await;
         trace::answered(&span, &outcome);
         outcome
@@ -317,6 +319,7 @@ impl Asked<'_> {
         (wanted.field_selector, wanted.label_selector) = (fields.as_ref(), labels.as_ref());
         let acting = act(api, &wanted, parts, trail).await?;
         wanted.user = acting.as_ref().unwrap_or(user);
+        heartbeats::wait_for_batch(api, info).await;
         if let Err(refusal) = self.take_turn(wanted.user, trail).await {
             return Ok(refusal);
         }
@@ -381,6 +384,7 @@ impl Asked<'_> {
             deadline,
         };
         let mut reply = resource::answer(api, incoming).await;
+        heartbeats::announce_slack(api, user, &mut reply);
         let annotations = reply.extensions_mut().remove::<Annotations>();
         if let Some(Annotations(all)) = annotations {
             trail.annotate(&all);

@@ -9,6 +9,7 @@
 //! - [`server`] and [`tls`]: connections, with [`stall`], which cuts off those who do not take what
 //!   they asked for; [`handler`]: one request from its head to its response, with [`metrics`], [`audit`],
 //!   [`trace`] and [`flow`], which says when it is its turn; [`tracking`] counts it and `estimate` gives its cost
+//! - `heartbeats`: batches the renewals of nodes' Leases
 //! - [`in_process`]: requests of components in the same process, without connections
 //! - [`request`]: what a request asks for; [`user`]: who sends it
 //! - [`negotiate`], [`respond`], [`body`], [`mod@table`], [`error`], [`failure`], `text`: in what encoding and form, and
@@ -51,6 +52,7 @@ pub mod failure;
 pub mod flow;
 pub mod handler;
 pub mod health;
+mod heartbeats;
 pub mod in_process;
 pub mod instance;
 pub mod kinds;

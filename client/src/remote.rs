@@ -15,6 +15,7 @@
 //! - `nearest`: those who run for long prefer near servers, and return to theirs after a failure
 //! - [`service_account`]: requests in the names of service accounts
 //! - [`shown`]: certificates as servers show them
+//! - `slack`: extends these timings for the nodes of a large cluster
 //! - `upgrade`: requests that switch protocols
 
 use std::sync::{Arc, Mutex, MutexGuard};
@@ -40,6 +41,7 @@ mod nearest;
 mod proxy;
 pub mod service_account;
 pub mod shown;
+mod slack;
 mod upgrade;
 
 pub use config::{Config, ConfigError, Source};
@@ -49,6 +51,7 @@ use link::{Link, Streamed};
 use nearest::Ranking;
 use proxy::Proxy;
 use service_account::{AsServiceAccount, Tokens};
+pub use slack::Slack;
 
 /// How soon a dead server is noticed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -85,6 +88,7 @@ struct Inner {
     proxy: Option<Proxy>,
     tls: Arc<TlsParts>,
     timings: Timings,
+    slack: Slack,
     seams: Seams,
     tasks: Tasks,
 }
@@ -125,6 +129,7 @@ impl Remote {
                 proxy: config.proxy_url.as_deref().map(Proxy::parse).transpose()?,
                 tls: Arc::new(tls),
                 timings: config.timings,
+                slack: config.slack.clone(),
                 seams: seams.clone(),
                 tasks: tasks.clone(),
             }),
@@ -211,6 +216,11 @@ impl Remote {
         Ok((access, masters))
     }
 
+    /// The current [`Slack`] of its configuration.
+    pub fn slack(&self) -> Duration {
+        self.inner.slack.get()
+    }
+
     /// Makes this transport discover the masters that come and go, until its tasks end.
     pub fn follow_masters(&self, known: Vec<String>) {
         let client = kube::Client::new(transport(self.clone()), "default");
@@ -283,6 +293,7 @@ impl Inner {
             self.proxy.clone(),
             tls,
             self.timings,
+            self.slack.clone(),
             seams,
             tasks,
         )

@@ -15,7 +15,7 @@ pub(crate) const API_SERVER: &[&str] = &[
     "admission",
     "registry",
     "allocation instance reviews",
-    "endpoints estimate handler health in_process server streams tls tracking",
+    "endpoints estimate handler health heartbeats in_process server streams tls tracking",
     "controllers definitions start",
     "cost testing",
 ];

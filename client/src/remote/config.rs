@@ -66,6 +66,8 @@ pub struct Config {
     pub proxy_url: Option<String>,
     /// How soon dead servers are noticed.
     pub timings: Timings,
+    /// Extends the timings. All transports of this configuration share it.
+    pub slack: super::Slack,
     /// Whether it watches for new masters, besides polling once a minute.
     pub discovers_eagerly: bool,
 }
@@ -135,6 +137,7 @@ impl From<Connection> for Config {
             exec: connection.exec,
             proxy_url: connection.proxy_url,
             timings: Timings::default(),
+            slack: super::Slack::default(),
             discovers_eagerly: false,
         }
     }

@@ -72,8 +72,8 @@ pub(super) async fn send(
         headers: parts.headers,
     };
     inner.authenticate(&mut head.headers).await?;
-    let deadline = Instant::now() + PATIENCE;
-    let (mut failed, mut patience) = (0, HEAD_PATIENCE);
+    let deadline = Instant::now() + PATIENCE + inner.slack.get();
+    let (mut failed, mut patience) = (0, HEAD_PATIENCE + inner.slack.get());
     loop {
         let (server, servers) = inner.server();
         let spare = body.try_clone();
@@ -180,7 +180,7 @@ async fn ask(
     let answer = answer
         .unwrap_or_else(|_| Err(Failure::Unknown("the server did not answer in time".into())));
     attempt.finish(&answer);
-    answer
+    answer.inspect(|response| inner.slack.observe(response.headers()))
 }
 
 /// A request that waits for its answer. If it is given up, by whomever, its server is left.

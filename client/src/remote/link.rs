@@ -13,7 +13,7 @@ use http::{Request, Response};
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use hyper_util::rt::{TokioIo, TokioTimer};
+use hyper_util::rt::TokioIo;
 use kube::client::Body;
 use seams::{Backoff, BoxedStream, Seams, Tasks, lock};
 use tokio::sync::watch;
@@ -21,9 +21,9 @@ use tokio::time::{Instant, timeout};
 use tokio_rustls::client::TlsStream;
 use tower::BoxError;
 
-use super::Timings;
 use super::config::TlsParts;
 use super::proxy::Proxy;
+use super::{Slack, Timings};
 
 /// The server takes a thousand streams on a connection; beyond this another is opened.
 const STREAMS_MAX: usize = 900;
@@ -57,6 +57,7 @@ pub struct Link {
     proxy: Option<Proxy>,
     tls: Arc<TlsParts>,
     timings: Timings,
+    slack: Slack,
     seams: Seams,
     tasks: Tasks,
     connections: Mutex<Vec<Connection>>,
@@ -75,6 +76,7 @@ impl Link {
         proxy: Option<Proxy>,
         tls: &Arc<TlsParts>,
         timings: Timings,
+        slack: Slack,
         seams: &Seams,
         tasks: &Tasks,
     ) -> Self {
@@ -83,6 +85,7 @@ impl Link {
             proxy,
             tls: tls.clone(),
             timings,
+            slack,
             seams: seams.clone(),
             tasks: tasks.clone(),
             connections: Mutex::default(),
@@ -140,7 +143,7 @@ impl Link {
         }
         let failures = self.failures.load(Ordering::Relaxed);
         let patience = self.timings.connect * (1 << failures.min(CONNECT_DOUBLINGS_MAX));
-        let connected = timeout(patience, self.connect()).await;
+        let connected = timeout(patience + self.slack.get(), self.connect()).await;
         match connected.unwrap_or_else(|_| Err("timed out connecting".into())) {
             Ok(connection) => {
                 self.failures.store(0, Ordering::Relaxed);
@@ -193,7 +196,7 @@ impl Link {
             return Err("the server does not speak HTTP/2".into());
         }
         let handshake = http2::Builder::new(Streams(self.tasks.clone()))
-            .timer(TokioTimer::new())
+            .timer(self.slack.clone())
             .keep_alive_interval(self.timings.ping_interval)
             .keep_alive_timeout(self.timings.ping_timeout)
             .keep_alive_while_idle(true)

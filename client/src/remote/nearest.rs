@@ -23,12 +23,16 @@ use super::{Inner, Remote, Ring};
 const EQUAL: Duration = Duration::from_millis(5);
 /// Between two rounds.
 const INTERVAL: Duration = Duration::from_secs(8);
+/// A probe costs its server a TLS handshake, so the interval grows by this multiple of the slack.
+const SLACK_FACTOR: u32 = 10;
 /// A preferred server must be ready for a time in this range, so that clients neither flap nor return all at once.
 const HOLD_SECONDS: (u64, u64) = (30, 90);
 /// Distances are measured anew after this many rounds, about an hour: routes change.
 const ROUNDS_MAX: u32 = 450;
 /// The fastest of so many requests counts, which excludes queueing.
 const PINGS: usize = 4;
+/// Everybody may read it. A denial would be confirmed with the store's leader, which makes followers seem far.
+const PING_PATH: &str = "/version";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// One client's random order of all possible servers. A server that joins or returns is the first choice of an equal
@@ -91,7 +95,13 @@ async fn select(transports: [Remote; 2]) {
                 }
             }
         }
-        sleep(inner.seams.rng.jitter(INTERVAL)).await;
+        sleep(
+            inner
+                .seams
+                .rng
+                .jitter(INTERVAL + inner.slack.get() * SLACK_FACTOR),
+        )
+        .await;
     }
 }
 
@@ -108,7 +118,7 @@ async fn probe(inner: &Inner, server: &Authority) -> Option<Probe> {
     // The first request also connects.
     for _ in 0..=PINGS {
         let sent = Instant::now();
-        get(inner, &link, "/livez/ping").await?;
+        get(inner, &link, PING_PATH).await?;
         round_trip = round_trip.min(sent.elapsed());
     }
     Some(Probe {

@@ -41,7 +41,11 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
     let (mut failures, mut is_reported) = (0_u32, false);
     loop {
         let generation = shared.remote.certificate_generation();
-        let opened = timeout(OPEN_TIMEOUT.nth(failures), open(&shared, &url)).await;
+        let opened = timeout(
+            OPEN_TIMEOUT.nth(failures) + shared.remote.slack(),
+            open(&shared, &url),
+        )
+        .await;
         let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
@@ -172,6 +176,10 @@ impl Handler for Session {
 
     fn replace(&self) {
         self.replace.cancel();
+    }
+
+    fn slack(&self) -> Duration {
+        self.shared.remote.slack()
     }
 
     /// All masters depend on a node's only tunnel.

@@ -14,7 +14,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, watch};
 use tokio::time::{sleep, timeout};
 
 use crate::close;
-use crate::keepalive::{self, PING_INTERVAL, SHORT_PING_INTERVAL};
+use crate::keepalive::{self, IDLE_PING_INTERVAL, PING_INTERVAL, SHORT_PING_INTERVAL};
 use crate::stream::{Halves, TunnelStream};
 use crate::wire::{
     CLASS_STREAMS_MAX, CONNECTION_WINDOW_BYTES, Class, Command, DialError, HANDSHAKE_TIMEOUT,
@@ -77,7 +77,12 @@ async fn drive<F: Future<Output = ()>>(
         closing,
     }));
     let set_late = |is_late| _ = late.send_replace(is_late);
-    let pings = keepalive::run(connection.ping_pong(), || tunnel.ping_due(), set_late);
+    let pings = keepalive::run(
+        connection.ping_pong(),
+        || tunnel.ping_due(),
+        || Duration::ZERO,
+        set_late,
+    );
     let closed = futures::stream::poll_fn(move |cx| closed.poll_recv(cx));
     tokio::select! {
         biased;
@@ -95,8 +100,8 @@ impl Tunnel {
     ///
     /// See [`DialError`].
     pub async fn dial(&self, target: SocketAddr, class: Class) -> Result<BoxedStream, DialError> {
-        if class == Class::Webhook && !self.carries(class) {
-            // Starts the short interval.
+        if !self.carries(class) {
+            // Starts a shorter interval.
             self.0.ping_now.notify_one();
         }
         let permit = self.streams(class).clone().try_acquire_owned();
@@ -173,7 +178,8 @@ impl Tunnel {
     async fn ping_due(&self) {
         let interval = match self.carries(Class::Webhook) {
             true => SHORT_PING_INTERVAL,
-            false => PING_INTERVAL,
+            false if self.carries(Class::General) => PING_INTERVAL,
+            false => IDLE_PING_INTERVAL,
         };
         _ = timeout(interval, self.0.ping_now.notified()).await;
     }

@@ -13,6 +13,10 @@ use crate::wire::TunnelError;
 pub const PING_INTERVAL: Duration = Duration::from_secs(10);
 /// The interval where an unnoticed failure would fail webhook calls.
 pub const SHORT_PING_INTERVAL: Duration = Duration::from_secs(1);
+/// A master's interval for a tunnel without connections. A slow dial triggers a ping anyway.
+pub(crate) const IDLE_PING_INTERVAL: Duration = Duration::from_secs(60);
+/// A node's interval grows by this multiple of its slack. It stays below the 60 s after which many balancers time out.
+pub(crate) const SLACK_FACTOR: u32 = 4;
 const LATE_AFTER: Duration = Duration::from_secs(2);
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -20,6 +24,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 pub(crate) async fn run<F: Future<Output = ()>>(
     pings: Option<PingPong>,
     due: impl Fn() -> F,
+    slack: impl Fn() -> Duration,
     set_late: impl Fn(bool),
 ) -> TunnelError {
     // h2 hands it out once per connection.
@@ -29,7 +34,7 @@ pub(crate) async fn run<F: Future<Output = ()>>(
     loop {
         due().await;
         let mut pong = pin!(pings.ping(Ping::opaque()));
-        let mut response = timeout(LATE_AFTER, &mut pong).await;
+        let mut response = timeout(LATE_AFTER + slack(), &mut pong).await;
         if response.is_err() {
             set_late(true);
             response = timeout(TIMEOUT - LATE_AFTER, pong).await;

@@ -19,7 +19,7 @@ use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::time::{sleep, timeout};
 
 use crate::close;
-use crate::keepalive::{self, PING_INTERVAL};
+use crate::keepalive::{self, PING_INTERVAL, SLACK_FACTOR};
 use crate::splice::splice;
 use crate::wire::{
     CONNECTION_WINDOW_BYTES, Class, Command, DialError, HANDSHAKE_TIMEOUT, HEADERS_BYTES_MAX,
@@ -49,6 +49,11 @@ pub trait Handler: Sync {
     /// The time until the next ping.
     fn ping_interval(&self) -> Duration {
         PING_INTERVAL
+    }
+
+    /// Extends the interval and the timeouts of pings in a large cluster.
+    fn slack(&self) -> Duration {
+        Duration::ZERO
     }
 }
 
@@ -84,13 +89,18 @@ async fn handshake<S: Stream>(
 async fn drive(connection: impl Stream, handler: &impl Handler) -> Result<(), TunnelError> {
     let connection = timeout(HANDSHAKE_TIMEOUT, handshake(connection)).await;
     let mut connection = connection.map_err(|_| TunnelError::Unresponsive)??;
-    let due = || sleep(handler.ping_interval());
+    let due = || sleep(handler.ping_interval() + handler.slack() * SLACK_FACTOR);
     let set_late = |is_late| {
         if is_late {
             handler.replace();
         }
     };
-    let mut pings = pin!(keepalive::run(connection.ping_pong(), due, set_late));
+    let mut pings = pin!(keepalive::run(
+        connection.ping_pong(),
+        due,
+        || handler.slack(),
+        set_late
+    ));
     let (mut draining, mut is_draining) = (pin!(handler.draining()), false);
     let mut streams = FuturesUnordered::new();
     loop {

@@ -61,16 +61,27 @@ async fn serve_tunnel(remote: &Remote, server: &str, path: &str) -> Result<()> {
         .map_err(|error| anyhow!(error))?;
     let connection: BoxedStream = Box::new(TokioIo::new(hyper::upgrade::on(response).await?));
     let _counted = Counted::new(|stats| &mut stats.tunnels);
-    Ok(tunnel::serve(connection, &Idle::default()).await?)
+    Ok(tunnel::serve(
+        connection,
+        &Idle {
+            remote,
+            replaced: Notify::new(),
+        },
+    )
+    .await?)
 }
 
 /// Connects to nothing.
-#[derive(Default)]
-struct Idle {
+struct Idle<'a> {
+    remote: &'a Remote,
     replaced: Notify,
 }
 
-impl Handler for Idle {
+impl Handler for Idle<'_> {
+    fn slack(&self) -> Duration {
+        self.remote.slack()
+    }
+
     async fn connect(&self, _: SocketAddr, _: Class) -> Result<BoxedStream, DialError> {
         Err(DialError::Forbidden)
     }

@@ -1,0 +1,21 @@
+//! Slack: time that a node adds to its pings and timeouts in a large cluster.
+//!
+//! Fast failure detection costs the masters CPU for every node, and turns a short overload into a wave of reconnections.
+//! An API server names the slack in its responses to nodes.
+
+use std::time::Duration;
+
+/// The response header, in milliseconds.
+pub const HEADER: &str = "trireme-slack";
+/// A node must leave a silent master well within its grace period.
+pub const MAX: Duration = Duration::from_secs(10);
+/// Clusters up to this size have no slack.
+const SMALL_CLUSTER: usize = 100;
+/// From 1100 nodes on, the responses to renewals replace all pings.
+const MILLIS_PER_NODE: u64 = 10;
+
+/// The slack of a cluster.
+pub fn for_nodes(nodes: usize) -> Duration {
+    let excess = nodes.saturating_sub(SMALL_CLUSTER) as u64;
+    Duration::from_millis(excess.saturating_mul(MILLIS_PER_NODE)).min(MAX)
+}

@@ -1,0 +1,118 @@
+//! The client's side of [`api::slack`].
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use api::slack::{HEADER, MAX};
+use http::HeaderMap;
+use hyper::rt::{Sleep, Timer};
+use hyper_util::rt::TokioTimer;
+
+/// The slack that a server named last. Clones share it.
+#[derive(Debug, Clone, Default)]
+pub struct Slack(Arc<AtomicU64>);
+
+impl Slack {
+    /// Zero until a server names one.
+    pub fn get(&self) -> Duration {
+        Duration::from_millis(self.0.load(Ordering::Relaxed)).min(MAX)
+    }
+
+    pub(super) fn observe(&self, headers: &HeaderMap) {
+        if let Some(millis) = headers
+            .get(HEADER)
+            .and_then(|value| value.to_str().ok()?.parse().ok())
+        {
+            self.0.store(millis, Ordering::Relaxed);
+        }
+    }
+}
+
+impl PartialEq for Slack {
+    fn eq(&self, other: &Self) -> bool {
+        self.get() == other.get()
+    }
+}
+
+impl Eq for Slack {}
+
+/// hyper fixes the ping interval and timeout when a connection opens. This timer extends both afterwards.
+impl Timer for Slack {
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Sleep>> {
+        self.sleep_until(self.now() + duration)
+    }
+
+    fn sleep_until(&self, deadline: Instant) -> Pin<Box<dyn Sleep>> {
+        TokioTimer::new().sleep_until(deadline + self.get())
+    }
+
+    fn reset(&self, sleep: &mut Pin<Box<dyn Sleep>>, deadline: Instant) {
+        TokioTimer::new().reset(sleep, deadline + self.get());
+    }
+
+    fn now(&self) -> Instant {
+        TokioTimer::new().now()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::future::join;
+    use hyper::client::conn::http2::Builder;
+    use hyper_util::rt::{TokioExecutor, TokioIo};
+    use kube::client::Body;
+
+    use super::*;
+
+    fn announce(slack: &Slack, value: &str) {
+        slack.observe(&HeaderMap::from_iter([(
+            HEADER.parse().unwrap(),
+            value.parse().unwrap(),
+        )]));
+    }
+
+    #[test]
+    fn slack_is_bounded_and_only_a_number_changes_it() {
+        let slack = Slack::default();
+        for (value, millis) in [
+            ("300", 300),
+            ("-1", 300),
+            ("", 300),
+            ("18446744073709551615", 10_000),
+            ("0", 0),
+        ] {
+            announce(&slack, value);
+            slack.observe(&HeaderMap::new());
+            assert_eq!(slack.get().as_millis(), millis, "{value}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn slack_extends_the_ping_interval_and_the_timeout() {
+        for (value, seconds) in [("0", 2), ("5000", 12)] {
+            let (slack, second) = (Slack::default(), Duration::from_secs(1));
+            announce(&slack, value);
+            let (ours, _silent) = tokio::io::duplex(1 << 16);
+            let mut builder = Builder::new(TokioExecutor::new());
+            builder
+                .timer(slack)
+                .keep_alive_interval(second)
+                .keep_alive_timeout(second)
+                .keep_alive_while_idle(true);
+            let (mut sender, connection) = builder.handshake(TokioIo::new(ours)).await.unwrap();
+            let start = tokio::time::Instant::now();
+            let request = http::Request::get("https://a.test/")
+                .body(Body::empty())
+                .unwrap();
+            assert!(
+                join(sender.send_request(request), connection)
+                    .await
+                    .0
+                    .is_err()
+            );
+            assert_eq!(start.elapsed().as_secs(), seconds);
+        }
+    }
+}
