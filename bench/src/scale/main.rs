@@ -35,6 +35,9 @@ use nodes::Load;
 use phases::Phase;
 use report::Report;
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// The built-in balancer carries 4096 connections, and a node that reconnects has three.
 const BALANCED_NODES_MAX: u32 = 1300;
 /// The files that a process needs besides the nodes' connections.

@@ -8,10 +8,14 @@ use client::{Informer, Subscription, View};
 use node::hollow::pod::Pod;
 use seams::{Tasks, lock};
 use serde_json::json;
+use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 
 use super::{Counted, Load, Shard, note_error, watch};
 use crate::api::Api;
+
+/// Bounds the pod starts of a process. Its nodes share one thread, whose backlog would look like a slow server.
+static STARTS: Semaphore = Semaphore::const_new(32);
 
 /// Aborted when it is dropped.
 struct Task(JoinHandle<()>);
@@ -64,6 +68,7 @@ pub(super) fn follow(
 
 async fn start(api: Api, node: String, pod: Arc<Pod>, shard: Arc<Shard>) -> Result<()> {
     let _counted = Counted::new(|stats| &mut stats.starting);
+    let _permit = STARTS.acquire().await?;
     let path = format!("/api/v1/namespaces/{}", pod.namespace());
     let mut reference =
         json!({"apiVersion": "v1", "kind": "Pod", "name": pod.name(), "uid": pod.uid()});
