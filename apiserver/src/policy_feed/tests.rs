@@ -118,7 +118,7 @@ impl Cluster {
     fn members(&self, spec: &SetSpec) -> BTreeSet<Member> {
         let labels = |namespace: &str| -> Option<Labels> {
             let value: Value =
-                serde_json::from_slice(&self.namespaces.all.get(namespace)?.json).ok()?;
+                serde_json::from_slice(&self.namespaces.all.get(namespace)?.json()).ok()?;
             serde_json::from_value(value["metadata"]["labels"].clone()).ok()
         };
         let pods = self
