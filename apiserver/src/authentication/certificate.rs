@@ -12,6 +12,7 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use seams::metrics::{Family, Histogram};
 use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
+use tokio::sync::watch;
 use tokio::time::sleep;
 use x509_parser::oid_registry::asn1_rs::{Oid, oid};
 use x509_parser::prelude::X509Certificate;
@@ -39,6 +40,8 @@ const LOGGED_MAX: usize = 64;
 /// Authorities that certificates are verified against. They may be replaced at any time.
 pub struct Trust {
     authorities: ArcSwap<Authorities>,
+    /// Notified after each replacement.
+    pub(super) replaced: watch::Sender<()>,
     /// When each rejected certificate was logged, by its digest.
     logged: Mutex<HashMap<Digest, SystemTime>>,
     /// Who was verified, until when, by the digest of the certificate.
@@ -78,6 +81,7 @@ impl Trust {
     pub fn new(pem: &[u8]) -> Result<Self, String> {
         Ok(Self {
             authorities: ArcSwap::from_pointee(Authorities::from_pem(pem)?),
+            replaced: watch::Sender::default(),
             logged: Mutex::default(),
             believed: Mutex::default(),
             previous: Sightings::default(),
@@ -99,6 +103,7 @@ impl Trust {
         self.authorities
             .store(Arc::new(Authorities::from_pem(pem)?));
         self.believed().clear();
+        self.replaced.send_replace(());
         Ok(())
     }
 
@@ -141,7 +146,8 @@ async move {
     fn recall(&self, digest: &Digest, now: SystemTime) -> Option<Identity> {
         let believed = self.believed();
         let (until, identity) = believed.get(digest)?;
-        (now < *until).then(|| identity.clone())
+        // The lower bound holds if the clock steps back.
+        (now < *until && *until <= now + NODE_BELIEVED).then(|| identity.clone())
     }
 
     /// Caches a result, unless the authorities were replaced during the verification.

@@ -4,11 +4,13 @@ use std::time::{Duration, SystemTime};
 
 use rustls_pki_types::CertificateDer;
 use seams::Clock;
-use tokio::time::sleep;
+use tokio::time::timeout;
 
 use super::certificate::Trust;
 
-const POLL_INTERVAL: Duration = Duration::from_secs(2);
+const PAUSE_MIN: Duration = Duration::from_secs(1);
+/// The wall clock may step past the expiry.
+const PAUSE_MAX: Duration = Duration::from_secs(60);
 
 /// Returns the reason once the chain has expired or its CA is no longer trusted. Signatures are verified only when
 /// the result may have changed, since a server has thousands of such connections.
@@ -21,15 +23,17 @@ pub(crate) async fn until_invalid(
         return "no client CA is configured".into();
     };
     let expiry = chain.iter().filter_map(not_after).min();
-    let mut verified_with = Vec::new();
+    let mut replaced = trust.replaced.subscribe();
+    // They may have been replaced since the caller authenticated.
+    replaced.mark_changed();
+    let remaining = || expiry?.duration_since(clock.wall()).ok();
     loop {
-        sleep(clock.until_tick(POLL_INTERVAL)).await;
-        let (authorities, now) = (trust.authorities(), clock.wall());
-        if authorities != verified_with || expiry.is_none_or(|expiry| now >= expiry) {
-            match trust.verify(chain, now) {
-                Ok(()) => verified_with = authorities,
-                Err(reason) => return reason,
-            }
+        let pause = remaining().unwrap_or_default().clamp(PAUSE_MIN, PAUSE_MAX);
+        let is_replaced = timeout(pause, replaced.changed()).await.is_ok();
+        if (is_replaced || remaining().is_none())
+            && let Err(reason) = trust.verify(chain, clock.wall())
+        {
+            return reason;
         }
     }
 }
