@@ -58,5 +58,8 @@ pub fn is_small_selection(stored: &Stored, query: &Query) -> bool {
         let selector = FieldSelector::parse(query.text("fieldSelector")).ok()?;
         Some(stored.collection.count_indexed(selector.exact(field)?))
     };
-    count().is_some_and(|count| count <= OBJECTS_MAX)
+    // The index may not reach back to an older state.
+    let is_current =
+        query.text("continue").is_empty() && query.text("resourceVersionMatch") != "Exact";
+    is_current && count().is_some_and(|count| count <= OBJECTS_MAX)
 }

@@ -122,7 +122,7 @@ impl Custom {
             let mut docs = Vec::with_capacity(objects.len());
             for object in &objects {
                 object.readable()?;
-                docs.push(json::parse(object.json().to_vec()).map_err(Status::internal)?);
+                docs.push(json::parse(Vec::from(object.json())).map_err(Status::internal)?);
             }
             self.load(context, &mut docs, deadline).await?;
             for (object, mut doc) in objects.into_iter().zip(docs) {

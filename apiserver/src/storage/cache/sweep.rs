@@ -11,7 +11,7 @@ use super::{Cache, Object, Source};
 use crate::storage::collection::Tree;
 use crate::storage::compression::Compressor;
 
-/// Longer than the interval of Lease renewals, so Leases are never compressed.
+/// Longer than the interval of Lease renewals, so no pass compresses them.
 const INTERVAL: Duration = Duration::from_secs(15);
 /// Encodings are dropped if they were not requested during this many passes.
 const UNUSED_PASSES: u32 = 4;
@@ -43,39 +43,31 @@ impl Cache {
             sleep(clock.until_tick(INTERVAL)).await;
             let previous = std::mem::take(&mut progress);
             for (prefix, source) in self.sources.load_full().iter() {
-                let (tree, latest, _) = source.collection.state();
-                if source.is_compressed(tree.len()) {
-                    let Progress {
-                        settled,
-                        compressed,
-                    } = previous.get(prefix).copied().unwrap_or_default();
-                    if settled != compressed {
-                        compress(&tree, settled).await;
-                    }
-                    progress.insert(
-                        prefix.clone(),
-                        Progress {
-                            settled: latest,
-                            compressed: settled,
-                        },
-                    );
-                }
+                let before = previous.get(prefix).copied().unwrap_or_default();
+                progress.insert(prefix.clone(), compress(source, before).await);
                 if pass == UNUSED_PASSES {
-                    visit(&tree, Object::forget_unused).await;
+                    visit(&source.collection.tree(), Object::forget_unused).await;
                 }
             }
         }
     }
 }
 
-async fn compress(tree: &Tree, settled: u64) {
-    let mut compressor = Compressor::default();
-    visit(tree, |object| {
-        if object.revision <= settled {
-            compressor.visit(&object.json);
-        }
-    })
-    .await;
+async fn compress(source: &Source, before: Progress) -> Progress {
+    let (tree, latest, _) = source.collection.state();
+    if before.settled != before.compressed && source.is_compressed(tree.len()) {
+        let mut compressor = Compressor::default();
+        let work = |object: &Object| {
+            if object.revision <= before.settled {
+                compressor.visit(&object.json);
+            }
+        };
+        visit(&tree, work).await;
+    }
+    Progress {
+        settled: latest,
+        compressed: before.settled,
+    }
 }
 
 async fn visit(tree: &Tree, mut work: impl FnMut(&Object)) {
@@ -83,6 +75,48 @@ async fn visit(tree: &Tree, mut work: impl FnMut(&Object)) {
         work(object);
         if count.is_multiple_of(OBJECTS_PER_TURN) {
             yield_now().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use api::schema::{Link, Type};
+
+    use super::*;
+    use crate::storage::collection::Update;
+    use crate::storage::keys;
+
+    #[tokio::test]
+    async fn only_settled_objects_of_large_collections_without_secrets_are_compressed() {
+        for (resource, count, expected) in [
+            ("pods", 500, true),
+            ("pods", 499, false),
+            ("secrets", 500, false),
+        ] {
+            let source = Source {
+                prefix: keys::prefix("", resource, false),
+                schema: Link::Shared(Arc::new(Type::schemaless(""))),
+                collection: Arc::default(),
+            };
+            let write = |revision, key: &str| {
+                let now = Some(Arc::new(Object::new(revision, vec![b' '; 1000])));
+                source.collection.apply([Update { revision, key, now }]);
+            };
+            let compressed = || {
+                ["002", "003"]
+                    .map(|key| source.collection.get(key).unwrap().json.held_bytes() < 1000)
+            };
+            (1..=count).for_each(|at| write(at, &format!("{at:03}")));
+            let progress = compress(&source, Progress::default()).await;
+            assert_eq!(compressed(), [false, false]);
+            write(count + 1, "003");
+            let progress = compress(&source, progress).await;
+            assert_eq!(compressed(), [expected, false]);
+            compress(&source, progress).await;
+            assert_eq!(compressed(), [expected, expected]);
         }
     }
 }
