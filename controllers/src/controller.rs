@@ -26,6 +26,8 @@ pub enum Again {
     Done,
     /// It is synced again after a while.
     After(Duration),
+    /// It was not synced, and comes again after a while. Its failures still count.
+    Deferred(Duration),
 }
 
 impl Again {
@@ -35,6 +37,7 @@ impl Again {
         match (self, delay) {
             (_, None) => self,
             (Self::Done, Some(delay)) => Self::After(delay),
+            (Self::Deferred(own), Some(delay)) => Self::Deferred(own.min(delay)),
             (Self::After(own), Some(delay)) => Self::After(own.min(delay)),
         }
     }

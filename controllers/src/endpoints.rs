@@ -98,7 +98,7 @@ impl Controller for EndpointsController {
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         if let Some(pause) = self.pace.remaining(key) {
-            return Ok(Again::After(pause));
+            return Ok(Again::Deferred(pause));
         }
         require_readable(&self.services, key)?;
         let api: Api<Endpoints> = Api::namespaced(self.context.client.clone(), &key.namespace);

@@ -138,7 +138,7 @@ impl Controller for EndpointSlices {
         match wake {
             Wake::Zones => self.sync_zones(),
             Wake::Service(key) => match self.pace.remaining(key) {
-                Some(pause) => return Ok(Again::After(pause)),
+                Some(pause) => return Ok(Again::Deferred(pause)),
                 None => self.sync_service(key).await?,
             },
         }

@@ -105,7 +105,7 @@ impl<S: Replicated> Controller for Replication<S> {
 
     async fn sync(&self, key: &Key) -> Result<Again, Error> {
         if let Some(pause) = self.pace.remaining(key) {
-            return Ok(Again::After(pause));
+            return Ok(Again::Deferred(pause));
         }
         let Some(set) = self.sets.get(&key.namespace, &key.name) else {
             return Ok(Again::Done);

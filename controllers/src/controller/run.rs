@@ -115,6 +115,7 @@ impl<K: Clone + Ord + Debug + Send + Sync + 'static> Runner<K> {
             Err(panic) => Err(Error::other(format!("the sync {panic}"))),
         };
         match synced {
+            Ok(Again::Deferred(delay)) => queue.add_after(key.clone(), delay),
             Ok(again) => {
                 queue.forget(&key);
                 if let Again::After(delay) = again {
