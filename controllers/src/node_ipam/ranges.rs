@@ -72,10 +72,10 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// From some or all of `total` nodes. `None` if none of them records the ranges.
-    pub fn of(sample: &[Node], total: usize) -> Option<Usage> {
+    /// From some or all of `total` nodes. Without `configured` ranges those that the nodes record count, if there are any.
+    pub fn of(sample: &[Node], total: usize, configured: Option<&[Cidr]>) -> Option<Usage> {
         let rooms = sample.iter().flat_map(|node| {
-            let ranges = recorded(node);
+            let ranges = configured.map_or_else(|| recorded(node), <[_]>::to_vec);
             blocks(node)
                 .into_iter()
                 .filter_map(move |block| room(&ranges, &block))
@@ -136,6 +136,18 @@ mod tests {
     }
 
     #[test]
+    fn configured_ranges_override_missing_and_former_ones() {
+        for recorded in ["", "10.0.0.0/12,10.0.0.0/23"] {
+            let usage = Usage::of(
+                &[node("10.0.1.0/24", recorded)],
+                2,
+                Some(&parse("10.0.0.0/23")),
+            );
+            assert_eq!(usage.map(|it| (it.capacity, it.nodes)), Some((2, 2)));
+        }
+    }
+
+    #[test]
     fn the_family_with_the_least_room_counts() {
         for (blocks, ranges, wanted) in [
             ("10.0.1.0/24", "10.0.0.0/16,10.9.0.0/22", Some((260, 6))),
@@ -150,7 +162,7 @@ mod tests {
         ] {
             let sample = [node(blocks, ranges), node("", ""), node("192.0.2.0/24", "")];
             assert_eq!(
-                Usage::of(&sample, 7).map(|it| (it.capacity, it.nodes)),
+                Usage::of(&sample, 7, None).map(|it| (it.capacity, it.nodes)),
                 wanted,
                 "{ranges}"
             );

@@ -89,7 +89,9 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
     report.unopened = unopened;
     if let Some(cluster) = &cluster {
         let has_quorum = report.quorum().state == quorum::State::Held;
-        report.nodes = Some(nodes::ask(cluster, &report.masters, has_quorum).await);
+        let ranges = settings::pod_ranges(store.as_ref().filter(|_| has_quorum)).await;
+        report.nodes =
+            Some(nodes::ask(cluster, &report.masters, has_quorum, ranges.as_deref()).await);
         if report.nodes.as_ref().is_some_and(nodes::Report::is_current)
             && let Some(server) = nodes::healthiest(&report.masters)
         {

@@ -16,18 +16,23 @@ use crate::base::access::Cluster;
 use crate::base::this_master::ThisMaster;
 
 pub(super) const KEY: &str = "cluster-cidr";
+const RESERVED: &str = "0.0.0.0/8,127.0.0.0/8,169.254.0.0/16,224.0.0.0/4,::/127,fe80::/10,ff00::/8";
 /// For all Nodes of a large cluster.
 const LIST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A way in which a change would break the network.
 #[derive(Debug, PartialEq, thiserror::Error)]
 pub(super) enum Hazard {
-    #[error("existing nodes keep their IP families")]
+    #[error("existing nodes keep their IP families, in the same order")]
     Families,
     #[error("the node {node} has the podCIDR {block} from a range that it removes")]
     InUse { node: String, block: String },
     #[error("it replaces {0} instead of adding to the list")]
     Replaced(String),
+    #[error("{0} contains loopback, link-local, multicast or reserved addresses")]
+    Reserved(String),
+    #[error("a range has host bits set, and means {0}")]
+    HostBits(String),
     #[error("{range} contains the address {address} of the node {node}")]
     NodeAddress {
         range: String,
@@ -92,6 +97,12 @@ impl InUse {
 
     fn check_unused(&self, added: &Cidr) -> Result<(), Hazard> {
         let range = added.canonical();
+        if parse(RESERVED).iter().any(|it| overlap(it, added)) {
+            return Err(Hazard::Reserved(range));
+        }
+        if added.address != added.network() {
+            return Err(Hazard::HostBits(range));
+        }
         if let Some(services) = self.services.iter().find(|it| overlap(it, added)) {
             return Err(Hazard::Services {
                 range,
@@ -144,6 +155,8 @@ mod tests {
             ("10.0.0.0/16,10.9.0.0/16", "replaces 10.1.0.0/16"),
             ("10.0.0.0/15,fd00::/56", "IP families"),
             ("10.0.0.0/15,192.0.2.0/24", "the address 192.0.2.7"),
+            ("10.0.0.0/15,127.0.0.0/16", "loopback"),
+            ("10.0.0.0/15,10.130.0.0/12", "means 10.128.0.0/12"),
             ("10.0.0.0/8", "the ServiceCIDR 10.96.0.0/12"),
         ] {
             let hazard = used.check(old, new).unwrap_err().to_string();

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow};
+use api::values::ip::Cidr;
 use client::errors;
 use controllers::node::Node;
 use controllers::node_ipam::ranges::Usage;
@@ -73,8 +74,9 @@ pub(super) async fn ask(
     cluster: &Cluster,
     servers: &[masters::Report],
     has_quorum: bool,
+    pod_ranges: Option<&[Cidr]>,
 ) -> Report {
-    match list(cluster, servers, has_quorum).await {
+    match list(cluster, servers, has_quorum, pod_ranges).await {
         Ok(nodes) => Report::Listed(nodes),
         Err(error) => Report::Unreadable {
             error: chain(&error),
@@ -87,7 +89,12 @@ pub(super) fn healthiest(servers: &[masters::Report]) -> Option<&masters::Report
     responding.max_by_key(|one| (masters::reaches_store(one), masters::is_ready(one)))
 }
 
-async fn list(cluster: &Cluster, servers: &[masters::Report], has_quorum: bool) -> Result<Nodes> {
+async fn list(
+    cluster: &Cluster,
+    servers: &[masters::Report],
+    has_quorum: bool,
+    pod_ranges: Option<&[Cidr]>,
+) -> Result<Nodes> {
     let server = healthiest(servers).context("no API server responds")?;
     let stale = !has_quorum || masters::reaches_store(server) != Some(true);
     let limit = if stale { PATIENCE } else { LIST_TIMEOUT };
@@ -100,12 +107,12 @@ async fn list(cluster: &Cluster, servers: &[masters::Report], has_quorum: bool) 
     let mut nodes = count(&listed.rows.unwrap_or_default(), stale);
     if !stale && nodes.total <= CONDITIONS_MAX {
         let whole = list_whole(client, ListParams::default().match_any()).await?;
-        nodes.pod_ranges = Usage::of(&whole, nodes.total).map(Box::new);
+        nodes.pod_ranges = Usage::of(&whole, nodes.total, pod_ranges).map(Box::new);
         nodes.pod_encryption = pod_encryption::Report::of(&whole);
         nodes.network_unavailable = Some(without_network(whole));
     } else if !stale {
         let sample = list_whole(client, ListParams::default().limit(SAMPLE)).await?;
-        nodes.pod_ranges = Usage::of(&sample, nodes.total).map(Box::new);
+        nodes.pod_ranges = Usage::of(&sample, nodes.total, pod_ranges).map(Box::new);
     }
     Ok(nodes)
 }

@@ -1,9 +1,25 @@
 //! Masters whose shared settings differ, by their reports in the store.
 
+use api::values::ip::Cidr;
+use controllers::node_ipam::ranges;
 use services::settings::Board;
 
 use crate::base::client::Client;
 use crate::base::output::chain;
+
+/// The `cluster-cidr` of the masters, if they report one and agree. [`ask`] reports failures.
+pub(super) async fn pod_ranges(client: Option<&Client>) -> Option<Vec<Cidr>> {
+    let board = Board::read(&client?.store, client?.members()).await.ok()?;
+    let reported = board
+        .reports
+        .values()
+        .filter_map(|report| report.settings.get("cluster-cidr"));
+    let mut values = reported.map(|setting| &setting.value);
+    let value = values
+        .next()
+        .filter(|first| values.all(|other| other == *first))?;
+    Some(ranges::parse(value)).filter(|ranges| !ranges.is_empty())
+}
 
 /// The warnings. The client's timeout bounds the wait.
 pub(super) async fn ask(client: &Client) -> Vec<String> {
