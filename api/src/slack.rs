@@ -11,7 +11,7 @@ pub const HEADER: &str = "trireme-slack";
 pub const MAX: Duration = Duration::from_secs(10);
 /// Clusters up to this size have no slack.
 const SMALL_CLUSTER: usize = 100;
-/// From 1100 nodes on, the responses to renewals replace all pings.
+/// From 1100 nodes on, the responses to renewals replace nearly all pings.
 const MILLIS_PER_NODE: u64 = 10;
 
 /// The slack of a cluster.

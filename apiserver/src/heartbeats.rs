@@ -42,3 +42,51 @@ fn current_slack(api: &Api) -> Duration {
     let nodes = api.storage.collection("", "nodes");
     slack::for_nodes(nodes.map_or(0, |nodes| nodes.tree().len()))
 }
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+    use http::Request;
+    use http_body_util::Full;
+    use tower::Service;
+
+    use super::*;
+    use crate::testing::Server;
+
+    #[tokio::test]
+    async fn only_nodes_of_a_large_cluster_get_slack() {
+        const LEASES: &str = "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases";
+        let server = Server::start().await;
+        server.namespace("kube-node-lease").await;
+        server
+            .create(LEASES, r#"{"metadata":{"name":"a"}}"#)
+            .await
+            .ok();
+        let renew = async |name: &str, group: &str| {
+            let request = Request::patch(format!("{LEASES}/a"))
+                .header("content-type", "application/merge-patch+json");
+            let request =
+                request.body(Full::new(Bytes::from(r#"{"spec":{"holderIdentity":"a"}}"#)));
+            let response = server
+                .service(User::new(name, &[group]))
+                .call(request.unwrap())
+                .await
+                .unwrap();
+            assert_eq!(response.status(), 200);
+            response.headers().get(slack::HEADER).cloned()
+        };
+        assert_eq!(renew("system:node:a", "system:nodes").await.unwrap(), "0");
+        for at in 0..103 {
+            server
+                .create(
+                    "/api/v1/nodes",
+                    &format!(r#"{{"metadata":{{"name":"n{at}"}}}}"#),
+                )
+                .await
+                .ok();
+        }
+        server.ask("GET", "/api/v1/nodes", "").await.ok();
+        assert_eq!(renew("system:node:a", "system:nodes").await.unwrap(), "30");
+        assert_eq!(renew("admin", "system:masters").await, None);
+    }
+}

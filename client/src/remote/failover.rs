@@ -72,8 +72,9 @@ pub(super) async fn send(
         headers: parts.headers,
     };
     inner.authenticate(&mut head.headers).await?;
-    let deadline = Instant::now() + PATIENCE + inner.slack.get();
-    let (mut failed, mut patience) = (0, HEAD_PATIENCE + inner.slack.get());
+    let slack = inner.slack.get();
+    let deadline = Instant::now() + PATIENCE + 2 * slack;
+    let (mut failed, mut patience) = (0, HEAD_PATIENCE);
     loop {
         let (server, servers) = inner.server();
         let spare = body.try_clone();
@@ -83,8 +84,16 @@ pub(super) async fn send(
         )?;
         let may_repeat = head.is_read() && spare.is_some();
         // The last server has all the time that there is.
-        let is_last = servers == 1 || Instant::now() + patience >= deadline;
-        let answer = match ask(inner, &server, sent, patience, may_repeat && !is_last).await {
+        let is_last = servers == 1 || Instant::now() + patience + slack >= deadline;
+        let answer = match ask(
+            inner,
+            &server,
+            sent,
+            patience + slack,
+            may_repeat && !is_last,
+        )
+        .await
+        {
             Ok(response) if !is_unable(&response) => {
                 if let (Some(plugin), StatusCode::UNAUTHORIZED) = (&inner.plugin, response.status())
                 {
@@ -159,16 +168,17 @@ async fn ask(
     gives_up: bool,
 ) -> Result<Response<Streamed>, Failure> {
     let attempt = Attempt::start(server.authority().as_str(), request.method());
-    let place = match server.place().await {
-        Ok(place) => place,
-        Err(error) => return Err(Failure::Unsent(error, Some(request.into_body()))),
-    };
     let mut waiting = Waiting {
         inner,
         server,
         since: Instant::now(),
         is_answered: false,
     };
+    let place = match server.place().await {
+        Ok(place) => place,
+        Err(error) => return Err(Failure::Unsent(error, Some(request.into_body()))),
+    };
+    waiting.since = Instant::now();
     let response = place.send(request);
     tokio::pin!(response);
     let mut answer = timeout(patience, response.as_mut()).await;

@@ -27,8 +27,8 @@ const INTERVAL: Duration = Duration::from_secs(8);
 const SLACK_FACTOR: u32 = 10;
 /// A preferred server must be ready for a time in this range, so that clients neither flap nor return all at once.
 const HOLD_SECONDS: (u64, u64) = (30, 90);
-/// Distances are measured anew after this many rounds, about an hour: routes change.
-const ROUNDS_MAX: u32 = 450;
+/// Distances are measured anew after this: routes change.
+const DISTANCE_LIFETIME: Duration = Duration::from_secs(3600);
 /// The fastest of so many requests counts, which excludes queueing.
 const PINGS: usize = 4;
 /// Everybody may read it. A denial would be confirmed with the store's leader, which makes followers seem far.
@@ -67,10 +67,9 @@ async fn select(transports: [Remote; 2]) {
     loop {
         let servers = inner.ring().authorities();
         if servers.len() > 1 {
-            let [own, other] = transports.each_ref().map(|one| {
-                let ring = one.inner.ring();
-                ring.servers[ring.current].authority().clone()
-            });
+            let [own, other] = transports
+                .each_ref()
+                .map(|one| one.inner.ring().authority());
             let worse = std::cmp::max_by_key(&own, &other, |server| survey.preference(server));
             let targets = survey.targets(servers, worse);
             let probes = targets.into_iter().map(|server| async move {
@@ -95,13 +94,9 @@ async fn select(transports: [Remote; 2]) {
                 }
             }
         }
-        sleep(
-            inner
-                .seams
-                .rng
-                .jitter(INTERVAL + inner.slack.get() * SLACK_FACTOR),
-        )
-        .await;
+        let interval = INTERVAL + inner.slack.get() * SLACK_FACTOR;
+        let (interval, current) = (inner.seams.rng.jitter(interval), inner.ring().authority());
+        sleep(survey.pause(interval, &current, Instant::now())).await;
     }
 }
 
@@ -145,6 +140,8 @@ async fn get(inner: &Inner, link: &Link, path: &str) -> Option<bool> {
 struct Survey {
     ranking: Ranking,
     rounds: u32,
+    /// When the distances were last measured anew; `None` if that is due.
+    measured: Option<Instant>,
     /// The shortest round trip seen.
     distances: HashMap<Authority, Duration>,
     /// For servers that were ready at every probe since some round: when the client may move there.
@@ -181,21 +178,46 @@ impl Survey {
         let is_far = self.distance(current) > EQUAL;
         // A busy machine inflates measurements, so a client that seems far repeats them, with backoff.
         let probes_all = self.is_due() || is_far && self.rounds.is_power_of_two();
+        // So does one whose first choice by rank seems farther: that server may only have been busy.
+        let is_doubtful = |server: &Authority| {
+            self.rounds > 1
+                && self.rounds.is_power_of_two()
+                && self.ranking.of(server) < self.ranking.of(current)
+        };
         servers.retain(|server| match self.distances.get(server) {
-            Some(_) => probes_all || self.preference(server) < self.preference(current),
+            Some(_) => {
+                probes_all
+                    || is_doubtful(server)
+                    || self.preference(server) < self.preference(current)
+            }
             None => probes_all || is_far || self.ranking.of(server) < self.ranking.of(current),
         });
         servers
     }
 
     fn is_due(&self) -> bool {
-        self.rounds.is_multiple_of(ROUNDS_MAX)
+        self.measured.is_none()
+    }
+
+    /// A long interval ends early when the client may move.
+    fn pause(&self, interval: Duration, current: &Authority, now: Instant) -> Duration {
+        let better = self
+            .eligible_at
+            .iter()
+            .filter(|(server, _)| self.preference(server) < self.preference(current));
+        better
+            .map(|(_, at)| (*at - now).max(INTERVAL * 2))
+            .fold(interval, Duration::min)
     }
 
     fn record(&mut self, probes: Vec<(Authority, Probe)>, now: Instant, rng: &dyn Rng) {
         if self.is_due() {
             self.distances.clear();
         }
+        self.measured = self
+            .measured
+            .or(Some(now))
+            .filter(|at| now - *at < DISTANCE_LIFETIME);
         let (least, most) = HOLD_SECONDS;
         // The first choice was random, so the first move does not wait.
         let hold = match self.rounds {
@@ -236,6 +258,10 @@ fn is_nearer(distance: Duration, than: Duration) -> bool {
 }
 
 impl Ring {
+    fn authority(&self) -> Authority {
+        self.servers[self.current].authority().clone()
+    }
+
     fn authorities(&self) -> Vec<Authority> {
         let authorities = self.servers.iter().map(|link| link.authority().clone());
         authorities.collect()
@@ -352,6 +378,30 @@ mod tests {
         }
         assert!((150..250).contains(&returned), "{returned}");
         assert!((100..200).contains(&joined), "{joined}");
+    }
+
+    #[test]
+    fn a_server_that_was_busy_once_gets_its_client_back() {
+        let mut client = Client::new(&["1", "2"]);
+        client.round(&[]);
+        let first = client.servers[0].clone();
+        client
+            .survey
+            .distances
+            .insert(first.clone(), Duration::from_secs(1));
+        client.current = 1;
+        client.round(&[]);
+        assert_ne!(client.at(), first);
+        client.round(&[]);
+        let pause = client.survey.pause(
+            DISTANCE_LIFETIME,
+            &client.servers[client.current],
+            client.now,
+        );
+        assert!(pause.as_secs() <= HOLD_SECONDS.1);
+        client.now += pause;
+        client.round(&[]);
+        assert_eq!(client.at(), first);
     }
 
     #[test]

@@ -1,18 +1,21 @@
 //! Renews the node's Lease, four times per lease duration.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use k8s_openapi::api::coordination::v1::Lease;
 use kube::Api;
 use kube::api::PostParams;
 use tokio::sync::{Notify, watch};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
-use super::{Registration, backoff, bounded, changed};
+use super::{REQUEST_TIMEOUT, Registration, backoff, changed};
 use crate::context::Context;
 use crate::node_objects::{LEASE_NAMESPACE, lease};
 
 const RENEWALS_PER_DURATION: u32 = 4;
+/// For the first attempt. With slack, pings find a silent master only after the default `fencing-delay` has passed.
+const FIRST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// During an outage the node controller may mark the node unknown, and the watch that would show
 /// it may be backing off. So for one lease duration after a failure, each renewal notifies `verify`.
@@ -29,7 +32,13 @@ pub(super) async fn run(
             changed(&mut registration).await;
             continue;
         };
-        let pause = match bounded(renew(&ctx, &leases, &node.uid, version.take())).await {
+        let limit = if verifications == 0 {
+            FIRST_TIMEOUT
+        } else {
+            REQUEST_TIMEOUT
+        };
+        let renewed = timeout(limit, renew(&ctx, &leases, &node.uid, version.take())).await;
+        let pause = match renewed.unwrap_or_else(|late| Err(kube::Error::Service(late.into()))) {
             Ok(lease) => {
                 version = lease.metadata.resource_version;
                 backoff.reset();

@@ -21,6 +21,8 @@ const URGENT_RETRY_MAX: Duration = Duration::from_secs(2);
 const OPEN_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(8));
 /// A tunnel that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
+/// The most slack for a node's only tunnel, since webhook calls fail until it is replaced.
+const ONLY_TUNNEL_SLACK: Duration = Duration::from_millis(500);
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// After the agent's start, an unknown address may belong to a pod that is about to be adopted.
 const ADOPTION_GRACE: Duration = Duration::from_secs(3);
@@ -179,7 +181,11 @@ impl Handler for Session {
     }
 
     fn slack(&self) -> Duration {
-        self.shared.remote.slack()
+        let slack = self.shared.remote.slack();
+        match *self.shared.open.borrow() {
+            0 | 1 => slack.min(ONLY_TUNNEL_SLACK),
+            _ => slack,
+        }
     }
 
     /// All masters depend on a node's only tunnel.
