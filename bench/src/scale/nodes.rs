@@ -169,9 +169,10 @@ fn measured(transport: Transport) -> kube::Client {
             }
             if let Some(mut write) = write {
                 // The node authorizer may not know a new pod yet. Such a rejection is a timely response.
-                write.is_served = status
-                    .as_ref()
-                    .is_ok_and(|it| matches!(it.as_u16(), 200..300 | 403 | 404 | 409));
+                write.is_served = status.as_ref().is_ok_and(|it| match it.as_u16() {
+                    403 => !uri.path().contains("/leases"),
+                    code => matches!(code, 200..300 | 404 | 409),
+                });
                 if !write.is_served {
                     note_error(format!(
                         "{uri}: {}",

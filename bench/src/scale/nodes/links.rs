@@ -18,21 +18,22 @@ use super::Counted;
 use super::watch::HEALTHY;
 use crate::api::{Api, REQUEST_TIMEOUT, success};
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
+/// Both are the agent's.
+const POLICY_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
+const TUNNEL_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
 
 pub(super) async fn policy_stream(api: Api, node: String) {
     let path = format!("{}?node={node}", network_policy::PATH);
-    repeat(|| read_policies(&api, &path)).await;
+    repeat(POLICY_RETRY, || read_policies(&api, &path)).await;
 }
 
 pub(super) async fn keep_tunnel(remote: Remote, server: String, node: String) {
     let path = format!("{}?{}", upgrade::NODE_PATH, upgrade::query(&node));
-    repeat(|| serve_tunnel(&remote, &server, &path)).await;
+    repeat(TUNNEL_RETRY, || serve_tunnel(&remote, &server, &path)).await;
 }
 
-/// Failures show only in the gauges, since an earlier release may lack the endpoint.
-async fn repeat<F: Future<Output = Result<()>>>(attempt: impl Fn() -> F) {
-    let mut backoff = RETRY;
+/// Failures show only in the gauges.
+async fn repeat<F: Future<Output = Result<()>>>(mut backoff: Backoff, attempt: impl Fn() -> F) {
     loop {
         let start = Instant::now();
         let _ = attempt().await;

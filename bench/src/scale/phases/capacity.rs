@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use futures::{StreamExt, TryStreamExt};
-use http::Method;
+use http::{Method, StatusCode};
 use seams::{RealRng, Rng};
-use serde_json::json;
+use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
 use super::Run;
@@ -51,7 +51,17 @@ impl Run<'_> {
         } = self;
         let mut without = options.without.clone();
         if self.cluster.is_stock() {
-            without.extend([Load::Pings, Load::Tunnels, Load::Policies]);
+            without.push(Load::Pings);
+        }
+        // An earlier release must not pay for retries at endpoints that it lacks.
+        let api = self.client(&MASTERS)?;
+        for (load, path) in [
+            (Load::Tunnels, tunnel::upgrade::NODE_PATH),
+            (Load::Policies, network_policy::PATH),
+        ] {
+            if api.send(Method::GET, path, &Value::Null).await?.status() == StatusCode::NOT_FOUND {
+                without.push(load);
+            }
         }
         let start = Instant::now();
         for started in (0..options.nodes).step_by(SHARD_NODES as usize) {
@@ -76,7 +86,7 @@ impl Run<'_> {
             self.largest_mib(),
             "MiB",
         );
-        let (api, start) = (self.client(&MASTERS)?, Instant::now());
+        let start = Instant::now();
         let create = async {
             for object in objects::fill(options.pods) {
                 api.create(object).await?;

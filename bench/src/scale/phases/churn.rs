@@ -83,6 +83,7 @@ impl Run<'_> {
         )
         .await
         {
+            samples.starts.borrow_mut().record(None);
             return;
         }
         let path = format!("{collection}/{name}");

@@ -23,8 +23,8 @@ const ATTEMPTS_IN_FLIGHT: usize = 100;
 const AFTERMATH: Duration = Duration::from_secs(60);
 /// Three heartbeats of each node.
 const SPREAD_INTERVAL: Duration = Duration::from_secs(30);
-/// Clients have moved after about 200 s.
-const SPREAD_INTERVALS: u32 = 8;
+/// Clients have moved after about 200 s, or 340 s with full slack.
+const SPREAD_INTERVALS: u32 = 12;
 
 impl Run<'_> {
     pub(super) async fn kill_leader(&self) -> Result<()> {
