@@ -3,7 +3,7 @@
 pub mod plan;
 
 use std::collections::HashMap;
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -15,7 +15,7 @@ use seams::lock;
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of, require_readable};
-use crate::endpointslice::services_of_pod;
+use crate::endpointslice::on_pod_change;
 use crate::note::{self, Note};
 use crate::pace::Pace;
 use crate::pod::Pod;
@@ -38,7 +38,7 @@ pub struct EndpointsController {
     trigger_times: TriggerTimes,
     /// The versions that were written over, so that a cache that still shows one is known as stale.
     overwritten: Mutex<HashMap<Key, Option<String>>>,
-    pace: Pace,
+    pace: Arc<Pace>,
     _subscriptions: [Subscription; 3],
 }
 
@@ -50,13 +50,14 @@ impl Controller for EndpointsController {
         let services = context.informers.of::<Service>();
         let pods = context.informers.of::<Pod>();
         let endpoints = context.informers.of::<Endpoints>();
+        let pace = Arc::new(Pace::default());
         let subscriptions = [
             services.wake(queue, |old, new| {
                 new.or(old).map(|service| Key::of(&**service))
             }),
             pods.wake(queue, {
-                let services = services.clone();
-                move |old, new| services_of_pod(&services, old, new)
+                let (services, pace) = (services.clone(), pace.clone());
+                move |old, new| on_pod_change(&services, &pace, old, new)
             }),
             endpoints.on_change({
                 let (queue, services) = (queue.clone(), services.clone());
@@ -81,7 +82,7 @@ impl Controller for EndpointsController {
             endpoints,
             trigger_times: TriggerTimes::default(),
             overwritten: Mutex::default(),
-            pace: Pace::default(),
+            pace,
             _subscriptions: subscriptions,
         }
     }
@@ -116,7 +117,6 @@ impl Controller for EndpointsController {
         }
         let mut pods = self.pods.in_namespace(&key.namespace);
         pods.retain(|pod| selects(&service, strings(&pod.metadata.labels)));
-        self.pace.record(key, pods.len());
         let trigger_time = self.trigger_times.next(key, &service, &pods);
         let current = self.endpoints.get(&key.namespace, &key.name);
         if let Some(current) = &current {
@@ -127,6 +127,7 @@ impl Controller for EndpointsController {
                 )));
             }
         }
+        self.pace.record(key, pods.len());
         if let Some(wanted) = plan::plan(&service, &pods, current.as_deref(), trigger_time) {
             self.write(&api, key, current.as_deref(), &wanted).await?;
         }

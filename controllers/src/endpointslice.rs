@@ -29,7 +29,7 @@ use crate::pod::Pod;
 use crate::service_endpoints::slice_tracker::SliceTracker;
 use crate::service_endpoints::trigger_time::TriggerTimes;
 use crate::service_endpoints::{
-    PodChange, is_managed_by, is_selecting, selects, service_of, strings,
+    PodChange, is_managed_by, is_selecting, is_withdrawal, selects, service_of, strings,
 };
 use crate::taint_eviction::pods_on_nodes;
 
@@ -64,7 +64,7 @@ pub struct EndpointSlices {
     hinted: Mutex<HashMap<Key, Hinted>>,
     /// None before they were looked at.
     zones: Mutex<Option<Option<Arc<Zones>>>>,
-    pace: Pace,
+    pace: Arc<Pace>,
     _subscriptions: [Subscription; 5],
 }
 
@@ -78,15 +78,16 @@ impl Controller for EndpointSlices {
         let nodes = context.informers.of::<Node>();
         let slices = context.informers.of::<EndpointSlice>();
         let tracker = Arc::new(SliceTracker::default());
+        let pace = Arc::new(Pace::default());
         let subscriptions = [
             services.wake(queue, |old, new| {
                 let service = new.or(old);
                 service.map(|service| Wake::Service(Key::of(&**service)))
             }),
             pods.wake(queue, {
-                let services = services.clone();
+                let (services, pace) = (services.clone(), pace.clone());
                 move |old, new| {
-                    let concerned = services_of_pod(&services, old, new);
+                    let concerned = on_pod_change(&services, &pace, old, new);
                     concerned.into_iter().map(Wake::Service)
                 }
             }),
@@ -129,7 +130,7 @@ impl Controller for EndpointSlices {
             trigger_times: TriggerTimes::default(),
             hinted: Mutex::default(),
             zones: Mutex::default(),
-            pace: Pace::default(),
+            pace,
             _subscriptions: subscriptions,
         }
     }
@@ -153,8 +154,24 @@ impl Controller for EndpointSlices {
     }
 }
 
+/// The Services to sync. The removal of an endpoint is not batched, since its pod may already be stopping.
+pub(crate) fn on_pod_change(
+    services: &Informer<Service>,
+    pace: &Pace,
+    old: Option<&Arc<Pod>>,
+    new: Option<&Arc<Pod>>,
+) -> Vec<Key> {
+    let concerned = services_of_pod(services, old, new);
+    if is_withdrawal(old.map(|pod| &**pod), new.map(|pod| &**pod)) {
+        for key in &concerned {
+            pace.expedite(key);
+        }
+    }
+    concerned
+}
+
 /// The Services that a change of a pod concerns.
-pub(crate) fn services_of_pod(
+fn services_of_pod(
     services: &Informer<Service>,
     old: Option<&Arc<Pod>>,
     new: Option<&Arc<Pod>>,
@@ -276,7 +293,6 @@ impl EndpointSlices {
         }
         let mut pods = self.pods.in_namespace(&key.namespace);
         pods.retain(|pod| selects(&service, strings(&pod.metadata.labels)));
-        self.pace.record(key, pods.len());
         let slices = slices_of(&self.slices, key, NAME);
         if self
             .tracker
@@ -284,6 +300,7 @@ impl EndpointSlices {
         {
             return Err(Error::other("EndpointSlice informer cache is out of date"));
         }
+        self.pace.record(key, pods.len());
         let trigger_time = self.trigger_times.next(key, &service, &pods);
         let plan = self.plan(&service, &pods, &slices, trigger_time, key);
         self.apply(key, &service, plan).await

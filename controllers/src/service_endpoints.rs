@@ -131,6 +131,15 @@ impl PodChange {
     }
 }
 
+/// Whether a change may take a ready endpoint out of a Service.
+pub(crate) fn is_withdrawal(old: Option<&Pod>, new: Option<&Pod>) -> bool {
+    let serves = |pod: &&Pod| pod.is_ready() && pod.metadata.deletion_timestamp.is_none();
+    old.filter(serves).is_some_and(|old| {
+        new.filter(serves)
+            .is_none_or(|new| new.metadata.labels != old.metadata.labels)
+    })
+}
+
 /// Whether a pod can be an endpoint at all.
 pub fn can_be_endpoint(pod: &Pod, with_terminating: bool) -> bool {
     !pod.is_terminal() && !pod.status.pod_ips.is_empty() && (with_terminating || !pod.is_deleted())
@@ -271,4 +280,30 @@ pub fn service_of(slice: &EndpointSlice) -> Option<client::Key> {
 pub fn is_managed_by(slice: &EndpointSlice, controller: &str) -> bool {
     let managed_by = strings(&slice.metadata.labels).get(MANAGED_BY_LABEL);
     managed_by.is_some_and(|name| name == controller)
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::testing::from;
+
+    #[test]
+    fn only_the_loss_of_a_ready_pod_is_a_withdrawal() {
+        let pod = |metadata: Value, ready: &str| -> Pod {
+            let conditions = json!([{"type": "Ready", "status": ready}]);
+            from(json!({"metadata": metadata, "status": {"conditions": conditions}}))
+        };
+        let (ready, unready) = (pod(json!({}), "True"), pod(json!({}), "False"));
+        let deleted = pod(json!({"deletionTimestamp": "2026-01-01T00:00:00Z"}), "True");
+        let relabelled = pod(json!({"labels": {"a": "b"}}), "True");
+        for new in [None, Some(&unready), Some(&deleted), Some(&relabelled)] {
+            assert!(is_withdrawal(Some(&ready), new));
+        }
+        for old in [None, Some(&unready), Some(&ready)] {
+            assert!(!is_withdrawal(old, Some(&ready)));
+        }
+        assert!(!is_withdrawal(Some(&deleted), None));
+    }
 }
