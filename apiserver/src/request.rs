@@ -66,6 +66,14 @@ impl Query {
         }
     }
 
+    /// Whether a list is of the state at its resourceVersion, and not of a later one.
+    pub(crate) fn is_exact(&self) -> bool {
+        match self.text("resourceVersionMatch") {
+            "" => self.limit() < usize::MAX && self.number("resourceVersion") > Some(0),
+            other => other == "Exact",
+        }
+    }
+
     /// A number, where one is given.
     ///
     /// # Errors
@@ -244,6 +252,23 @@ mod tests {
     fn info(method: Method, uri: &str) -> RequestInfo {
         let (path, query) = uri.split_once('?').unwrap_or((uri, ""));
         RequestInfo::new(&method, path, &Query::parse(query))
+    }
+
+    #[test]
+    fn a_limit_makes_a_list_at_a_resource_version_exact() {
+        for (query, is_exact) in [
+            ("resourceVersion=7&resourceVersionMatch=Exact", true),
+            ("resourceVersion=7&limit=5", true),
+            (
+                "resourceVersion=7&limit=5&resourceVersionMatch=NotOlderThan",
+                false,
+            ),
+            ("resourceVersion=7", false),
+            ("resourceVersion=0&limit=5", false),
+            ("limit=5", false),
+        ] {
+            assert_eq!(Query::parse(query).is_exact(), is_exact, "{query}");
+        }
     }
 
     #[test]

@@ -37,7 +37,6 @@ const WHOLE_MAX: usize = 256 * 1024;
 /// What a list is about.
 struct Options {
     resource_version: String,
-    matches: String,
     limit: usize,
     token: Option<Continue>,
 }
@@ -191,7 +190,6 @@ impl Options {
         };
         let options = Self {
             resource_version: query.text("resourceVersion").to_string(),
-            matches: query.text("resourceVersionMatch").to_string(),
             limit: query.limit(),
             token,
         };
@@ -239,8 +237,7 @@ impl Options {
         let bad =
             |error: FieldError| Status::bad_request(format!("invalid resource version: {error}"));
         let wanted = page::resource_version(&self.resource_version).map_err(bad)?;
-        let is_exact = self.matches == "Exact"
-            || (self.matches.is_empty() && self.limit < usize::MAX && wanted > 0);
+        let is_exact = call.query.is_exact();
         let is_bounded = !is_exact && staleness::enforce(call).await?;
         match (&*self.resource_version, wanted) {
             ("", _) if is_bounded => {}

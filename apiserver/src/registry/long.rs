@@ -59,7 +59,6 @@ pub fn is_small_selection(stored: &Stored, query: &Query) -> bool {
         Some(stored.collection.count_indexed(selector.exact(field)?))
     };
     // The index may not reach back to an older state.
-    let is_current =
-        query.text("continue").is_empty() && query.text("resourceVersionMatch") != "Exact";
+    let is_current = query.text("continue").is_empty() && !query.is_exact();
     is_current && count().is_some_and(|count| count <= OBJECTS_MAX)
 }
