@@ -139,7 +139,8 @@ groups:
       summary: "Writes fail because the admission webhook {{ $labels.name }} cannot be called."
       description: "`trireme status` says what is wrong with it."
   - alert: TriremeClientCertificateExpiring
-    expr: sum by (job) (increase(apiserver_client_certificate_expiration_seconds_bucket{job=~"trireme.*", le=~"604800(.0)?"}[10m])) > 0
+    # A node's certificate is verified, and so counted, only every ten minutes.
+    expr: sum by (job) (increase(apiserver_client_certificate_expiration_seconds_bucket{job=~"trireme.*", le=~"604800(.0)?"}[30m])) > 0
     for: 15m
     labels: {severity: warning}
     annotations:
