@@ -35,6 +35,7 @@ pub struct Masters {
 struct Shared {
     ctx: Context,
     remote: Remote,
+    urls: watch::Receiver<Vec<String>>,
     pods: PodTable,
     started: Instant,
     /// The number of addresses with a working tunnel.
@@ -48,11 +49,12 @@ pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::R
         let shared = Shared {
             ctx: ctx.clone(),
             remote: masters.remote,
+            urls: masters.urls,
             pods,
             started: Instant::now(),
             open,
         };
-        ctx.spawn("tunnels", follow_masters(Arc::new(shared), masters.urls));
+        ctx.spawn("tunnels", follow_masters(Arc::new(shared)));
     }
     count
 }
@@ -67,8 +69,8 @@ pub(crate) fn write_metrics(page: &mut String) {
     );
 }
 
-async fn follow_masters(shared: Arc<Shared>, mut urls: watch::Receiver<Vec<String>>) {
-    let mut links = BTreeMap::new();
+async fn follow_masters(shared: Arc<Shared>) {
+    let (mut urls, mut links) = (shared.urls.clone(), BTreeMap::new());
     loop {
         let wanted = urls.borrow_and_update().clone();
         links.retain(|url, _| wanted.contains(url));

@@ -31,6 +31,9 @@ const HEAD_PATIENCE: Duration = Duration::from_secs(3);
 /// A server that has not begun to answer by then is left if its client gives up: whoever would keep a Lease gives
 /// each attempt a second.
 const DOUBT: Duration = Duration::from_millis(500);
+/// A client of one address that gives up after this long dials again, since a load balancer may then pick another server.
+/// With slack, pings would take several times as long.
+const REDIAL_AFTER: Duration = Duration::from_secs(5);
 /// The head of a response comes within this: the server's own limit is a minute.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(70);
 
@@ -203,8 +206,14 @@ struct Waiting<'a> {
 
 impl Drop for Waiting<'_> {
     fn drop(&mut self) {
-        if !self.is_answered && self.since.elapsed() >= DOUBT {
-            self.inner.leave(self.server);
+        let waited = self.since.elapsed();
+        if self.is_answered || waited < DOUBT {
+            return;
+        }
+        self.inner.leave(self.server);
+        let has_slack = !self.inner.slack.get().is_zero();
+        if has_slack && waited >= REDIAL_AFTER && self.inner.ring().servers.len() == 1 {
+            self.server.retire_connections();
         }
     }
 }

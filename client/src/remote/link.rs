@@ -122,6 +122,11 @@ impl Link {
         }
     }
 
+    /// Makes the next request open a new connection. Open streams continue.
+    pub(super) fn retire_connections(&self) {
+        lock(&self.connections).clear();
+    }
+
     /// A place on a connection that takes another stream.
     ///
     /// # Errors

@@ -206,6 +206,24 @@ async fn put(client: &kube::Client, name: &str, x: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_abandoned_request_replaces_the_silent_connection_to_a_balancer() {
+    let mut world = World::start().await;
+    world.config.servers.truncate(1);
+    let remote = world.remote();
+    let maps = maps(&kube::Client::new(transport(remote.clone()), "default"));
+    let all = ListParams::default();
+    let slack = [(api::slack::HEADER.parse().unwrap(), 10_000.into())];
+    remote.inner.slack.observe(&slack.into_iter().collect());
+    maps.list(&all).await.unwrap();
+    // Only the existing connection is lost.
+    world.lose(0, true);
+    world.holes.gone.lock().unwrap().clear();
+    let limit = Duration::from_secs(6);
+    assert!(timeout(limit, maps.list(&all)).await.is_err());
+    timeout(limit, maps.list(&all)).await.unwrap().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_vanishes_is_left_within_two_seconds() {
     let world = World::start().await;
     let remote = world.remote();

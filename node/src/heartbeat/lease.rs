@@ -14,7 +14,7 @@ use crate::context::Context;
 use crate::node_objects::{LEASE_NAMESPACE, lease};
 
 const RENEWALS_PER_DURATION: u32 = 4;
-/// For the first attempt. With slack, pings find a silent master only after the default `fencing-delay` has passed.
+/// For the attempt after a success. With slack, pings find a silent master only after the default `fencing-delay` has passed.
 const FIRST_TIMEOUT: Duration = Duration::from_secs(6);
 
 /// During an outage the node controller may mark the node unknown, and the watch that would show
@@ -32,7 +32,7 @@ pub(super) async fn run(
             changed(&mut registration).await;
             continue;
         };
-        let limit = if verifications == 0 {
+        let limit = if version.is_some() {
             FIRST_TIMEOUT
         } else {
             REQUEST_TIMEOUT

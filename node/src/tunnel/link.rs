@@ -43,11 +43,12 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
     let (mut failures, mut is_reported) = (0_u32, false);
     loop {
         let generation = shared.remote.certificate_generation();
-        let opened = timeout(
-            OPEN_TIMEOUT.nth(failures) + shared.remote.slack(),
-            open(&shared, &url),
-        )
-        .await;
+        // Behind a load balancer, the first replacement may reach the same silent master.
+        let slack = match failures == 0 && shared.urls.borrow().len() == 1 {
+            true => shared.remote.slack().min(ONLY_TUNNEL_SLACK),
+            false => shared.remote.slack(),
+        };
+        let opened = timeout(OPEN_TIMEOUT.nth(failures) + slack, open(&shared, &url)).await;
         let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
