@@ -231,7 +231,7 @@ impl NodeIpam {
             "metadata": {"annotations": annotations},
             "spec": {"podCIDR": texts.first(), "podCIDRs": texts},
         }));
-        let mut last = None;
+        let (mut last, mut may_be_written) = (None, false);
         for _ in 0..ATTEMPTS {
             match self
                 .api()
@@ -241,6 +241,9 @@ impl NodeIpam {
                 Ok(_) => return Ok(()),
                 Err(error) => {
                     let is_final = errors::is_not_found(&error) || errors::is_invalid(&error);
+                    let is_unknown = errors::status(&error)
+                        .is_none_or(|status| status.reason.ends_with("Timeout"));
+                    may_be_written = !is_final && (may_be_written || is_unknown);
                     last = Some(error);
                     if is_final {
                         break;
@@ -251,7 +254,7 @@ impl NodeIpam {
         let Some(error) = last else { return Ok(()) };
         self.tell(node, "CIDRAssignmentFailed");
         // If nobody knows whether it was written, the block stays taken until the node shows it.
-        if errors::status(&error).is_some_and(|status| !status.reason.ends_with("Timeout")) {
+        if !may_be_written {
             let texts: Vec<_> = texts.iter().map(String::as_str).collect();
             let _ = plan::release(&mut self.pools(), node.name(), &texts);
         }

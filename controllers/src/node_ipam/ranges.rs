@@ -85,7 +85,7 @@ impl Usage {
             !blocks.is_empty() && !blocks.iter().any(|block| any_covers(&ranges, block))
         });
         Some(Usage {
-            nodes: total.saturating_sub(elsewhere.count()) as u64,
+            nodes: total.saturating_sub(elsewhere.count() * total / sample.len()) as u64,
             ranges: ranges.iter().map(Cidr::canonical).collect(),
             capacity,
         })
@@ -148,21 +148,28 @@ mod tests {
     }
 
     #[test]
+    fn a_sample_of_nodes_with_foreign_blocks_stands_for_all() {
+        let sample = [node("172.16.0.0/24", ""), node("172.16.1.0/24", "")];
+        let usage = Usage::of(&sample, 1100, Some(&parse("10.244.0.0/16")));
+        assert_eq!(usage.map(|it| (it.capacity, it.nodes)), Some((256, 0)));
+    }
+
+    #[test]
     fn the_family_with_the_least_room_counts() {
         for (blocks, ranges, wanted) in [
-            ("10.0.1.0/24", "10.0.0.0/16,10.9.0.0/22", Some((260, 6))),
-            ("10.0.1.0/24", "10.0.0.0/16,10.0.0.0/15", Some((512, 6))),
+            ("10.0.1.0/24", "10.0.0.0/16,10.9.0.0/22", Some((260, 2))),
+            ("10.0.1.0/24", "10.0.0.0/16,10.0.0.0/15", Some((512, 2))),
             (
                 "10.0.1.0/24,fd00::/64",
                 "10.0.0.0/16,fd00::/60",
-                Some((16, 6)),
+                Some((16, 2)),
             ),
-            ("fd00::/128", "::/0", Some((u64::MAX, 6))),
+            ("fd00::/128", "::/0", Some((u64::MAX, 2))),
             ("10.0.1.0/24", "nonsense", None),
         ] {
             let sample = [node(blocks, ranges), node("", ""), node("192.0.2.0/24", "")];
             assert_eq!(
-                Usage::of(&sample, 7, None).map(|it| (it.capacity, it.nodes)),
+                Usage::of(&sample, 3, None).map(|it| (it.capacity, it.nodes)),
                 wanted,
                 "{ranges}"
             );
