@@ -157,24 +157,27 @@ fn a_checkpoint_beside_apply_says_what_it_holds() {
         let stop = std::sync::atomic::AtomicBool::new(false);
         let dirs: Vec<_> = (0..5).map(|_| store.fresh_dir()).collect();
         let (kind, mvcc) = (store.kind, store.mvcc.clone());
-        std::thread::scope(|scope| {
-            let writer = scope.spawn(|| {
-                let mut n = 1;
-                while !stop.load(std::sync::atomic::Ordering::Relaxed) {
+        let checkpoints: Vec<_> = std::thread::scope(|scope| {
+            // Bounded, since each checkpoint takes longer the more was written during the last.
+            scope.spawn(|| {
+                for n in
+                    (1..20_000).take_while(|_| !stop.load(std::sync::atomic::Ordering::Relaxed))
+                {
                     store.put("a", &n.to_string());
-                    n += 1;
                 }
             });
-            for dir in dirs {
-                let checkpoint = mvcc.checkpoint(&dir).unwrap();
-                let copy = Mvcc::open(open_engine(kind, &dir), config()).unwrap();
-                assert_eq!(copy.applied(), checkpoint.applied);
-                assert_eq!(copy.revision(), checkpoint.revision);
-                assert_eq!(copy.hash(0), mvcc.hash(checkpoint.revision));
-            }
+            let checkpoints = dirs.iter().map(|dir| mvcc.checkpoint(dir)).collect();
             stop.store(true, std::sync::atomic::Ordering::Relaxed);
-            writer.join().unwrap();
+            checkpoints
         });
+        // Only now: a checkpoint may hold a batch that apply has written, but not yet published.
+        for (dir, checkpoint) in dirs.iter().zip(checkpoints) {
+            let checkpoint = checkpoint.unwrap();
+            let copy = Mvcc::open(open_engine(kind, dir), config()).unwrap();
+            assert_eq!(copy.applied(), checkpoint.applied);
+            assert_eq!(copy.revision(), checkpoint.revision);
+            assert_eq!(copy.hash(0), mvcc.hash(checkpoint.revision));
+        }
     });
 }
 
