@@ -24,12 +24,20 @@ export function ScaleDialog({ onClose, ...subject }: ActionProps): ReactNode {
     return `Scaled ${describe(subject)} to ${plural(Number(text), "replica")}.`;
   };
   return (
-    <Confirm title={`Scale ${describe(subject)}`} verb="Scale" action={action} onClose={onClose}>
+    <Confirm
+      title={`Scale ${describe(subject)}`}
+      verb="Scale"
+      disabled={scale.isPending}
+      action={action}
+      onClose={onClose}
+    >
       <label className="field">
         Replicas
         <input
           type="number"
           required
+          // The current value would otherwise arrive in the middle of an edit.
+          readOnly={scale.isPending}
           min={0}
           max={2 ** 31 - 1}
           value={text}
