@@ -5,6 +5,8 @@
     reason = "the one place that may open sockets"
 )]
 
+mod round_trip;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
@@ -28,6 +30,12 @@ pub type BoxedStream = Box<dyn Stream>;
 pub trait Net: Send + Sync + 'static {
     /// Connects to `addr`, which is `host:port`. The caller brings the deadline.
     async fn connect(&self, addr: &str) -> io::Result<BoxedStream>;
+
+    /// As [`Self::connect`], with the handshake's round-trip time if the kernel reports it. That excludes the delays of
+    /// both processes.
+    async fn connect_measured(&self, addr: &str) -> io::Result<(BoxedStream, Option<Duration>)> {
+        Ok((self.connect(addr).await?, None))
+    }
 
     /// The addresses of a host, which may be one itself. The caller brings the deadline.
     async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>>;
@@ -55,6 +63,9 @@ pub trait Listener: Send {
 /// ends: as Go does it by default, and so upstream. The other machine may be gone without a word.
 const KEEPALIVE: Duration = Duration::from_secs(15);
 const KEEPALIVE_TRIES: u32 = 9;
+/// The kernel lowers it to `net.core.somaxconn`, which Go uses too. With tokio's 128, a burst of clients loses SYNs and
+/// waits for their retransmission.
+const BACKLOG: i32 = i32::MAX;
 
 /// The machine's network. Streams have `TCP_NODELAY` on: every message here waits for an answer.
 #[derive(Debug, Clone, Copy, Default)]
@@ -66,13 +77,21 @@ impl Net for RealNet {
         prepared(TcpStream::connect(addr).await?)
     }
 
+    async fn connect_measured(&self, addr: &str) -> io::Result<(BoxedStream, Option<Duration>)> {
+        let stream = TcpStream::connect(addr).await?;
+        let round_trip = round_trip::of(&stream);
+        Ok((prepared(stream)?, round_trip))
+    }
+
     async fn resolve(&self, host: &str) -> io::Result<Vec<IpAddr>> {
         let found = tokio::net::lookup_host((host, 0)).await?;
         Ok(found.map(|address| address.ip()).collect())
     }
 
     async fn listen(&self, addr: &str) -> io::Result<Box<dyn Listener>> {
-        Ok(Box::new(RealListener(TcpListener::bind(addr).await?)))
+        let listener = TcpListener::bind(addr).await?;
+        SockRef::from(&listener).listen(BACKLOG)?;
+        Ok(Box::new(RealListener(listener)))
     }
 }
 
@@ -121,6 +140,16 @@ mod tests {
         server.write_all(&got).await?;
         client.read_exact(&mut got).await?;
         assert_eq!(&got, b"ping");
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn a_burst_of_connections_waits_in_the_backlog() -> io::Result<()> {
+        let listener = RealNet.listen("127.0.0.1:0").await?;
+        let addr = listener.local_addr()?.to_string();
+        let burst = futures::future::try_join_all((0..400).map(|_| RealNet.connect(&addr)));
+        let connected = tokio::time::timeout(Duration::from_secs(20), burst).await??;
+        assert_eq!(connected.len(), 400);
         Ok(())
     }
 }

@@ -22,7 +22,12 @@ pub trait Rng: Send + Sync + 'static {
     /// `base` plus a random part of up to half of it: for backoff, so that clients do not march
     /// in step.
     fn jitter(&self, base: Duration) -> Duration {
-        base + Duration::from_nanos(self.below(base.as_nanos() as u64 / 2 + 1))
+        base + self.up_to(base / 2)
+    }
+
+    /// A uniform duration from zero to `most`.
+    fn up_to(&self, most: Duration) -> Duration {
+        Duration::from_nanos(self.below((most.as_nanos() as u64).saturating_add(1)))
     }
 
     /// Fills `bytes` with random bytes.
