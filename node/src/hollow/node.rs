@@ -171,7 +171,8 @@ fn differs(own: &Identity, seen: &Status, failure: Failure) -> bool {
             .iter()
             .any(|held| held.address == own.address.to_string())
         || seen.node_info.kubelet_version != KUBELET_VERSION
-        || seen.declared_features != FEATURES
+        // Servers before 1.36 drop the field. Each report would then cause the next.
+        || !seen.declared_features.is_empty() && seen.declared_features != FEATURES
 }
 
 fn conditions(failure: Failure) -> [node_objects::Condition<'static>; 4] {
@@ -293,10 +294,23 @@ mod tests {
     fn what_a_kubelet_of_its_version_can_do_is_declared() {
         let mut node = created();
         assert_eq!(node.status.declared_features, FEATURES);
-        node.status.declared_features.clear();
+        node.status.declared_features = vec!["Other".into()];
         let plan = plan(&identity(), Some(&node), Failure::None, false, &[], now());
         let status = &plan.report.unwrap()["status"];
         assert_eq!(status["declaredFeatures"], json!(FEATURES));
+    }
+
+    #[test]
+    fn features_that_the_server_drops_wait_for_the_periodic_report() {
+        let mut node = created();
+        node.status.declared_features.clear();
+        let report =
+            |is_due| plan(&identity(), Some(&node), Failure::None, is_due, &[], now()).report;
+        assert_eq!(report(false), None);
+        assert_eq!(
+            report(true).unwrap()["status"]["declaredFeatures"],
+            json!(FEATURES)
+        );
     }
 
     #[test]
