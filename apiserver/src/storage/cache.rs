@@ -6,6 +6,7 @@
 
 mod consistency;
 mod custom;
+mod fill;
 mod reread;
 mod sweep;
 
@@ -16,8 +17,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
-use raft_store::pb::etcdserverpb::{RangeRequest, WatchCreateRequest};
-use raft_store::pb::mvccpb::{Event, KeyValue, event::EventType};
+use raft_store::pb::etcdserverpb::WatchCreateRequest;
+use raft_store::pb::mvccpb::{Event, event::EventType};
 use raft_store::staleness::Staleness;
 use raft_store::{Error, Store, WatchItem};
 use seams::{Backoff, Seams, Tasks, lock};
@@ -26,17 +27,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::collection::{Change, Pulled, Update};
 use super::compaction::Horizon;
-use super::compression::Compressor;
-use super::keys::{self, ROOT};
+use super::keys;
 use super::{Collection, Object, object};
 use api::schema::{Link, Type};
 pub use reread::UnreadableObjects;
 
-/// Objects that are read at once while the cache fills.
-const PAGE: i64 = 10_000;
-/// Revisions of history that the cache reads when it starts, so that watches which were open at
-/// another server, or at this one before it restarted, go on.
-const HISTORY: i64 = 10_000;
 /// Between two attempts to follow the store.
 const RETRY_MIN: Duration = Duration::from_millis(50);
 const RETRY_MAX: Duration = Duration::from_secs(2);
@@ -57,8 +52,6 @@ const ASK_AGAIN: Backoff = Backoff::new(Duration::from_millis(100), Duration::fr
 /// The floor of a cache until the store has answered.
 const UNKNOWN: u64 = u64::MAX;
 
-/// An object under its key.
-type Entry = (Arc<str>, Arc<Object>);
 /// The updates of one resource.
 type Batch<'k> = (Arc<Source>, Vec<Update<'k>>);
 /// Resources by the prefixes of their keys.
@@ -205,12 +198,13 @@ impl Cache {
         let (cache, seams) = (self.clone(), seams.clone());
         tasks.supervise("watch-cache", move |domain| {
             let (cache, seams) = (cache.clone(), seams.clone());
-            let run = async move { cache.run(&seams).await };
-            domain.token().run_until_cancelled_owned(run)
+            domain
+                .token()
+                .run_until_cancelled_owned(async move { cache.run(&seams, &domain).await })
         });
     }
 
-    async fn run(&self, seams: &Seams) {
+    async fn run(&self, seams: &Seams, tasks: &Tasks) {
         let mut pause = RETRY_MIN;
         let (mut is_filled, mut is_reconnect) = (false, false);
         loop {
@@ -218,7 +212,7 @@ impl Cache {
             let result = if is_filled {
                 self.resume(is_reconnect).await
             } else {
-                match self.fill().await {
+                match self.fill(tasks).await {
                     Ok(()) => {
                         (is_filled, is_reconnect) = (true, false);
                         continue;
@@ -263,55 +257,6 @@ impl Cache {
         collections(&self.sources.load()).for_each(Collection::forget_history);
     }
 
-    /// Reads everything at one revision, a little way back where the store still has it.
-    ///
-    /// It reads what this member has, which may be behind: so it need not wait until there is a leader.
-    /// Readers wait until the stream has brought the rest.
-    async fn fill(&self) -> Result<(), Error> {
-        let local = self.local_revision().await?;
-        let revision = self.read_back(local).await?;
-        self.is_invalid.store(false, Ordering::Relaxed);
-        self.floor.store(UNKNOWN, Ordering::Relaxed);
-        self.position
-            .store(revision.unsigned_abs(), Ordering::Relaxed);
-        Ok(())
-    }
-
-    /// Reads everything as far before a revision as the store still has it, but nothing that is older than
-    /// what readers have seen; yields how far that is.
-    async fn read_back(&self, latest: i64) -> Result<i64, Error> {
-        let seen = match self.is_invalid.load(Ordering::Relaxed) {
-            // No watch may resume from a revision at which it saw the old data.
-            true => latest,
-            false => i64::try_from(self.applied()).unwrap_or(i64::MAX),
-        };
-        let wanted = (latest - HISTORY).max(seen.min(latest)).max(1);
-        let oldest = match self.read_all(wanted).await {
-            Err(Error::Compacted { compact_revision }) if compact_revision > 0 => {
-                compact_revision.min(latest)
-            }
-            Err(Error::Compacted { .. }) => latest,
-            done => return done.map(|()| wanted),
-        };
-        match self.read_all(oldest).await {
-            Err(Error::Compacted { .. }) if oldest < latest => {
-                self.read_all(latest).await.map(|()| latest)
-            }
-            done => done.map(|()| oldest),
-        }
-    }
-
-    /// The latest revision that this member has.
-    async fn local_revision(&self) -> Result<i64, Error> {
-        let request = RangeRequest {
-            key: ROOT.into(),
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        let header = self.store.range(request).await?.header;
-        Ok(header.map_or(1, |header| header.revision))
-    }
-
     /// Learns what readers must see, unless that is known.
     async fn learn_floor(&self) -> Result<(), Error> {
         if self.floor.load(Ordering::Relaxed) == UNKNOWN {
@@ -333,75 +278,6 @@ impl Cache {
             *applied = revision.max(*applied);
             is_later
         });
-    }
-
-    /// Reads all objects with the options of a request. Each value is given up at once, and the next object takes
-    /// its memory.
-    async fn scan(
-        &self,
-        options: RangeRequest,
-        mut take: impl FnMut(KeyValue),
-    ) -> Result<(), Error> {
-        let mut start = ROOT.as_bytes().to_vec();
-        loop {
-            let request = RangeRequest {
-                key: start.into(),
-                range_end: keys::end(ROOT.as_bytes()).into(),
-                limit: PAGE,
-                ..options.clone()
-            };
-            let page = self.store.range(request).await?;
-            let last = page.kvs.last().filter(|_| page.more);
-            let next = last.map(|last| [&last.key[..], &[0]].concat());
-            page.kvs.into_iter().for_each(&mut take);
-            let Some(next) = next else { return Ok(()) };
-            start = next;
-        }
-    }
-
-    async fn read_all(&self, revision: i64) -> Result<(), Error> {
-        let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
-        let mut compressor = Compressor::default();
-        let take = |pair: KeyValue| {
-            if let Some((source, local)) = self.source_for(&pair.key) {
-                let object = read(
-                    &source,
-                    local,
-                    pair.mod_revision.unsigned_abs(),
-                    &pair.value,
-                );
-                if is_dropped(&object) {
-                    return;
-                }
-                let objects = found.entry(source.prefix.clone()).or_default();
-                if source.is_compressed(objects.len()) {
-                    compressor.visit(&object.json);
-                }
-                objects.push((local.into(), object));
-            }
-        };
-        let local = RangeRequest {
-            revision,
-            serializable: true,
-            ..RangeRequest::default()
-        };
-        self.scan(local.clone(), take).await?;
-        let request = RangeRequest {
-            key: keys::POLICIES.into(),
-            ..local
-        };
-        let policies = self.store.range(request).await?;
-        let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
-        let revision = u64::try_from(revision).unwrap_or_default();
-        // A collection that a reader creates meanwhile is either reset here or starts at this revision.
-        lock(&self.custom).reset(revision);
-        for source in self.sources.load().values() {
-            let objects = found.remove(&*source.prefix).unwrap_or_default();
-            source.collection.reset(objects, revision);
-        }
-        self.policies
-            .store(policies.unsigned_abs(), Ordering::Release);
-        Ok(())
     }
 
     /// Follows the store from where the cache is, until the stream ends or the cache turns out to be invalid.

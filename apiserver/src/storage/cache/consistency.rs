@@ -10,8 +10,12 @@ impl Cache {
     /// the task that feeds the cache may call this.
     pub(super) async fn matches_store(&self, revision: u64) -> Result<bool, Error> {
         let (mut stored, mut are_cached) = (0, true);
-        self.scan(keys_at(revision), |pair| {
-            if let Some((source, key)) = self.source_for(&pair.key) {
+        let mut scan = self.scan(keys_at(revision));
+        while let Some(page) = scan.next_page().await? {
+            for pair in page {
+                let Some((source, key)) = self.source_for(&pair.key) else {
+                    continue;
+                };
                 // The tree also has the placeholders of unreadable objects.
                 let cached = source
                     .collection
@@ -21,8 +25,7 @@ impl Cache {
                 are_cached &= cached == Some(pair.mod_revision.unsigned_abs());
                 stored += 1;
             }
-        })
-        .await?;
+        }
         let cached: usize = collections(&self.sources.load())
             .map(|one| one.tree().len())
             .sum();

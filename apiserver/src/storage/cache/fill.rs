@@ -1,0 +1,243 @@
+//! Fills the watch cache from the store: page by page, each decoded on several threads.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+use bytes::Bytes;
+use futures::future::join_all;
+use raft_store::Error;
+use raft_store::pb::etcdserverpb::RangeRequest;
+use raft_store::pb::mvccpb::KeyValue;
+use seams::{Tasks, lock};
+
+use super::{Cache, Source, UNKNOWN, is_dropped, read};
+use crate::storage::Object;
+use crate::storage::compression::Compressor;
+use crate::storage::keys::{self, ROOT};
+
+/// Objects that are read at once while the cache fills.
+const PAGE: i64 = 10_000;
+/// Revisions of history that the cache reads when it starts, so that watches which were open at
+/// another server, or at this one before it restarted, go on.
+const HISTORY: i64 = 10_000;
+/// Further revisions for each node: its heartbeats between two bookmarks, which are up to 90 s apart.
+const HISTORY_PER_NODE: i64 = 10;
+/// The threads that decode a full page.
+const DECODERS: usize = 8;
+
+/// An object under its key.
+type Entry = (Arc<str>, Arc<Object>);
+
+/// A stored value on its way to a decoder.
+struct Stored {
+    source: Arc<Source>,
+    key: Arc<str>,
+    revision: u64,
+    value: Bytes,
+    is_compressed: bool,
+}
+
+/// The remaining pages of all objects.
+pub(super) struct Scan<'c> {
+    cache: &'c Cache,
+    next: Option<RangeRequest>,
+}
+
+impl Scan<'_> {
+    pub(super) async fn next_page(&mut self) -> Result<Option<Vec<KeyValue>>, Error> {
+        let Some(request) = self.next.take() else {
+            return Ok(None);
+        };
+        let page = self.cache.store.range(request.clone()).await?;
+        let last = page.kvs.last().filter(|_| page.more);
+        self.next = last.map(|last| RangeRequest {
+            key: [&last.key[..], &[0]].concat().into(),
+            ..request
+        });
+        Ok(Some(page.kvs))
+    }
+}
+
+impl Cache {
+    /// Reads everything at one revision, a little way back where the store still has it.
+    ///
+    /// It reads what this member has, which may be behind: so it need not wait until there is a leader.
+    /// Readers wait until the stream has brought the rest.
+    pub(super) async fn fill(&self, tasks: &Tasks) -> Result<(), Error> {
+        let revision = self.read_back(tasks).await?;
+        self.is_invalid.store(false, Ordering::Relaxed);
+        self.floor.store(UNKNOWN, Ordering::Relaxed);
+        self.position
+            .store(revision.unsigned_abs(), Ordering::Relaxed);
+        Ok(())
+    }
+
+    /// Reads everything as far before the latest revision as the store still has it, but nothing that is older than
+    /// what readers have seen; yields how far that is.
+    async fn read_back(&self, tasks: &Tasks) -> Result<i64, Error> {
+        let (latest, history) = self.local_history().await?;
+        let seen = match self.is_invalid.load(Ordering::Relaxed) {
+            // No watch may resume from a revision at which it saw the old data.
+            true => latest,
+            false => i64::try_from(self.applied()).unwrap_or(i64::MAX),
+        };
+        let wanted = (latest - history).max(seen.min(latest)).max(1);
+        let oldest = match self.read_all(wanted, tasks).await {
+            Err(Error::Compacted { compact_revision }) if compact_revision > 0 => {
+                compact_revision.min(latest)
+            }
+            Err(Error::Compacted { .. }) => latest,
+            done => return done.map(|()| wanted),
+        };
+        match self.read_all(oldest, tasks).await {
+            Err(Error::Compacted { .. }) if oldest < latest => {
+                self.read_all(latest, tasks).await.map(|()| latest)
+            }
+            done => done.map(|()| oldest),
+        }
+    }
+
+    /// The latest revision that this member has, and how many before it the cache should hold.
+    async fn local_history(&self) -> Result<(i64, i64), Error> {
+        let prefix = keys::prefix("", "nodes", false);
+        let request = RangeRequest {
+            range_end: keys::end(prefix.as_bytes()).into(),
+            key: prefix.into(),
+            count_only: true,
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        let nodes = self.store.range(request).await?;
+        let latest = nodes.header.map_or(1, |header| header.revision);
+        Ok((latest, HISTORY + HISTORY_PER_NODE * nodes.count))
+    }
+
+    /// Reads all objects with the options of a request.
+    pub(super) fn scan(&self, options: RangeRequest) -> Scan<'_> {
+        let first = RangeRequest {
+            key: ROOT.into(),
+            range_end: keys::end(ROOT.as_bytes()).into(),
+            limit: PAGE,
+            ..options
+        };
+        Scan {
+            cache: self,
+            next: Some(first),
+        }
+    }
+
+    /// All objects, by the prefix of their resource.
+    async fn read_objects(
+        &self,
+        options: RangeRequest,
+        tasks: &Tasks,
+    ) -> Result<BTreeMap<String, Vec<Entry>>, Error> {
+        let mut found: BTreeMap<String, Vec<Entry>> = BTreeMap::new();
+        let mut counts: BTreeMap<String, usize> = BTreeMap::new();
+        let mut scan = self.scan(options);
+        while let Some(page) = scan.next_page().await? {
+            let mut shares: [Vec<Stored>; DECODERS] = Default::default();
+            let share_len = page.len().max(PAGE as usize).div_ceil(DECODERS);
+            for (at, pair) in page.into_iter().enumerate() {
+                let Some((source, key)) = self.source_for(&pair.key) else {
+                    continue;
+                };
+                let count = counts.entry(source.prefix.clone()).or_default();
+                shares[at / share_len].push(Stored {
+                    is_compressed: source.is_compressed(*count),
+                    source,
+                    key: key.into(),
+                    revision: pair.mod_revision.unsigned_abs(),
+                    value: pair.value,
+                });
+                *count += 1;
+            }
+            let shares = shares.into_iter().filter(|share| !share.is_empty());
+            let decoded = join_all(shares.map(|share| tasks.blocking(|| decode(share))));
+            for (source, entry) in decoded.await.into_iter().flatten() {
+                found.entry(source.prefix.clone()).or_default().push(entry);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn read_all(&self, revision: i64, tasks: &Tasks) -> Result<(), Error> {
+        let local = RangeRequest {
+            revision,
+            serializable: true,
+            ..RangeRequest::default()
+        };
+        let mut found = self.read_objects(local.clone(), tasks).await?;
+        let request = RangeRequest {
+            key: keys::POLICIES.into(),
+            ..local
+        };
+        let policies = self.store.range(request).await?;
+        let policies = policies.kvs.first().map_or(0, |pair| pair.mod_revision);
+        let revision = u64::try_from(revision).unwrap_or_default();
+        // A collection that a reader creates meanwhile is either reset here or starts at this revision.
+        lock(&self.custom).reset(revision);
+        for source in self.sources.load().values() {
+            let objects = found.remove(&*source.prefix).unwrap_or_default();
+            source.collection.reset(objects, revision);
+        }
+        self.policies
+            .store(policies.unsigned_abs(), Ordering::Release);
+        Ok(())
+    }
+}
+
+/// Each value is freed at once, and the next object takes its memory.
+fn decode(values: Vec<Stored>) -> Vec<(Arc<Source>, Entry)> {
+    let mut compressor = Compressor::default();
+    let decoded = values.into_iter().filter_map(|stored| {
+        let object = read(&stored.source, &stored.key, stored.revision, &stored.value);
+        if stored.is_compressed {
+            compressor.visit(&object.json);
+        }
+        (!is_dropped(&object)).then_some((stored.source, (stored.key, object)))
+    });
+    decoded.collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::{StreamExt, stream};
+
+    use super::*;
+    use crate::testing::Server;
+
+    async fn put_many(server: &Server, prefix: &str, kind: &str, count: i64) {
+        let put = async |at| {
+            let value =
+                format!(r#"{{"kind":"{kind}","apiVersion":"v1","metadata":{{"name":"{at}"}}}}"#);
+            server.put_raw(&format!("{prefix}{at}"), &value).await;
+        };
+        stream::iter(0..count).for_each_concurrent(256, put).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_fill_reads_all_pages_and_more_history_for_more_nodes() {
+        const MAPS: &str = "/registry/configmaps/";
+        let server = Server::start().await;
+        put_many(
+            &server,
+            &format!("{MAPS}default/"),
+            "ConfigMap",
+            PAGE + 2000,
+        )
+        .await;
+        put_many(&server, "/registry/minions/", "Node", 100).await;
+        let bookmark = server.store().progress().await.unwrap().unsigned_abs();
+        put_many(&server, "/other/", "Other", HISTORY).await;
+        let restarted = server.another("two").await;
+        let maps = restarted.api.storage.cache.find(MAPS).unwrap();
+        assert!(maps.cursor_after(bookmark - 1).is_some());
+        assert!(maps.cursor_after(bookmark - 1001).is_none());
+        for at in 0..PAGE + 2000 {
+            let doc = maps.get(&format!("default/{at}")).unwrap().doc();
+            assert_eq!(doc.root().text(&["metadata", "name"]), at.to_string());
+        }
+    }
+}
