@@ -369,8 +369,7 @@ impl Collection {
         if interest == Interest::All {
             return Subscription::All(self.bell());
         }
-        let inner = self.read();
-        Subscription::Indexed(inner.watchers.add(interest, inner.end().0))
+        Subscription::Indexed(self.read().watchers.add(interest))
     }
 
     /// The present state.

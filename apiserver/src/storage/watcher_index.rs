@@ -4,11 +4,15 @@
 //! those that match, and records its position in the ring for them, so they never read the changes of the others.
 
 use std::collections::{BTreeMap, HashMap};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::Range;
 use std::sync::{Arc, Mutex};
 
 use seams::lock;
 use tokio::sync::{Notify, watch};
+
+/// About half a megabyte, once a collection has seen as many keys.
+const BUCKETS: u64 = 28_000;
 
 /// The changes that a watcher needs.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -64,16 +68,27 @@ pub(super) struct WatcherIndex(Arc<Mutex<Slots>>);
 struct Slots {
     by_interest: HashMap<Interest, BTreeMap<u64, Arc<Slot>>>,
     next_id: u64,
+    /// The position after the latest change of any interest in each [`bucket`]. With it, a watch that resumes seldom
+    /// has to read the ring.
+    bucket_ends: HashMap<u64, u64>,
+    /// The position after the latest change that concerned all watchers.
+    common_end: u64,
+}
+
+fn bucket(interest: &Interest) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(interest) % BUCKETS
 }
 
 impl WatcherIndex {
-    /// Adds a watcher. All positions before `end` count as pending.
-    pub(super) fn add(&self, interest: Interest, end: u64) -> Entry {
+    /// Adds a watcher. All positions up to the last one that may be of interest count as pending.
+    pub(super) fn add(&self, interest: Interest) -> Entry {
+        let mut slots = lock(&self.0);
+        let own_end = slots.bucket_ends.get(&bucket(&interest)).copied();
+        let end = own_end.unwrap_or_default().max(slots.common_end);
         let slot = Arc::new(Slot {
             pending: Mutex::new(0..end),
             changed: Notify::new(),
         });
-        let mut slots = lock(&self.0);
         let id = slots.next_id;
         slots.next_id += 1;
         slots
@@ -91,14 +106,17 @@ impl WatcherIndex {
 
     /// Records a position for the watchers with an interest. Positions must not decrease.
     pub(super) fn mark(&self, interest: &Interest, position: u64) {
-        if let Some(slots) = lock(&self.0).by_interest.get(interest) {
+        let mut slots = lock(&self.0);
+        slots.bucket_ends.insert(bucket(interest), position + 1);
+        if let Some(slots) = slots.by_interest.get(interest) {
             slots.values().for_each(|slot| slot.mark(position));
         }
     }
 
     /// Wakes in the order of subscription, since simulations must be deterministic.
     pub(super) fn mark_all(&self, position: u64) {
-        let slots = lock(&self.0);
+        let mut slots = lock(&self.0);
+        slots.common_end = position + 1;
         let all = BTreeMap::from_iter(slots.by_interest.values().flatten());
         all.values().for_each(|slot| slot.mark(position));
     }

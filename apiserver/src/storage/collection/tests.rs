@@ -136,9 +136,8 @@ fn an_indexed_watcher_is_behind_only_if_its_own_changes_are_lost() {
     (1..=3).for_each(|revision| bind(&collection, revision, "n/a", "first"));
     let [mut first, mut second] =
         ["first", "second"].map(|node| (collection.subscribe(on(node)), start));
-    for watcher in [&mut first, &mut second] {
-        assert_eq!(drained(&collection, watcher).unwrap(), [1, 2, 3]);
-    }
+    assert_eq!(drained(&collection, &mut first).unwrap(), [1, 2, 3]);
+    assert!(drained(&collection, &mut second).unwrap().is_empty());
     bind(&collection, 4, "n/b", "second");
     collection.trim(0);
     bind(&collection, 5, "n/b", "second");
@@ -146,6 +145,30 @@ fn an_indexed_watcher_is_behind_only_if_its_own_changes_are_lost() {
     bind(&collection, 7, "n/b", "second");
     assert_eq!(drained(&collection, &mut first).unwrap(), [6]);
     assert_eq!(drained(&collection, &mut second), None);
+}
+
+#[test]
+fn a_resumed_watcher_reads_only_up_to_its_last_change() {
+    let collection = pods();
+    let start = collection.state().2;
+    let resumed = |interest| drained(&collection, &mut (collection.subscribe(interest), start));
+    bind(&collection, 1, "n/a", "first");
+    change(&collection, 2, "n/a", None);
+    bind(&collection, 3, "n/b", "second");
+    assert_eq!(resumed(on("first")).unwrap(), [1, 2]);
+    assert_eq!(resumed(Interest::Object("n/a".into())).unwrap(), [1, 2]);
+    let unreadable = Object::unreadable(4, "n/c".into(), b"", String::new());
+    change(&collection, 4, "n/c", Some(Arc::new(unreadable)));
+    assert_eq!(resumed(on("third")).unwrap(), [1, 2, 3, 4]);
+    let before_refill = collection.state().2;
+    collection.reset([], 9);
+    assert_eq!(
+        drained(
+            &collection,
+            &mut (collection.subscribe(on("third")), before_refill)
+        ),
+        None
+    );
 }
 
 #[test]
