@@ -1,5 +1,6 @@
 //! A stored object, as bytes that are ready to be sent.
 
+use std::borrow::Cow;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -267,8 +268,9 @@ impl Object {
 impl Selectable {
     /// Reads labels and the fields of a resource out of an object.
     pub fn of(root: Node<'_>, known: &'static [Label]) -> Self {
-        let mut text = String::new();
-        let mut ends = Vec::new();
+        // Enough for most pods: growing and shrinking would cost more than one copy.
+        let mut text = String::with_capacity(512);
+        let mut ends = Vec::with_capacity(48);
         let mut add = |part: &str| {
             text.push_str(part);
             ends.push(u32::try_from(text.len()).unwrap_or(u32::MAX));
@@ -290,8 +292,8 @@ impl Selectable {
             }
         }
         Self {
-            text: text.into(),
-            ends: ends.into(),
+            text: text.as_str().into(),
+            ends: ends.as_slice().into(),
             labels: parts,
             known,
         }
@@ -326,23 +328,23 @@ impl Selectable {
 }
 
 /// A field's value as selectors compare it.
-fn field_text(root: Node<'_>, label: &Label) -> String {
+fn field_text<'d>(root: Node<'d>, label: &Label) -> Cow<'d, str> {
     let found = label.paths.iter().find_map(|path| {
         let node = path
             .split('.')
             .try_fold(root, step)
             .filter(|node| !node.is_null())?;
         let text = match node.as_str() {
-            Some(text) => text.to_string(),
-            None => node.to_string(),
+            Some(text) => Cow::Borrowed(text),
+            None => Cow::Owned(node.to_string()),
         };
         (!text.is_empty()).then_some(text)
     });
     match (found, label.form) {
         (Some(text), _) => text,
-        (None, "bool") => "false".to_string(),
-        (None, "int") => "0".to_string(),
-        (None, _) => String::new(),
+        (None, "bool") => "false".into(),
+        (None, "int") => "0".into(),
+        (None, _) => "".into(),
     }
 }
 

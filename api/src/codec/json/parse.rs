@@ -8,6 +8,8 @@ use crate::doc::{Cell, Doc, Id, Kind, Span};
 /// How deeply values may be nested. Upstream allows 10 000, which no object comes near; walks over
 /// documents recurse.
 pub(crate) const MAX_DEPTH: usize = 1_000;
+/// Room for the escaped keys of typical `managedFields`.
+const UNESCAPED_BYTES: usize = 512;
 
 /// Why something is not JSON, in the words of Go's encoding/json.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -337,6 +339,9 @@ impl Parser {
     #[expect(clippy::cast_possible_truncation, reason = "parse() bounds the input")]
     fn escaped(&mut self, start: usize) -> Result<Span, SyntaxError> {
         let from = self.unescaped.len();
+        if from == 0 {
+            self.unescaped.reserve(UNESCAPED_BYTES);
+        }
         self.unescaped.push_str(&self.input[start..self.at]);
         loop {
             match self.input.as_bytes().get(self.at) {
