@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// The response header, in milliseconds.
 pub const HEADER: &str = "trireme-slack";
+/// Offered in ALPN beside the real protocol, and never selected: a busy server may delay this TLS handshake.
+pub const DEFERRABLE: &[u8] = b"trireme-deferrable";
 /// A node must leave a silent master well within its grace period.
 pub const MAX: Duration = Duration::from_secs(10);
 /// Clusters up to this size have no slack.

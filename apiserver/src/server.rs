@@ -4,6 +4,7 @@
 //! under way is finished within [`DRAIN_GRACE`]. A server that is cut off from the store sends its clients
 //! away in the same manner.
 
+mod pacer;
 mod rebalance;
 
 use std::convert::Infallible;
@@ -20,10 +21,14 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::server::conn::auto;
+use rustls::server::Acceptor;
 use seams::{BoxedStream, Listener, Stream, Tasks, corked};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
+use tokio_rustls::LazyConfigAcceptor;
+use tokio_rustls::server::TlsStream;
 
+use self::pacer::{Pacer, Purpose};
 use self::rebalance::Rebalance;
 use crate::handler;
 use crate::instance::Api;
@@ -40,6 +45,8 @@ const LINGER: Duration = Duration::from_millis(500);
 const ACCEPT_RETRY: Duration = Duration::from_millis(100);
 /// A handshake that takes longer is given up, so that a silent client holds nothing.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of that which a node may spend in the [`Pacer`].
+const DEFERRAL_MAX: Duration = Duration::from_secs(9);
 /// The request line and headers of HTTP/1.1.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// As upstream: a client has so many requests under way on a connection, watches included.
@@ -62,7 +69,13 @@ const KEEPALIVE_TIMEOUT: Duration = Duration::from_secs(15);
 /// If the listener has no address.
 pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Result<SocketAddr> {
     let bound = listener.local_addr()?;
-    let owner = api.tasks.clone();
+    let (owner, pacer) = (api.tasks.clone(), Arc::new(Pacer::default()));
+    let paced = (pacer.clone(), api.storage.cache.clone());
+    owner.supervise("handshake-pacer", move |run| {
+        let (pacer, cache) = paced.clone();
+        run.token()
+            .run_until_cancelled_owned(async move { pacer.run(|| cache.applied() > 0).await })
+    });
     owner.clone().spawn("accept", async move {
         loop {
             let accepted = tokio::select! {
@@ -71,7 +84,8 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
             };
             match accepted {
                 Ok((stream, address)) => {
-                    let connection = connection(stream, address, tls.clone(), api.clone());
+                    let connection =
+                        connection(stream, address, tls.clone(), pacer.clone(), api.clone());
                     owner.spawn("connection", connection);
                 }
                 Err(error) => {
@@ -84,8 +98,35 @@ pub fn serve(mut listener: Box<dyn Listener>, tls: Tls, api: Arc<Api>) -> io::Re
     Ok(bound)
 }
 
-async fn connection(stream: BoxedStream, address: SocketAddr, tls: Tls, api: Arc<Api>) {
-    let stream = match timeout(HANDSHAKE_TIMEOUT, tls.acceptor().accept(stream)).await {
+async fn handshake(
+    stream: BoxedStream,
+    tls: &Tls,
+    pacer: &Pacer,
+    tasks: &Tasks,
+) -> io::Result<TlsStream<BoxedStream>> {
+    let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
+    if let Some(purpose) = Purpose::of(&start.client_hello()) {
+        let turn = timeout(DEFERRAL_MAX, pacer.enqueue(purpose));
+        if let Some(Err(_) | Ok(Err(_))) = tasks.token().run_until_cancelled(turn).await {
+            tracing::warn!(
+                "rejected a node's connection because this server is starting or short of CPU"
+            );
+            return Err(io::ErrorKind::ResourceBusy.into());
+        }
+    }
+    start.into_stream(tls.acceptor().config().clone()).await
+}
+
+async fn connection(
+    stream: BoxedStream,
+    address: SocketAddr,
+    tls: Tls,
+    pacer: Arc<Pacer>,
+    api: Arc<Api>,
+) {
+    // Boxed, so that an open connection does not keep its memory.
+    let handshake = Box::pin(handshake(stream, &tls, &pacer, &api.tasks));
+    let stream = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
             let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
