@@ -221,6 +221,11 @@ impl Remote {
         self.inner.slack.get()
     }
 
+    /// Sets the [`Slack`] until a server next names one.
+    pub fn assume_slack(&self, slack: Duration) {
+        self.inner.slack.set(slack);
+    }
+
     /// Makes this transport discover the masters that come and go, until its tasks end.
     pub fn follow_masters(&self, known: Vec<String>) {
         let client = kube::Client::new(transport(self.clone()), "default");

@@ -4,6 +4,7 @@ mod health;
 mod machine_host;
 pub mod reset;
 mod runtime_wait;
+mod slack;
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -94,6 +95,7 @@ pub async fn start(
     })?;
     let ctx = Context::new(config, client, seams, tasks);
     ctx.addresses.send_replace(node_ips);
+    slack::restore(&ctx, masters.remote.clone()).await;
     network::start(&ctx);
     proxy::start(&ctx);
     dns::start(&ctx);

@@ -1,14 +1,16 @@
 //! Reverse tunnels, through which masters reach this node and its pods: one to every known master address.
 //!
-//! `link` keeps the tunnel to one address, and `guard` decides which targets are allowed. The crate `tunnel` has the
-//! protocol.
+//! `link` keeps the tunnel to one address, `slack` extends its timings in a large cluster, and `guard` decides which
+//! targets are allowed. The crate `tunnel` has the protocol.
 
 mod guard;
 mod link;
+mod slack;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use client::remote::Remote;
@@ -16,6 +18,7 @@ use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::slack::Slack;
 use crate::context::Context;
 use crate::pod_table::PodTable;
 
@@ -40,6 +43,19 @@ struct Shared {
     started: Instant,
     /// The number of addresses with a working tunnel.
     open: watch::Sender<usize>,
+    /// Since the agent started, a master has dialed something other than the kubelet API.
+    has_backends: AtomicBool,
+}
+
+impl Shared {
+    fn slack(&self) -> Slack {
+        Slack {
+            announced: self.remote.slack(),
+            has_one_address: self.urls.borrow().len() == 1,
+            has_other_tunnels: *self.open.borrow() > 1,
+            has_backends: self.has_backends.load(Ordering::Relaxed),
+        }
+    }
 }
 
 /// Keeps tunnels open until the agent stops, unless they are switched off. Returns their number.
@@ -53,6 +69,7 @@ pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::R
             pods,
             started: Instant::now(),
             open,
+            has_backends: AtomicBool::new(false),
         };
         ctx.spawn("tunnels", follow_masters(Arc::new(shared)));
     }

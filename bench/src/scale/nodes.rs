@@ -138,10 +138,17 @@ fn connect(
     }
     if shard.has(Load::Tunnels) {
         let remote = Remote::new(&config, seams, tasks)?;
+        let open = tokio::sync::watch::Sender::new(0);
         for server in config.servers {
             tasks.spawn(
                 "tunnel",
-                links::keep_tunnel(remote.clone(), server, name.into()),
+                links::keep_tunnel(
+                    remote.clone(),
+                    server,
+                    name.into(),
+                    open.clone(),
+                    shard.servers.len() == 1,
+                ),
             );
         }
     }

@@ -24,8 +24,9 @@ use crate::metrics::Attempt;
 
 /// A client that finds no server gives up after so long.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// Between rounds over all servers.
+/// Between rounds over all servers. It grows by a fraction of the slack.
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
+const ROUND_SLACK_DIVISOR: u32 = 5;
 /// A server that has not begun to answer by then is left. The next one gets twice the time: perhaps all are busy.
 const HEAD_PATIENCE: Duration = Duration::from_secs(3);
 /// A server that has not begun to answer by then is left if its client gives up: whoever would keep a Lease gives
@@ -130,7 +131,13 @@ pub(super) async fn send(
         tracing::debug!(server = %server.authority(), error, "failing over to another API server");
         patience = (patience * 2).min(HEAD_TIMEOUT);
         if failed % servers == 0 {
-            sleep(inner.seams.rng.jitter(ROUND_PAUSE)).await;
+            // A single failure at a load balancer may be only a GOAWAY.
+            let added = if failed > 1 {
+                slack / ROUND_SLACK_DIVISOR
+            } else {
+                Duration::ZERO
+            };
+            sleep(inner.seams.rng.jitter(ROUND_PAUSE + added)).await;
         }
     }
 }

@@ -68,6 +68,7 @@ pub struct Link {
     shunned: Mutex<Option<(Instant, String)>>,
     /// With which version of the client's certificate connections were made.
     generation: AtomicUsize,
+    round_trip: Mutex<Option<Duration>>,
 }
 
 impl Link {
@@ -93,12 +94,18 @@ impl Link {
             failures: AtomicU32::new(0),
             shunned: Mutex::default(),
             generation: AtomicUsize::new(0),
+            round_trip: Mutex::default(),
         }
     }
 
     /// Where the server is.
     pub fn authority(&self) -> &Authority {
         &self.authority
+    }
+
+    /// The kernel's round-trip time for the latest TCP handshake; `None` through a proxy.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        *lock(&self.round_trip)
     }
 
     /// Whether the server has ended the connection since it was asked last: it goes, or wants its clients to
@@ -182,21 +189,31 @@ impl Link {
     }
 
     /// Opens a TLS connection that offers one application protocol.
-    pub(super) async fn dial(&self, protocol: &[u8]) -> Result<TlsStream<BoxedStream>, BoxError> {
+    pub(super) async fn dial(
+        &self,
+        protocol: &[u8],
+        is_deferrable: bool,
+    ) -> Result<TlsStream<BoxedStream>, BoxError> {
         let port = self.authority.port_u16().unwrap_or(443);
         let host = self.authority.host();
         let (net, address) = (&self.seams.net, format!("{host}:{port}"));
         let stream = match &self.proxy {
             Some(proxy) => proxy.connect(net, &address).await?,
-            None => net.connect(&address).await?,
+            None => {
+                let (stream, round_trip) = net.connect_measured(&address).await?;
+                *lock(&self.round_trip) = round_trip;
+                stream
+            }
         };
         let (connector, name) = self.tls.for_server(host)?;
-        let connector = connector.with_alpn(vec![protocol.to_vec()]);
+        let mut offered = vec![protocol.to_vec()];
+        offered.extend(is_deferrable.then(|| api::slack::DEFERRABLE.to_vec()));
+        let connector = connector.with_alpn(offered);
         Ok(connector.connect(name, stream).await?)
     }
 
     async fn connect(&self) -> Result<Connection, BoxError> {
-        let stream = self.dial(b"h2").await?;
+        let stream = self.dial(b"h2", !self.slack.get().is_zero()).await?;
         if stream.get_ref().1.alpn_protocol() != Some(b"h2") {
             return Err("the server does not speak HTTP/2".into());
         }

@@ -31,6 +31,8 @@ const HOLD_SECONDS: (u64, u64) = (30, 90);
 const DISTANCE_LIFETIME: Duration = Duration::from_secs(3600);
 /// The fastest of so many requests counts, which excludes queueing.
 const PINGS: usize = 4;
+/// A shorter round trip needs no further requests.
+const NEGLIGIBLE: Duration = Duration::from_millis(2);
 /// Everybody may read it. A denial would be confirmed with the store's leader, which makes followers seem far.
 const PING_PATH: &str = "/version";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(3);
@@ -109,16 +111,22 @@ struct Probe {
 /// Uses a connection of its own, which closes afterwards.
 async fn probe(inner: &Inner, server: &Authority) -> Option<Probe> {
     let link = inner.link(server.clone());
-    let mut round_trip = Duration::MAX;
-    // The first request also connects.
-    for _ in 0..=PINGS {
+    let readiness = get(inner, &link, "/readyz").await;
+    // By the kernel's measurement, an overloaded server does not seem far.
+    let mut round_trip = link.round_trip();
+    for _ in 0..PINGS {
         let sent = Instant::now();
-        get(inner, &link, PING_PATH).await?;
-        round_trip = round_trip.min(sent.elapsed());
+        if readiness.is_none()
+            || round_trip.is_some_and(|time| time < NEGLIGIBLE)
+            || get(inner, &link, PING_PATH).await.is_none()
+        {
+            break;
+        }
+        round_trip = round_trip.into_iter().chain([sent.elapsed()]).min();
     }
     Some(Probe {
-        round_trip,
-        is_ready: get(inner, &link, "/readyz").await == Some(true),
+        round_trip: round_trip?,
+        is_ready: readiness == Some(true),
     })
 }
 
@@ -419,5 +427,20 @@ mod tests {
             client.round(&[]);
         }
         assert!((client.now - ready).as_secs() >= 30);
+    }
+
+    #[tokio::test]
+    async fn a_server_that_is_too_busy_to_respond_has_a_distance() {
+        let seams = seams::Seams::real();
+        let listener = seams.net.listen("127.0.0.1:0").await.unwrap();
+        let config = super::super::Config {
+            servers: vec![format!("https://{}", listener.local_addr().unwrap())],
+            is_insecure: true,
+            ..Default::default()
+        };
+        let inner = Remote::new(&config, &seams, &seams.tasks()).unwrap().inner;
+        let server = inner.ring().authority();
+        let probe = probe(&inner, &server).await.unwrap();
+        assert!(!probe.is_ready && probe.round_trip < config.timings.connect);
     }
 }

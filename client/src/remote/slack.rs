@@ -17,7 +17,12 @@ pub struct Slack(Arc<AtomicU64>);
 impl Slack {
     /// Zero until a server names one.
     pub fn get(&self) -> Duration {
-        Duration::from_millis(self.0.load(Ordering::Relaxed)).min(MAX)
+        Duration::from_millis(self.0.load(Ordering::Relaxed))
+    }
+
+    pub(super) fn set(&self, slack: Duration) {
+        self.0
+            .store(slack.min(MAX).as_millis() as u64, Ordering::Relaxed);
     }
 
     pub(super) fn observe(&self, headers: &HeaderMap) {
@@ -25,7 +30,7 @@ impl Slack {
             .get(HEADER)
             .and_then(|value| value.to_str().ok()?.parse().ok())
         {
-            self.0.store(millis, Ordering::Relaxed);
+            self.set(Duration::from_millis(millis));
         }
     }
 }

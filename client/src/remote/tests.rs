@@ -380,6 +380,24 @@ async fn service_accounts_act_by_tokens_in_their_names() {
     assert!(errors::is_forbidden(&refused), "{refused}");
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn only_clients_with_slack_wait_for_a_starting_server() {
+    let world = World::start().await;
+    let (starting, losses) = world.servers[0].another_cut_off("three");
+    let file = |name: &str| world.dir.path().join(name);
+    let url = format!(
+        "https://{}",
+        starting.listen(&file("cert"), &file("key")).await
+    );
+    let remote = world.remote();
+    let ping = async || remote.get_at(&url, "/livez/ping").await.is_ok();
+    assert!(ping().await);
+    remote.assume_slack(Duration::from_millis(100));
+    assert!(!ping().await);
+    losses.cut_off(false);
+    until("the cache is filled", ping).await;
+}
+
 #[test]
 fn only_https_is_spoken() {
     assert_eq!(authority("https://a:6443").unwrap().as_str(), "a:6443");

@@ -34,7 +34,8 @@ impl Remote {
         let mut failures = 0;
         let (server, sender) = loop {
             let (server, servers) = inner.server();
-            let connected = timeout(inner.timings.connect, self.connect_http1(&server)).await;
+            let connected =
+                timeout(inner.timings.connect, self.connect_http1(&server, false)).await;
             match connected.unwrap_or_else(|_| Err("timed out connecting".into())) {
                 Ok(sender) => break (server, sender),
                 Err(error) if failures + 1 >= servers => return Err(error),
@@ -45,7 +46,8 @@ impl Remote {
         send(&server, sender, uri, headers).await
     }
 
-    /// Like [`Self::upgrade`], to the server `https://HOST:PORT` only. The caller sets the deadline.
+    /// Like [`Self::upgrade`], to the server `https://HOST:PORT` only. The caller sets the deadline. If the request
+    /// `is_deferrable`, a busy server serves other connections first.
     ///
     /// # Errors
     ///
@@ -55,10 +57,11 @@ impl Remote {
         server: &str,
         uri: Uri,
         mut headers: HeaderMap,
+        is_deferrable: bool,
     ) -> Result<Response<Incoming>, BoxError> {
         self.inner.authenticate(&mut headers).await?;
         let server = self.inner.link(super::authority(server)?);
-        let sender = self.connect_http1(&server).await?;
+        let sender = self.connect_http1(&server, is_deferrable).await?;
         send(&server, sender, uri, headers).await
     }
 
@@ -67,8 +70,12 @@ impl Remote {
         self.inner.tls.generation()
     }
 
-    async fn connect_http1(&self, server: &Link) -> Result<http1::SendRequest<Body>, BoxError> {
-        let stream = server.dial(b"http/1.1").await?;
+    async fn connect_http1(
+        &self,
+        server: &Link,
+        is_deferrable: bool,
+    ) -> Result<http1::SendRequest<Body>, BoxError> {
+        let stream = server.dial(b"http/1.1", is_deferrable).await?;
         let (sender, connection) = http1::handshake(TokioIo::new(stream)).await?;
         let tasks = &self.inner.tasks;
         let connection = connection.with_upgrades();

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -14,15 +15,10 @@ use tunnel::{Class, DialError, Handler, PING_INTERVAL, SHORT_PING_INTERVAL, upgr
 
 use super::{OPEN_TUNNELS, Shared, guard};
 
-const RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
-/// The longest delay while the node has no tunnel at all. Masters wait somewhat longer for one.
-const URGENT_RETRY_MAX: Duration = Duration::from_secs(2);
 /// Short at first, since a load balancer may have chosen a dead master.
 const OPEN_TIMEOUT: Backoff = Backoff::new(Duration::from_secs(2), Duration::from_secs(8));
 /// A tunnel that lasted this long resets the backoff.
 const STABLE_AFTER: Duration = Duration::from_secs(5);
-/// The most slack for a node's only tunnel, since webhook calls fail until it is replaced.
-const ONLY_TUNNEL_SLACK: Duration = Duration::from_millis(500);
 const CERTIFICATE_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// After the agent's start, an unknown address may belong to a pod that is about to be adopted.
 const ADOPTION_GRACE: Duration = Duration::from_secs(3);
@@ -43,12 +39,13 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
     let (mut failures, mut is_reported) = (0_u32, false);
     loop {
         let generation = shared.remote.certificate_generation();
-        // Behind a load balancer, the first replacement may reach the same silent master.
-        let slack = match failures == 0 && shared.urls.borrow().len() == 1 {
-            true => shared.remote.slack().min(ONLY_TUNNEL_SLACK),
-            false => shared.remote.slack(),
-        };
-        let opened = timeout(OPEN_TIMEOUT.nth(failures) + slack, open(&shared, &url)).await;
+        let slack = shared.slack();
+        let opening = open(&shared, &url, slack.is_deferrable());
+        let opened = timeout(
+            OPEN_TIMEOUT.nth(failures) + slack.for_opening(failures),
+            opening,
+        )
+        .await;
         let opened = opened.unwrap_or_else(|elapsed| Err(OpenError::Failed(elapsed.into())));
         let is_supported = !matches!(opened, Err(OpenError::Unsupported(_)));
         failures = failures.saturating_add(1);
@@ -72,23 +69,26 @@ pub(super) async fn maintain(shared: Arc<Shared>, url: String) {
             }
             Err(error) => tracing::debug!(server = url, %error, "cannot open a tunnel"),
         }
-        let rng = &shared.ctx.seams.rng;
         let isolated = async {
-            sleep(rng.jitter(URGENT_RETRY_MAX)).await;
             let mut open = shared.open.subscribe();
             _ = open.wait_for(|open| is_supported && *open == 0).await;
         };
-        _ = timeout(rng.jitter(RETRY.nth(failures)), isolated).await;
+        // The previous certificate's CA may be about to be retired.
+        let slack = match shared.remote.certificate_generation() == generation {
+            true => shared.slack().for_redial(),
+            false => Duration::ZERO,
+        };
+        tunnel::wait_to_redial(failures, slack, isolated, &*shared.ctx.seams.rng).await;
     }
 }
 
-async fn open(shared: &Shared, url: &str) -> Result<BoxedStream, OpenError> {
+async fn open(shared: &Shared, url: &str, is_deferrable: bool) -> Result<BoxedStream, OpenError> {
     let query = upgrade::query(&shared.ctx.config.name);
     let uri = http::Uri::try_from(format!("{}?{query}", upgrade::NODE_PATH));
     let uri = uri.map_err(BoxError::from)?;
     let response = shared
         .remote
-        .upgrade_at(url, uri, upgrade::headers())
+        .upgrade_at(url, uri, upgrade::headers(), is_deferrable)
         .await?;
     match response.status() {
         StatusCode::SWITCHING_PROTOCOLS => {}
@@ -169,6 +169,9 @@ impl Handler for Session {
             }
             sleep(ADOPTION_POLL_INTERVAL).await;
         }
+        if target.port() != ctx.config.port || !ctx.node_ips().contains(&target.ip()) {
+            self.shared.has_backends.store(true, Ordering::Relaxed);
+        }
         let connected = ctx.seams.net.connect(&target.to_string()).await;
         connected.map_err(|error| DialError::Connect(error.to_string()))
     }
@@ -182,11 +185,7 @@ impl Handler for Session {
     }
 
     fn slack(&self) -> Duration {
-        let slack = self.shared.remote.slack();
-        match *self.shared.open.borrow() {
-            0 | 1 => slack.min(ONLY_TUNNEL_SLACK),
-            _ => slack,
-        }
+        self.shared.slack().for_pings()
     }
 
     /// All masters depend on a node's only tunnel.

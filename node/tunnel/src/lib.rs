@@ -6,11 +6,13 @@
 //! - [`upgrade`]: the HTTP/1.1 request that opens a tunnel; `wire`: limits, requests and responses inside it
 //! - `client`: the end that dials, with `stream`, one of its connections
 //! - `server`: the end that connects to targets, with `splice`, which copies the bytes
-//! - `keepalive`: pings; `close`: the end of a connection; `tests`: both ends together
+//! - `keepalive`: pings; `close`: the end of a connection; `redial`: the delay before the next one
+//! - `tests`: both ends together
 
 mod client;
 mod close;
 mod keepalive;
+mod redial;
 mod server;
 mod splice;
 mod stream;
@@ -21,6 +23,7 @@ mod wire;
 
 pub use client::{Tunnel, run};
 pub use keepalive::{PING_INTERVAL, SHORT_PING_INTERVAL};
+pub use redial::wait_to_redial;
 pub use server::{Handler, serve};
 pub use wire::{Class, DialError, TunnelError};
 

@@ -8,9 +8,9 @@ use client::Remote;
 use http::Method;
 use http_body_util::BodyExt;
 use hyper_util::rt::TokioIo;
-use seams::{Backoff, BoxedStream, RealRng};
+use seams::{Backoff, BoxedStream, RealRng, Rng};
 use serde_json::Value;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 use tunnel::{Class, DialError, Handler, upgrade};
 
@@ -18,29 +18,48 @@ use super::Counted;
 use super::watch::HEALTHY;
 use crate::api::{Api, REQUEST_TIMEOUT, success};
 
-/// Both are the agent's.
+/// The agent's.
 const POLICY_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(2));
-const TUNNEL_RETRY: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(20));
 
 pub(super) async fn policy_stream(api: Api, node: String) {
     let path = format!("{}?node={node}", network_policy::PATH);
-    repeat(POLICY_RETRY, || read_policies(&api, &path)).await;
+    let pause = |failures| sleep(RealRng.jitter(POLICY_RETRY.nth(failures)));
+    repeat(|| read_policies(&api, &path), pause).await;
 }
 
-pub(super) async fn keep_tunnel(remote: Remote, server: String, node: String) {
+/// `open` counts the node's tunnels. As in the agent, the tunnel to its only address is not delayed.
+pub(super) async fn keep_tunnel(
+    remote: Remote,
+    server: String,
+    node: String,
+    open: watch::Sender<usize>,
+    is_only: bool,
+) {
     let path = format!("{}?{}", upgrade::NODE_PATH, upgrade::query(&node));
-    repeat(TUNNEL_RETRY, || serve_tunnel(&remote, &server, &path)).await;
+    let pause = |failures| {
+        let isolated = async { drop(open.subscribe().wait_for(|open| *open == 0).await) };
+        let slack = if is_only {
+            Duration::ZERO
+        } else {
+            remote.slack()
+        };
+        tunnel::wait_to_redial(failures, slack, isolated, &RealRng)
+    };
+    repeat(|| serve_tunnel(&remote, &server, &path, &open), pause).await;
 }
 
-/// Failures show only in the gauges.
-async fn repeat<F: Future<Output = Result<()>>>(mut backoff: Backoff, attempt: impl Fn() -> F) {
+/// Failures show only in the gauges. `pause` gets the number of consecutive ones.
+async fn repeat<A: Future, P: Future>(attempt: impl Fn() -> A, pause: impl Fn(u32) -> P) {
+    let mut failures = 0;
     loop {
         let start = Instant::now();
-        let _ = attempt().await;
-        if start.elapsed() >= HEALTHY {
-            backoff.reset();
-        }
-        sleep(backoff.next(&RealRng)).await;
+        attempt().await;
+        failures = if start.elapsed() >= HEALTHY {
+            0
+        } else {
+            failures + 1
+        };
+        pause(failures).await;
     }
 }
 
@@ -55,21 +74,31 @@ async fn read_policies(api: &Api, path: &str) -> Result<()> {
     Ok(())
 }
 
-async fn serve_tunnel(remote: &Remote, server: &str, path: &str) -> Result<()> {
-    let opening = Box::pin(remote.upgrade_at(server, path.parse()?, upgrade::headers()));
+async fn serve_tunnel(
+    remote: &Remote,
+    server: &str,
+    path: &str,
+    open: &watch::Sender<usize>,
+) -> Result<()> {
+    let opening = Box::pin(remote.upgrade_at(
+        server,
+        path.parse()?,
+        upgrade::headers(),
+        !remote.slack().is_zero(),
+    ));
     let response = timeout(REQUEST_TIMEOUT, opening)
         .await?
         .map_err(|error| anyhow!(error))?;
     let connection: BoxedStream = Box::new(TokioIo::new(hyper::upgrade::on(response).await?));
     let _counted = Counted::new(|stats| &mut stats.tunnels);
-    Ok(tunnel::serve(
-        connection,
-        &Idle {
-            remote,
-            replaced: Notify::new(),
-        },
-    )
-    .await?)
+    let handler = Idle {
+        remote,
+        replaced: Notify::new(),
+    };
+    open.send_modify(|open| *open += 1);
+    let served = tunnel::serve(connection, &handler).await;
+    open.send_modify(|open| *open -= 1);
+    Ok(served?)
 }
 
 /// Connects to nothing.

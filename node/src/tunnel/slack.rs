@@ -1,0 +1,71 @@
+//! The part of a large cluster's slack that applies to a tunnel. It is less where API calls would fail meanwhile.
+
+use std::time::Duration;
+
+/// The most slack for a critical tunnel.
+const CRITICAL_MAX: Duration = Duration::from_millis(500);
+
+/// The slack that the masters announce, and the node's situation.
+pub(super) struct Slack {
+    pub(super) announced: Duration,
+    /// As behind a load balancer.
+    pub(super) has_one_address: bool,
+    pub(super) has_other_tunnels: bool,
+    /// Such as webhooks and aggregated API servers.
+    pub(super) has_backends: bool,
+}
+
+impl Slack {
+    pub(super) fn for_pings(&self) -> Duration {
+        match self.has_one_address || self.has_backends && !self.has_other_tunnels {
+            true => self.announced.min(CRITICAL_MAX),
+            false => self.announced,
+        }
+    }
+
+    /// Behind a load balancer, the first replacement may reach the same silent master.
+    pub(super) fn for_opening(&self, failures: u32) -> Duration {
+        match failures == 0 && self.has_one_address {
+            true => self.announced.min(CRITICAL_MAX),
+            false => self.announced,
+        }
+    }
+
+    /// Whether a busy master may delay the handshake.
+    pub(super) fn is_deferrable(&self) -> bool {
+        !self.announced.is_zero() && !self.has_backends
+    }
+
+    pub(super) fn for_redial(&self) -> Duration {
+        match self.has_backends || self.has_one_address {
+            true => Duration::ZERO,
+            false => self.announced,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backends_and_load_balancers_reduce_the_slack() {
+        for (has_one_address, has_other_tunnels, has_backends, expected) in [
+            (false, false, false, [9000, 9000, 9000]),
+            (false, true, true, [9000, 9000, 0]),
+            (false, false, true, [500, 9000, 0]),
+            (true, false, false, [500, 500, 0]),
+        ] {
+            let slack = Slack {
+                announced: Duration::from_secs(9),
+                has_one_address,
+                has_other_tunnels,
+                has_backends,
+            };
+            let found = [slack.for_pings(), slack.for_opening(0), slack.for_redial()];
+            assert_eq!(found.map(|time| time.as_millis()), expected);
+            assert_eq!(slack.for_opening(1), slack.announced);
+            assert_eq!(slack.is_deferrable(), !has_backends);
+        }
+    }
+}
