@@ -50,6 +50,8 @@ pub(crate) struct Counters {
     pub(crate) writes: Latencies,
     /// Lists, and watches that began with all objects.
     pub(crate) lists: u64,
+    /// The undecoded watches that synced or resumed.
+    pub(crate) watch_starts: u64,
     /// The bytes of the watches that are not decoded.
     pub(crate) watch_bytes: u64,
     pub(crate) last_error: Option<String>,
@@ -78,6 +80,7 @@ impl Stats {
         }
         ours.writes.failed += theirs.writes.failed;
         ours.lists += theirs.lists;
+        ours.watch_starts += theirs.watch_starts;
         ours.watch_bytes += theirs.watch_bytes;
         ours.last_error = theirs.last_error.or(ours.last_error.take());
         self.watches += other.watches;

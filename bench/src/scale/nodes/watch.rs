@@ -67,6 +67,7 @@ async fn watch(
     loop {
         if !is_synced && position.version.is_some() {
             is_synced = true;
+            lock(&STATS).counters.watch_starts += 1;
             *state = Some(Counted::new(|stats| &mut stats.synced));
         }
         let Some(frame) = body.frame().await else {

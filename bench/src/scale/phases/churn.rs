@@ -109,7 +109,9 @@ impl Run<'_> {
         let resumed = async {
             loop {
                 sleep(POLL).await;
-                if self.generator.send(Command::Read).await?.interrupted == 0 {
+                let stats = self.generator.send(Command::Read).await?;
+                // At first, no watch may have noticed the disconnection yet.
+                if stats.interrupted == 0 && stats.counters.watch_starts >= stats.synced {
                     self.add_time("all watches resumed", start);
                     return anyhow::Ok(());
                 }
