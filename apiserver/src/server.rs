@@ -102,15 +102,17 @@ async fn handshake(
     stream: BoxedStream,
     tls: &Tls,
     pacer: &Pacer,
-    tasks: &Tasks,
+    api: &Api,
 ) -> io::Result<TlsStream<BoxedStream>> {
     let start = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     if let Some(purpose) = Purpose::of(&start.client_hello()) {
         let turn = timeout(DEFERRAL_MAX, pacer.enqueue(purpose));
-        if let Some(Err(_) | Ok(Err(_))) = tasks.token().run_until_cancelled(turn).await {
-            tracing::warn!(
-                "rejected a node's connection because this server is starting or short of CPU"
-            );
+        if let Some(Err(_) | Ok(Err(_))) = api.tasks.token().run_until_cancelled(turn).await {
+            let reason = match api.storage.cache.applied() {
+                0 => "the watch cache is being filled, or waits for the store's quorum",
+                _ => "this server is short of CPU",
+            };
+            tracing::warn!(reason, "rejected a node's connection");
             return Err(io::ErrorKind::ResourceBusy.into());
         }
     }
@@ -125,7 +127,7 @@ async fn connection(
     api: Arc<Api>,
 ) {
     // Boxed, so that an open connection does not keep its memory.
-    let handshake = Box::pin(handshake(stream, &tls, &pacer, &api.tasks));
+    let handshake = Box::pin(handshake(stream, &tls, &pacer, &api));
     let stream = match timeout(HANDSHAKE_TIMEOUT, handshake).await {
         Ok(Ok(stream)) => stream,
         Ok(Err(error)) => {
