@@ -1,8 +1,9 @@
 //! Reverse tunnels, through which masters reach this node and its pods: one to every known master address.
 //!
-//! `link` keeps the tunnel to one address, `slack` extends its timings in a large cluster, and `guard` decides which
-//! targets are allowed. The crate `tunnel` has the protocol.
+//! `link` keeps the tunnel to one address, `slack` extends its timings in a large cluster unless there are `backends`,
+//! and `guard` decides which targets are allowed. The crate `tunnel` has the protocol.
 
+mod backends;
 mod guard;
 mod link;
 mod slack;
@@ -10,7 +11,6 @@ mod slack;
 mod tests;
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 use client::remote::Remote;
@@ -18,6 +18,7 @@ use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
+use self::backends::Backends;
 use self::slack::Slack;
 use crate::context::Context;
 use crate::pod_table::PodTable;
@@ -43,8 +44,7 @@ struct Shared {
     started: Instant,
     /// The number of addresses with a working tunnel.
     open: watch::Sender<usize>,
-    /// Since the agent started, a master has dialed something other than the kubelet API.
-    has_backends: AtomicBool,
+    backends: Backends,
 }
 
 impl Shared {
@@ -53,7 +53,7 @@ impl Shared {
             announced: self.remote.slack(),
             has_one_address: self.urls.borrow().len() == 1,
             has_other_tunnels: *self.open.borrow() > 1,
-            has_backends: self.has_backends.load(Ordering::Relaxed),
+            has_backends: self.backends.are_in_use(),
         }
     }
 }
@@ -69,9 +69,13 @@ pub(crate) fn start(ctx: &Context, masters: Masters, pods: PodTable) -> watch::R
             pods,
             started: Instant::now(),
             open,
-            has_backends: AtomicBool::new(false),
+            backends: Backends::new(ctx),
         };
-        ctx.spawn("tunnels", follow_masters(Arc::new(shared)));
+        let shared = Arc::new(shared);
+        ctx.spawn("tunnels", async move {
+            shared.backends.load().await;
+            tokio::join!(shared.backends.persist(), follow_masters(shared.clone()));
+        });
     }
     count
 }

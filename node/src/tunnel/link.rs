@@ -2,7 +2,6 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::StatusCode;
@@ -170,7 +169,7 @@ impl Handler for Session {
             sleep(ADOPTION_POLL_INTERVAL).await;
         }
         if target.port() != ctx.config.port || !ctx.node_ips().contains(&target.ip()) {
-            self.shared.has_backends.store(true, Ordering::Relaxed);
+            self.shared.backends.record_dial();
         }
         let connected = ctx.seams.net.connect(&target.to_string()).await;
         connected.map_err(|error| DialError::Connect(error.to_string()))
@@ -181,6 +180,11 @@ impl Handler for Session {
     }
 
     fn replace(&self) {
+        if !self.replace.is_cancelled() {
+            tracing::info!(
+                "replacing a tunnel whose master is unresponsive, stopping or without a quorum"
+            );
+        }
         self.replace.cancel();
     }
 

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 /// The most slack for a critical tunnel.
 const CRITICAL_MAX: Duration = Duration::from_millis(500);
+/// The most slack for any node's last tunnel, which logs and exec depend on.
+const LAST_TUNNEL_MAX: Duration = Duration::from_secs(2);
 
 /// The slack that the masters announce, and the node's situation.
 pub(super) struct Slack {
@@ -19,7 +21,8 @@ impl Slack {
     pub(super) fn for_pings(&self) -> Duration {
         match self.has_one_address || self.has_backends && !self.has_other_tunnels {
             true => self.announced.min(CRITICAL_MAX),
-            false => self.announced,
+            false if self.has_other_tunnels => self.announced,
+            false => self.announced.min(LAST_TUNNEL_MAX),
         }
     }
 
@@ -51,7 +54,7 @@ mod tests {
     #[test]
     fn backends_and_load_balancers_reduce_the_slack() {
         for (has_one_address, has_other_tunnels, has_backends, expected) in [
-            (false, false, false, [9000, 9000, 9000]),
+            (false, false, false, [2000, 9000, 9000]),
             (false, true, true, [9000, 9000, 0]),
             (false, false, true, [500, 9000, 0]),
             (true, false, false, [500, 500, 0]),

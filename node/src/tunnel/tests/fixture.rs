@@ -174,6 +174,7 @@ impl Fixture {
         let (backend, tasks) = (self.backend(name).await, self.server.tasks.child());
         let remote = self.remote(&format!("system:node:{name}"), NODES, life, server);
         let mut config = Config::new(name);
+        config.root_dir = self.dir.path().join(format!("root-{name}"));
         config.node_ips = vec![SHARED_IP.parse().unwrap()];
         let client = kube::Client::new(transport(remote.clone()), "default");
         let ctx = Context::new(config, client, &machine(Some(backend.address)), &tasks);
