@@ -209,6 +209,8 @@ fn status(own: &Identity, seen: Option<&Status>, failure: Failure, now: Timestam
         ]);
         status["daemonEndpoints"] = json!({ "kubeletEndpoint": { "Port": 10250 } });
         status["nodeInfo"] = node_info(own);
+    }
+    if seen.is_none_or(|seen| seen.declared_features != FEATURES) {
         status["declaredFeatures"] = json!(FEATURES);
     }
     status
