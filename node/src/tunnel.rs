@@ -1,12 +1,11 @@
 //! Reverse tunnels, through which masters reach this node and its pods: one to every known master address.
 //!
-//! `link` keeps the tunnel to one address, `slack` extends its timings in a large cluster unless there are `backends`,
+//! `link` keeps the tunnel to one address, [`Slack`] extends its timings in a large cluster unless there are `backends`,
 //! and `guard` decides which targets are allowed. The crate `tunnel` has the protocol.
 
 mod backends;
 mod guard;
 mod link;
-mod slack;
 #[cfg(test)]
 mod tests;
 
@@ -17,9 +16,9 @@ use client::remote::Remote;
 use seams::metrics::{Gauge, write_value};
 use tokio::sync::watch;
 use tokio::time::Instant;
+use tunnel::Slack;
 
 use self::backends::Backends;
-use self::slack::Slack;
 use crate::context::Context;
 use crate::pod_table::PodTable;
 

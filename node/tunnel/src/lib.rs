@@ -7,6 +7,7 @@
 //! - `client`: the end that dials, with `stream`, one of its connections
 //! - `server`: the end that connects to targets, with `splice`, which copies the bytes
 //! - `keepalive`: pings; `close`: the end of a connection; `redial`: the delay before the next one
+//! - `slack`: longer timings in a large cluster
 //! - `tests`: both ends together
 
 mod client;
@@ -14,6 +15,7 @@ mod close;
 mod keepalive;
 mod redial;
 mod server;
+mod slack;
 mod splice;
 mod stream;
 #[cfg(test)]
@@ -25,6 +27,7 @@ pub use client::{Tunnel, run};
 pub use keepalive::{PING_INTERVAL, SHORT_PING_INTERVAL};
 pub use redial::wait_to_redial;
 pub use server::{Handler, serve};
+pub use slack::Slack;
 pub use wire::{Class, DialError, TunnelError};
 
 /// `true` on a Node whose agent opens tunnels. Masters wait for the tunnels of such nodes only.

@@ -12,7 +12,7 @@ use seams::{Backoff, BoxedStream, RealRng, Rng};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tunnel::{Class, DialError, Handler, upgrade};
+use tunnel::{Class, DialError, Handler, Slack, upgrade};
 
 use super::Counted;
 use super::watch::HEALTHY;
@@ -27,7 +27,7 @@ pub(super) async fn policy_stream(api: Api, node: String) {
     repeat(|| read_policies(&api, &path), pause).await;
 }
 
-/// `open` counts the node's tunnels. As in the agent, the tunnel to its only address is not delayed.
+/// `open` counts the node's tunnels.
 pub(super) async fn keep_tunnel(
     remote: Remote,
     server: String,
@@ -36,16 +36,21 @@ pub(super) async fn keep_tunnel(
     is_only: bool,
 ) {
     let path = format!("{}?{}", upgrade::NODE_PATH, upgrade::query(&node));
+    let slack = || Slack {
+        announced: remote.slack(),
+        has_one_address: is_only,
+        has_other_tunnels: *open.borrow() > 1,
+        has_backends: false,
+    };
     let pause = |failures| {
         let isolated = async { drop(open.subscribe().wait_for(|open| *open == 0).await) };
-        let slack = if is_only {
-            Duration::ZERO
-        } else {
-            remote.slack()
-        };
-        tunnel::wait_to_redial(failures, slack, isolated, &RealRng)
+        tunnel::wait_to_redial(failures, slack().for_redial(), isolated, &RealRng)
     };
-    repeat(|| serve_tunnel(&remote, &server, &path, &open), pause).await;
+    repeat(
+        || serve_tunnel(&remote, &server, &path, &open, &slack),
+        pause,
+    )
+    .await;
 }
 
 /// Failures show only in the gauges. `pause` gets the number of consecutive ones.
@@ -79,12 +84,13 @@ async fn serve_tunnel(
     server: &str,
     path: &str,
     open: &watch::Sender<usize>,
+    slack: &(dyn Fn() -> Slack + Sync),
 ) -> Result<()> {
     let opening = Box::pin(remote.upgrade_at(
         server,
         path.parse()?,
         upgrade::headers(),
-        !remote.slack().is_zero(),
+        slack().is_deferrable(),
     ));
     let response = timeout(REQUEST_TIMEOUT, opening)
         .await?
@@ -92,7 +98,7 @@ async fn serve_tunnel(
     let connection: BoxedStream = Box::new(TokioIo::new(hyper::upgrade::on(response).await?));
     let _counted = Counted::new(|stats| &mut stats.tunnels);
     let handler = Idle {
-        remote,
+        slack,
         replaced: Notify::new(),
     };
     open.send_modify(|open| *open += 1);
@@ -103,13 +109,13 @@ async fn serve_tunnel(
 
 /// Connects to nothing.
 struct Idle<'a> {
-    remote: &'a Remote,
+    slack: &'a (dyn Fn() -> Slack + Sync),
     replaced: Notify,
 }
 
 impl Handler for Idle<'_> {
     fn slack(&self) -> Duration {
-        self.remote.slack()
+        (self.slack)().for_pings()
     }
 
     async fn connect(&self, _: SocketAddr, _: Class) -> Result<BoxedStream, DialError> {

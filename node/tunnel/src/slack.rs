@@ -8,17 +8,20 @@ const CRITICAL_MAX: Duration = Duration::from_millis(500);
 const LAST_TUNNEL_MAX: Duration = Duration::from_secs(2);
 
 /// The slack that the masters announce, and the node's situation.
-pub(super) struct Slack {
-    pub(super) announced: Duration,
+pub struct Slack {
+    /// Zero in a small cluster.
+    pub announced: Duration,
     /// As behind a load balancer.
-    pub(super) has_one_address: bool,
-    pub(super) has_other_tunnels: bool,
+    pub has_one_address: bool,
+    /// Open ones, besides this tunnel.
+    pub has_other_tunnels: bool,
     /// Such as webhooks and aggregated API servers.
-    pub(super) has_backends: bool,
+    pub has_backends: bool,
 }
 
 impl Slack {
-    pub(super) fn for_pings(&self) -> Duration {
+    /// For [`Handler::slack`](crate::Handler::slack).
+    pub fn for_pings(&self) -> Duration {
         match self.has_one_address || self.has_backends && !self.has_other_tunnels {
             true => self.announced.min(CRITICAL_MAX),
             false if self.has_other_tunnels => self.announced,
@@ -27,7 +30,7 @@ impl Slack {
     }
 
     /// Behind a load balancer, the first replacement may reach the same silent master.
-    pub(super) fn for_opening(&self, failures: u32) -> Duration {
+    pub fn for_opening(&self, failures: u32) -> Duration {
         match failures == 0 && self.has_one_address {
             true => self.announced.min(CRITICAL_MAX),
             false => self.announced,
@@ -35,11 +38,12 @@ impl Slack {
     }
 
     /// Whether a busy master may delay the handshake.
-    pub(super) fn is_deferrable(&self) -> bool {
+    pub fn is_deferrable(&self) -> bool {
         !self.announced.is_zero() && !self.has_backends
     }
 
-    pub(super) fn for_redial(&self) -> Duration {
+    /// For [`wait_to_redial`](crate::wait_to_redial).
+    pub fn for_redial(&self) -> Duration {
         match self.has_backends || self.has_one_address {
             true => Duration::ZERO,
             false => self.announced,
