@@ -537,7 +537,16 @@ fn too_many() -> Reply {
 }
 
 async fn require(api: &Api, wanted: &Attributes<'_>, trail: &mut Trail) -> Outcome<()> {
-    let decision = api.authorizer.authorize(wanted).await;
+    let lacks_roles = api.storage.cache.applied() == 0;
+    let mut decision = api.authorizer.authorize(wanted).await;
+    if lacks_roles && matches!(decision, Decision::NoOpinion(_)) {
+        // The cache fills only with a quorum. A failing liveness probe would restart a server that waits for one.
+        if (wanted.verb, wanted.path) != ("get", "/livez") {
+            let why = "the server is starting, and has not read the authorization rules yet";
+            return Err(Status::unavailable(why).into());
+        }
+        decision = Decision::Allow("the liveness of a starting server is public".into());
+    }
     let result = match &decision {
         Decision::Allow(_) => "allowed",
         Decision::Deny(_) => "denied",

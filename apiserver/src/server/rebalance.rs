@@ -14,7 +14,7 @@ use crate::instance::Api;
 /// For the new server to become ready, and for balancers to notice that.
 const HOLD: Duration = Duration::from_secs(60);
 /// Reconnections are spread over this time after the hold.
-const WINDOW_MILLIS: u64 = 120_000;
+const WINDOW: Duration = Duration::from_secs(120);
 
 /// The schedule of one connection.
 #[derive(Clone, Copy)]
@@ -29,7 +29,7 @@ impl Rebalance {
     pub(super) fn new(api: &Api) -> Option<Self> {
         (api.goaway_chance > 0.0).then(|| Self {
             connected: Instant::now(),
-            delay: HOLD + Duration::from_millis(api.seams.rng.below(WINDOW_MILLIS)),
+            delay: HOLD + api.seams.rng.up_to(WINDOW),
         })
     }
 

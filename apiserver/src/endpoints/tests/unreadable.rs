@@ -258,3 +258,21 @@ async fn a_cache_that_is_still_at_an_old_revision_is_not_used_for_authorization(
     store.cut_off(false);
     assert_eq!(code().await, 403);
 }
+
+#[tokio::test]
+async fn a_server_that_starts_without_a_quorum_reveals_only_its_liveness() {
+    let first = Server::start().await;
+    let (server, store) = first.another_cut_off("two");
+    let user = User::new("nobody", &[]);
+    for (path, code) in [("/livez", 200), ("/readyz", 503), ("/metrics", 503)] {
+        assert_eq!(
+            server.ask_as(&user, "GET", path, "").await.code,
+            code,
+            "{path}"
+        );
+    }
+    store.cut_off(false);
+    for path in [MAPS, "/livez"] {
+        assert_eq!(server.ask_as(&user, "GET", path, "").await.code, 403);
+    }
+}
