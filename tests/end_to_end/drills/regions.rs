@@ -89,5 +89,10 @@ fn two_masters_and_a_witness_survive_the_loss_of_a_region() {
         assert_eq!(witness.wait_exit(), Some(4));
         witness.sh("trireme reset --yes");
         assert_eq!(witness.sh("find /etc/trireme /var/lib/trireme -type f"), "");
+
+        replica.sh("trireme reset --yes");
+        assert_eq!(replica.wait_exit(), Some(4));
+        let members = &status(&m2)["topology"]["members"];
+        assert_eq!(members.as_array().unwrap().len(), 2);
     });
 }

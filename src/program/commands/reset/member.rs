@@ -129,7 +129,7 @@ impl Member {
             );
         }
         let client = match self.lock()? {
-            None => Client::new(&ThisMaster::open(&self.dir)?.connection())?,
+            None => client_while_running(&ThisMaster::open(&self.dir)?)?,
             Some(lock) => {
                 drop(lock);
                 let peers = self.recorded_peers()?;
@@ -310,6 +310,18 @@ async fn remove(client: &Client, id: u64) -> Result<(), raft_store::Error> {
             result => return result.map(drop),
         }
     }
+}
+
+/// A read replica does not list the members, so the masters that it joined are asked.
+fn client_while_running(master: &ThisMaster) -> Result<Client> {
+    let store = &master.config.store;
+    if !store.learner {
+        return Client::new(&master.connection());
+    }
+    client_of_peers(
+        master,
+        &Vec::from_iter(store.join.iter().map(Url::to_string)),
+    )
 }
 
 /// The log has no client URLs, so the other members are assumed to use this master's client port.
