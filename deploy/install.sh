@@ -47,6 +47,7 @@ done
 "${owner[@]}" install -D -m 644 -t "$target/share/trireme/examples" "$here"/examples/* "$here/systemd/store.yaml"
 "${owner[@]}" install -D -m 644 -t "$target/share/trireme/monitoring" "$here"/monitoring/*
 put share/doc/trireme/copyright <"$here/../LICENSE"
+put share/doc/trireme/NOTICE <"$here/../NOTICE"
 
 [ -z "${DESTDIR:-}" ] || exit 0
 case ":$PATH:" in
