@@ -29,19 +29,23 @@ fn main() -> std::io::Result<()> {
     console::embed()
 }
 
-/// The commit and its day, such as `0a1b2c3d4e 2026-11-21`.
+/// The commit and its time in UTC, such as `0a1b2c3d4e 2026-11-21 09:05:30`. Package versions sort by that time.
 fn described() -> Option<String> {
     git(&[
         "log",
         "-1",
         "--abbrev=10",
-        "--date=short",
+        "--date=format-local:%Y-%m-%d %H:%M:%S",
         "--format=%h %cd",
     ])
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
-    let output = Command::new("git").args(arguments).output().ok()?;
+    let output = Command::new("git")
+        .env("TZ", "UTC")
+        .args(arguments)
+        .output()
+        .ok()?;
     let text = String::from_utf8(output.stdout).ok()?.trim().to_string();
     (output.status.success() && !text.is_empty()).then_some(text)
 }

@@ -16,14 +16,15 @@ here=$(realpath "$(dirname "$0")")
 level=${COMPRESSION:-6}
 umask 022
 
-# `trireme 0.1.0 (0a1b2c3d4e 2026-11-21)` becomes 0.1.0+20261121.0a1b2c3d4e, which sorts by date.
-read -r name version commit day < <("$program" --version | tr -d '()')
+# `trireme 0.2.0 (0a1b2c3d4e 2026-11-21 09:05:30)` becomes 0.2.0+20261121.090530+0a1b2c3d4e, which sorts by time.
+# Builds of 0.1.0 print no time.
+read -r name version commit day time < <("$program" --version | tr -d '()')
 if [ "$name" != trireme ]; then
     echo "$program is not trireme" >&2
     exit 1
 fi
 if [[ $day =~ ^[0-9]{4}-[0-9]{2}-[0-9]{2}$ ]]; then
-    version+="+${day//-/}.$commit"
+    version+="+${day//-/}.${time:+${time//:/}+}$commit"
     : "${SOURCE_DATE_EPOCH:=$(date --utc --date="$day" +%s)}"
 fi
 export SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(date +%s)}
