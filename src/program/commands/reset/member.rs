@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, bail};
 use deploy::config::StoreConfig;
 use deploy::config::values::Url;
+use futures::future::select_ok;
 use raft_store::backup::boundary::{IDENTITY_FILE, LOCK_FILE, WAL_DIR};
 use raft_store::backup::recover;
 use raft_store::member::Identity;
@@ -129,14 +130,14 @@ impl Member {
             );
         }
         let client = match self.lock()? {
-            None => client_while_running(&ThisMaster::open(&self.dir)?)?,
+            None => client_while_running(&ThisMaster::open(&self.dir)?).await?,
             Some(lock) => {
                 drop(lock);
                 let peers = self.recorded_peers()?;
                 if peers.is_empty() {
                     return Ok(Cluster::Alone);
                 }
-                client_of_peers(&ThisMaster::open(&self.dir)?, &peers)?
+                client_of_peers(&ThisMaster::open(&self.dir)?, &peers).await?
             }
         };
         let members = client.members().await?;
@@ -313,29 +314,33 @@ async fn remove(client: &Client, id: u64) -> Result<(), raft_store::Error> {
 }
 
 /// A read replica does not list the members, so the masters that it joined are asked.
-fn client_while_running(master: &ThisMaster) -> Result<Client> {
+async fn client_while_running(master: &ThisMaster) -> Result<Client> {
     let store = &master.config.store;
-    if !store.learner {
+    if !store.learner || store.join.is_empty() {
         return Client::new(&master.connection());
     }
-    client_of_peers(
-        master,
-        &Vec::from_iter(store.join.iter().map(Url::to_string)),
-    )
+    let peers = Vec::from_iter(store.join.iter().map(Url::to_string));
+    client_of_peers(master, &peers).await
 }
 
+/// Connects to a peer that lists the members. `peers` is not empty.
+///
 /// The log has no client URLs, so the other members are assumed to use this master's client port.
-fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client> {
+async fn client_of_peers(master: &ThisMaster, peers: &[String]) -> Result<Client> {
     let own = master.config.store.advertise_client_urls.first();
     let port = own.context("this master has no client URL")?.port;
-    let endpoint = |peer: &String| {
-        let url: Url = peer.parse().map_err(|why: String| anyhow!(why))?;
-        Ok(Url { port, ..url }.to_string())
-    };
-    Client::new(&Connection {
-        endpoints: peers.iter().map(endpoint).collect::<Result<_>>()?,
-        ..master.connection()
-    })
+    let attempts = peers.iter().map(|peer| {
+        Box::pin(async move {
+            let url: Url = peer.parse().map_err(|why: String| anyhow!(why))?;
+            let client = Client::new(&Connection {
+                endpoints: vec![Url { port, ..url }.to_string()],
+                ..master.connection()
+            })?;
+            client.members().await?;
+            anyhow::Ok(client)
+        })
+    });
+    Ok(select_ok(attempts).await?.0)
 }
 
 fn is_store_file(path: &Path) -> bool {
