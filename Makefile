@@ -164,11 +164,15 @@ bench-store: setup-test ## the store against Debian's etcd, in one run on this m
 	exec "$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" $(ARGS)
 
 .PHONY: soak
-soak: setup-soak ## the long repetitions, large data and endurance runs that `make test` leaves out
-	OLD_TRIREME="$${OLD_TRIREME:-$$(deploy/old-release.sh)}"; export OLD_TRIREME; \
-	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked --release --profile soak --run-ignored only -E "$$filter" $(ARGS)
-	cargo build --release --locked --package trireme --package bench
-	"$$CARGO_TARGET_DIR/release/store-bench" --trireme "$$CARGO_TARGET_DIR/release/trireme" --only kill-leader,stop-leader --rounds 1 --failovers 100
+soak: setup-soak console ## the long runs that `make test` leaves out, on a release build
+	cargo build --release --locked $(SHIPPED)
+	OLD_TRIREME="$${OLD_TRIREME-$$(deploy/old-release.sh 56325f7)}"; \
+	PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh a367790)}"; \
+	export OLD_TRIREME PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
+	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
+ifeq ($(ARGS),)
+	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"
+endif
 
 .PHONY: env
 env: setup-build ## settings for cargo by itself: eval "$$(make env)"

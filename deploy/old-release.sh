@@ -1,10 +1,10 @@
 #!/usr/bin/env bash
-# Builds the oldest release that a cluster can be upgraded from and rolled back to, from this repository's history, and
-# prints the binary's path. It is kept beside CARGO_TARGET_DIR. Prints nothing if the history lacks the commit.
+# Builds an earlier release from this repository's history, by default the oldest that a cluster can be upgraded from, and prints
+# the binary's path: `old-release.sh [COMMIT]`. It is kept beside CARGO_TARGET_DIR. Prints nothing if the history lacks the commit.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
-commit=56325f7
+commit=${1:-56325f7}
 cache=$(realpath -m "${CARGO_TARGET_DIR:?says where builds go; see the Makefile}/../old-release")
 binary=$cache/trireme-$commit
 

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use self::page::Step;
-use crate::support::BOUND;
+use crate::support::{BOUND, binary};
 
 mod page;
 
@@ -100,7 +100,7 @@ fn session(steps: &[Step]) -> (bool, String) {
     );
     fs::write(home.join("session.sh"), script).unwrap();
 
-    let binaries = Path::new(env!("CARGO_BIN_EXE_trireme")).parent().unwrap();
+    let binaries = Path::new(binary()).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
     let transcript = fs::File::create(home.join("transcript")).unwrap();
     let status = Command::new("timeout")

@@ -4,8 +4,8 @@ use std::fs;
 use std::io::{BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Output, Stdio};
-use std::sync::Mutex;
 use std::sync::mpsc::{self, Receiver};
+use std::sync::{LazyLock, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -21,9 +21,18 @@ pub(crate) mod stories;
 /// How long a test waits for a state before it fails.
 pub(crate) const BOUND: Duration = Duration::from_secs(60);
 
+/// The path of the binary under test: the one in `RELEASE_DIR`, which `make soak` sets, or else that of this build.
+pub(crate) fn binary() -> &'static str {
+    static PATH: LazyLock<String> = LazyLock::new(|| match std::env::var("RELEASE_DIR") {
+        Ok(dir) => format!("{dir}/trireme"),
+        Err(_) => env!("CARGO_BIN_EXE_trireme").into(),
+    });
+    &PATH
+}
+
 /// The binary with arguments, and no settings from this process's environment.
 pub(crate) fn trireme<S: AsRef<str>>(arguments: &[S]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_trireme"));
+    let mut command = Command::new(binary());
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy().into_owned();
         if name.starts_with("TRIREME_") || name.starts_with("ETCDCTL_") {

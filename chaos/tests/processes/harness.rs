@@ -52,11 +52,22 @@ pub(crate) fn control(scenario: &str, seconds: u32, seed: u64) -> Run {
 /// A run with `--out`, on the `trireme` beside the tool. The default scenario is `kubernetes-mixed`.
 pub(crate) fn kubernetes(seconds: u32, seed: u64) -> Run {
     trireme();
-    Run::of(env!("CARGO_BIN_EXE_chaos"), "--out", seconds, seed)
+    Run::of(release_dir(), "--out", seconds, seed)
+}
+
+/// The same with a planted bug, which no release has.
+pub(crate) fn planted(mutant: &str, seconds: u32) -> Run {
+    test_build();
+    Run::of(None, "--out", seconds, 1).with(&["--mutant", mutant])
 }
 
 fn run_on(scenario: &str, seconds: u32, seed: u64) -> Run {
-    Run::of(env!("CARGO_BIN_EXE_chaos"), "--dir", seconds, seed).with(&["--scenario", scenario])
+    Run::of(release_dir(), "--dir", seconds, seed).with(&["--scenario", scenario])
+}
+
+/// The directory with the shipped programs, which `make soak` tests.
+fn release_dir() -> Option<PathBuf> {
+    std::env::var_os("RELEASE_DIR").map(PathBuf::from)
 }
 
 /// Waits until the condition holds.
@@ -113,12 +124,19 @@ impl Drop for Running {
 }
 
 impl Run {
-    fn of(program: &str, dir_flag: &'static str, seconds: u32, seed: u64) -> Run {
-        let command = Command::new(program);
+    /// A release must meet the tool's default liveness bound.
+    fn of(release: Option<PathBuf>, dir_flag: &'static str, seconds: u32, seed: u64) -> Run {
+        let (command, bound): (_, &[&str]) = match release {
+            Some(dir) => (Command::new(dir.join("trireme-chaos")), &[]),
+            None => (
+                Command::new(env!("CARGO_BIN_EXE_chaos")),
+                &["--liveness-bound", LIVENESS_BOUND],
+            ),
+        };
         let (seconds, seed) = (seconds.to_string(), seed.to_string());
         Run { command, dir_flag }
             .with(&["run", "--seconds", &seconds, "--seed", &seed])
-            .with(&["--liveness-bound", LIVENESS_BOUND])
+            .with(bound)
     }
 
     /// Adds arguments.
@@ -239,10 +257,15 @@ impl Outcome {
     }
 }
 
-/// The binary under test. Cargo builds it for the tests of its own package only, so it is the one
+/// The binary under test.
+pub(crate) fn trireme() -> PathBuf {
+    release_dir().map_or_else(test_build, |dir| dir.join("trireme"))
+}
+
+/// The binary of this build. Cargo builds it for the tests of its own package only, so it is the one
 /// beside the harness, which `cargo nextest run --workspace` builds too. One that is missing or
 /// older than its sources is refused: it would say nothing about them.
-pub(crate) fn trireme() -> PathBuf {
+fn test_build() -> PathBuf {
     let path = Path::new(env!("CARGO_BIN_EXE_chaos")).with_file_name("trireme");
     let workspace = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     if let Some(reason) = stale(&path, &workspace) {

@@ -2,20 +2,13 @@
 
 use chaos::checkers::Verdict;
 
-use crate::harness::kubernetes;
+use crate::harness::planted;
 
 /// Runs one workload under one fault, on masters with the bug.
 #[track_caller]
 fn must_catch(mutant: &str, workload: &str, fault: &str, checker: &str, anomaly: &str) {
-    kubernetes(15, 1)
-        .with(&[
-            "--mutant",
-            mutant,
-            "--workloads",
-            workload,
-            "--faults",
-            fault,
-        ])
+    planted(mutant, 15)
+        .with(&["--workloads", workload, "--faults", fault])
         .with(&["--hollow", "0", "--rate", "30"])
         .outcome()
         .must_say(checker, Verdict::Invalid, anomaly);

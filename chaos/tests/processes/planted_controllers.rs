@@ -2,12 +2,12 @@
 
 use chaos::checkers::Verdict::Invalid;
 
-use crate::harness::{Outcome, kubernetes};
+use crate::harness::{Outcome, kubernetes, planted};
 
 /// A run with a planted bug. `flags` are separated by spaces.
 fn run_with(mutant: &str, seconds: u32, flags: &str) -> Outcome {
-    kubernetes(seconds, 1)
-        .with(&["--mutant", mutant, "--hollow", "0"])
+    planted(mutant, seconds)
+        .with(&["--hollow", "0"])
         .with(&Vec::from_iter(flags.split(' ')))
         .outcome()
 }

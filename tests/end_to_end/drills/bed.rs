@@ -9,7 +9,7 @@ use hosts::Bridge;
 use super::Host;
 use super::site::LOG_LINES;
 use crate::support::sandbox::system;
-use crate::support::text;
+use crate::support::{binary, text};
 
 pub(super) const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/hosts/bed.sh");
 
@@ -63,7 +63,7 @@ pub(super) fn unique_name() -> String {
 
 /// A command that runs its further arguments in a new bed, which ends with the calling thread at the latest.
 pub(super) fn in_new_bed(name: &str) -> Command {
-    let trireme = Path::new(env!("CARGO_BIN_EXE_trireme"));
+    let trireme = Path::new(binary());
     let mut command = hosts::bed::with(Path::new(SCRIPT), name, trireme);
     command.stdin(Stdio::null());
     command

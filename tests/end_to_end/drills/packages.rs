@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use super::{Host, Site, drill};
-use crate::support::{succeeded, until};
+use crate::support::{binary, succeeded, until};
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -44,7 +44,7 @@ fn assert_installed(host: &Host, prefix: &str) {
 fn soak_a_cluster_runs_from_both_packages() {
     drill(|site: &Site| {
         let mut package = Command::new(format!("{REPOSITORY}/deploy/package.sh"));
-        package.arg(env!("CARGO_BIN_EXE_trireme")).arg(site.dir());
+        package.arg(binary()).arg(site.dir());
         succeeded(
             "package.sh",
             &package.env("COMPRESSION", "1").output().unwrap(),

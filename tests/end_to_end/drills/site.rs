@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use hosts::Bridge;
 
 use super::Host;
+use crate::support::binary;
 use crate::support::sandbox::{bridge, sandboxed};
 
 /// How much of each host's log a failed drill prints.
@@ -54,7 +55,7 @@ impl Site {
 
     /// A new host with the next address and the binary under test.
     pub(crate) fn host(&self, name: &str) -> Host {
-        self.host_with(name, Path::new(env!("CARGO_BIN_EXE_trireme")))
+        self.host_with(name, Path::new(binary()))
     }
 
     /// The same with another binary.
@@ -68,7 +69,7 @@ impl Site {
 
     /// Masters `m1` to `mN`, all ready and voting. `flags` are added to `trireme init`.
     pub(crate) fn cluster(&self, masters: u8, flags: &str) -> Vec<Host> {
-        self.cluster_with(Path::new(env!("CARGO_BIN_EXE_trireme")), masters, flags)
+        self.cluster_with(Path::new(binary()), masters, flags)
     }
 
     /// The same with another binary.

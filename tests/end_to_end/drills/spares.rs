@@ -6,7 +6,7 @@ use std::time::Instant;
 use serde_json::{Value, json};
 
 use super::{Host, Load, Site, drill};
-use crate::support::{BOUND, eventually, text, until};
+use crate::support::{BOUND, binary, eventually, text, until};
 
 const TIMEOUT: &str = "--set dead-voter-timeout=5s";
 /// Makes openraft log these two steps of a swap.
@@ -217,7 +217,7 @@ fn soak_swapped_roles_outlast_the_procedures_of_an_operator() {
 fn soak_needs_old_release_a_replaced_voter_is_a_spare_once_it_is_upgraded() {
     drill(|site| {
         let old = PathBuf::from(std::env::var_os("OLD_TRIREME").unwrap());
-        let new = PathBuf::from(env!("CARGO_BIN_EXE_trireme"));
+        let new = PathBuf::from(binary());
         let masters = site.cluster_with(&old, 3, "");
         let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
         m1.install(&new);

@@ -7,9 +7,8 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use super::{Host, Load, drill};
-use crate::support::{Kubectl, until};
+use crate::support::{Kubectl, binary, until};
 
-const NEW: &str = env!("CARGO_BIN_EXE_trireme");
 const WIDGETS: &str = "/apis/example.com/v1/namespaces/default/widgets";
 const DEFINITIONS: &str = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
 
@@ -76,7 +75,7 @@ fn replace_with_crashes(master: &Host, binary: &Path, load: &Load) {
 #[ignore = "nine restarts of three masters"]
 fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
     drill(|site| {
-        let (old, new) = (old(), Path::new(NEW));
+        let (old, new) = (old(), Path::new(binary()));
         let masters = site.cluster_with(&old, 3, "");
         let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
         let create = |master: &Host, path: &str, object: &str| {
@@ -156,7 +155,7 @@ fn soak_needs_old_release_no_request_fails_in_an_upgrade_and_a_rollback() {
 #[ignore = "twenty crashes of three masters"]
 fn soak_needs_old_release_no_write_is_lost_with_a_crash_at_each_step() {
     drill(|site| {
-        let (old, new) = (old(), Path::new(NEW));
+        let (old, new) = (old(), Path::new(binary()));
         let masters = site.cluster_with(&old, 3, "");
         let [m1, m2, m3] = [&masters[0], &masters[1], &masters[2]];
         let load = Load::start(&[m1, m2, m3]);

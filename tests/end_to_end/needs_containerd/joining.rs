@@ -6,7 +6,7 @@ use std::process::{Command, Output};
 use super::cluster::{Cluster, READY, isolated, pod};
 use crate::support::machine::Machine;
 use crate::support::sandbox::system;
-use crate::support::{Talk, refused, succeeded, text, trireme, until};
+use crate::support::{Talk, binary, refused, succeeded, text, trireme, until};
 
 const DENY_INGRESS: &str = "apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
@@ -18,7 +18,7 @@ pub(super) fn on_node(cluster: &Cluster, arguments: &[String]) -> Command {
     let holder = cluster.pid("node-1/holder.pid").unwrap().to_string();
     let mut command = Command::new("nsenter");
     command.args(["--target", &holder, "--mount", "--net", "--uts", "--pid"]);
-    command.arg(env!("CARGO_BIN_EXE_trireme")).args(arguments);
+    command.arg(binary()).args(arguments);
     command
 }
 

@@ -7,7 +7,7 @@ use std::process::{Command, Output};
 
 use nix::sys::signal::Signal;
 
-use crate::support::{Kubectl, Talk, port_base, signal, succeeded, text};
+use crate::support::{Kubectl, Talk, binary, port_base, signal, succeeded, text};
 
 /// A job with its own default cluster, which is stopped when the job is dropped.
 struct Job {
@@ -30,7 +30,7 @@ impl Job {
     fn step(&self, arguments: &str) -> Output {
         Command::new("sh")
             .args(["-c", &format!("exec \"$0\" dev {arguments} 7>&1")])
-            .arg(env!("CARGO_BIN_EXE_trireme"))
+            .arg(binary())
             .env("XDG_STATE_HOME", self.home.path())
             .output()
             .unwrap()

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 use deploy::pki::{Authority, Request, Usage};
 use nix::sys::signal::Signal;
 
-use crate::support::{Kubectl, Talk, must, port_base, refused, succeeded, trireme, until};
+use crate::support::{Kubectl, Talk, binary, must, port_base, refused, succeeded, trireme, until};
 
 /// A directory with the assets and certificates, in which the programs run.
 struct Environment {
@@ -153,9 +153,7 @@ fn kwokctl_gets_versions_and_a_store_on_loopback() {
 #[test]
 fn assets_follow_the_binary_and_replace_nothing_else() {
     let home = tempfile::tempdir().unwrap();
-    let program = Path::new(env!("CARGO_BIN_EXE_trireme"))
-        .canonicalize()
-        .unwrap();
+    let program = Path::new(binary()).canonicalize().unwrap();
     let concurrently = |cache: &Path| {
         let mut command = trireme(&["envtest"]);
         command

@@ -2,7 +2,7 @@
 
 use crate::drills::{Host, bed};
 use crate::support::sandbox::system;
-use crate::support::until;
+use crate::support::{binary, until};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/hosts/test-package.sh");
 const INSTALLED: &str = "trireme --version; dpkg-query --show --showformat='${Status} ${Version}' trireme; dpkg --verify trireme";
@@ -11,7 +11,7 @@ const PROCESS: &str = "systemctl show --property=MainPID trireme-server";
 /// Builds a package, and returns the command that applies it.
 fn apply(kind: &str) -> String {
     let dir = format!("/run/trireme-bed/shared/{kind}");
-    system(SCRIPT, &[env!("CARGO_BIN_EXE_trireme"), kind, &dir]);
+    system(SCRIPT, &[binary(), kind, &dir]);
     format!("trireme upgrade apply {dir}/*.deb")
 }
 

@@ -8,7 +8,7 @@ use hosts::images::{PAUSE, write_demo, write_pause};
 use super::super::cluster::READY;
 use super::vm::{HOST, TIMEOUT, Vm};
 use crate::support::machine::Machine;
-use crate::support::{Kubectl, Talk};
+use crate::support::{Kubectl, Talk, binary};
 
 /// A cgroup driver.
 #[derive(Clone, Copy, PartialEq)]
@@ -35,7 +35,7 @@ impl Node {
     pub(super) fn join_after(init: &[String], dir: &Path, driver: Driver) -> Node {
         let shared = dir.join("vm");
         fs::create_dir(&shared).unwrap();
-        fs::copy(env!("CARGO_BIN_EXE_trireme"), shared.join("trireme")).unwrap();
+        fs::copy(binary(), shared.join("trireme")).unwrap();
         fs::write(shared.join("containerd.toml"), containerd_config(driver)).unwrap();
         fs::write(shared.join("sctp.pl"), include_str!("sctp.pl")).unwrap();
         write_pause(&shared).unwrap();

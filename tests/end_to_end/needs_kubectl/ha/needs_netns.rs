@@ -17,7 +17,7 @@ use tokio::time::{sleep, timeout};
 
 use super::server::{Failure, Server};
 use crate::support::sandbox::{sandboxed, system};
-use crate::support::{Dev, Talk, must, until};
+use crate::support::{Dev, Talk, binary, must, until};
 
 /// The group of the first master.
 const GROUP: u16 = 61_001;
@@ -49,7 +49,7 @@ impl Apart {
             let group = (GROUP + master).to_string();
             let mut command = Command::new("setpriv");
             command.args(["--regid", &group, "--clear-groups", "--"]);
-            command.args([env!("CARGO_BIN_EXE_trireme"), "server", "--config"]);
+            command.args([binary(), "server", "--config"]);
             command.arg(dev.dir.join(&name).join("server.yaml"));
             let path = dev.dir.join(&name).join("log");
             let log = fs::File::options().append(true).open(path).unwrap();
