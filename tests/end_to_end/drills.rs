@@ -6,7 +6,7 @@
 //!
 //! They need root and kubectl (`deploy/skips.sh`).
 
-mod bed;
+pub(crate) mod bed;
 mod host;
 mod load;
 mod site;

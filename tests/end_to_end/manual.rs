@@ -1,7 +1,8 @@
 //! The commands in README.md and `docs/` work as printed.
 //!
 //! Each page is one shell session with an empty home directory and a network of its own, so the
-//! default paths and ports that it prints are free. [`page`] turns it into steps.
+//! default paths and ports that it prints are free. [`page`] turns it into steps. Blocks for
+//! installed machines run in a second session, on the test bed ([`bed`]).
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -12,9 +13,11 @@ use std::process::{Command, Stdio};
 use self::page::Step;
 use crate::support::{BOUND, binary};
 
+mod bed;
 mod page;
 
 const REPOSITORY: &str = env!("CARGO_MANIFEST_DIR");
+const FIXTURES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/end_to_end/manual");
 
 /// Seconds after which a session is killed, so that a command that hangs fails with its transcript.
 const SESSION_SECONDS: &str = "240";
@@ -55,14 +58,8 @@ fn run_pages(is_wanted: fn(&[Step]) -> bool) {
 
 /// The steps of all pages, by the page that begins their session.
 fn sessions() -> BTreeMap<String, Vec<Step>> {
-    let mut paths = vec![Path::new(REPOSITORY).join("README.md")];
-    find_pages(&Path::new(REPOSITORY).join("docs"), &mut paths);
-    paths.sort();
     let mut sessions = BTreeMap::<String, Vec<Step>>::new();
-    for path in paths {
-        let name = path.strip_prefix(REPOSITORY).unwrap().display().to_string();
-        let steps = page::steps(&fs::read_to_string(&path).unwrap());
-        let steps = steps.unwrap_or_else(|error| panic!("{name}: {error}"));
+    for (name, steps) in pages() {
         if let Some(Step::After(other)) = steps.first() {
             let earlier = sessions.get_mut(other);
             let earlier =
@@ -73,6 +70,19 @@ fn sessions() -> BTreeMap<String, Vec<Step>> {
         }
     }
     sessions
+}
+
+/// The steps of each page, by its path in the repository.
+fn pages() -> BTreeMap<String, Vec<Step>> {
+    let mut paths = vec![Path::new(REPOSITORY).join("README.md")];
+    find_pages(&Path::new(REPOSITORY).join("docs"), &mut paths);
+    let parse = |path: PathBuf| {
+        let name = path.strip_prefix(REPOSITORY).unwrap().display().to_string();
+        let steps = page::steps(&fs::read_to_string(&path).unwrap());
+        let steps = steps.unwrap_or_else(|error| panic!("{name}: {error}"));
+        (name, steps)
+    };
+    paths.into_iter().map(parse).collect()
 }
 
 fn find_pages(dir: &Path, found: &mut Vec<PathBuf>) {
@@ -88,27 +98,32 @@ fn find_pages(dir: &Path, found: &mut Vec<PathBuf>) {
 
 /// Runs the steps; returns whether all succeeded, and their output.
 fn session(steps: &[Step]) -> (bool, String) {
+    let mut launcher = Command::new("timeout");
+    launcher
+        .args(["--signal=KILL", "--foreground", SESSION_SECONDS])
+        .args(["unshare", "--net", "--pid", "--mount-proc"])
+        .args(["--fork", "--kill-child"])
+        .env_clear();
+    let calls: Vec<String> = steps.iter().map(call).collect();
+    shell(launcher, &calls.join("\n"))
+}
+
+/// Runs a script after `manual/session.sh`, in the namespaces that `launcher` creates.
+fn shell(mut launcher: Command, script: &str) -> (bool, String) {
     let home = tempfile::tempdir().unwrap();
     let home = home.path();
     // Pages name examples relative to the clone, and write files into the current directory.
     symlink(Path::new(REPOSITORY).join("deploy"), home.join("deploy")).unwrap();
-    let calls: Vec<String> = steps.iter().map(call).collect();
-    let script = format!(
-        "{}{}\n",
-        include_str!("manual/session.sh"),
-        calls.join("\n")
-    );
+    let script = format!("{}{script}\n", include_str!("manual/session.sh"));
     fs::write(home.join("session.sh"), script).unwrap();
 
     let binaries = Path::new(binary()).parent().unwrap();
     let path = format!("{}:{}", binaries.display(), std::env::var("PATH").unwrap());
     let transcript = fs::File::create(home.join("transcript")).unwrap();
-    let status = Command::new("timeout")
-        .args(["--signal=KILL", "--foreground", SESSION_SECONDS])
-        .args(["unshare", "--net", "--pid", "--mount-proc"])
-        .args(["--fork", "--kill-child", "bash", "session.sh"])
+    let status = launcher
+        .args(["bash", "session.sh"])
         .current_dir(home)
-        .env_clear()
+        .env("FIXTURES", FIXTURES)
         .env("HOME", home)
         .env("PATH", path)
         .env("BOUND", BOUND.as_secs().to_string())
@@ -123,14 +138,17 @@ fn session(steps: &[Step]) -> (bool, String) {
 
 /// The step as a call of a function in `manual/session.sh`.
 fn call(step: &Step) -> String {
-    let quoted = |text: &str| format!("'{}'", text.replace('\'', r"'\''"));
     match step {
         Step::Run(command) => format!("run {}", quoted(command)),
         Step::Until(command) => format!("poll {}", quoted(command)),
         Step::Start { command, until } => format!("start {} {}", quoted(command), quoted(until)),
         Step::Stop => "stop".into(),
-        Step::After(_) => String::new(),
+        Step::After(_) | Step::Bed(_) => String::new(),
     }
+}
+
+fn quoted(text: &str) -> String {
+    format!("'{}'", text.replace('\'', r"'\''"))
 }
 
 #[test]

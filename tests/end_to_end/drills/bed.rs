@@ -57,12 +57,12 @@ impl Bed {
 }
 
 /// A name for the bed of the calling test.
-pub(super) fn unique_name() -> String {
+pub(crate) fn unique_name() -> String {
     format!("test-{}", nix::unistd::gettid())
 }
 
 /// A command that runs its further arguments in a new bed, which ends with the calling thread at the latest.
-pub(super) fn in_new_bed(name: &str) -> Command {
+pub(crate) fn in_new_bed(name: &str) -> Command {
     let trireme = Path::new(binary());
     let mut command = hosts::bed::with(Path::new(SCRIPT), name, trireme);
     command.stdin(Stdio::null());

@@ -19,6 +19,8 @@ pub(super) enum Step {
     Stop,
     /// As the first step: the page continues the session of another, whose cluster it shares.
     After(String),
+    /// A command for the test bed, which the page's script in `bed/` runs.
+    Bed(String),
 }
 
 /// How the commands of the next block are run.
@@ -27,6 +29,8 @@ enum Mode {
     #[default]
     Run,
     Skip,
+    Bed,
+    Serve,
     Foreground(String),
 }
 
@@ -62,6 +66,8 @@ pub(super) fn steps(page: &str) -> Result<Vec<Step>, String> {
 fn follow(directive: &str, steps: &mut Vec<Step>, mode: &mut Mode) -> Result<(), String> {
     match directive.split_once(' ').unwrap_or((directive, "")) {
         ("skip,", _reason) if directive != "skip," => *mode = Mode::Skip,
+        ("bed", "") => *mode = Mode::Bed,
+        ("serve", "") => *mode = Mode::Serve,
         ("foreground", "") => *mode = Mode::Foreground(READY.into()),
         ("foreground,", rest) if rest.starts_with("until ") => {
             *mode = Mode::Foreground(rest["until ".len()..].into());
@@ -87,16 +93,31 @@ impl Mode {
                 let until = until.clone();
                 vec![Step::Start { command, until }, Step::Stop]
             }
-            // The parser rejects unknown subcommands and flags before it reaches `--help`, and
-            // nothing is executed.
-            Mode::Skip if command.starts_with("trireme ") => {
-                let code = command.split(['#', '|', '&', ';', '<', '>']).next();
-                let code = code.unwrap_or_default().trim_end();
-                vec![Step::Run(format!("{code} --help >/dev/null"))]
+            Mode::Serve => {
+                let until = READY.into();
+                vec![Step::Start { command, until }]
             }
-            Mode::Skip => Vec::new(),
+            Mode::Skip => Vec::from_iter(flag_check(&command)),
+            Mode::Bed => {
+                let check = flag_check(&command);
+                check.into_iter().chain([Step::Bed(command)]).collect()
+            }
         }
     }
+}
+
+/// Our programs reject unknown subcommands and flags before they reach `--help`, and execute nothing.
+fn flag_check(command: &str) -> Option<Step> {
+    if !command.starts_with("trireme ") && !command.starts_with("trireme-chaos ") {
+        return None;
+    }
+    let mut is_quoted = false;
+    let ends_arguments = |character| {
+        is_quoted ^= character == '\'';
+        !is_quoted && "#|&;<>".contains(character)
+    };
+    let code = command.split(ends_arguments).next()?.trim_end();
+    Some(Step::Run(format!("{code} --help >/dev/null")))
 }
 
 /// One command per line, except for continuation lines and here-documents that end with `EOF`.
@@ -128,6 +149,15 @@ fn a_skip_covers_one_block_and_still_checks_flags() {
     let page = "<!-- test: skip, why -->\n```sh\nmake\ntrireme init && reboot  # first\n```\n```sh\nb\n```";
     let expected = ["trireme init --help >/dev/null", "b"].map(|command| Step::Run(command.into()));
     assert_eq!(steps(page).unwrap(), expected);
+}
+
+#[test]
+fn a_bed_block_has_its_flags_checked_too() {
+    let command = "trireme-chaos run --check 'a | b' >log";
+    let page = format!("<!-- test: bed -->\n```sh\n{command}\n```");
+    let check = "trireme-chaos run --check 'a | b' --help >/dev/null";
+    let expected = [Step::Run(check.into()), Step::Bed(command.into())];
+    assert_eq!(steps(&page).unwrap(), expected);
 }
 
 #[test]

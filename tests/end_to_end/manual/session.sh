@@ -1,5 +1,5 @@
-# The functions that a page's steps call (see manual.rs, which appends the steps). The shell is the
-# first process of new network, PID and mount namespaces, so nothing outlives it.
+# The functions that a page's steps call (see manual.rs, which appends the steps). The shell runs in
+# network, PID and mount namespaces that end with it, so nothing outlives it.
 set -euo pipefail
 
 started=()
@@ -38,18 +38,20 @@ stop() {
     wait "$pid"
 }
 
+print_logs() { tail -n 30 "$HOME"/started-*.log 2>/dev/null; }
+
 # After a failure too: real nodes leave cgroups behind unless they are stopped.
 finish() {
     local status=$?
     while ((${#started[@]})); do stop || status=1; done
-    ((status == 0)) || tail -n 30 "$HOME"/started-*.log 2>/dev/null
+    ((status == 0)) || print_logs
     exit "$status"
 }
 trap finish EXIT
 
 ip link set lo up
 
-# A block for a real machine that was not marked as skipped must fail, not configure this one.
+# A block for a real machine that was not marked `bed` or `skip` must fail, not configure this one.
 mount --rbind /etc /etc
 mount -o remount,bind,ro /etc
 [ ! -d /run/systemd ] || mount -t tmpfs tmpfs /run/systemd
