@@ -6,6 +6,7 @@ use bytes::Bytes;
 use http::Request;
 use raft_store::pb::etcdserverpb::DeleteRangeRequest;
 use tokio::time::Instant;
+use tower::Service;
 
 use super::{call, whole};
 use crate::authorization::Wanted;
@@ -263,16 +264,16 @@ async fn a_cache_that_is_still_at_an_old_revision_is_not_used_for_authorization(
 async fn a_server_that_starts_without_a_quorum_reveals_only_its_liveness() {
     let first = Server::start().await;
     let (server, store) = first.another_cut_off("two");
-    let user = User::new("nobody", &[]);
+    let status = async |path: &str| {
+        let request = Request::get(path).body(String::new()).unwrap();
+        let Ok(response) = server.service(User::new("nobody", &[])).call(request).await;
+        response.status().as_u16()
+    };
     for (path, code) in [("/livez", 200), ("/readyz", 503), ("/metrics", 503)] {
-        assert_eq!(
-            server.ask_as(&user, "GET", path, "").await.code,
-            code,
-            "{path}"
-        );
+        assert_eq!(status(path).await, code, "{path}");
     }
     store.cut_off(false);
-    for path in [MAPS, "/livez"] {
-        assert_eq!(server.ask_as(&user, "GET", path, "").await.code, 403);
+    for path in [MAPS, "/metrics"] {
+        assert_eq!(status(path).await, 403, "{path}");
     }
 }
