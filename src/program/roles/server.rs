@@ -97,6 +97,8 @@ fn ensure_secret(config: &ServerConfig) {
         return;
     }
     match secret_notice(dir) {
+        // A trial takes no backups.
+        Ok(_) if config.trial => {}
         Ok(notice) => tracing::warn!("{}", notice.replace('\n', " ")),
         Err(error) => tracing::warn!(
             error = seams::error_chain(&error),

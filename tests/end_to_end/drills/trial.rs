@@ -218,5 +218,6 @@ fn a_trial_on_loopback_lists_no_master_of_its_original() {
         let listed = copy
             .sh("kubectl --kubeconfig /etc/trireme/admin.kubeconfig get endpoints,endpointslices");
         assert!(!listed.contains("10.0.0.1"), "{listed}");
+        assert_eq!(copy.sh("ss -Hltn not src 127.0.0.1").trim(), "");
     });
 }

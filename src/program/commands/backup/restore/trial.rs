@@ -40,7 +40,13 @@ pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Resul
     let mut original = open_keys(&mut input, arguments)?.unwrap_or_default();
     let mut machine = arguments.machine.clone();
     machine.address.get_or_insert_with(|| "127.0.0.1".into());
-    let master = init::master(&machine)?;
+    let mut master = init::master(&machine)?;
+    if arguments.machine.address.is_none()
+        && master.names.is_empty()
+        && master.control_plane.is_none()
+    {
+        listen_on_own_address(&mut master);
+    }
     check(&master, &original).await?;
     inherited::unset(&mut original, &arguments.unset)?;
     let mut shared = original.for_trial();
@@ -78,6 +84,17 @@ pub(super) async fn run(mut input: Input, arguments: &RestoreArguments) -> Resul
         master.kubeconfig().display(),
     ));
     merge_kubeconfig(&master, &shared, &machine)
+}
+
+/// A master listens on all interfaces by default. `--set` still takes precedence.
+fn listen_on_own_address(master: &mut Master) {
+    let urls = [
+        ("listen-api-url", master.api_url()),
+        ("listen-client-urls", master.client_url()),
+        ("listen-peer-urls", master.peer_url()),
+    ];
+    let settings = urls.map(|(key, url)| (key.to_string(), url.to_string()));
+    master.settings.splice(..0, settings);
 }
 
 async fn check(master: &Master, original: &Shared) -> Result<()> {
