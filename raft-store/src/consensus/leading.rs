@@ -44,7 +44,8 @@ pub(crate) fn follow(
                 consensus.contact.note_alone(leader.is_none());
             }
             if sender.send_if_modified(|known| std::mem::replace(known, leader) != leader) {
-                tracing::info!(leader = ?leader.map(|id| format!("{id:x}")), "leader changed");
+                let name = leader.map_or("none".into(), |id| format!("{id:x}"));
+                tracing::info!(leader = %name, "leader changed");
                 if leader.is_some() {
                     metrics.leader_changes.inc();
                 }
