@@ -207,3 +207,11 @@ fi
 
 # Who builds without make may have cargo compile it.
 [ -z "${ROCKSDB_LIB_DIR:-}" ] || deploy/rocksdb.sh
+
+# Clones share the build cache, and Cargo goes by the files' times: it would take another clone's newer build for this one's.
+clone=$(realpath "$(dirname "$0")/..")
+if [ -n "${CARGO_TARGET_DIR:-}" ] && [ "$(cat "$CARGO_TARGET_DIR/last-clone" 2>/dev/null)" != "$clone" ]; then
+    find "$clone" -name node_modules -prune -o \( -name lib.rs -o -name main.rs -o -name build.rs \) -writable -exec touch {} +
+    mkdir -p "$CARGO_TARGET_DIR"
+    echo "$clone" >"$CARGO_TARGET_DIR/last-clone"
+fi
