@@ -1,0 +1,91 @@
+#!/usr/bin/env bash
+# Runs upstream's end-to-end specs against a cluster from `init` and `join` on the test bed.
+set -euo pipefail
+
+usage() {
+    cat >&2 <<USAGE
+usage: E2E_BIN=DIR IMAGES=FILE [REGISTRY=COMMAND] $0 SUITE PROGRAM OUT [GINKGO-FLAG...]
+  SUITE      conformance: two nodes behind NAT, and a leader is killed every 30 s
+             others: three nodes in three zones, and the specs that need no feature, cloud or outside address
+  PROGRAM    a trireme binary or a .deb
+  OUT        the directory for report.json and the hosts' logs
+  E2E_BIN    has e2e.test, ginkgo and kubectl of Kubernetes 1.36
+  IMAGES     an archive with the images of \`e2e.test --list-images\`; the bed reaches no public registry
+  REGISTRY   serves them at http://10.0.0.254:5000, for the specs that always pull
+USAGE
+    exit 2
+}
+
+bed=$(dirname "$(realpath "$0")")/../deploy/hosts/bed.sh
+shared=/run/trireme-bed/shared
+kill_interval_seconds=30
+tagged='\[Conformance\]|\[Feature:|\[Disruptive\]|\[Flaky\]'
+needs_cloud='Driver: (pd\.csi|azure|cinder|vsphere|aws)|Provider:|sig-windows'
+needs_outside='external IP is not assigned|DNS configMap nameserver'
+needs_nfs='Driver: nfs|PersistentVolumes NFS|DynamicProvisioner External'
+
+# The leaders stay off m1, since the suite does not retry when its server dies.
+start_masters() {
+    "$bed" add m1 m2 m3
+    "$bed" run m1 trireme token generate >"$shared/secret"
+    "$bed" run m1 trireme init --secret-file "$shared/secret" --address 10.0.0.1 --region a --set leader-regions=b --start
+    join m2 --master --address 10.0.0.2 --region b
+    join m3 --master --address 10.0.0.3 --region b
+    "$bed" run m1 cat /etc/trireme/admin.kubeconfig >"$KUBECONFIG"
+}
+
+join() { # HOST FLAG...
+    "$bed" run "$1" trireme join https://10.0.0.1:6443 --secret-file "$shared/secret" --start "${@:2}"
+}
+
+start_node() { # HOST FLAG...
+    local name=${1%:nat}
+    "$bed" add "$1"
+    "$bed" import "$IMAGES" "$name"
+    "$bed" mirror http://10.0.0.254:5000 "$name"
+    join "$name" "${@:2}"
+}
+
+store_leader() { "$bed" run m1 trireme member list | awk '$3 == "leader" { print $2 }'; }
+controller_leader() { kubectl get lease --namespace kube-system kube-controller-manager -o 'jsonpath={.spec.holderIdentity}'; }
+
+kill_leaders() {
+    local role leader
+    while true; do
+        for role in store controller; do
+            sleep "$kill_interval_seconds"
+            leader=$("${role}_leader" | grep -o '^m[23]') || continue
+            "$bed" run "$leader" systemctl kill --signal=KILL --kill-whom=main trireme-server || continue
+            echo "$(date +%T) killed $leader, the $role leader"
+        done
+    done
+}
+
+save_logs() {
+    local host
+    for host in /run/trireme-bed/hosts/*; do "$bed" log "${host##*/}" --unit 'trireme-*' >"$out/${host##*/}.log"; done
+}
+
+[[ $# -ge 3 && $1 =~ ^(conformance|others)$ && -x ${E2E_BIN:-}/e2e.test && -f ${IMAGES:-} ]] || usage
+export BED=${BED:-$1}
+# The bed ends the background jobs below.
+[ -d "$shared" ] || exec "$bed" with "$2" "$0" "$@"
+
+mkdir -p "$3"
+out=$(realpath "$3")
+PATH=$(realpath "$E2E_BIN"):$PATH
+export KUBECONFIG=$shared/kubeconfig KUBECACHEDIR=$shared/cache
+[ -z "${REGISTRY:-}" ] || sh -c "$REGISTRY" &>"$out/registry.log" &
+trap save_logs EXIT
+start_masters
+if [ "$1" = conformance ]; then
+    for node in n1 n2; do start_node "$node:nat"; done
+    selection=(--label-filter=Conformance)
+    kill_leaders >"$out/kills.log" &
+else
+    for node in n1 n2 n3; do start_node "$node" --region b --zone "zone-$node"; done
+    selection=("--skip=$tagged|$needs_cloud|$needs_outside")
+    grep -qw nfsd /proc/filesystems || selection+=("--skip=$needs_nfs")
+fi
+ginkgo --procs=10 --timeout=6h --no-color --silence-skips --output-dir="$out" --json-report=report.json \
+    "${selection[@]}" "${@:4}" "$E2E_BIN/e2e.test" -- --provider=skeleton --disable-log-dump
