@@ -5,24 +5,45 @@
 //! made: sent again, or arriving late, it would bring the object back to life. Therefore every attempt to create
 //! has a ticket, a key that must not exist. Once that is written, the attempt is void wherever it may be, and the past
 //! tells whether it had come through.
+//!
+//! The history does not name the author of a change, and another client may have made an identical one. A created
+//! object has its own UID. An update writes a random receipt. A delete writes none, so that it works on a full store.
 
 use std::time::Duration;
 
 use bytes::Bytes;
 use raft_store::Error;
-use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
+use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use super::transact::{RETRY, Write, WriteError, Writer, retries};
+use super::transact::{Along, RETRY, Write, WriteError, Writer, retries};
 
 /// Where tickets stand in the store.
 const TICKETS: &str = "/trireme/void/";
+/// Every update overwrites this key, so its value at a revision identifies that revision's transaction.
+pub(super) const RECEIPT: &str = "/trireme/receipt";
 /// How long void ones are kept, in seconds: nothing is under way for so long.
 const TICKET_LIFE: i64 = 3600;
 /// For the cache to learn what became of an attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
 
+/// A write, as all its attempts send it.
+pub(super) struct Pending<'a> {
+    pub(super) key: &'a str,
+    /// The key's revision, or 0 for a create.
+    pub(super) expected: u64,
+    pub(super) write: &'a Write,
+    pub(super) along: &'a Along,
+    /// The value that an update puts at [`RECEIPT`].
+    pub(super) receipt: Option<Bytes>,
+}
+
 impl Writer {
+    /// The receipt of a new update.
+    pub(super) fn receipt(&self) -> Bytes {
+        Bytes::copy_from_slice(&self.seams.rng.next_u64().to_be_bytes())
+    }
+
     /// The ticket of a new attempt.
     pub(super) fn ticket(&self) -> Bytes {
         format!("{TICKETS}{:016x}", self.seams.rng.next_u64()).into()
@@ -58,26 +79,54 @@ impl Writer {
     /// one `after` that.
     pub(super) async fn outcome(
         &self,
-        key: &str,
-        expected: u64,
-        write: &Write,
+        pending: &Pending<'_>,
         after: u64,
         deadline: Instant,
     ) -> Result<Option<u64>, WriteError> {
         let deadline = deadline.min(Instant::now() + PATIENCE);
         let caught_up = self.cache.catch_up(deadline).await;
         caught_up.map_err(|_| unknown())?;
-        let past = self.cache.past(key, after).ok_or_else(unknown)?;
+        let past = self.cache.past(pending.key, after).ok_or_else(unknown)?;
         // Only one write can replace a revision, and what is created has an identity of its own.
-        let own = past.iter().find(|change| {
-            change.before.as_ref().map_or(0, |before| before.revision) == expected
-                && match (write, &change.now) {
+        let same = past.iter().find(|change| {
+            change.before.as_ref().map_or(0, |before| before.revision) == pending.expected
+                && match (pending.write, &change.now) {
                     (Write::Put(value), Some(object)) => object.is_stored_as(value),
                     (Write::Delete, None) => true,
                     _ => false,
                 }
         });
-        Ok(own.map(|change| change.revision))
+        let Some(change) = same else {
+            return Ok(None);
+        };
+        let is_own = self.is_author(pending, change.revision, deadline).await?;
+        Ok(is_own.then_some(change.revision))
+    }
+
+    /// Whether the write counts as the author of an identical change at `revision`.
+    async fn is_author(
+        &self,
+        pending: &Pending<'_>,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
+        match (pending.write, &pending.receipt) {
+            (Write::Put(_), None) => Ok(true),
+            (Write::Put(_), Some(receipt)) => {
+                let request = RangeRequest {
+                    key: RECEIPT.into(),
+                    revision: revision.cast_signed(),
+                    ..RangeRequest::default()
+                };
+                let found = self.range(request, deadline).await.map_err(|_| unknown())?;
+                Ok(found.first().is_some_and(|pair| pair.value == receipt))
+            }
+            // Another client's delete has the same effect, unless this one had to be rejected, as with a stale fence.
+            (Write::Delete, _) => match self.all_hold(pending.along.clone(), deadline).await {
+                Ok(true) => Ok(true),
+                Ok(false) | Err(_) => Err(unknown()),
+            },
+        }
     }
 }
 
@@ -108,5 +157,40 @@ mod tests {
         assert_eq!(answer.code, 503, "{}", answer.doc);
         let found = server.ask("GET", &format!("{maps}/late"), "").await;
         assert_eq!(found.code, 404, "{}", found.doc);
+    }
+
+    const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+    const COUNTER: &str = "/api/v1/namespaces/default/configmaps/counter";
+
+    #[tokio::test]
+    async fn only_one_of_two_identical_updates_succeeds() {
+        let server = Server::start().await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        let counter = r#"{"metadata":{"name":"counter"},"data":{"count":"1"}}"#;
+        let created = server.create(MAPS, counter).await.ok().to_string();
+        let incremented = created.replace(r#""count":"1""#, r#""count":"2""#);
+        losses.lose_to_identical_write("/default/counter");
+        let answer = lossy.ask("PUT", COUNTER, &incremented).await;
+        assert_eq!(answer.code, 409, "{}", answer.doc);
+        let found = server.ask("GET", COUNTER, "").await.ok();
+        assert_eq!(found.root().text(&["data", "count"]), "2");
+    }
+
+    #[tokio::test]
+    async fn a_delete_with_a_failed_compare_does_not_claim_another_delete() {
+        let server = Server::start().await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        let counter = r#"{"metadata":{"name":"counter"}}"#;
+        let created = server.create(MAPS, counter).await.ok();
+        let revision = created.root().text(&["metadata", "resourceVersion"]);
+        let mut stale = Along::default();
+        stale.needs("/trireme/fences/default/lease", 1);
+        let key = "/registry/configmaps/default/counter";
+        losses.lose_to_identical_write(key);
+        let writer = &lossy.api.storage.writer;
+        let deadline = Instant::now() + PATIENCE;
+        let deleted = writer.delete(key, revision.parse().unwrap(), &stale, deadline);
+        assert_eq!(deleted.await, Err(unknown()));
+        assert_eq!(server.ask("GET", COUNTER, "").await.code, 404);
     }
 }

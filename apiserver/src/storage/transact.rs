@@ -20,6 +20,7 @@ use seams::{Backoff, Seams};
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tracing::Instrument;
 
+use super::doubt::{Pending, RECEIPT};
 use super::{Cache, keys};
 use crate::trace;
 
@@ -181,7 +182,7 @@ impl Writer {
         Some(status.ok()?.ok()?.db_size)
     }
 
-    async fn range(
+    pub(super) async fn range(
         &self,
         request: RangeRequest,
         deadline: Instant,
@@ -210,9 +211,17 @@ impl Writer {
         };
         let compact = compact.map(|message| Write::Put(message.into()));
         let stored = compact.as_ref().unwrap_or(write);
+        let is_update = is_held && expected != 0 && matches!(write, Write::Put(_));
+        let pending = Pending {
+            key,
+            expected,
+            write,
+            along,
+            receipt: is_update.then(|| self.receipt()),
+        };
         loop {
             let ticket = (is_held && expected == 0).then(|| self.ticket());
-            let request = transaction(key, expected, stored, along, ticket.as_ref());
+            let request = transaction(&pending, stored, ticket.as_ref());
             let sent = self.store.txn(request, along.stamp.clone());
             let sent = sent.instrument(trace::transaction(key));
             let error = match timeout_at(deadline, sent).await {
@@ -221,7 +230,7 @@ impl Writer {
                     match judge(response, expected, write, is_doubtful && !is_held) {
                         // An earlier attempt may have written, and others since.
                         Err(WriteError::Changed(found)) if is_doubtful && is_held => {
-                            let outcome = self.outcome(key, expected, write, after, deadline);
+                            let outcome = self.outcome(&pending, after, deadline);
                             return outcome.await?.ok_or(WriteError::Changed(found));
                         }
                         judged => return judged,
@@ -243,7 +252,7 @@ impl Writer {
             }
             if let (Some(Attempt::Unknown), Some(ticket)) = (attempt, ticket) {
                 self.void(&ticket, deadline).await?;
-                let outcome = self.outcome(key, expected, write, after, deadline);
+                let outcome = self.outcome(&pending, after, deadline);
                 if let Some(revision) = outcome.await? {
                     return Ok(revision);
                 }
@@ -285,24 +294,22 @@ pub(super) fn retries(error: &Error) -> Option<Attempt> {
     }
 }
 
-fn transaction(
-    key: &str,
-    expected: u64,
-    write: &Write,
-    along: &Along,
-    ticket: Option<&Bytes>,
-) -> TxnRequest {
-    let key = Bytes::copy_from_slice(key.as_bytes());
+/// `stored` is the write in the encoding that the store gets.
+fn transaction(pending: &Pending, stored: &Write, ticket: Option<&Bytes>) -> TxnRequest {
+    let along = pending.along;
+    let key = Bytes::copy_from_slice(pending.key.as_bytes());
     let mut compare = vec![has_revision(
         key.clone(),
-        i64::try_from(expected).unwrap_or(i64::MAX),
+        i64::try_from(pending.expected).unwrap_or(i64::MAX),
     )];
     compare.extend(ticket.map(|ticket| has_revision(ticket.clone(), 0)));
     compare.extend(along.compares.iter().cloned());
-    let mut success = vec![match write {
+    let mut success = vec![match stored {
         Write::Put(value) => put(key.clone(), value.clone(), along.lease),
         Write::Delete => delete(key.clone()),
     }];
+    let receipt = pending.receipt.clone();
+    success.extend(receipt.map(|receipt| put(RECEIPT.into(), receipt, 0)));
     success.extend(grouped(&along.operations));
     let read = RangeRequest {
         key,

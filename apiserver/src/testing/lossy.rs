@@ -68,6 +68,8 @@ enum Meanwhile {
     Deletes,
     /// Nothing was written after all, and the member is cut off.
     Loses,
+    /// Nothing was written, and another client makes the same change.
+    WritesTheSame,
 }
 
 impl Lossy {
@@ -108,6 +110,11 @@ impl Lossy {
     /// Loses the next write of a key with this text in it, and cuts the member off.
     pub fn lose_and_cut_off(&self, key: &str) {
         self.plan(key, Meanwhile::Loses);
+    }
+
+    /// Loses the next write of a key with this text in it, while another client makes the same change.
+    pub fn lose_to_identical_write(&self, key: &str) {
+        self.plan(key, Meanwhile::WritesTheSame);
     }
 
     /// Cuts the member that is asked off from all others, until it is called with `false`.
@@ -237,6 +244,15 @@ impl Store for Lossy {
             self.cut_off(true);
             return Err(Error::Timeout);
         }
+        let request = match plan.meanwhile {
+            Meanwhile::WritesTheSame => TxnRequest {
+                success: vec![RequestOp {
+                    request: Some(operation.clone()),
+                }],
+                ..TxnRequest::default()
+            },
+            _ => request,
+        };
         self.store.txn(request, metadata.clone()).await?;
         match (plan.meanwhile, operation) {
             (Meanwhile::Changes(from, to), Op::RequestPut(put)) => {
