@@ -13,7 +13,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raft_store::Error;
+use raft_store::pb::etcdserverpb::compare::TargetUnion;
 use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest};
+use raft_store::pb::mvccpb::KeyValue;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::transact::{Along, RETRY, Write, WriteError, Writer, retries};
@@ -113,20 +115,46 @@ impl Writer {
         match (pending.write, &pending.receipt) {
             (Write::Put(_), None) => Ok(true),
             (Write::Put(_), Some(receipt)) => {
-                let request = RangeRequest {
-                    key: RECEIPT.into(),
-                    revision: revision.cast_signed(),
-                    ..RangeRequest::default()
-                };
-                let found = self.range(request, deadline).await.map_err(|_| unknown())?;
-                Ok(found.first().is_some_and(|pair| pair.value == receipt))
+                let found = self.read_at(RECEIPT.into(), revision, deadline).await?;
+                Ok(found.is_some_and(|pair| pair.value == receipt))
             }
             // Another client's delete has the same effect, unless this one had to be rejected, as with a stale fence.
-            (Write::Delete, _) => match self.all_hold(pending.along.clone(), deadline).await {
-                Ok(true) => Ok(true),
-                Ok(false) | Err(_) => Err(unknown()),
-            },
+            (Write::Delete, _) => self.held_at(pending.along, revision - 1, deadline).await,
         }
+    }
+
+    /// Whether the compares of single keys held at a revision.
+    async fn held_at(
+        &self,
+        along: &Along,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<bool, WriteError> {
+        for compare in along.compares.iter().filter(|one| one.range_end.is_empty()) {
+            let found = self
+                .read_at(compare.key.clone(), revision, deadline)
+                .await?;
+            let mod_revision = found.map_or(0, |pair| pair.mod_revision);
+            if compare.target_union != Some(TargetUnion::ModRevision(mod_revision)) {
+                return Ok(false);
+            }
+        }
+        Ok(true)
+    }
+
+    async fn read_at(
+        &self,
+        key: Bytes,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<Option<KeyValue>, WriteError> {
+        let request = RangeRequest {
+            key,
+            revision: revision.cast_signed(),
+            ..RangeRequest::default()
+        };
+        let found = self.range(request, deadline).await.map_err(|_| unknown())?;
+        Ok(found.into_iter().next())
     }
 }
 
@@ -190,7 +218,19 @@ mod tests {
         let writer = &lossy.api.storage.writer;
         let deadline = Instant::now() + PATIENCE;
         let deleted = writer.delete(key, revision.parse().unwrap(), &stale, deadline);
-        assert_eq!(deleted.await, Err(unknown()));
+        assert_eq!(deleted.await, Err(WriteError::Changed(None)));
         assert_eq!(server.ask("GET", COUNTER, "").await.code, 404);
+    }
+
+    /// The delete of a `LimitRange` compares the policy epoch, and changes it.
+    #[tokio::test]
+    async fn a_delete_that_changes_a_compared_key_is_recognized() {
+        let server = Server::start().await;
+        let (lossy, losses) = server.another_with_losses("two").await;
+        let ranges = "/api/v1/namespaces/default/limitranges";
+        let range = r#"{"metadata":{"name":"a"},"spec":{"limits":[]}}"#;
+        lossy.create(ranges, range).await.ok();
+        losses.lose("/limitranges/default/a");
+        lossy.ask("DELETE", &format!("{ranges}/a"), "").await.ok();
     }
 }

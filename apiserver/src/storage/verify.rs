@@ -45,11 +45,6 @@ impl Writer {
     pub async fn is_current(&self, reads: &ReadSet, deadline: Instant) -> Result<bool, Error> {
         let mut along = Along::default();
         reads.guard(&mut along);
-        self.all_hold(along, deadline).await
-    }
-
-    /// Whether all compares of `along` hold.
-    pub(super) async fn all_hold(&self, along: Along, deadline: Instant) -> Result<bool, Error> {
         if along.compares.is_empty() {
             return Ok(true);
         }
