@@ -245,8 +245,8 @@ impl Writer {
     }
 
     fn add_change(&mut self, change: Change, old: Option<KeyMeta>) {
-        if self.open.capacity() == 0 {
-            // Most revisions have one change, and watchers keep them: no spare room.
+        if self.open.len() < 2 {
+            // Most revisions have one or two changes, and watchers keep them: no spare room.
             self.open.reserve_exact(1);
         }
         self.open.push(change);
