@@ -1,7 +1,5 @@
 //! The binary `trireme`: the allocator, the version and the web console. The rest is the library in `program/`.
 
-use std::process::ExitCode;
-
 /// The store allocates and frees from many threads; jemalloc keeps its memory from fragmenting.
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -13,7 +11,7 @@ static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 #[unsafe(export_name = "malloc_conf")]
 static MALLOC_CONF: &[u8; 60] = b"background_thread:true,dirty_decay_ms:5000,muzzy_decay_ms:0\0";
 
-fn main() -> ExitCode {
+fn main() {
     trireme::main(trireme::Embedded {
         version: env!("LONG_VERSION"),
         console: include!(concat!(env!("OUT_DIR"), "/console.rs")),

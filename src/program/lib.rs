@@ -19,7 +19,6 @@ mod dev;
 mod embedded;
 mod roles;
 
-use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{CommandFactory, FromArgMatches};
@@ -34,18 +33,18 @@ use self::roles::{apiserver, control_plane, node, server, store};
 
 pub use embedded::Embedded;
 
-/// Runs the command line of this process.
-pub fn main(embedded: Embedded) -> ExitCode {
+/// Runs the command line of this process, and exits.
+pub fn main(embedded: Embedded) -> ! {
     embedded::set(embedded);
     local::die_with_parent();
     let done = roles::multicall::run().unwrap_or_else(|| dispatch(parse().command));
     match done {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => exit::now(0),
         Err(error) => {
             if !error.is::<exit::Said>() {
                 output::complain(&format!("error: {}", output::chain(&error)));
             }
-            ExitCode::from(exit::code(&error))
+            exit::now(exit::code(&error))
         }
     }
 }

@@ -2,6 +2,7 @@
 //! has the table.
 
 use std::fmt;
+use std::io::{self, Write};
 
 use deploy::config::ConfigError;
 use deploy::master::MasterError;
@@ -15,6 +16,20 @@ const SETTINGS: u8 = 2;
 const DIRECTORY: u8 = 3;
 /// The cluster has removed the member.
 const REMOVED: u8 = 4;
+
+/// Ends the process without running C++ static destructors. The threads of a store that failed, or whose shutdown
+/// timed out, may still use RocksDB's statics, and a crash there would replace the exit code with a signal.
+pub(crate) fn now(code: u8) -> ! {
+    // The reader may be gone.
+    let _ = io::stdout().flush();
+    #[allow(
+        unsafe_code,
+        reason = "`_exit` has no preconditions, and no safe wrapper in std"
+    )]
+    unsafe {
+        nix::libc::_exit(code.into())
+    }
+}
 
 /// A member stopped by itself; its log says why.
 #[derive(Debug)]
