@@ -44,12 +44,11 @@ fn flags_that_do_not_apply_are_rejected() {
         .must_exit(3, "need a scenario on the test bed");
 }
 
-/// The bound suits a busy machine, and is still far below the grace period of a node.
 #[test]
 #[ignore = "takes minutes"]
 fn soak_needs_systemd_traffic_leaves_lost_nodes() {
     on_bed("kubernetes-lost-nodes")
-        .with(&["--masters", "1", "--outage-bound", "15"])
+        .with(&["--masters", "1"])
         .must_be_valid()
         .must_count("traffic", "region-lost-without-masters-failed");
 }
@@ -58,7 +57,6 @@ fn soak_needs_systemd_traffic_leaves_lost_nodes() {
 #[ignore = "takes minutes"]
 fn soak_needs_systemd_a_fenced_pod_moves_and_never_runs_twice() {
     on_bed("kubernetes-fencing")
-        .with(&["--outage-bound", "90"])
         .must_be_valid()
         .must_count("K10 identities", "moves");
 }

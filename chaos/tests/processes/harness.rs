@@ -173,7 +173,10 @@ impl Run {
     pub(crate) fn must_be_valid(self) -> Outcome {
         let outcome = self.outcome();
         let valid = outcome.code == Some(0);
-        outcome.must(valid, "every checker is content")
+        let outcome = outcome.must(valid, "every checker is content");
+        // With `--no-capture`, this shows the figures of docs/chaos.md.
+        println!("{}", outcome.text);
+        outcome
     }
 }
 

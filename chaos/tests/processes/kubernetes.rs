@@ -150,13 +150,14 @@ fn soak_needs_netns_leaders_fail_in_turn() {
 }
 
 #[test]
-#[ignore = "about three hours: make soak"]
+#[ignore = "about an hour: make soak"]
 fn soak_needs_netns_needs_loops_a_million_operations_under_mixed_faults() {
     let mut operations = 0;
     for seed in 1.. {
         let outcome = kubernetes(600, seed)
-            .with(&["--rate", "30"])
-            .must_be_valid();
+            .with(&["--rate", "300"])
+            .must_be_valid()
+            .must_count("liveness", "checked-ms");
         let history = fs::read_to_string(outcome.out().join("history.jsonl")).unwrap();
         operations += history.matches(r#""type":"invoke""#).count();
         println!("{operations} operations after seed {seed}");

@@ -35,8 +35,7 @@ fn soak_a_slow_failover_is_a_violation() {
 fn soak_needs_netns_a_healthy_majority_serves_under_each_lasting_fault() {
     let masters = kubernetes(660, 1).with(&["--scenario", "kubernetes-lasting"]);
     for run in [run("append-lasting", 1, 1), masters] {
-        let outcome = run.with(&["--liveness-bound", "10"]).must_be_valid();
-        outcome.must_count("liveness", "elections");
+        run.must_be_valid().must_count("liveness", "elections");
     }
 }
 
