@@ -1,11 +1,13 @@
 //! Drills on the test bed: the installed package under systemd, with only the manual's commands.
 
+mod churn;
 mod credential_providers;
 mod eviction;
 mod isolation;
 mod lifecycle;
 mod master_nodes;
 mod needs_postgres;
+mod needs_previous_release;
 mod needs_traefik;
 mod needs_wireguard;
 mod other_cni;

@@ -1,0 +1,228 @@
+//! An upgrade by hand from the release in `PREVIOUS_TRIREME` and back (`docs/upgrading.md`), with nodes, volumes and backups.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use crate::drills::{Host, Load, bed};
+use crate::support::sandbox::system;
+use crate::support::until;
+
+const PACKAGE_SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/deploy/package.sh");
+/// The directories with each release's package.
+const OLD: &str = "/run/trireme-bed/shared/old";
+const NEW: &str = "/run/trireme-bed/shared";
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(50);
+
+#[test]
+#[ignore = "three rollouts to five machines: make soak"]
+fn soak_pods_volumes_and_backups_survive_an_upgrade_and_a_rollback() {
+    bed(|bed| {
+        let mut cluster = Cluster::of_old_release(bed.hosts(["m1", "m2", "m3", "n1", "n2"]));
+        cluster.record_phase("installed");
+        let containers = cluster.web_processes();
+        let addresses = cluster.nodes.each_ref().map(|node| node.address.clone());
+        let load = Load::start(&cluster.masters.each_ref());
+        with_traffic(&addresses, || {
+            cluster.replace_masters(NEW, &load);
+            cluster.record_phase("masters-upgraded");
+            cluster.replace_nodes(NEW);
+            cluster.record_phase("upgraded");
+            cluster.replace_nodes(OLD);
+            cluster.replace_masters(OLD, &load);
+            cluster.record_phase("rolled-back");
+            cluster.replace_masters(NEW, &load);
+            cluster.replace_nodes(NEW);
+            cluster.masters[0].sh("trireme upgrade finalize");
+            cluster.record_phase("finalized");
+        });
+        let history = load.stop();
+        println!("{} writes", history.writes.len());
+        assert_eq!(history.failures, [""; 0]);
+        for master in &cluster.masters {
+            history.assert_kept(master);
+        }
+        cluster.assert_archive_has_each_phase();
+
+        let m1 = &cluster.masters[0];
+        m1.sh("trireme backup restore --in-place installed.backup --yes");
+        m1.kubectl()
+            .shows(&["phases"], "{.items[*].metadata.name}", "installed");
+        cluster.assert_volume_has_each_phase();
+        assert_eq!(cluster.web_processes(), containers);
+    });
+}
+
+struct Cluster {
+    masters: [Host; 3],
+    nodes: [Host; 2],
+    /// The name of each phase so far, and the revision that created its object.
+    phases: Vec<(&'static str, String)>,
+}
+
+impl Cluster {
+    fn of_old_release(hosts: [Host; 5]) -> Cluster {
+        let old = std::env::var("PREVIOUS_TRIREME").unwrap();
+        system(
+            "env",
+            &[
+                "COMPRESSION=0",
+                "PACKAGE_DEPENDS=libc6",
+                PACKAGE_SCRIPT,
+                &old,
+                OLD,
+            ],
+        );
+        hosts.iter().for_each(|host| install(host, OLD));
+        let [masters @ .., n1, n2] = hosts;
+        let m1 = &masters[0];
+        m1.sh("trireme init --address 10.0.0.1");
+        for (earlier, master) in masters.iter().enumerate() {
+            if earlier > 0 {
+                master.join_master(m1, "");
+            }
+            master.sh("systemctl enable --now /etc/trireme/trireme-server.service");
+            master.wait_ready();
+            m1.wait_voters(earlier + 1);
+        }
+        for node in [&n1, &n2] {
+            node.sh(&m1.sh("trireme token create"));
+            node.sh("systemctl enable --now /etc/trireme/trireme-node.service");
+        }
+        m1.sh("trireme backup secret >backup.secret");
+        let kubectl = m1.kubectl();
+        kubectl.feed(
+            &["apply", "-f-"],
+            include_str!("needs_previous_release.yaml"),
+        );
+        kubectl.shows(&["daemonset", "web"], "{.status.numberReady}", "2");
+        Cluster {
+            masters,
+            nodes: [n1, n2],
+            phases: Vec::new(),
+        }
+    }
+
+    fn replace_masters(&self, release: &str, load: &Load) {
+        for master in &self.masters {
+            install(master, release);
+            master.sh("systemctl restart trireme-server");
+            master.wait_ready();
+            until("the cluster is healthy", || {
+                master.succeeds("trireme status")
+            });
+            load.wait_for(20);
+        }
+    }
+
+    fn replace_nodes(&self, release: &str) {
+        let kubectl = self.masters[0].kubectl();
+        for node in &self.nodes {
+            let version =
+                || kubectl.path(&["node", &node.name], "{.status.nodeInfo.kubeletVersion}");
+            let before = version();
+            install(node, release);
+            node.sh("systemctl restart trireme-node");
+            until("the node reports the release", || version() != before);
+        }
+    }
+
+    /// Writes the name to a custom resource, the volume and a backup, and checks those of the earlier phases.
+    fn record_phase(&mut self, name: &'static str) {
+        println!("phase {name}");
+        let (m1, kubectl) = (&self.masters[0], self.masters[0].kubectl());
+        let object = format!("apiVersion: example.com/v1\nkind: Phase\nmetadata: {{name: {name}}}");
+        let revision = kubectl.feed(
+            &["create", "-f-", "-ojsonpath={.metadata.resourceVersion}"],
+            &object,
+        );
+        self.phases.push((name, revision));
+
+        kubectl.prints(
+            &["exec", "db-0", "--", "timeout", "5", "wget", "-qO-", "web"],
+            "hello",
+        );
+        kubectl.must(&[
+            "exec",
+            "db-0",
+            "--",
+            "sh",
+            "-c",
+            &format!("echo {name} >>/data/phases"),
+        ]);
+        kubectl.must(&["delete", "pod", "db-0", "--timeout=60s"]);
+        self.assert_volume_has_each_phase();
+
+        m1.sh(&format!("trireme backup save {name}.backup"));
+        for (phase, _) in &self.phases {
+            kubectl.must(&["get", "phase", phase]);
+            m1.sh(&format!(
+                "trireme backup verify {phase}.backup --secret-file backup.secret"
+            ));
+        }
+    }
+
+    fn assert_volume_has_each_phase(&self) {
+        let lines = Vec::from_iter(self.phases.iter().map(|(name, _)| *name)).join("\n");
+        self.masters[0]
+            .kubectl()
+            .prints(&["exec", "db-0", "--", "cat", "/data/phases"], &lines);
+    }
+
+    fn assert_archive_has_each_phase(&self) {
+        let m1 = &self.masters[0];
+        println!("{}", m1.sh("trireme backup list"));
+        for (name, revision) in &self.phases {
+            let get = format!("trireme backup get phases.example.com {name} --at {revision}");
+            until(&get, || m1.succeeds(&get));
+        }
+    }
+
+    fn web_processes(&self) -> [String; 2] {
+        self.nodes
+            .each_ref()
+            .map(|node| node.sh("pgrep --oldest --exact httpd"))
+    }
+}
+
+fn install(host: &Host, release: &str) {
+    host.sh(&format!(
+        "dpkg --no-triggers --install {release}/trireme_*.deb"
+    ));
+}
+
+/// Asserts that no request to the Service's port on these nodes fails during `work`.
+fn with_traffic(nodes: &[String], work: impl FnOnce() + Send) {
+    until("the Service responds", || {
+        nodes.iter().all(|node| request(node).is_ok())
+    });
+    thread::scope(|scope| {
+        let worker = scope.spawn(work);
+        let (mut requests, mut failures) = (0, 0);
+        for node in nodes.iter().cycle().take_while(|_| !worker.is_finished()) {
+            requests += 1;
+            if let Err(error) = request(node) {
+                println!("a request to {node} failed: {error}");
+                failures += 1;
+            }
+            thread::sleep(REQUEST_INTERVAL);
+        }
+        println!("{requests} requests");
+        assert_eq!(failures, 0);
+    });
+}
+
+fn request(node: &str) -> io::Result<()> {
+    let address = format!("{node}:30080").parse().unwrap();
+    let mut stream = TcpStream::connect_timeout(&address, REQUEST_TIMEOUT)?;
+    stream.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    stream.write_all(b"GET / HTTP/1.0\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    match response.ends_with("hello") {
+        true => Ok(()),
+        false => Err(io::Error::other(response)),
+    }
+}
