@@ -118,14 +118,12 @@ impl Cluster {
     }
 
     fn replace_nodes(&self, release: &str) {
-        let kubectl = self.masters[0].kubectl();
         for node in &self.nodes {
-            let version =
-                || kubectl.path(&["node", &node.name], "{.status.nodeInfo.kubeletVersion}");
+            let version = || node.sh("/proc/$(pgrep --oldest --exact trireme)/exe --version");
             let before = version();
             install(node, release);
             node.sh("systemctl restart trireme-node");
-            until("the node reports the release", || version() != before);
+            assert_ne!(version(), before);
         }
     }
 
