@@ -19,7 +19,7 @@ if [ ! -x "$binary" ]; then
     mkdir -p "$work/source"
     git archive "$commit" | tar -x -C "$work/source"
     # A target directory of its own: the same crate names would replace the current build's artifacts.
-    (cd "$work/source" && BUILD_COMMIT=$commit CARGO_TARGET_DIR=$work/target cargo build --locked --bin trireme) >&2
+    (cd "$work/source" && BUILD_COMMIT=$commit CARGO_PROFILE_DEV_DEBUG=false CARGO_TARGET_DIR=$work/target cargo build --locked --bin trireme) >&2
     strip -o "$binary.tmp" "$work/target/debug/trireme"
     mv "$binary.tmp" "$binary"
     rm -rf "$work"
