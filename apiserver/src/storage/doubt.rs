@@ -14,18 +14,17 @@ use std::time::Duration;
 use bytes::Bytes;
 use raft_store::Error;
 use raft_store::pb::etcdserverpb::compare::TargetUnion;
-use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest, RangeRequest};
-use raft_store::pb::mvccpb::KeyValue;
+use raft_store::pb::etcdserverpb::{LeaseGrantRequest, PutRequest};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::transact::{Along, RETRY, Write, WriteError, Writer, retries};
 
 /// Where tickets stand in the store.
 const TICKETS: &str = "/trireme/void/";
-/// Every update overwrites this key, so its value at a revision identifies that revision's transaction.
-pub(super) const RECEIPT: &str = "/trireme/receipt";
 /// How long void ones are kept, in seconds: nothing is under way for so long.
 const TICKET_LIFE: i64 = 3600;
+/// Every update overwrites this key, so its value at a revision identifies that revision's transaction.
+pub(super) const RECEIPT: &str = "/trireme/receipt";
 /// For the cache to learn what became of an attempt.
 const PATIENCE: Duration = Duration::from_secs(10);
 
@@ -115,7 +114,8 @@ impl Writer {
         match (pending.write, &pending.receipt) {
             (Write::Put(_), None) => Ok(true),
             (Write::Put(_), Some(receipt)) => {
-                let found = self.read_at(RECEIPT.into(), revision, deadline).await?;
+                let found = self.read_at(RECEIPT.into(), revision, deadline).await;
+                let found = found.map_err(|_| unknown())?;
                 Ok(found.is_some_and(|pair| pair.value == receipt))
             }
             // Another client's delete has the same effect, unless this one had to be rejected, as with a stale fence.
@@ -131,30 +131,14 @@ impl Writer {
         deadline: Instant,
     ) -> Result<bool, WriteError> {
         for compare in along.compares.iter().filter(|one| one.range_end.is_empty()) {
-            let found = self
-                .read_at(compare.key.clone(), revision, deadline)
-                .await?;
+            let found = self.read_at(compare.key.clone(), revision, deadline).await;
+            let found = found.map_err(|_| unknown())?;
             let mod_revision = found.map_or(0, |pair| pair.mod_revision);
             if compare.target_union != Some(TargetUnion::ModRevision(mod_revision)) {
                 return Ok(false);
             }
         }
         Ok(true)
-    }
-
-    async fn read_at(
-        &self,
-        key: Bytes,
-        revision: u64,
-        deadline: Instant,
-    ) -> Result<Option<KeyValue>, WriteError> {
-        let request = RangeRequest {
-            key,
-            revision: revision.cast_signed(),
-            ..RangeRequest::default()
-        };
-        let found = self.range(request, deadline).await.map_err(|_| unknown())?;
-        Ok(found.into_iter().next())
     }
 }
 

@@ -153,8 +153,20 @@ impl Writer {
     ///
     /// If the store fails until the deadline.
     pub async fn read(&self, key: &str, deadline: Instant) -> Result<Option<KeyValue>, Error> {
+        let key = Bytes::copy_from_slice(key.as_bytes());
+        self.read_at(key, 0, deadline).await
+    }
+
+    /// Reads a key as of a revision; 0 is the current one.
+    pub(super) async fn read_at(
+        &self,
+        key: Bytes,
+        revision: u64,
+        deadline: Instant,
+    ) -> Result<Option<KeyValue>, Error> {
         let request = RangeRequest {
-            key: key.as_bytes().to_vec().into(),
+            key,
+            revision: revision.cast_signed(),
             ..RangeRequest::default()
         };
         Ok(self.range(request, deadline).await?.into_iter().next())
@@ -182,7 +194,7 @@ impl Writer {
         Some(status.ok()?.ok()?.db_size)
     }
 
-    pub(super) async fn range(
+    async fn range(
         &self,
         request: RangeRequest,
         deadline: Instant,
@@ -358,6 +370,7 @@ fn judge(
     if u64::try_from(mod_revision).unwrap_or_default() == expected {
         return Err(WriteError::Needs);
     }
+    // Keys outside the cache are the servers' own records, for which an identical write is as good as this one.
     if is_retry {
         match (write, &current) {
             (Write::Put(value), Some(pair)) if pair.value == *value => {
