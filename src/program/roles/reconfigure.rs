@@ -15,6 +15,7 @@ use seams::lock;
 use services::settings::{Process, Start};
 use tokio_util::sync::CancellationToken;
 
+use crate::base::exit;
 use crate::base::output::{chain, complain};
 use crate::base::run::Signals;
 use crate::roles::{restart, validate};
@@ -57,7 +58,7 @@ impl Lifecycle {
                     let why = format!("it did not become ready within {timeout:?}");
                     if let Err(error) = restart_as(&Start::Reverted(version, why)) {
                         complain(&chain(&error));
-                        std::process::exit(1);
+                        exit::now(1);
                     }
                 }
             };
