@@ -194,8 +194,13 @@ impl Informers {
 
     fn informer<V: View>(&self, source: Source) -> Informer<V> {
         let informer = self.find_or_start::<V>(source, |known| known.is_kept = true);
-        lock(&self.used).push(informer.shared.progress.clone());
+        self.include(&informer);
         informer
+    }
+
+    /// Makes [`Self::synced`] and [`Self::caught_up`] also wait for an informer, such as a [`Borrowed`] one.
+    pub fn include<V: View>(&self, informer: &Informer<V>) {
+        lock(&self.used).push(informer.shared.progress.clone());
     }
 
     fn find_or_start<V: View>(&self, source: Source, claim: fn(&mut Known)) -> Informer<V> {

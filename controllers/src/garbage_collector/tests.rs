@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::*;
 use crate::controller::Row;
+use crate::metadata::Meta;
 use crate::testing::{Cluster, eventually, gone};
 
 const ROW: Row =
@@ -296,4 +297,37 @@ async fn an_owner_whose_kind_is_not_served_keeps_its_dependents() {
     collector.refresh().await.unwrap();
     collector.sync(&task).await.unwrap();
     assert!(maps.get_opt("child").await.unwrap().is_none());
+}
+
+/// On one thread, a new informer cannot sync before the test yields.
+#[tokio::test]
+async fn only_informers_of_built_in_resources_outlast_a_term() {
+    let cluster = Cluster::start().await;
+    let schema = json!({"openAPIV3Schema": {"type": "object"}});
+    let versions = json!([{"name": "v1", "served": true, "storage": true, "schema": schema}]);
+    let names = json!({"plural": "widgets", "kind": "Widget"});
+    let spec =
+        json!({"group": "x.example", "scope": "Cluster", "names": names, "versions": versions});
+    let definition = json!({"metadata": {"name": "widgets.x.example"}, "spec": spec}).to_string();
+    let definitions = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+    cluster.server.create(definitions, &definition).await.ok();
+    let context = cluster.context(&ROW);
+    let queue = Queue::new("test", cluster.seams.rng.clone());
+    let collector = GarbageCollector::start(&context, &queue);
+    eventually("the collector knows widgets", async || {
+        collector.refresh().await.unwrap();
+        let catalog = collector.catalog();
+        catalog.of_kind("x.example/v1", "Widget").map(drop)
+    })
+    .await;
+    let is_running = |group, resource| {
+        let informers = &context.informers;
+        informers
+            .borrow_resource::<Meta>(group, "v1", resource)
+            .is_synced()
+    };
+    assert!(is_running("x.example", "widgets"));
+    drop(collector);
+    assert!(!is_running("x.example", "widgets"));
+    assert!(is_running("", "configmaps"));
 }

@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use client::{Informer, Informers, Queue, Subscription, View};
+use client::{Borrowed, Informer, Informers, Queue, Subscription, View};
 use k8s_openapi::api::coordination::v1::Lease;
 use k8s_openapi::api::core::v1::{Endpoints, Namespace, Service, ServiceAccount};
 use k8s_openapi::api::discovery::v1::EndpointSlice;
@@ -158,6 +158,8 @@ struct Watch {
     _subscription: Subscription,
     /// Ends an informer that nobody else uses.
     stop: Option<Informer<Meta>>,
+    /// The informer of a custom or aggregated resource ends with the term: only a leader notices its removal.
+    _borrowed: Option<Borrowed<Meta>>,
 }
 
 impl Watches {
@@ -208,7 +210,7 @@ impl Watches {
             .shared
             .graph()
             .kind(&resource.api_version(), &resource.kind);
-        let mut stop = None;
+        let (mut stop, mut borrowed) = (None, None);
         // What others watch anyway is not held twice.
         let subscription = match (&*resource.group, &*resource.version, &*resource.name) {
             ("", "v1", "pods") => self.subscribe::<Pod>(&kind),
@@ -227,6 +229,12 @@ impl Watches {
             ("batch", "v1", "jobs") => self.subscribe::<Job>(&kind),
             ("coordination.k8s.io", "v1", "leases") => self.subscribe::<Lease>(&kind),
             ("discovery.k8s.io", "v1", "endpointslices") => self.subscribe::<EndpointSlice>(&kind),
+            (group, version, name) if api::resources::resource(group, version, name).is_none() => {
+                let informer =
+                    borrowed.insert(self.informers.borrow_resource(group, version, name));
+                self.informers.include(informer);
+                self.subscribe_to(informer, &kind)
+            }
             (group, version, name) => {
                 let informer = self.informers.of_resource::<Meta>(group, version, name);
                 let subscription = self.subscribe_to(&informer, &kind);
@@ -238,6 +246,7 @@ impl Watches {
             kind,
             _subscription: subscription,
             stop,
+            _borrowed: borrowed,
         }
     }
 
