@@ -1,21 +1,24 @@
 //! An hour of churn of pods, namespaces and CRDs, during which the resource usage of masters and nodes must level off.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::time::{Duration, Instant};
+use std::{fs, thread};
 
 use crate::drills::{Host, bed};
 use crate::support::Kubectl;
 
 const SAMPLES: u32 = 12;
+/// A batch is one round through each master. The number is fixed, also on a slow machine, since the first half of
+/// the run must fill the bounded caches and the store's log.
+const BATCHES_PER_SAMPLE: u32 = 10;
+const BATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// The growth that counts as noise: a part of the value, and a few units.
 const NOISE_PERCENT: u64 = 10;
 const NOISE_UNITS: u64 = 5;
 
 #[test]
-#[ignore = "an hour, or CHURN_MINUTES: make soak"]
+#[ignore = "an hour: make soak"]
 fn soak_resource_usage_levels_off() {
-    let minutes = std::env::var("CHURN_MINUTES").map_or(60, |text| text.parse().unwrap());
     bed(|bed| {
         let hosts = bed.hosts(["m1", "m2", "m3", "n1:nat", "n2:nat"]);
         let [m1, m2, m3, n1, n2] = &hosts;
@@ -24,17 +27,22 @@ fn soak_resource_usage_levels_off() {
             master.join_master(m1, "--start");
             node.sh(&format!("{} --start", m1.sh("trireme token create").trim()));
         }
-        let (start, mut rounds) = (Instant::now(), 0);
+        let start = Instant::now();
         let mut usage = BTreeMap::<(String, &str), Vec<u64>>::new();
-        for sample in 1..=SAMPLES {
-            while start.elapsed() < Duration::from_mins(minutes) * sample / SAMPLES {
-                rounds += 1;
-                round(&hosts[rounds % 3], &format!("round-{rounds}"));
+        for batch in 1..=SAMPLES * BATCHES_PER_SAMPLE {
+            thread::scope(|scope| {
+                for master in [m1, m2, m3] {
+                    scope.spawn(move || round(master, &format!("round-{batch}-{}", master.name)));
+                }
+            });
+            thread::sleep((BATCH_INTERVAL * batch).saturating_sub(start.elapsed()));
+            if batch % BATCHES_PER_SAMPLE != 0 {
+                continue;
             }
             m1.kubectl().is_gone("persistentvolumes");
             for host in &hosts {
                 let values = measure(host);
-                println!("{} after {rounds} rounds: {values:?}", host.name);
+                println!("{} after {batch} batches: {values:?}", host.name);
                 for (name, value) in values {
                     usage.entry((name, &host.name)).or_default().push(value);
                 }
