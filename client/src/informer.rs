@@ -11,9 +11,10 @@
 
 use std::any::{TypeId, type_name};
 use std::collections::{BTreeMap, HashMap};
+use std::fmt;
 use std::marker::PhantomData;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, Weak};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -79,7 +80,7 @@ impl Source {
 /// Makes informers, one for each type and selection; who asks for the same gets the same.
 ///
 /// Informers live as long as the tasks that they were made with, whoever leads and whoever uses them: who
-/// comes to lead later starts from what is there.
+/// comes to lead later starts from what is there. A [`Borrowed`] one ends with its last user.
 #[derive(Clone)]
 pub struct Informers {
     inner: Arc<Inner>,
@@ -199,6 +200,7 @@ impl Informers {
     }
 
     /// Makes [`Self::synced`] and [`Self::caught_up`] also wait for an informer, such as a [`Borrowed`] one.
+    /// The caller must keep it running while anyone waits.
     pub fn include<V: View>(&self, informer: &Informer<V>) {
         lock(&self.used).push(informer.shared.progress.clone());
     }
@@ -315,18 +317,13 @@ impl Informers {
     }
 }
 
-type Handler = Box<dyn Fn(Option<&Arc<dyn Object>>, Option<&Arc<dyn Object>>) + Send + Sync>;
-
-struct Subscriber {
-    is_wanted: Arc<AtomicBool>,
-    handler: Handler,
-}
+type Handler = dyn Fn(Option<&Arc<dyn Object>>, Option<&Arc<dyn Object>>) + Send + Sync;
 
 struct Shared {
     view: ViewType,
     store: Arc<RwLock<Store>>,
     /// Locked while changes are made and told, so that all are told in order.
-    subscribers: Mutex<Vec<Subscriber>>,
+    subscribers: Mutex<Vec<Weak<Handler>>>,
     progress: Arc<Progress>,
     tasks: Tasks,
 }
@@ -353,19 +350,15 @@ impl Shared {
         store.unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn subscribe(&self, handler: Handler) -> Subscription {
-        let is_wanted = Arc::new(AtomicBool::new(true));
+    fn subscribe(&self, handler: Arc<Handler>) -> Subscription {
         let mut subscribers = lock(&self.subscribers);
-        let subscriber = Subscriber {
-            is_wanted: is_wanted.clone(),
-            handler,
-        };
         let objects = self.store().list();
         for object in objects {
-            self.notify(&subscriber, None, Some(&object));
+            self.notify(&*handler, None, Some(&object));
         }
-        subscribers.push(subscriber);
-        Subscription { is_wanted }
+        subscribers.retain(|handler| handler.strong_count() > 0);
+        subscribers.push(Arc::downgrade(&handler));
+        Subscription { _handler: handler }
     }
 }
 
@@ -439,7 +432,7 @@ impl<V: View> Informer<V> {
         &self,
         handler: impl Fn(Option<&Arc<V>>, Option<&Arc<V>>) + Send + Sync + 'static,
     ) -> Subscription {
-        self.shared.subscribe(Box::new(move |old, new| {
+        self.shared.subscribe(Arc::new(move |old, new| {
             let (old, new) = (old.cloned().map(downcast), new.cloned().map(downcast));
             handler(old.as_ref(), new.as_ref());
         }))
@@ -474,16 +467,15 @@ impl<V: View> Informer<V> {
     }
 }
 
-/// As long as it lives, changes are told.
-#[derive(Debug)]
+/// As long as it lives, changes are told. It owns the handler, and so everything that the handler captures.
 #[must_use = "changes are told as long as the subscription lives"]
 pub struct Subscription {
-    is_wanted: Arc<AtomicBool>,
+    _handler: Arc<Handler>,
 }
 
-impl Drop for Subscription {
-    fn drop(&mut self) {
-        self.is_wanted.store(false, Ordering::Release);
+impl fmt::Debug for Subscription {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Subscription").finish_non_exhaustive()
     }
 }
 

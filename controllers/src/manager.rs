@@ -1,6 +1,6 @@
 //! The table of controllers, and what runs them: all in one process, in one term of leadership.
 //!
-//! Informers live as long as the process and are warm before it leads, so that a new leader works at once.
+//! Informers of built-in resources live as long as the process and are warm before it leads, so that a new leader works at once.
 
 use std::sync::Arc;
 

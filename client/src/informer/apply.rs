@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, PoisonError};
+use std::sync::{Arc, PoisonError, Weak};
 
 use seams::lock;
 
 use super::decode::{Item, Unreadable};
-use super::{Shared, Subscriber};
+use super::{Handler, Shared};
 use crate::key::Key;
 use crate::object::Object;
 use crate::reflector::Effect;
@@ -96,11 +96,10 @@ impl Shared {
             let mut store = self.store.write().unwrap_or_else(PoisonError::into_inner);
             change(&mut store)
         };
-        let is_wanted = |one: &Subscriber| one.is_wanted.load(Ordering::Acquire);
-        subscribers.retain(is_wanted);
+        subscribers.retain(|handler| handler.strong_count() > 0);
         for (old, new) in changes {
-            for one in subscribers.iter().filter(|one| is_wanted(one)) {
-                self.notify(one, old.as_ref(), new.as_ref());
+            for handler in subscribers.iter().filter_map(Weak::upgrade) {
+                self.notify(&*handler, old.as_ref(), new.as_ref());
             }
         }
     }
@@ -108,13 +107,13 @@ impl Shared {
     /// Calls a handler. If it panics, it misses this change and nothing else.
     pub(super) fn notify(
         &self,
-        to: &Subscriber,
+        handler: &Handler,
         old: Option<&Arc<dyn Object>>,
         new: Option<&Arc<dyn Object>>,
     ) {
         let handled = self
             .tasks
-            .isolate_call("informer handler", || (to.handler)(old, new));
+            .isolate_call("informer handler", || handler(old, new));
         if let (Err(panic), Some(object)) = (handled, new.or(old)) {
             let (view, key) = (self.view.name, object.key());
             tracing::error!(view, %key, %panic, "an informer's handler skipped a change");

@@ -12,7 +12,8 @@ pub struct Borrowed<V> {
 }
 
 impl Informers {
-    /// As [`Self::of_resource`], for as long as the result lives. [`Self::synced`] does not wait for it.
+    /// As [`Self::of_resource`], for as long as the result lives. [`Self::synced`] waits for it only
+    /// after [`Self::include`].
     pub fn borrow_resource<V: View>(
         &self,
         group: &str,

@@ -472,3 +472,17 @@ async fn short_watches_back_off_only_without_progress_or_before_a_relist() {
     assert!(tenth_pause(|_| 1, "").await > long);
     assert!(tenth_pause(|n| n, EXPIRED).await > long);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_dropped_subscription_frees_its_handler_without_a_change() {
+    let server = Server::start().await;
+    let seams = Seams::real();
+    let tasks = seams.tasks();
+    let informer = Informers::new(client(&server), &seams, &tasks).of::<ConfigMap>();
+    informer.synced().await;
+    let state = Arc::new(Mutex::new(0));
+    let captured = state.clone();
+    drop(informer.on_change(move |_, _| *lock(&captured) += 1));
+    assert_eq!(Arc::strong_count(&state), 1);
+    tasks.shutdown().await;
+}
