@@ -57,9 +57,14 @@ impl Workloads {
 
     /// A service that is gone.
     pub(crate) fn remove_service(&mut self, namespace: &str, name: &str) {
-        let known = self.services.get_mut(namespace);
-        if known.is_some_and(|known| known.remove(name).is_some()) {
+        let Some(services) = self.services.get_mut(namespace) else {
+            return;
+        };
+        if services.remove(name).is_some() {
             self.known.clear();
+        }
+        if services.is_empty() {
+            self.services.remove(namespace);
         }
     }
 
