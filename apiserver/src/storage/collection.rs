@@ -124,7 +124,8 @@ impl Change {
 
     fn size(&self) -> usize {
         // What is now counts in the tree; what was before lives on only here.
-        self.before.as_ref().map_or(0, |object| object.size()) + 128
+        let former = self.before.iter().chain(&self.last);
+        former.map(|object| object.size()).sum::<usize>() + 128
     }
 }
 
