@@ -20,7 +20,7 @@ bed=$(dirname "$(realpath "$0")")/../deploy/hosts/bed.sh
 shared=/run/trireme-bed/shared
 kill_interval_seconds=30
 tagged='\[Conformance\]|\[Feature:|\[Disruptive\]|\[Flaky\]'
-needs_cloud='Driver: (pd\.csi|azure|cinder|vsphere|aws)|Provider:|sig-windows'
+needs_cloud='Driver: (pd\.csi|azure|cinder|vsphere|aws)|gce-localssd|Provider:|sig-windows'
 needs_outside='external IP is not assigned|DNS configMap nameserver'
 needs_nfs='Driver: nfs|PersistentVolumes NFS|DynamicProvisioner External'
 
@@ -46,6 +46,21 @@ start_node() { # HOST FLAG...
     join "$name" "${@:2}"
 }
 
+# For block volumes. The specs use only free devices, but all hosts share them with this machine.
+add_loop_devices() { # HOST
+    local minor
+    "$bed" run "$1" mknod /dev/loop-control c 10 237
+    for minor in {0..255}; do echo "mknod /dev/loop$minor b 7 $minor"; done | "$bed" run "$1" sh -e
+}
+
+# A device that a failed spec left attached to a host's file would outlast the bed.
+detach_loop_devices() { # HOST
+    local disk
+    disk=$("$bed" run "$1" mountpoint --fs-devno /) || return
+    losetup --noheadings --output NAME,BACK-MAJ:MIN | awk -v disk="$disk" '$2 == disk { print $1 }' |
+        xargs --no-run-if-empty losetup --detach
+}
+
 store_leader() { "$bed" run m1 trireme member list | awk '$3 == "leader" { print $2 }'; }
 controller_leader() { kubectl get lease --namespace kube-system kube-controller-manager -o 'jsonpath={.spec.holderIdentity}'; }
 
@@ -61,9 +76,13 @@ kill_leaders() {
     done
 }
 
-save_logs() {
+finish() {
     local host
-    for host in /run/trireme-bed/hosts/*; do "$bed" log "${host##*/}" --unit 'trireme-*' >"$out/${host##*/}.log"; done
+    for host in /run/trireme-bed/hosts/*; do
+        host=${host##*/}
+        "$bed" log "$host" --unit 'trireme-*' >"$out/$host.log"
+        detach_loop_devices "$host" || true
+    done
 }
 
 [[ $# -ge 3 && $1 =~ ^(conformance|others)$ && -x ${E2E_BIN:-}/e2e.test && -f ${IMAGES:-} ]] || usage
@@ -76,14 +95,17 @@ out=$(realpath "$3")
 PATH=$(realpath "$E2E_BIN"):$PATH
 export KUBECONFIG=$shared/kubeconfig KUBECACHEDIR=$shared/cache
 [ -z "${REGISTRY:-}" ] || sh -c "$REGISTRY" &>"$out/registry.log" &
-trap save_logs EXIT
+trap finish EXIT
 start_masters
 if [ "$1" = conformance ]; then
     for node in n1 n2; do start_node "$node:nat"; done
     selection=(--label-filter=Conformance)
     kill_leaders >"$out/kills.log" &
 else
-    for node in n1 n2 n3; do start_node "$node" --region b --zone "zone-$node"; done
+    for node in n1 n2 n3; do
+        start_node "$node" --region b --zone "zone-$node"
+        add_loop_devices "$node"
+    done
     selection=("--skip=$tagged|$needs_cloud|$needs_outside")
     grep -qw nfsd /proc/filesystems || selection+=("--skip=$needs_nfs")
 fi
