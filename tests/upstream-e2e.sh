@@ -98,11 +98,13 @@ export KUBECONFIG=$shared/kubeconfig KUBECACHEDIR=$shared/cache
 trap finish EXIT
 start_masters
 if [ "$1" = conformance ]; then
-    for node in n1 n2; do start_node "$node:nat"; done
+    nodes=(n1 n2)
+    for node in "${nodes[@]}"; do start_node "$node:nat"; done
     selection=(--label-filter=Conformance)
     kill_leaders >"$out/kills.log" &
 else
-    for node in n1 n2 n3; do
+    nodes=(n1 n2 n3)
+    for node in "${nodes[@]}"; do
         start_node "$node" --region b --zone "zone-$node"
         add_loop_devices "$node"
     done
@@ -110,4 +112,4 @@ else
     grep -qw nfsd /proc/filesystems || selection+=("--skip=$needs_nfs")
 fi
 ginkgo --procs=10 --timeout=6h --no-color --silence-skips --output-dir="$out" --json-report=report.json \
-    "${selection[@]}" "${@:4}" "$E2E_BIN/e2e.test" -- --provider=skeleton --disable-log-dump
+    "${selection[@]}" "${@:4}" "$E2E_BIN/e2e.test" -- --provider=skeleton --num-nodes="${#nodes[@]}" --disable-log-dump
