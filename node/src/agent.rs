@@ -247,6 +247,7 @@ async fn start_pods(
         capabilities: capabilities.clone(),
         has_apparmor: std::fs::read(APPARMOR_SWITCH).is_ok_and(|text| text.starts_with(b"Y")),
         turn: Mutex::default(),
+        resizes: Mutex::default(),
         api_pods,
         devices,
         node,

@@ -11,7 +11,7 @@ use seams::lock;
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use super::admit::{self, NodeFacts, Rejection};
+use super::admit::{self, NodeFacts, Rejection, ResizeQueue};
 use super::resize::PendingResize;
 use crate::context::{Amounts, Context};
 use crate::devices::Devices;
@@ -36,6 +36,7 @@ pub(crate) struct Admission {
     pub(crate) pressure: watch::Receiver<Pressure>,
     pub(crate) devices: Devices,
     pub(crate) turn: Mutex<()>,
+    pub(crate) resizes: Mutex<ResizeQueue>,
 }
 
 /// A pod that does not fit.
@@ -94,9 +95,17 @@ impl Admission {
         let node = self.node.get("", &self.ctx.config.name);
         let decision = self.decide(pod, node.as_deref(), |others, facts| {
             self.devices.admit_resize(pod)?;
-            admit::admit_resize(pod, others, facts)
+            let all = self.table.list().into_iter().map(|entry| entry.pod);
+            let own = all.filter(|one| one.uid() == pod.uid());
+            let active = others.iter().cloned().chain(own).collect();
+            lock(&self.resizes).admit(pod, active, facts)
         });
         decision.map_err(|Rejection { reason, message }| PendingResize { reason, message })
+    }
+
+    /// Reserves no more room for a pod's deferred resize.
+    pub(super) fn withdraw_resize(&self, pod: &Pod) {
+        lock(&self.resizes).withdraw(pod);
     }
 
     fn decide<E>(

@@ -5,6 +5,7 @@ mod features;
 mod fit;
 mod placement;
 mod preemption;
+mod resize_queue;
 mod sysctls;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use crate::runtime::Capabilities;
 use crate::spec::is_static;
 
 pub(crate) use features::check_handler;
+pub(crate) use resize_queue::ResizeQueue;
 
 /// The node's state, for admission.
 pub(crate) struct NodeFacts<'a> {
@@ -91,11 +93,7 @@ pub(crate) fn victims(
 
 /// Admits the new requests of a running pod. The reason is `Infeasible` if they can never fit, and
 /// `Deferred` if they may fit later.
-pub(crate) fn admit_resize(
-    wanted: &Pod,
-    others: &[Arc<Pod>],
-    facts: &NodeFacts<'_>,
-) -> Result<(), Rejection> {
+fn admit_resize(wanted: &Pod, others: &[Arc<Pod>], facts: &NodeFacts<'_>) -> Result<(), Rejection> {
     if is_static(wanted) {
         let message = "In-place resize of static-pods is not supported";
         return Err(Rejection::new("Infeasible", message));

@@ -262,6 +262,9 @@ impl Worker {
             });
             self.update_host();
         }
+        if pending.as_ref().is_none_or(|one| one.reason != "Deferred") {
+            self.services.admission.withdraw_resize(desired);
+        }
         if pending != self.record.pending_resize {
             Arc::make_mut(&mut self.record).pending_resize = pending;
         }

@@ -309,3 +309,70 @@ fn a_resize_is_deferred_or_infeasible() {
     assert_eq!(resize("2"), Err("Deferred".into()));
     assert_eq!(resize("2001m"), Err("Infeasible".into()));
 }
+
+#[test]
+fn deferred_resizes_are_granted_by_priority_then_qos_class_then_age() {
+    let host = Host::new();
+    let sized = |uid: &str, cpu: &str| {
+        let amounts = json!({ "cpu": cpu, "memory": "1" });
+        let mut resources = json!({ "requests": amounts });
+        if uid == "guaranteed" {
+            resources["limits"] = amounts;
+        }
+        let containers = json!([{ "name": "c", "resources": resources }]);
+        let priority = i32::from(uid == "important");
+        pod(
+            uid,
+            json!({ "priority": priority, "containers": containers }),
+        )
+    };
+    let mut waiting = vec!["old", "guaranteed", "important", "new"];
+    let mut queue = ResizeQueue::default();
+    let active = |uids: &[&str]| Vec::from_iter(uids.iter().map(|uid| sized(uid, "100m")));
+    let full = [active(&waiting), vec![sized("large", "1500m")]].concat();
+    for uid in &waiting {
+        let decision = queue.admit(&sized(uid, "1500m"), full.clone(), &host.facts());
+        assert_eq!(decision.unwrap_err().reason, "Deferred");
+    }
+    // Each winner ends and frees its CPU. The others retry before it.
+    for winner in ["important", "guaranteed", "old", "new"] {
+        let pods = active(&waiting);
+        waiting.retain(|uid| *uid != winner);
+        let mut resize = |uid: &str| queue.admit(&sized(uid, "1500m"), pods.clone(), &host.facts());
+        for uid in waiting.iter().rev() {
+            assert!(resize(uid).is_err(), "{uid} before {winner}");
+        }
+        assert_eq!(resize(winner), Ok(()));
+    }
+}
+
+#[test]
+fn a_withdrawn_resize_reserves_nothing() {
+    let host = Host::new();
+    let sized = |uid, cpu| requesting(uid, json!({ "cpu": cpu }));
+    let active = vec![sized("a", "100m"), sized("b", "100m")];
+    let full = [active.clone(), vec![sized("large", "1500m")]].concat();
+    let (a, b) = (sized("a", "1500m"), sized("b", "1500m"));
+    let mut queue = ResizeQueue::default();
+    assert!(queue.admit(&a, full, &host.facts()).is_err());
+    assert!(queue.admit(&b, active.clone(), &host.facts()).is_err());
+    queue.withdraw(&a);
+    assert_eq!(queue.admit(&b, active, &host.facts()), Ok(()));
+}
+
+#[test]
+fn a_resize_takes_nothing_that_an_earlier_one_has_yet_to_free() {
+    let host = Host::new();
+    let sized = |uid, cpu, memory| requesting(uid, json!({ "cpu": cpu, "memory": memory }));
+    let active = vec![sized("a", "1500m", "100"), sized("b", "100m", "100")];
+    let full = [active.clone(), vec![sized("large", "100m", "800")]].concat();
+    let (a, b) = (sized("a", "100m", "500"), sized("b", "1500m", "100"));
+    let mut queue = ResizeQueue::default();
+    assert!(queue.admit(&a, full, &host.facts()).is_err());
+    assert!(queue.admit(&b, active.clone(), &host.facts()).is_err());
+    assert_eq!(queue.admit(&a, active, &host.facts()), Ok(()));
+    assert_eq!(
+        queue.admit(&b, vec![a, sized("b", "100m", "100")], &host.facts()),
+        Ok(())
+    );
+}

@@ -259,6 +259,7 @@ impl World {
                     pressure: watch::channel(Default::default()).1,
                     devices: Default::default(),
                     turn: Mutex::default(),
+                    resizes: Mutex::default(),
                 },
                 prober: Prober::new(&ctx, self.runtime.clone()),
                 runtime: self.runtime.clone(),
