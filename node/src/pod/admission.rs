@@ -78,7 +78,7 @@ impl Admission {
             let (rejection, victims) = (Rejection { reason, message }, Vec::new());
             return Err(Denial { rejection, victims });
         }
-        self.decide(pod, node, |others, facts| {
+        self.decide(pod, node, |_, others, facts| {
             admit::admit(pod, others, facts).map_err(|rejection| Denial {
                 rejection,
                 victims: admit::victims(pod, others, facts).unwrap_or_default(),
@@ -93,11 +93,9 @@ impl Admission {
     /// On success the table has the pod with its new resources.
     pub(super) fn resize(&self, pod: &Arc<Pod>) -> Result<(), PendingResize> {
         let node = self.node.get("", &self.ctx.config.name);
-        let decision = self.decide(pod, node.as_deref(), |others, facts| {
+        let decision = self.decide(pod, node.as_deref(), |allocated, others, facts| {
             self.devices.admit_resize(pod)?;
-            let all = self.table.list().into_iter().map(|entry| entry.pod);
-            let own = all.filter(|one| one.uid() == pod.uid());
-            let active = others.iter().cloned().chain(own).collect();
+            let active = others.iter().chain(allocated).cloned().collect();
             lock(&self.resizes).admit(pod, active, facts)
         });
         decision.map_err(|Rejection { reason, message }| PendingResize { reason, message })
@@ -108,11 +106,12 @@ impl Admission {
         lock(&self.resizes).withdraw(pod);
     }
 
+    /// `decide` gets the pod as the table has it, if it does, and the other active pods.
     fn decide<E>(
         &self,
         pod: &Arc<Pod>,
         node: Option<&Node>,
-        decide: impl FnOnce(&[Arc<Pod>], &NodeFacts<'_>) -> Result<(), E>,
+        decide: impl FnOnce(Option<&Arc<Pod>>, &[Arc<Pod>], &NodeFacts<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         // Extended resources without a plugin are only on the Node, where others add them.
         let status = node.and_then(|node| node.status.as_ref());
@@ -132,14 +131,17 @@ impl Admission {
             .list()
             .into_iter()
             .partition(|entry| entry.pod.uid() == pod.uid());
-        let others = others
+        let own = own.into_iter().next();
+        let others: Vec<_> = others
             .into_iter()
-            .filter(|entry| entry.is_active && self.is_counted(&entry.pod));
-        decide(&others.map(|entry| entry.pod).collect::<Vec<_>>(), &facts)?;
+            .filter(|entry| entry.is_active && self.is_counted(&entry.pod))
+            .map(|entry| entry.pod)
+            .collect();
+        decide(own.as_ref().map(|entry| &entry.pod), &others, &facts)?;
         self.table.publish(PodEntry {
             pod: pod.clone(),
             is_active: true,
-            ..own.into_iter().next().unwrap_or_default()
+            ..own.unwrap_or_default()
         });
         Ok(())
     }

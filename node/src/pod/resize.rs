@@ -26,6 +26,12 @@ pub(super) struct PendingResize {
     pub(super) message: String,
 }
 
+impl PendingResize {
+    pub(super) fn is_deferred(&self) -> bool {
+        self.reason == "Deferred"
+    }
+}
+
 impl Allocation {
     pub(super) fn of(pod: &Pod) -> Self {
         let all = pod

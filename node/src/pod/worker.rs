@@ -136,7 +136,7 @@ impl Worker {
             .record
             .pending_resize
             .as_ref()
-            .is_some_and(|one| one.reason == "Deferred");
+            .is_some_and(PendingResize::is_deferred);
         let interval = if self.is_stale || is_deferred {
             RETRY_INTERVAL
         } else {
@@ -262,7 +262,7 @@ impl Worker {
             });
             self.update_host();
         }
-        if pending.as_ref().is_none_or(|one| one.reason != "Deferred") {
+        if !pending.as_ref().is_some_and(PendingResize::is_deferred) {
             self.services.admission.withdraw_resize(desired);
         }
         if pending != self.record.pending_resize {

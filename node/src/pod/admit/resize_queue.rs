@@ -17,6 +17,7 @@ pub(crate) struct ResizeQueue(Vec<Arc<Pod>>);
 impl ResizeQueue {
     /// As [`admit_resize`], with room reserved for the earlier resizes that fit now.
     /// `active` are all pods with their allocated resources, including the one to resize.
+    /// The resize stays queued until it is withdrawn.
     pub(crate) fn admit(
         &mut self,
         wanted: &Arc<Pod>,
@@ -38,9 +39,6 @@ impl ResizeQueue {
                 active.push(earlier.clone());
                 decision = decision.and_then(|()| admit_resize(wanted, &active, facts));
             }
-        }
-        if !decision.as_ref().is_err_and(|one| one.reason == "Deferred") {
-            self.withdraw(wanted);
         }
         decision
     }
