@@ -156,10 +156,17 @@ pub(super) struct Watches {
 struct Watch {
     kind: Arc<Kind>,
     _subscription: Subscription,
-    /// Ends an informer that nobody else uses.
-    stop: Option<Informer<Meta>>,
-    /// The informer of a custom or aggregated resource ends with the term: only a leader notices its removal.
-    _borrowed: Option<Borrowed<Meta>>,
+    source: Source,
+}
+
+/// The informer of a watch.
+enum Source {
+    /// Other controllers use it too.
+    Shared,
+    /// Nobody else uses it, so it is stopped when its resource is no longer served.
+    Exclusive(Informer<Meta>),
+    /// That of a custom or aggregated resource ends with the term: only a leader notices its removal.
+    Borrowed { _informer: Borrowed<Meta> },
 }
 
 impl Watches {
@@ -210,7 +217,7 @@ impl Watches {
             .shared
             .graph()
             .kind(&resource.api_version(), &resource.kind);
-        let (mut stop, mut borrowed) = (None, None);
+        let mut source = Source::Shared;
         // What others watch anyway is not held twice.
         let subscription = match (&*resource.group, &*resource.version, &*resource.name) {
             ("", "v1", "pods") => self.subscribe::<Pod>(&kind),
@@ -230,23 +237,25 @@ impl Watches {
             ("coordination.k8s.io", "v1", "leases") => self.subscribe::<Lease>(&kind),
             ("discovery.k8s.io", "v1", "endpointslices") => self.subscribe::<EndpointSlice>(&kind),
             (group, version, name) if api::resources::resource(group, version, name).is_none() => {
-                let informer =
-                    borrowed.insert(self.informers.borrow_resource(group, version, name));
-                self.informers.include(informer);
-                self.subscribe_to(informer, &kind)
+                let informer = self.informers.borrow_resource(group, version, name);
+                self.informers.include(&informer);
+                let subscription = self.subscribe_to(&informer, &kind);
+                source = Source::Borrowed {
+                    _informer: informer,
+                };
+                subscription
             }
             (group, version, name) => {
                 let informer = self.informers.of_resource::<Meta>(group, version, name);
                 let subscription = self.subscribe_to(&informer, &kind);
-                stop = Some(informer);
+                source = Source::Exclusive(informer);
                 subscription
             }
         };
         Watch {
             kind,
             _subscription: subscription,
-            stop,
-            _borrowed: borrowed,
+            source,
         }
     }
 
@@ -266,7 +275,7 @@ impl Watches {
         let Some(watch) = self.by_resource.remove(key) else {
             return;
         };
-        if let Some(informer) = &watch.stop {
+        if let Source::Exclusive(informer) = &watch.source {
             self.informers.stop(informer);
         }
         self.shared
