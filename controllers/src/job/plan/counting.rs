@@ -209,7 +209,9 @@ impl Sync<'_> {
             self.status.start_time = end.last_transition_time.clone();
         }
         if end.type_ == "Complete" {
-            self.status.completion_time = end.last_transition_time.clone();
+            // The API rejects a completion before the start, which a master with a fast clock may have set.
+            let start = self.status.start_time.clone();
+            self.status.completion_time = end.last_transition_time.clone().max(start);
             let completions = self.observed.job.spec.completions;
             if completions
                 .is_some_and(|completions| self.status.succeeded.unwrap_or(0) > completions)

@@ -322,6 +322,13 @@ fn a_job_completes_when_enough_pods_have_succeeded() {
 }
 
 #[test]
+fn completion_time_is_not_before_a_future_start_time() {
+    let status = json!({"startTime": at(3600).to_string()});
+    let story = Story::new(job(json!({"completions": 1}), status), &["a Succeeded"]).sync();
+    assert_eq!(story.status.completion_time, Some(Time(at(3600))));
+}
+
+#[test]
 fn pods_that_still_go_delay_the_end() {
     let job = job(json!({"completions": 1}), json!({}));
     let story = Story::new(job, &["a Succeeded", "b! Running"]).sync();
