@@ -9,7 +9,7 @@ use crate::support::Kubectl;
 
 const SAMPLES: u32 = 12;
 /// A batch is one round through each master. The number is fixed, also on a slow machine, since the first half of
-/// the run must fill the bounded caches and the store's log.
+/// the run must fill the watch caches and the store's log.
 const BATCHES_PER_SAMPLE: u32 = 10;
 const BATCH_INTERVAL: Duration = Duration::from_secs(30);
 /// The growth that counts as noise: a part of the value, and a few units.
