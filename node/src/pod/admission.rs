@@ -101,7 +101,7 @@ impl Admission {
         decision.map_err(|Rejection { reason, message }| PendingResize { reason, message })
     }
 
-    /// Reserves no more room for a pod's deferred resize.
+    /// Reserves no more room for a pod's resize.
     pub(super) fn withdraw_resize(&self, pod: &Pod) {
         lock(&self.resizes).withdraw(pod);
     }

@@ -10,7 +10,7 @@ use super::{NodeFacts, Rejection, admit_resize};
 use crate::resources::amounts::qos_class;
 use crate::spec::PodExt;
 
-/// The pods whose resize is deferred, with their desired resources, oldest first.
+/// The pods with a pending resize, with their desired resources, oldest first.
 #[derive(Default)]
 pub(crate) struct ResizeQueue(Vec<Arc<Pod>>);
 
