@@ -205,6 +205,13 @@ where
             }
             self.heard = Instant::now();
             self.is_closed = reply.is_none();
+            // After a clean end without an answer, openraft resumes its last replication command, even one
+            // that has failed and whose entries were purged since.
+            if self.is_closed && !self.unanswered.is_empty() {
+                let text = "the peer closed the connection without answering an append";
+                let error = io::Error::new(io::ErrorKind::UnexpectedEof, text);
+                return Poll::Ready(Some(Err(error)));
+            }
             let sent = self.unanswered.pop_front().unwrap_or(self.heard);
             return Poll::Ready(reply.map(|reply| Ok((reply?, sent))));
         }
@@ -280,10 +287,21 @@ mod tests {
             answer.unwrap().unwrap();
             leader = session.into_connection().unwrap();
         }
-        let mut session = Session::new(leader, stream::iter([request(3, 1)]));
+        let mut session = Session::new(leader, stream::pending());
         assert!(session.next().now_or_never().is_none());
         drop(follower);
         assert!(session.next().await.is_none());
+        assert!(session.into_connection().is_none());
+    }
+
+    #[tokio::test]
+    async fn a_close_with_an_unanswered_request_is_an_error() {
+        let (leader, follower) = connection(1 << 20);
+        let mut session = Session::new(leader, stream::iter([request(1, 1)]));
+        assert!(session.next().now_or_never().is_none());
+        drop(follower);
+        let error = session.next().await.unwrap().unwrap_err();
+        assert_eq!(error.kind(), io::ErrorKind::UnexpectedEof);
         assert!(session.into_connection().is_none());
     }
 
