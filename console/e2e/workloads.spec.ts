@@ -76,6 +76,8 @@ test("filters live in the URL, and the keyboard opens a row", async ({ page, nam
   await expect(page.getByRole("alert")).toContainText("The request failed");
   await page.getByLabel("Label selector").fill("tier=back");
   await page.getByLabel("Search").fill("api");
+  // The browser learns of the new URL asynchronously, and reloads the one that it knows.
+  await expect(page).toHaveURL(/labels=tier%3Dback&search=api$/);
   await page.reload();
   await expect(rows(page, "Pods")).toHaveText([/api-1/, /api-2/]);
 
