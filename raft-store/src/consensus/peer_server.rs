@@ -187,7 +187,9 @@ impl PeerService {
         message: peer::AppendRequest,
     ) -> Option<AppendEntriesRequest<TypeConfig>> {
         self.check_not_paused().ok()?;
-        let request = append_from_pb(message).ok()?;
+        let request = append_from_pb(message)
+            .inspect_err(|status| tracing::warn!(error = status.message(), "append rejected"))
+            .ok()?;
         if let Some(entry) = self.consensus.replaced_entry(&request) {
             self.local.lost_commit(entry);
             return None;
