@@ -191,6 +191,14 @@ impl Outcome {
         self.must(holds, &format!("{checker} says {verdict} {anomaly}"))
     }
 
+    /// Fails unless this checker reported one of these anomalies.
+    #[track_caller]
+    pub(crate) fn must_find_any(self, checker: &str, anomalies: &[&str]) -> Outcome {
+        let report = self.reports.iter().find(|r| r.checker == checker);
+        let holds = report.is_some_and(|report| anomalies.iter().any(|one| report.has(one)));
+        self.must(holds, &format!("{checker} finds one of {anomalies:?}"))
+    }
+
     /// Fails unless this checker counted at least one of these.
     #[track_caller]
     pub(crate) fn must_count(self, checker: &str, name: &str) -> Outcome {

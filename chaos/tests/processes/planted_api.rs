@@ -2,16 +2,19 @@
 
 use chaos::checkers::Verdict;
 
-use crate::harness::planted;
+use crate::harness::{Outcome, planted};
 
 /// Runs one workload under one fault, on masters with the bug.
-#[track_caller]
-fn must_catch(mutant: &str, workload: &str, fault: &str, checker: &str, anomaly: &str) {
+fn run(mutant: &str, workload: &str, fault: &str) -> Outcome {
     planted(mutant, 15)
         .with(&["--workloads", workload, "--faults", fault])
         .with(&["--hollow", "0", "--rate", "30"])
         .outcome()
-        .must_say(checker, Verdict::Invalid, anomaly);
+}
+
+#[track_caller]
+fn must_catch(mutant: &str, workload: &str, fault: &str, checker: &str, anomaly: &str) {
+    run(mutant, workload, fault).must_say(checker, Verdict::Invalid, anomaly);
 }
 
 #[test]
@@ -62,15 +65,10 @@ fn soak_a_server_that_admits_while_it_starts_bypasses_the_policy() {
     );
 }
 
-/// The anomaly, `empty-cluster` or `lost-write`, depends on which objects are read before the master is replaced.
+/// The anomaly depends on which objects are read before the master is replaced.
 #[test]
 #[ignore = "a whole cluster: make soak"]
 fn soak_a_wiped_master_that_founds_a_cluster_serves_it_empty() {
-    must_catch(
-        "wiped-master-serves-empty",
-        "durability",
-        "wiped-disk",
-        "durability",
-        "",
-    );
+    run("wiped-master-serves-empty", "durability", "wiped-disk")
+        .must_find_any("durability", &["empty-cluster", "lost-write"]);
 }
