@@ -70,5 +70,6 @@ fn soak_a_server_that_admits_while_it_starts_bypasses_the_policy() {
 #[ignore = "a whole cluster: make soak"]
 fn soak_a_wiped_master_that_founds_a_cluster_serves_it_empty() {
     run("wiped-master-serves-empty", "durability", "wiped-disk")
+        .must_say("durability", Verdict::Invalid, "")
         .must_find_any("durability", &["empty-cluster", "lost-write"]);
 }
