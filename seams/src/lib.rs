@@ -7,7 +7,7 @@
 //! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
-//! - `backoff`: delays between retries; `errors`: an error with its causes.
+//! - `backoff`: delays between retries; `errors`: an error with its causes; `permits`: limits by key.
 //! - [`metrics`]: the glue around `prometheus-client`.
 //! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
 //! - `mutants`: planted bugs, for tests of the checkers.
@@ -26,6 +26,7 @@ pub mod metrics;
 mod mutants;
 pub mod net;
 pub mod panics;
+mod permits;
 pub mod ports;
 pub mod rng;
 #[cfg(feature = "sim")]
@@ -46,6 +47,7 @@ pub use lock::lock;
 pub use mutants::Mutant;
 pub use net::{BoxedStream, Listener, Net, RealNet, Stream};
 pub use panics::{Panic, Panics, TaskPanics};
+pub use permits::{Permit, Permits};
 pub use ports::reserve_ports;
 pub use rng::{RealRng, Rng, SeededRng};
 pub use spawn::{Tasks, Threads};
