@@ -210,6 +210,7 @@ impl Api {
             authorizer,
             backends: parts.backends,
             tunnels,
+            reservations: Default::default(),
             webhooks,
             memory: Memory::new(parts.memory_limit),
             metrics,

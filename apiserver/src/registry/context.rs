@@ -22,6 +22,7 @@ use crate::outbound::backend::{Backends, Location};
 use crate::outbound::tunnels::Tunnels;
 use crate::outbound::webhook::Webhooks;
 use crate::storage::{Along, Objects, Storage};
+use crate::streams::Reservations;
 use crate::user::User;
 
 /// Resources, their storage, and the checks on writes.
@@ -46,6 +47,8 @@ pub struct Context {
     pub backends: Arc<Backends>,
     /// The routes to nodes and pods.
     pub(crate) tunnels: Arc<Tunnels>,
+    /// The connections that users hold to nodes and pods.
+    pub(crate) reservations: Reservations,
     /// Builds the clients of webhooks.
     pub webhooks: Webhooks,
     /// Says who is refused while memory is short.

@@ -15,7 +15,7 @@ use super::node::Kubelet;
 use super::options::LogOptions;
 use super::remote::container;
 use super::websocket::{self, Kind};
-use super::{Inbound, object, unknown};
+use super::{Inbound, Reserved, object, unknown};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
@@ -53,8 +53,9 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     if options.trusts_any {
         location.tls = Some(Peer::AnyKubelet);
     }
+    let location = Reserved::new(call, location)?;
     let failed = |error: String| unknown(format!("Get {:?}: {error}", location.url()));
-    let stream = api.dial(&location).await.map_err(failed)?;
+    let stream = location.dial(api).await.map_err(failed)?;
     let request = Request::new(Empty::<Bytes>::new());
     let exchange = send(stream, &location, request).await.map_err(failed)?;
     let Exchange { response, driver } = exchange;

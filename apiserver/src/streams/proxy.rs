@@ -15,11 +15,11 @@ use http::header::{
 use http::{HeaderMap, Method, Request, Response, StatusCode};
 
 use self::links::{Coding, Links, rewritten};
-use super::{Inbound, admit, target, upgrade};
+use super::{Inbound, Reserved, admit, target, upgrade};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::{Exchange, Location, escape, pieces, send};
+use crate::outbound::backend::{Exchange, escape, pieces, send};
 use crate::registry::Call;
 use crate::respond::Reply;
 
@@ -65,7 +65,7 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     let mut location = target::find(call).await?;
     location.path = clean(options.root().text(&["path"]));
     if upgrade::is_requested(&inbound.headers) {
-        return upgrade::pass_on(api, inbound, &location).await;
+        return upgrade::pass_on(api, inbound, &Reserved::new(call, location)?).await;
     }
     let requested = inbound.parts.uri.path().to_string();
     let prefix = prefix(&requested, &location.path);
@@ -78,7 +78,7 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
         return Ok(to_directory(&requested, query));
     }
     location.query = query.unwrap_or_default().to_string();
-    forward(api, inbound, &location, &prefix).await
+    forward(api, inbound, &Reserved::new(call, location)?, &prefix).await
 }
 
 /// The path behind the proxy, with a slash in front; it ends with one if the request's path does.
@@ -142,7 +142,7 @@ fn to_directory(requested: &str, query: Option<&str>) -> Reply {
 async fn forward(
     api: &Arc<Api>,
     inbound: Inbound<'_>,
-    location: &Location,
+    location: &Reserved,
     prefix: &str,
 ) -> Outcome<Reply> {
     let mut headers = upgrade::with_host(&inbound);
@@ -166,7 +166,7 @@ async fn forward(
         let message = format!("error trying to reach service: {error}");
         Box::new(Status::unavailable(message))
     };
-    let stream = api.dial(location).await.map_err(failed)?;
+    let stream = location.dial(api).await.map_err(failed)?;
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();
     *request.headers_mut() = headers;

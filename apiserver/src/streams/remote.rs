@@ -7,7 +7,9 @@ use api::doc::{Doc, Node};
 use api::status::Status;
 
 use super::node::Kubelet;
-use super::{Inbound, admit, object, options, require_create, translate, tunnel, upgrade};
+use super::{
+    Inbound, Reserved, admit, object, options, require_create, translate, tunnel, upgrade,
+};
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::registry::Call;
@@ -40,6 +42,7 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     }
     let kubelet = Kubelet::find(call, node).await?;
     let location = kubelet.location(path, options::query_for_kubelet(&options));
+    let location = Reserved::new(call, location)?;
     if !kubelet.takes_websockets {
         let headers = &inbound.headers;
         match subresource {

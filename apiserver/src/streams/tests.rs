@@ -245,6 +245,33 @@ async fn logs_come_from_the_kubelet() {
 }
 
 #[tokio::test]
+async fn a_users_streams_of_one_pod_are_limited_while_they_are_open() {
+    let world = World::new().await;
+    let log = format!("{PODS}/one/log");
+    let exec = format!("{PODS}/one/exec?command=x&stdout=true");
+    let _session = world.upgrade("POST", &exec, &[SPDY]).await.unwrap();
+    let mut followed = Vec::new();
+    for _ in 1..super::reservation::POD_MAX {
+        let request = Request::get(format!("{log}?follow=true")).body(Full::default());
+        followed.push(world.send(request.unwrap()).await);
+    }
+    assert!(followed.iter().all(|response| response.status() == 200));
+    assert_eq!(
+        world.refusal(&log).await,
+        "429 TooManyRequests: this user has 128 logs and sessions of the pod open; close some"
+    );
+    assert_eq!(
+        world.upgrade("POST", &exec, &[SPDY]).await.unwrap_err().0,
+        429
+    );
+    assert_eq!(world.get(&format!("{PODS}/p/log?container=a")).await.0, 200);
+    followed.pop();
+    let is_served = || async { world.get(&log).await.0 == 200 };
+    testing::until("the closed log is no longer counted", is_served).await;
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
 async fn followed_logs_arrive_as_they_come_and_end_with_the_server() {
     let world = World::new().await;
     let request = Request::get(format!("{PODS}/one/log?follow=true")).body(Full::default());

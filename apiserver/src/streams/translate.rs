@@ -25,11 +25,11 @@ use super::pipe::Activity;
 use super::spdy::{self, Decoder, Encoder, Frame};
 use super::tunnel::{PROTOCOL, SPDY};
 use super::websocket::{self, Kind, Reader, Writer};
-use super::{Inbound, options};
+use super::{Inbound, Reserved, options};
 use crate::body::Body;
 use crate::instance::Api;
 use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Exchange, Location, pieces, send};
+use crate::outbound::backend::{Exchange, pieces, send};
 use crate::respond::Reply;
 
 /// The subprotocol that is translated; older ones kubelets understand themselves.
@@ -65,7 +65,7 @@ pub fn is_requested(headers: &HeaderMap) -> bool {
 }
 
 /// Accepts a client's WebSocket and connects it with the kubelet.
-pub fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: Location, options: &Doc) -> Reply {
+pub fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: Reserved, options: &Doc) -> Reply {
     let (reply, chosen) = websocket::accept(&inbound.headers, &[V5]);
     if chosen.is_none() {
         return reply;
@@ -123,7 +123,7 @@ impl Streams {
     }
 }
 
-async fn run(api: &Api, upgrade: OnUpgrade, location: &Location, streams: Streams) {
+async fn run(api: &Api, upgrade: OnUpgrade, location: &Reserved, streams: Streams) {
     let Ok(Ok(client)) = timeout(OPENING, upgrade).await else {
         return;
     };
@@ -154,7 +154,7 @@ async fn run(api: &Api, upgrade: OnUpgrade, location: &Location, streams: Stream
 /// Lets the kubelet do it; none if the client left before the end.
 async fn execute<R: AsyncRead + Unpin>(
     api: &Api,
-    location: &Location,
+    location: &Reserved,
     streams: &Streams,
     reader: &mut Reader<R>,
     writer: &Writer,
@@ -190,9 +190,9 @@ async fn execute<R: AsyncRead + Unpin>(
 }
 
 /// A connection to the kubelet, and what is spoken on it.
-async fn connect(api: &Api, location: &Location) -> Result<(TokioIo<Upgraded>, String), String> {
+async fn connect(api: &Api, location: &Reserved) -> Result<(TokioIo<Upgraded>, String), String> {
     let failed = |why: String| format!("error sending request: Post {:?}: {why}", location.url());
-    let stream = api.dial(location).await.map_err(failed)?;
+    let stream = location.dial(api).await.map_err(failed)?;
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Method::POST;
     let headers = request.headers_mut();

@@ -17,11 +17,11 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, split};
 use super::outbox::converse;
 use super::pipe::{Activity, BUFFER};
 use super::websocket::{self, Kind};
-use super::{Inbound, unknown, upgrade};
+use super::{Inbound, Reserved, unknown, upgrade};
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Exchange, Location, send};
+use crate::outbound::backend::{Exchange, send};
 use crate::respond::Reply;
 
 /// What kubelets speak.
@@ -48,8 +48,8 @@ fn protocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
 /// # Errors
 ///
 /// If the kubelet does not answer, or neither with SPDY nor with an error.
-pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) -> Outcome<Reply> {
-    let stream = api.dial(location).await;
+pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) -> Outcome<Reply> {
+    let stream = location.dial(api).await;
     let stream = stream.map_err(|error| unknown(format!("error dialing backend: {error}")))?;
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Method::POST;

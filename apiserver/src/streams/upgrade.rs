@@ -9,12 +9,12 @@ use hyper::upgrade::{OnUpgrade, Upgraded};
 use hyper_util::rt::TokioIo;
 use tokio::time::timeout;
 
-use super::{Inbound, pipe, unknown};
+use super::{Inbound, Reserved, pipe, unknown};
 use crate::body::Body;
 use crate::error::Outcome;
 use crate::instance::Api;
 use crate::outbound::backend::IDLE;
-use crate::outbound::backend::{Driver, Exchange, Location, pieces, send};
+use crate::outbound::backend::{Driver, Exchange, pieces, send};
 use crate::respond::Reply;
 
 /// What clients come from, one address for each proxy on the way.
@@ -57,10 +57,10 @@ pub fn with_host(inbound: &Inbound<'_>) -> HeaderMap {
 /// # Errors
 ///
 /// If nobody answers, or neither with an upgrade nor with an error.
-pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Location) -> Outcome<Reply> {
+pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) -> Outcome<Reply> {
     let mut headers = with_host(&inbound);
     forwarded_for(&mut headers, inbound.peer);
-    let stream = api.dial(location).await;
+    let stream = location.dial(api).await;
     let stream = stream.map_err(|error| unknown(format!("error dialing backend: {error}")))?;
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();
