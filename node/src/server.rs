@@ -1,6 +1,6 @@
 //! The kubelet API: HTTPS on port 10250. `docs/kubelet-api.md` lists the endpoints.
 //!
-//! - `connection`: TLS and HTTP; `slots`: bounds on connections
+//! - `connection`: TLS and HTTP; `slots`: bounds on connections; `stream_limits`: on those of a namespace or pod
 //! - `route`: path to endpoint and authorization attributes; `auth`: authentication and
 //!   authorization; `handler`: dispatch; `response`: responses and errors
 //! - `container_logs`, `node_logs`, `streams`, `pods`, `metrics`, `configz`: the endpoints
@@ -21,6 +21,7 @@ mod renewal;
 mod response;
 mod route;
 mod slots;
+mod stream_limits;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -80,6 +81,7 @@ struct Server {
     pages: Arc<dyn Pages>,
     auth: auth::Auth,
     log_watcher: Watcher,
+    stream_limits: stream_limits::StreamLimits,
     health_checks: HealthChecks,
 }
 
@@ -104,6 +106,7 @@ pub(crate) async fn start(
         pages,
         auth: auth::Auth::new(ctx),
         log_watcher: Watcher::start(&ctx.tasks),
+        stream_limits: Default::default(),
         health_checks: HealthChecks::default(),
     };
     let accept = connection::accept(Arc::new(server), listener, tls);

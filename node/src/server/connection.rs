@@ -110,7 +110,7 @@ pub(super) async fn accept(server: Arc<Server>, mut listener: Box<dyn Listener>,
             }
         };
         backoff.reset();
-        let slot = slots.open();
+        let slot = slots.open(address.ip());
         let acceptor = tls.acceptor(server.ctx.config.keys().client_ca);
         let served = serve(server.clone(), acceptor, stream, slot.clone());
         spawn(&server.ctx.tasks, "kubelet-api-connection", async move {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::View;
-use futures::FutureExt;
+use futures::{FutureExt, StreamExt};
 use http::StatusCode;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
@@ -34,6 +34,7 @@ pub(super) async fn get(server: &Arc<Server>, target: &Target, query: &Query) ->
     let run = select_run(&pod, container, query.flag("previous"));
     let run = run.map_err(HttpError::bad_request)?;
 
+    let permit = server.stream_limits.acquire(target)?;
     let path = match runtime_status(server, &run.id).await {
         Ok(status) if !status.log_path.is_empty() => PathBuf::from(status.log_path),
         _ => {
@@ -56,7 +57,10 @@ pub(super) async fn get(server: &Arc<Server>, target: &Target, query: &Query) ->
             is_running: Box::new(move || is_running(server.clone(), run.id.clone()).boxed()),
         }
     });
-    Ok(streamed(logs::stream(tasks, reader, follow)))
+    let chunks = logs::stream(tasks, reader, follow).inspect(move |_| {
+        let _held = &permit;
+    });
+    Ok(streamed(chunks))
 }
 
 /// `id` has the form `runtime://ID`.

@@ -77,8 +77,9 @@ async fn dispatch(
         Route::NodeLogs(path) => node_logs::get(&server.ctx, path, request.uri()).await,
         Route::ContainerLogs(target) => container_logs::get(server, &target, &query).await,
         Route::Stream(kind, target) => {
+            let permit = server.stream_limits.acquire(&target)?;
             let url = streams::prepare(server, kind, &target, &query, request.headers()).await?;
-            relay::connect(&server.ctx, &url, request, peer.slot.clone()).await
+            relay::connect(&server.ctx, &url, request, peer.slot.clone(), permit).await
         }
         Route::Unknown => Err(HttpError::no_such_page()),
     }

@@ -20,6 +20,7 @@ use tokio::time::timeout;
 use super::response::{HttpError, Response, Result, TEXT, full};
 use super::slots::Slot;
 use super::spawn;
+use super::stream_limits::StreamPermit;
 use crate::context::Context;
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -35,6 +36,7 @@ pub(super) async fn connect(
     url: &str,
     mut request: Request<Incoming>,
     slot: Arc<Slot>,
+    permit: StreamPermit,
 ) -> Result<Response> {
     let client = hyper::upgrade::on(&mut request);
     let result = timeout(HANDSHAKE_TIMEOUT, handshake(ctx, url, request)).await;
@@ -51,6 +53,7 @@ pub(super) async fn connect(
             }
         };
         spawn(&ctx.tasks, "kubelet-api-stream", async move {
+            let _permit = permit;
             tokio::select! {
                 () = relay => {}
                 () = slot.expired() => {}

@@ -2,10 +2,13 @@
 //!
 //! Every pod can reach the port, so one limit for all would let any of them lock out the API
 //! server. A connection is therefore pending until its first authorized request. Pending
-//! connections have a deadline and a limit of their own, at which the oldest is closed.
+//! connections have a deadline and a limit of their own, at which the address that has the most
+//! loses its oldest.
 
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
@@ -17,7 +20,7 @@ use tokio::time::{Instant, sleep_until};
 use tokio_util::sync::CancellationToken;
 
 const MAX_PENDING: usize = 256;
-const MAX_ADMITTED: usize = 2048;
+pub(super) const MAX_ADMITTED: usize = 2048;
 /// Covers the TLS handshake, the headers and the reviews of the first request.
 const PENDING_TIMEOUT: Duration = Duration::from_secs(30);
 /// The kubelet's `streamingConnectionIdleTimeout`.
@@ -30,7 +33,7 @@ pub(super) struct Slots(Arc<Mutex<Table>>);
 #[derive(Default)]
 struct Table {
     next_id: u64,
-    pending: BTreeMap<u64, CancellationToken>,
+    pending: BTreeMap<u64, (IpAddr, CancellationToken)>,
     admitted: BTreeSet<u64>,
 }
 
@@ -43,17 +46,33 @@ pub(super) struct Slot {
     last_active: Mutex<Instant>,
 }
 
-impl Slots {
-    pub(super) fn open(&self) -> Arc<Slot> {
-        let mut table = lock(&self.0);
-        if table.pending.len() >= MAX_PENDING
-            && let Some((_, oldest)) = table.pending.pop_first()
+impl Table {
+    fn evict_pending(&mut self) {
+        let mut counts = BTreeMap::<IpAddr, usize>::new();
+        for (client, _) in self.pending.values() {
+            *counts.entry(*client).or_default() += 1;
+        }
+        let ranks = self
+            .pending
+            .iter()
+            .map(|(id, (client, _))| (Reverse(counts[client]), *id));
+        if let Some((_, id)) = ranks.min()
+            && let Some((_, evicted)) = self.pending.remove(&id)
         {
-            oldest.cancel();
+            evicted.cancel();
+        }
+    }
+}
+
+impl Slots {
+    pub(super) fn open(&self, client: IpAddr) -> Arc<Slot> {
+        let mut table = lock(&self.0);
+        if table.pending.len() >= MAX_PENDING {
+            table.evict_pending();
         }
         let (id, evicted) = (table.next_id, CancellationToken::new());
         table.next_id += 1;
-        table.pending.insert(id, evicted.clone());
+        table.pending.insert(id, (client, evicted.clone()));
         Arc::new(Slot {
             slots: self.clone(),
             id,
@@ -157,6 +176,8 @@ mod tests {
 
     use super::*;
 
+    const CLIENT: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+
     fn is_expired(slot: &Slot) -> bool {
         slot.expired().now_or_never().is_some()
     }
@@ -164,18 +185,27 @@ mod tests {
     #[tokio::test]
     async fn a_flood_evicts_only_the_oldest_pending_connections() {
         let slots = Slots::default();
-        let (admitted, oldest) = (slots.open(), slots.open());
+        let (admitted, oldest) = (slots.open(CLIENT), slots.open(CLIENT));
         assert!(admitted.admit());
-        let flood: Vec<_> = (0..MAX_PENDING).map(|_| slots.open()).collect();
+        let flood: Vec<_> = (0..MAX_PENDING).map(|_| slots.open(CLIENT)).collect();
         assert!(is_expired(&oldest) && !oldest.admit());
         assert!(!is_expired(&admitted) && !is_expired(&flood[0]));
-        assert!(slots.open().admit());
+        assert!(slots.open(CLIENT).admit());
+    }
+
+    #[tokio::test]
+    async fn a_flood_spares_the_handshakes_of_other_addresses() {
+        let slots = Slots::default();
+        let other = slots.open([192, 0, 2, 1].into());
+        let flood: Vec<_> = (0..2 * MAX_PENDING).map(|_| slots.open(CLIENT)).collect();
+        assert!(is_expired(&flood[0]));
+        assert!(other.admit());
     }
 
     #[tokio::test]
     async fn a_closed_connection_frees_its_place() {
         let slots = Slots::default();
-        let admit = || Some(slots.open()).filter(|slot| slot.admit());
+        let admit = || Some(slots.open(CLIENT)).filter(|slot| slot.admit());
         let mut open: Vec<_> = std::iter::from_fn(admit).take(MAX_ADMITTED + 1).collect();
         assert_eq!(open.len(), MAX_ADMITTED);
         assert!(open[0].admit());
@@ -185,7 +215,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_an_admitted_connection_lives_by_its_traffic() {
-        let slot = Slots::default().open();
+        let slot = Slots::default().open(CLIENT);
         let active = slot.opened + Duration::from_secs(5);
         *lock(&slot.last_active) = active;
         assert_eq!(slot.deadline(), slot.opened + PENDING_TIMEOUT);

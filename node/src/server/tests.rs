@@ -262,3 +262,25 @@ async fn failed_streams_are_explained() {
         assert_eq!(text(response).await, (status, message.into()));
     }
 }
+
+#[tokio::test]
+async fn a_pods_logs_and_sessions_are_limited_while_they_are_open() {
+    let node = Fixture::start().await;
+    append(&node.log(1), "line");
+    let exec = "/exec/default/web/app?output=1";
+    let _session = hyper::upgrade::on(node.upgrade(exec, "SPDY/3.1").await)
+        .await
+        .unwrap();
+    let mut followed = Vec::new();
+    for _ in 1..super::stream_limits::MAX_POD_STREAMS {
+        followed.push(node.send(&ADMIN, Request::get(FOLLOW)).await.unwrap());
+    }
+    assert!(followed.iter().all(|response| response.status() == 200));
+    let message = "pod \"web\" has too many logs and sessions open on this node";
+    assert_eq!(node.get(LOGS).await, (429, message.into()));
+    assert_eq!(node.upgrade(exec, "SPDY/3.1").await.status(), 429);
+    assert_eq!(node.get("/metrics/resource").await.0, 200);
+    followed.pop();
+    let is_served = || async { node.get(LOGS).await.0 == 200 };
+    apiserver::testing::until("the closed log is no longer counted", is_served).await;
+}
