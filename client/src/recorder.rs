@@ -26,6 +26,8 @@ use series::{SeriesOccurrence, SeriesWriter};
 
 /// Events that wait to be written, as in client-go.
 const QUEUE: usize = 1000;
+/// Messages quote what users wrote, and the queue and the correlator hold thousands. A probe's 10 KiB of output fit.
+const MESSAGE_BYTES_MAX: usize = 12 << 10;
 /// Attempts at an event while the server cannot be reached, and the time between them.
 const TRIES: u32 = 12;
 const TRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -129,7 +131,7 @@ impl Recorder {
             object: object.clone(),
             kind,
             reason: reason.to_string(),
-            message: message.into(),
+            message: truncated(message.into()),
             component: self.component.clone(),
             host: self.host.clone(),
             at: clock::now(&*self.clock),
@@ -244,6 +246,16 @@ impl Writer {
     }
 }
 
+fn truncated(message: String) -> String {
+    if message.len() <= MESSAGE_BYTES_MAX {
+        return message;
+    }
+    format!(
+        "{}...",
+        &message[..message.floor_char_boundary(MESSAGE_BYTES_MAX)]
+    )
+}
+
 /// The event as it is written.
 fn event(correlated: &Correlated) -> Event {
     let Correlated {
@@ -283,4 +295,30 @@ fn name(object: &ObjectReference, at: Timestamp) -> String {
 
 fn micro(at: Timestamp) -> MicroTime {
     MicroTime(at)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_message_is_truncated_before_it_is_queued() {
+        let (sender, mut receiver) = mpsc::channel(1);
+        let recorder = Recorder {
+            sender,
+            ..Recorder::silent(&Seams::real())
+        };
+        let message = format!("x{}", "é".repeat(1 << 20));
+        recorder.event(
+            &ObjectReference::default(),
+            EventType::Warning,
+            "Failed",
+            message,
+        );
+        let Ok(Message::Core(queued)) = receiver.try_recv() else {
+            panic!("no event was queued");
+        };
+        assert_eq!(queued.message.len(), MESSAGE_BYTES_MAX + 2);
+        assert!(queued.message.ends_with("é..."));
+    }
 }
