@@ -1,5 +1,6 @@
 //! A container's environment: `envFrom`, then `env`, then service links where a name is still unset.
 
+mod conceal;
 mod env_file;
 mod expansion;
 mod service_links;
@@ -19,12 +20,12 @@ use crate::context::{Amounts, Context};
 use crate::downward::{self, DownwardError};
 use crate::objects::{ObjectError, Objects, require};
 use crate::volumes::Volumes;
-pub(crate) use expansion::{expand, expand_command, substitute};
+pub(crate) use conceal::{conceal, conceal_start};
+pub(crate) use expansion::{Budget, TooLarge, by_name};
 use service_links::ServiceLinks;
 
-/// The bound on a container's variables and on its command. Linux passes at most 6 MiB to a
-/// process, and references could otherwise exhaust the agent's memory.
-const MAX_ENVIRONMENT_BYTES: usize = 6 << 20;
+/// What a variable takes in the agent and the runtime besides its name and value.
+const VARIABLE_OVERHEAD_BYTES: usize = 64;
 
 /// The cause of a `CreateContainerConfigError`.
 #[derive(Debug, thiserror::Error)]
@@ -49,29 +50,26 @@ pub(crate) enum EnvError {
     File(io::Error),
     #[error("environment variable key {key:?} not found in file {path:?}")]
     MissingFileKey { key: String, path: PathBuf },
-    #[error("the environment is larger than {MAX_ENVIRONMENT_BYTES} bytes")]
-    TooLarge,
-    #[error("the expanded command is larger than {MAX_ENVIRONMENT_BYTES} bytes")]
-    CommandTooLarge,
+    #[error(transparent)]
+    TooLarge(#[from] TooLarge),
 }
 
-/// The variables defined so far.
-#[derive(Default)]
+/// The variables defined so far. A value that is replaced stays spent, which also bounds the work.
 struct Variables {
     values: BTreeMap<String, String>,
-    bytes: usize,
+    budget: Budget,
 }
 
 impl Variables {
     fn set(&mut self, name: String, value: String) -> Result<(), EnvError> {
-        let name_bytes = name.len();
-        self.bytes += name_bytes + value.len();
-        if let Some(replaced) = self.values.insert(name, value) {
-            self.bytes -= name_bytes + replaced.len();
-        }
-        if self.bytes > MAX_ENVIRONMENT_BYTES {
-            return Err(EnvError::TooLarge);
-        }
+        self.budget.spend(value.len())?;
+        self.insert(name, value)
+    }
+
+    /// For a value that has been spent.
+    fn insert(&mut self, name: String, value: String) -> Result<(), EnvError> {
+        self.budget.spend(name.len() + VARIABLE_OVERHEAD_BYTES)?;
+        self.values.insert(name, value);
         Ok(())
     }
 }
@@ -110,28 +108,37 @@ impl Environment {
         pod_ips: &[IpAddr],
     ) -> Result<Vec<(String, String)>, EnvError> {
         self.objects.register(pod);
-        let mut links = self.links.variables(pod).await?;
-        let mut variables = Variables::default();
+        let links = self.links.variables(pod).await?;
+        let mut variables = Variables {
+            values: BTreeMap::new(),
+            budget: Budget::new(pod, "the environment"),
+        };
         for source in container.env_from.iter().flatten() {
             self.import(pod, source, &mut variables).await?;
         }
         for variable in container.env.iter().flatten() {
             let literal = variable.value.as_deref().unwrap_or_default();
-            let value = match &variable.value_from {
+            match &variable.value_from {
                 Some(source) if literal.is_empty() => {
-                    self.resolve(pod, container, pod_ips, source).await?
+                    if let Some(value) = self.resolve(pod, container, pod_ips, source).await? {
+                        variables.set(variable.name.clone(), value)?;
+                    }
                 }
-                _ => Some(substitute(literal, |name| {
-                    let value = variables.values.get(name).or_else(|| links.get(name));
-                    value.map(String::as_str)
-                })),
-            };
-            if let Some(value) = value {
-                variables.set(variable.name.clone(), value)?;
+                _ => {
+                    let value = variables.budget.expand(literal, |name| {
+                        let value = variables.values.get(name).or_else(|| links.get(name));
+                        value.map(String::as_str)
+                    })?;
+                    variables.insert(variable.name.clone(), value)?;
+                }
             }
         }
-        links.append(&mut variables.values);
-        Ok(links.into_iter().collect())
+        for (name, value) in links {
+            if !variables.values.contains_key(&name) {
+                variables.set(name, value)?;
+            }
+        }
+        Ok(variables.values.into_iter().collect())
     }
 
     /// Adds the variables of one `envFrom` entry.

@@ -9,17 +9,19 @@
 //! - `local_path`: the directories of provisioned volumes.
 //! - `machine`: capacity and identity; `resources`: requests, limits and cgroups; `stats`: usage;
 //!   `eviction`: eviction under pressure; `heartbeat`: the Node and its Lease.
+//! - `allowance`: the memory that a pod may cost outside its cgroup.
 //! - `devices`: device plugins, dynamic resource allocation and the pod-resources API.
 //! - `shutdown`: graceful node shutdown.
 //! - `server`: the kubelet API; `logs`: reading and rotating container logs.
 //! - `metrics`: the counters and histograms that the parts update.
 //! - `tunnel`: the reverse tunnels through which masters reach the node and its pods.
 //! - `network`: the pod network; `proxy`: Services in nftables; `dns`: cluster DNS; `policy`: NetworkPolicy.
+//! - `protected`: the paths to the masters, which no Service, host port or pod range may capture.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
-//!   `image_reference`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
+//!   `keyed_semaphore`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
@@ -29,6 +31,7 @@
 )]
 
 pub mod agent;
+mod allowance;
 pub mod announcer;
 mod checkpoint;
 mod clock;
@@ -46,8 +49,8 @@ mod grpc;
 mod heartbeat;
 pub mod hollow;
 mod identity;
-mod image_reference;
 mod images;
+mod keyed_semaphore;
 mod local_path;
 mod logs;
 mod machine;
@@ -62,6 +65,7 @@ mod pod;
 mod pod_table;
 mod policy;
 mod probes;
+mod protected;
 mod proxy;
 mod resources;
 mod run_state;
@@ -78,3 +82,4 @@ mod volumes;
 pub use images::{CredentialProviders, CredentialProvidersError};
 pub use machine::excess_reservation;
 pub use network::{WireGuardError, check_wireguard, default_node_ips};
+pub use protected::{LocalMaster, Protection, ReadLocalMaster};

@@ -25,6 +25,7 @@ use seams::lock;
 use tokio::time::{sleep, sleep_until};
 
 use crate::context::Context;
+use crate::keyed_semaphore::KeyedSemaphore;
 use crate::runtime::{Runtime, cri};
 use crate::spec::PodExt;
 use checks::Outcome;
@@ -98,6 +99,8 @@ pub(crate) struct Prober {
     ctx: Context,
     runtime: Arc<dyn Runtime>,
     metrics: Arc<Mutex<Metrics>>,
+    /// The exec probes that are running, by pod UID.
+    execs: Arc<KeyedSemaphore>,
 }
 
 impl Prober {
@@ -106,6 +109,7 @@ impl Prober {
             ctx: ctx.clone(),
             runtime,
             metrics: Arc::default(),
+            execs: Arc::default(),
         }
     }
 

@@ -16,7 +16,7 @@ use async_trait::async_trait;
 
 pub(crate) use capabilities::{Capabilities, CgroupDriver};
 pub(crate) use cdi::NoCdi;
-pub(crate) use grpc::CriRuntime;
+pub(crate) use grpc::{CriRuntime, MAX_MESSAGE_BYTES};
 
 /// The messages of CRI v1.
 #[allow(

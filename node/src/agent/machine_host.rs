@@ -15,7 +15,7 @@ use tokio::time::timeout;
 
 use crate::context::Context;
 use crate::devices::{Devices, Dra};
-use crate::environment::{Environment, expand_command};
+use crate::environment::{Budget, Environment};
 use crate::heartbeat::Health;
 use crate::images::{ImageRequest, Images};
 use crate::machine::Machine;
@@ -193,7 +193,10 @@ impl MachineHost {
         let hosts = identity::hosts_mount(&self.ctx, pod, container, pod_ips).await;
         mounts.extend(hosts.map_err(config_error)?);
         let mut expanded = container.clone();
-        expand_command(&mut expanded, &env).map_err(config_error)?;
+        let words = expanded.command.iter_mut().chain(&mut expanded.args);
+        Budget::new(pod, "the expanded command")
+            .expand_command(words.flatten(), &env)
+            .map_err(config_error)?;
         let devices = self.volumes.devices(pod, container).await;
         let inputs = ContainerInputs {
             config: &self.ctx.config,

@@ -1,73 +1,122 @@
-//! Expansion of `$(NAME)` references in variables, commands and `subPathExpr`.
+//! Expansion of `$(NAME)` references in variables, commands, exec probes and `subPathExpr`.
+//!
+//! A small spec can refer to a large value many times, so all expansion draws on a [`Budget`].
 
 use std::collections::HashMap;
 
-use k8s_openapi::api::core::v1::Container;
+use k8s_openapi::api::core::v1::Pod;
 
-use super::{EnvError, MAX_ENVIRONMENT_BYTES};
+use crate::allowance;
+use crate::resources::amounts::all_containers;
+use crate::spec::PodExt;
 
-/// Expands a container's `command` and `args` in place, within a bound on their total size.
-pub(crate) fn expand_command(
-    container: &mut Container,
-    env: &[(String, String)],
-) -> Result<(), EnvError> {
-    let env: HashMap<_, _> = env.iter().map(|(key, value)| (&**key, &**value)).collect();
-    let lists = container.command.iter_mut().chain(&mut container.args);
-    let mut bytes = 0;
-    for word in lists.flatten() {
-        *word = substitute(word, |name| env.get(name).copied());
-        bytes += word.len();
-        if bytes > MAX_ENVIRONMENT_BYTES {
-            return Err(EnvError::CommandTooLarge);
+/// Linux passes no more to a process.
+const MAX_BYTES: usize = 6 << 20;
+
+/// The bytes that one container may still use for one purpose.
+pub(crate) struct Budget {
+    subject: &'static str,
+    limit: usize,
+    spent: usize,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{subject} is larger than {limit} bytes")]
+pub(crate) struct TooLarge {
+    subject: &'static str,
+    limit: usize,
+}
+
+impl Budget {
+    /// An equal share of the pod's allowance for each container. `subject` names the purpose in the error.
+    pub(crate) fn new(pod: &Pod, subject: &'static str) -> Self {
+        let ephemeral = pod.pod_spec().ephemeral_containers.iter().flatten();
+        let containers = all_containers(pod).count() + ephemeral.count();
+        Self {
+            subject,
+            limit: MAX_BYTES.min(allowance::bytes(pod) / containers.max(1)),
+            spent: 0,
         }
     }
-    Ok(())
-}
 
-/// Replaces references to the variables in `env`. See [`substitute`].
-pub(crate) fn expand(text: &str, env: &[(String, String)]) -> String {
-    substitute(text, |name| {
-        let variable = env.iter().rfind(|(key, _)| key == name);
-        variable.map(|(_, value)| value.as_str())
-    })
-}
-
-/// Replaces each `$(NAME)` by what `lookup` returns. Unknown names stay, `$$` is a dollar sign, and
-/// substituted values are not expanded again.
-///
-/// Substitution stops once the result is too long for `execve`, which then rejects it.
-pub(crate) fn substitute<'v>(
-    text: &str,
-    mut lookup: impl FnMut(&str) -> Option<&'v str>,
-) -> String {
-    // Linux's MAX_ARG_STRLEN.
-    let max_length = 32 * rustix::param::page_size();
-    // Known in advance, so that many unclosed references do not take quadratic time.
-    let tail_length = text.len() - text.rfind(')').unwrap_or(0);
-    let mut result = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some((before, after)) = rest.split_once('$') {
-        result.push_str(before);
-        let opened = after
-            .strip_prefix('(')
-            .filter(|_| after.len() > tail_length);
-        rest = if let Some((name, after)) = opened.and_then(|one| one.split_once(')')) {
-            match lookup(name).filter(|_| result.len() <= max_length) {
-                Some(value) => result.push_str(value),
-                None => result.extend(["$(", name, ")"]),
-            }
-            after
-        } else {
-            result.push('$');
-            after.strip_prefix('$').unwrap_or(after)
-        };
+    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), TooLarge> {
+        self.spent = self.spent.saturating_add(bytes);
+        let Self {
+            subject,
+            limit,
+            spent,
+        } = *self;
+        match spent > limit {
+            true => Err(TooLarge { subject, limit }),
+            false => Ok(()),
+        }
     }
-    result + rest
+
+    /// Expands the words of a command in place. The last variable of a name counts.
+    pub(crate) fn expand_command<'w>(
+        &mut self,
+        words: impl IntoIterator<Item = &'w mut String>,
+        env: &[(String, String)],
+    ) -> Result<(), TooLarge> {
+        let env = by_name(env);
+        for word in words {
+            *word = self.expand(word, |name| env.get(name).copied())?;
+        }
+        Ok(())
+    }
+
+    /// Replaces each `$(NAME)` by what `lookup` returns. Unknown names stay, `$$` is a dollar sign, and
+    /// substituted values are not expanded again. Only those values are spent: the rest is in the spec already.
+    pub(crate) fn expand<'v>(
+        &mut self,
+        text: &str,
+        mut lookup: impl FnMut(&str) -> Option<&'v str>,
+    ) -> Result<String, TooLarge> {
+        // Known in advance, so that many unclosed references do not take quadratic time.
+        let tail_length = text.len() - text.rfind(')').unwrap_or(0);
+        let mut result = String::with_capacity(text.len());
+        let mut rest = text;
+        while let Some((before, after)) = rest.split_once('$') {
+            result.push_str(before);
+            let opened = after
+                .strip_prefix('(')
+                .filter(|_| after.len() > tail_length);
+            rest = if let Some((name, after)) = opened.and_then(|one| one.split_once(')')) {
+                match lookup(name) {
+                    Some(value) => {
+                        self.spend(value.len())?;
+                        result.push_str(value);
+                    }
+                    None => result.extend(["$(", name, ")"]),
+                }
+                after
+            } else {
+                result.push('$');
+                after.strip_prefix('$').unwrap_or(after)
+            };
+        }
+        Ok(result + rest)
+    }
+}
+
+pub(crate) fn by_name(env: &[(String, String)]) -> HashMap<&str, &str> {
+    env.iter().map(|(key, value)| (&**key, &**value)).collect()
 }
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::resources::amounts::tests::{container, pod};
+
+    fn budget(containers: usize) -> Budget {
+        let spec = json!({
+            "containers": vec![container("c", json!({}), json!({})); containers],
+            "resources": { "limits": { "memory": "32Mi" } },
+        });
+        Budget::new(&pod("p", spec), "it")
+    }
 
     #[test]
     fn references_escapes_and_unknown_names() {
@@ -81,20 +130,21 @@ mod tests {
             ("$(A) $(A $$", "1 $(A $"),
             ("$é$(A)", "$é1"),
         ] {
-            assert_eq!(expand(text, &env), expanded);
+            let mut words = [text.to_string()];
+            budget(1).expand_command(&mut words, &env).unwrap();
+            assert_eq!(words, [expanded]);
         }
     }
 
     #[test]
-    fn the_result_is_bounded() {
-        let env = [("A".into(), "x".repeat(100_000))];
-        let mut container = Container {
-            command: Some(vec!["$(A)".repeat(10_000)]),
-            ..Default::default()
-        };
-        expand_command(&mut container, &env).unwrap();
-        assert!(container.command.as_ref().unwrap()[0].starts_with('x'));
-        container.args = Some(vec!["$(A)".into(); 100]);
-        assert!(expand_command(&mut container, &env).is_err());
+    fn all_words_together_get_the_containers_share_of_the_pod() {
+        let env = [("A".into(), "x".repeat(1 << 16))];
+        for (containers, references) in [(1, 96), (256, 2)] {
+            let expand =
+                |mut words: Vec<String>| budget(containers).expand_command(&mut words, &env);
+            assert_eq!(expand(vec!["$(A)".into(); references]), Ok(()));
+            assert!(expand(vec!["$(A)".into(); references + 1]).is_err());
+            assert!(expand(vec!["$(A)".repeat(references + 1)]).is_err());
+        }
     }
 }

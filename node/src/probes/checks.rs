@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use api::values::go::quote;
+use client::View;
 use go_http::{Address, HEAD_BYTES_MAX};
 use hyper_util::rt::TokioIo;
 use k8s_openapi::api::core::v1::{GRPCAction, HTTPGetAction, Probe, TCPSocketAction};
@@ -18,11 +19,15 @@ use tonic_health::pb::health_client::HealthClient;
 
 use super::http::{Get, dial};
 use super::{Prober, Target, exec_output};
-use crate::environment::expand;
+use crate::allowance;
+use crate::environment::{Budget, TooLarge, conceal};
+use crate::runtime::MAX_MESSAGE_BYTES;
 
 const USER_AGENT: &str = "kube-probe/1.36";
 /// How often an HTTP probe is made while its body cannot be read, as upstream.
 const HTTP_ATTEMPTS: usize = 3;
+/// So that the smallest pod can run a readiness and a liveness probe together.
+const MIN_PARALLEL_EXECS: usize = 2;
 
 /// The result of a probe that could be made.
 #[derive(Debug, PartialEq, Eq)]
@@ -56,16 +61,20 @@ impl Prober {
         }
     }
 
+    /// Its messages quote `command` as the spec has it, without the values of variables.
     async fn exec(
         &self,
         target: &Target,
         command: &[String],
         limit: Duration,
     ) -> Result<Outcome, String> {
-        let command = expand_static(command, target);
+        // The runtime returns the whole output in one message. The wait does not count against the timeout.
+        let parallel = (allowance::bytes(&target.pod) / MAX_MESSAGE_BYTES).max(MIN_PARALLEL_EXECS);
+        let _permit = self.execs.acquire(target.pod.uid(), parallel).await;
+        let expanded = expand_static(command, target).map_err(|error| error.to_string())?;
         match self
             .runtime
-            .exec_sync(&target.container_id, &command, limit)
+            .exec_sync(&target.container_id, &expanded, limit)
             .await
         {
             Ok(response) if response.exit_code == 0 => Ok(Outcome::Success),
@@ -74,18 +83,20 @@ impl Prober {
                 "command timed out: {} timed out after {limit:?}",
                 quote(&command.join(" "))
             ))),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(conceal(error.to_string(), command.first())),
         }
     }
 }
 
 /// Expands `$(NAME)` from the literal values in `env`. As upstream, a variable with `valueFrom`
 /// is empty here, so that secrets stay out of command lines and events.
-fn expand_static(command: &[String], target: &Target) -> Vec<String> {
+fn expand_static(command: &[String], target: &Target) -> Result<Vec<String>, TooLarge> {
     let variables = target.container.env.iter().flatten();
     let pairs = variables.map(|one| (one.name.clone(), one.value.clone().unwrap_or_default()));
     let env: Vec<_> = pairs.collect();
-    command.iter().map(|word| expand(word, &env)).collect()
+    let mut command = command.to_vec();
+    Budget::new(&target.pod, "the expanded command").expand_command(&mut command, &env)?;
+    Ok(command)
 }
 
 async fn http(

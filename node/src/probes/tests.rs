@@ -328,3 +328,27 @@ async fn an_https_hook_falls_back_to_http_without_credentials() {
     assert!(!headers.contains_key("authorization"));
     fixture.node.wait_for_event("LifecycleHTTPFallback").await;
 }
+
+#[tokio::test]
+async fn an_exec_probe_that_expands_without_bound_is_not_run() {
+    let mut fixture = Fixture::start().await;
+    let env = json!([{ "name": "A", "value": "x".repeat(100_000) }]);
+    fixture.target.container.env = from_value(env).unwrap();
+    let probe = json!({ "exec": { "command": vec!["$(A)"; 100] } });
+    assert_eq!(
+        fixture.check_within(probe, LONG).await,
+        Err("the expanded command is larger than 6291456 bytes".into())
+    );
+}
+
+#[tokio::test]
+async fn exec_probes_wait_only_for_those_of_their_own_pod() {
+    let fixture = Fixture::start().await;
+    let probe = || json!({ "exec": { "command": ["true"] } });
+    let _other = fixture.prober.execs.acquire("u2", 1).await;
+    let own = fixture.prober.execs.acquire("u1", 1).await;
+    let mut waiting = Box::pin(fixture.check(probe()));
+    assert!(futures::poll!(&mut waiting).is_pending());
+    drop(own);
+    assert_eq!(waiting.await, Outcome::Success);
+}

@@ -1,6 +1,6 @@
 //! The CRI mounts of a container's `volumeMounts`, and the devices of its `volumeDevices`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice, VolumeMount};
 use super::image::{self, Mounter};
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, plan, subpath};
-use crate::environment::substitute;
+use crate::environment::{Budget, by_name};
 use crate::runtime::cri::{self, MountPropagation};
 use crate::spec::PodExt;
 
@@ -36,13 +36,15 @@ impl Volumes {
             self.set_up(&Arc::new(pod.clone())).await?;
         }
         let mut mounts = Vec::new();
+        let env = by_name(env);
+        let mut budget = Budget::new(pod, "the expanded subPathExpr");
         for (index, mount) in wanted.iter().enumerate() {
             let request = Request {
                 pod,
                 container: &container.name,
                 mount,
                 index,
-                subpath: subpath_of(mount, env).map_err(VolumeError::Mount)?,
+                subpath: subpath_of(mount, &env, &mut budget).map_err(VolumeError::Mount)?,
             };
             let state = self.state(pod.uid()).ok_or_else(|| request.missing())?;
             mounts.push(self.mount(&state, &request).await?);
@@ -186,29 +188,38 @@ fn device(wanted: &VolumeDevice, volume: &ReadyVolume) -> Result<cri::Device, St
 }
 
 /// The validated `subPath`, or the expanded `subPathExpr`. `None` is the volume's root.
-fn subpath_of(mount: &VolumeMount, env: &[(String, String)]) -> Result<Option<PathBuf>, String> {
+fn subpath_of(
+    mount: &VolumeMount,
+    env: &HashMap<&str, &str>,
+    budget: &mut Budget,
+) -> Result<Option<PathBuf>, String> {
     let mut missing = BTreeSet::new();
+    let lookup = |name: &str| {
+        let value = env.get(name).copied().unwrap_or_default();
+        if value.is_empty() {
+            missing.insert(name.to_string());
+        }
+        Some(value)
+    };
     let path = match mount.sub_path_expr.as_deref().unwrap_or_default() {
         "" => mount.sub_path.clone().unwrap_or_default(),
-        expression => substitute(expression, |name| {
-            let variable = env.iter().rfind(|(key, _)| key == name);
-            let value = variable.map_or("", |(_, value)| value);
-            if value.is_empty() {
-                missing.insert(name.to_string());
-            }
-            Some(value)
-        }),
+        expression => budget
+            .expand(expression, lookup)
+            .map_err(|error| error.to_string())?,
     };
+    // Errors must not quote the values of variables.
+    let expression = mount.sub_path_expr.as_ref().filter(|one| !one.is_empty());
+    let written = expression.unwrap_or(&path);
     if !missing.is_empty() {
         let names = Vec::from_iter(missing).join(", ");
         Err(format!("missing value for {names}"))
     } else if path.starts_with('/') {
         Err(format!(
-            "error SubPath `{path}` must not be an absolute path"
+            "error SubPath `{written}` must not be an absolute path"
         ))
     } else if plan::has_backstep(&path) {
         Err(format!(
-            "unable to provision SubPath `{path}`: must not contain '..'"
+            "unable to provision SubPath `{written}`: must not contain '..'"
         ))
     } else {
         Ok(Some(plan::clean(&path)).filter(|path| path != Path::new("")))
@@ -262,12 +273,18 @@ mod tests {
     #[test]
     fn subpath_expressions_need_every_value_and_stay_inside() {
         let env = [("A", "a"), ("UP", ".."), ("ROOT", "/"), ("EMPTY", "")];
-        let env = env.map(|(name, value)| (name.into(), value.into()));
-        let of = |expression| subpath_of(&mount(json!({ "subPathExpr": expression })), &env);
+        let env = HashMap::from(env);
+        let pod = crate::volumes::tests::pod(json!({}));
+        let of = |expression| {
+            let mount = mount(json!({ "subPathExpr": expression }));
+            subpath_of(&mount, &env, &mut Budget::new(&pod, "it"))
+        };
         assert_eq!(of("x/$(A)/"), Ok(Some("x/a".into())));
         assert_eq!(of("."), Ok(None));
         assert_eq!(of("$(EMPTY)$(B)"), Err("missing value for B, EMPTY".into()));
-        assert!(of("x/$(UP)").is_err() && of("$(ROOT)x").is_err());
+        for expression in ["x/$(UP)", "$(ROOT)x"] {
+            assert!(of(expression).unwrap_err().contains(expression));
+        }
     }
 
     #[test]
