@@ -3,7 +3,7 @@
 //!
 //! [`pressure`] turns observations into node conditions, [`victim`] ranks pods and [`limits`] checks
 //! storage limits; all three are pure. [`reclaim`] responds to a shortage, with [`force`] and [`reserve`] for
-//! a machine on which the runtime no longer works. Disks, the other signals and storage limits each have a
+//! a machine on which the runtime no longer works. Disks, the other signals and [`storage_limits`] each have a
 //! loop, so that a long directory walk never delays the response to memory pressure. [`master_disk`] is a
 //! fourth loop on the machine of a master.
 
@@ -14,6 +14,7 @@ mod master_disk;
 mod pressure;
 mod reclaim;
 mod reserve;
+mod storage_limits;
 #[cfg(test)]
 mod tests;
 mod victim;
@@ -42,7 +43,6 @@ use crate::spec::PodExt;
 use crate::stats::Stats;
 
 const PRESSURE_INTERVAL: Duration = Duration::from_secs(10);
-const STORAGE_LIMIT_INTERVAL: Duration = Duration::from_secs(20);
 /// The grace period of an evicted pod, unless the threshold is soft.
 const GRACE: Duration = Duration::from_secs(1);
 /// The deadline of stopping a pod, of its clean-up, and of garbage collection.
@@ -180,30 +180,6 @@ impl Evictor {
             .tasks
             .blocking(move || lock(&reserve).adjust(&dirs))
             .await;
-    }
-
-    async fn enforce_storage_limits(self) {
-        loop {
-            self.evict_pods_over_limits().await;
-            sleep(self.ctx.seams.clock.until_tick(STORAGE_LIMIT_INTERVAL)).await;
-        }
-    }
-
-    async fn evict_pods_over_limits(&self) {
-        let mut pods = self.evictable_pods();
-        pods.retain(|entry| limits::has_limits(&entry.pod));
-        if pods.is_empty() {
-            return;
-        }
-        let storage = self.stats.measure_storage(pods.clone()).await;
-        let evictions = pods.iter().filter_map(|PodEntry { pod, .. }| {
-            let used = storage.pods.get(pod.uid())?;
-            let (cause, message) = limits::violation(pod, used, storage.has_separate_layers)?;
-            self.announce(pod, cause, &message);
-            let evicted = self.reclaimer.evict_over_limit(pod.uid(), message, GRACE);
-            Some(bounded("eviction", evicted))
-        });
-        futures::future::join_all(evictions).await;
     }
 
     fn evictable_pods(&self) -> Vec<PodEntry> {

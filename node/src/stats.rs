@@ -28,6 +28,7 @@ use rustix::process::Pid;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
+use disk::Walker;
 use layers::{Directories, Layers, Report, Reports};
 use sample::{Sample, Target, container_id, statuses};
 use signals::Observations;
@@ -188,7 +189,13 @@ impl Stats {
 
     /// The current disk usage of some pods. Writable layers that are not mounted overlays may be a minute old.
     pub(crate) async fn measure_storage(&self, pods: Vec<PodEntry>) -> Storage {
-        self.measure(pods, self.mounted_layers().await).await
+        self.measure_with(pods, Walker::default()).await
+    }
+
+    /// Like `measure_storage`, with another timeout for each tree.
+    pub(crate) async fn measure_with(&self, pods: Vec<PodEntry>, walker: Walker) -> Storage {
+        self.measure(pods, self.mounted_layers().await, walker)
+            .await
     }
 
     /// Like `measure_storage`, but it waits for current figures of all layers, and returns whether it got them.
@@ -196,10 +203,18 @@ impl Stats {
         // Listed once: the directory of a container that exits meanwhile can still be measured.
         let mounted = self.mounted_layers().await;
         let is_complete = self.refresh_layers(&pods, &mounted).await;
-        (self.measure(pods, mounted).await, is_complete)
+        (
+            self.measure(pods, mounted, Walker::default()).await,
+            is_complete,
+        )
     }
 
-    async fn measure(&self, pods: Vec<PodEntry>, directories: Directories) -> Storage {
+    async fn measure(
+        &self,
+        pods: Vec<PodEntry>,
+        directories: Directories,
+        walker: Walker,
+    ) -> Storage {
         let (reports, filesystems) = tokio::join!(self.layer_reports(), self.filesystems());
         self.blocking(move |inner| {
             let config = &inner.ctx.config;
@@ -210,7 +225,7 @@ impl Stats {
             let measure = |entry: &PodEntry| {
                 let (pod, uid) = (&entry.pod, entry.pod.uid());
                 let volumes = (inner.volume_paths)(uid);
-                let storage = PodStorage::measure(config, pod, &volumes, &layers);
+                let storage = PodStorage::measure(config, pod, &volumes, &layers, &walker);
                 (uid.to_string(), storage)
             };
             let pods = pods.iter().map(measure).collect();

@@ -8,7 +8,7 @@ use crate::resources::amounts::{
     EPHEMERAL_STORAGE, all_containers, amount, amount_of, limits, pod_limits, quantity,
 };
 use crate::spec::PodExt;
-use crate::stats::storage::PodStorage;
+use crate::stats::storage::{Coverage, PodStorage};
 
 fn volumes(pod: &Pod) -> &[Volume] {
     pod.pod_spec().volumes.as_deref().unwrap_or_default()
@@ -65,6 +65,22 @@ pub(super) fn violation(
         .or_else(|| Some((Cause::ContainerLimit, of_container()?)))
 }
 
+/// The worst coverage among the usages that a limit applies to, and that limit. `None` if all are complete.
+pub(super) fn unverified(pod: &Pod, used: &PodStorage) -> Option<(Cause, Coverage)> {
+    let limited = volumes(pod).iter().filter(|one| size_limit(one).is_some());
+    let of_volumes = limited
+        .filter_map(|one| used.volumes.get(&one.name))
+        // The kernel enforces the size of a tmpfs.
+        .filter(|one| one.is_ephemeral)
+        .map(|one| (Cause::EmptyDirLimit, one.filesystem.used.coverage));
+    let has_limit = pod_limits(pod).contains_key(EPHEMERAL_STORAGE);
+    let of_pod = has_limit.then(|| (Cause::PodLimit, used.ephemeral().coverage));
+    let worst = of_volumes
+        .chain(of_pod)
+        .max_by_key(|(_, coverage)| *coverage);
+    worst.filter(|(_, coverage)| *coverage != Coverage::Complete)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
@@ -79,7 +95,7 @@ mod tests {
             "containers": [limited("a"), limited("b")],
             "volumes": [{ "name": "v", "emptyDir": { "sizeLimit": "3k" } }],
         });
-        let usage = |bytes| Usage { bytes, inodes: 1 };
+        let usage = |bytes| Usage::new(bytes, 1);
         let volume = VolumeStorage {
             filesystem: Filesystem {
                 used: usage(volume),

@@ -168,6 +168,32 @@ async fn a_pod_over_its_size_limit_is_evicted_without_pressure() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_limited_pod_is_evicted_if_it_stays_too_deep_to_measure() {
+    let node = FakeNode::new().await;
+    let mut limited = spec(0);
+    limited["volumes"][0]["emptyDir"]["sizeLimit"] = "1Gi".into();
+    let mut unlimited = spec(0);
+    let other = json!({ "name": "other", "emptyDir": { "sizeLimit": "1Gi" } });
+    unlimited["volumes"].as_array_mut().unwrap().push(other);
+    let config = node.ctx.config.clone();
+    for (name, spec) in [
+        ("deep", limited.clone()),
+        ("briefly", limited),
+        ("unlimited", unlimited),
+    ] {
+        node.run(name, spec, 1).await;
+        let deep = config.pod_dir(name).join("data").join("d/".repeat(300));
+        std::fs::create_dir_all(deep).unwrap();
+    }
+    let (recording, _pressure) = Recording::start(node);
+    assert!(recording.calls_after(30).await.is_empty());
+    std::fs::remove_dir_all(config.pod_dir("briefly").join("data/d")).unwrap();
+    let calls = recording.calls_after(300).await;
+    assert_eq!(calls.len(), 1, "{calls:?}");
+    assert!(calls[0].starts_with("deep: The pod's local storage cannot be checked"));
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_soft_eviction_grants_its_grace_period_until_a_hard_threshold_is_crossed() {
     let mut node = FakeNode::new().await;
     Arc::make_mut(&mut node.ctx.config).eviction_max_pod_grace_seconds = 3600;

@@ -14,7 +14,7 @@ use crate::resources::amounts::{
 use crate::resources::thresholds::Signal;
 use crate::spec::PodExt;
 use crate::stats::sample::{Group, Sample};
-use crate::stats::storage::Storage;
+use crate::stats::storage::{Coverage, Storage};
 
 /// The resource under pressure.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -55,6 +55,8 @@ pub(super) struct Candidate {
     pub(super) entry: PodEntry,
     /// `None` for a pod that has not started or cannot be measured.
     usage: Option<u64>,
+    /// Its files are too many or too deep to measure, so `usage` may be far too low.
+    is_too_large: bool,
     /// Bytes by container name.
     containers: Vec<(String, u64)>,
 }
@@ -78,6 +80,7 @@ impl Candidate {
         Self {
             entry,
             usage,
+            is_too_large: false,
             containers,
         }
     }
@@ -94,6 +97,7 @@ impl Candidate {
         let containers = used.filter(|_| is_bytes).into_iter();
         let containers = containers.flat_map(|used| &used.containers);
         Self {
+            is_too_large: usage.is_some_and(|one| one.coverage == Coverage::TooLarge),
             usage: usage.map(|one| if is_bytes { one.bytes } else { one.inodes }),
             containers: containers
                 .map(|(name, one)| (name.clone(), one.total().bytes))
@@ -166,18 +170,22 @@ pub(super) fn choose(
         staying.clear();
     } else if !is_complete || !leaving.is_empty() {
         // The cause may be in what is unmeasured or not yet released.
-        staying.retain(|one| shortage.is_significant(one.used()));
+        staying.retain(|one| one.is_too_large || shortage.is_significant(one.used()));
     }
     let first = first_by_rank(staying, Resource::of(shortage.signal));
     first.or_else(|| leaving.into_iter().max_by_key(Candidate::used))
 }
 
 /// Pods above their request first, then the lowest priority, then the largest
-/// excess. A pod without statistics counts as above its request.
+/// excess. A pod without statistics counts as above its request, and one that is too large to measure as having
+/// the largest excess.
 fn first_by_rank(candidates: Vec<Candidate>, resource: Resource) -> Option<Candidate> {
     candidates.into_iter().min_by_key(|candidate| {
         let request = amount_of(&pod_requests(&candidate.entry.pod), resource.name());
-        let excess = candidate.usage.map(|usage| signed(usage) - request);
+        let excess = match candidate.is_too_large {
+            true => Some(i64::MAX),
+            false => candidate.usage.map(|usage| signed(usage) - request),
+        };
         let is_within_request = resource != Resource::Pids && excess.is_some_and(|one| one <= 0);
         let priority = candidate.entry.pod.pod_spec().priority.unwrap_or(0);
         (is_within_request, priority, Reverse(excess))
@@ -208,6 +216,7 @@ mod tests {
                 json!({ "containers": [container], "priority": priority }),
             ),
             usage,
+            is_too_large: false,
             containers: usage
                 .map(|usage| ("app".into(), usage))
                 .into_iter()
@@ -294,7 +303,7 @@ mod tests {
 
     #[test]
     fn only_the_short_file_system_counts() {
-        let used = |bytes, inodes| Some(Usage { bytes, inodes });
+        let used = |bytes, inodes| Some(Usage::new(bytes, inodes));
         let container = ContainerStorage {
             layer: used(100, 1),
             logs: used(20, 2),
@@ -314,5 +323,16 @@ mod tests {
         assert_eq!(usage(false, Signal::ImageFsBytes), Some(120));
         assert_eq!(usage(true, Signal::ImageFsBytes), Some(100));
         assert_eq!(usage(true, Signal::NodeFsInodes), Some(2));
+    }
+
+    #[test]
+    fn a_pod_cannot_hide_its_usage_in_a_tree_that_is_too_large() {
+        let hiding = Candidate {
+            is_too_large: true,
+            ..candidate("hiding", 0, "1Mi", Some(1))
+        };
+        let candidates = vec![candidate("honest", 0, "1Mi", Some(1 << 30)), hiding];
+        let first = first_by_rank(candidates, Resource::Storage).unwrap();
+        assert_eq!(first.entry.pod.name(), "hiding");
     }
 }

@@ -12,14 +12,17 @@ use rustix::fs::{
     AtFlags, CWD, Dir, FileType, Mode, OFlags, Statx, StatxAttributes, StatxFlags, statx,
 };
 use rustix::io::Errno;
+use tokio_util::sync::CancellationToken;
 
-use super::storage::{Filesystem, Usage};
+use super::storage::{Coverage, Filesystem, Usage};
 use crate::resources::kernel_files::at;
 use crate::volumes::handles;
 
 /// Pods control the trees, so a walk is bounded in time and in open directories.
 const WALK_TIMEOUT: Duration = Duration::from_secs(10);
-const MAX_DEPTH: usize = 256;
+pub(crate) const MAX_DEPTH: usize = 256;
+/// If a walk runs out of time with fewer entries, the disk is to blame.
+const MANY_ENTRIES: u64 = 100_000;
 
 const DIRECTORY: OFlags = OFlags::DIRECTORY
     .union(OFlags::NOFOLLOW)
@@ -30,6 +33,23 @@ const CACHED: AtFlags = AtFlags::SYMLINK_NOFOLLOW
     .union(AtFlags::NO_AUTOMOUNT)
     .union(AtFlags::STATX_DONT_SYNC);
 
+/// Measures trees, each within a timeout.
+#[derive(Clone)]
+pub(crate) struct Walker {
+    pub(crate) timeout: Duration,
+    /// Ends a walk early.
+    pub(crate) stop: CancellationToken,
+}
+
+impl Default for Walker {
+    fn default() -> Self {
+        Self {
+            timeout: WALK_TIMEOUT,
+            stop: CancellationToken::new(),
+        }
+    }
+}
+
 /// The size and use of the file system that holds `path`.
 pub(crate) fn filesystem(path: &Path) -> io::Result<Filesystem> {
     let stats = rustix::fs::statvfs(path).map_err(|error| at(path)(error.into()))?;
@@ -39,70 +59,83 @@ pub(crate) fn filesystem(path: &Path) -> io::Result<Filesystem> {
         available: bytes(stats.f_bavail),
         inodes: stats.f_files,
         inodes_free: stats.f_ffree,
-        used: Usage {
-            bytes: bytes(stats.f_blocks.saturating_sub(stats.f_bfree)),
-            inodes: stats.f_files.saturating_sub(stats.f_ffree),
-        },
+        used: Usage::new(
+            bytes(stats.f_blocks.saturating_sub(stats.f_bfree)),
+            stats.f_files.saturating_sub(stats.f_ffree),
+        ),
     })
 }
 
-/// The blocks and inodes of a file or tree, like `du -x`. It follows no symbolic link and counts
-/// hard links once. For a tree that is too large or too deep it returns a lower bound.
+/// [`Walker::usage`] with the default timeout.
 pub(crate) fn usage(path: &Path) -> io::Result<Usage> {
-    Ok(measure(path)?.0)
+    Walker::default().usage(path)
 }
 
-/// Like [`usage`], and whether the whole tree was counted.
-pub(super) fn measure(path: &Path) -> io::Result<(Usage, bool)> {
-    walk(path).map_err(|error| at(path)(error.into()))
-}
+impl Walker {
+    /// The blocks and inodes of a file or tree, like `du -x`. It follows no symbolic link and counts
+    /// hard links once. If it cannot count everything, the coverage says so.
+    pub(crate) fn usage(&self, path: &Path) -> io::Result<Usage> {
+        let root = statx(CWD, path, CACHED, StatxFlags::BASIC_STATS);
+        let root = root.map_err(|error| at(path)(error.into()))?;
+        let mut total = own_usage(&root);
+        if is_directory(&root)
+            && let Err(error) = self.walk(path, &root, &mut total)
+        {
+            tracing::warn!(path = %path.display(), %error, "cannot measure a directory completely");
+            total.coverage = total.coverage.max(Coverage::Unreadable);
+        }
+        if total.coverage == Coverage::TooLarge {
+            tracing::warn!(path = %path.display(), "directory is too large to measure completely");
+        }
+        Ok(total)
+    }
 
-fn walk(path: &Path) -> Result<(Usage, bool), Errno> {
-    let root = statx(CWD, path, CACHED, StatxFlags::BASIC_STATS)?;
-    let mut total = own_usage(&root);
-    if !is_directory(&root) {
-        return Ok((total, true));
+    fn walk(&self, path: &Path, root: &Statx, total: &mut Usage) -> Result<(), Errno> {
+        let mut open = vec![Dir::new(rustix::fs::open(path, DIRECTORY, Mode::empty())?)?];
+        let mut linked = HashSet::new();
+        let deadline = Instant::now() + self.timeout;
+        let mut entries = 0;
+        loop {
+            let depth = open.len();
+            let Some(directory) = open.last_mut() else {
+                return Ok(());
+            };
+            if self.stop.is_cancelled() {
+                return Err(Errno::CANCELED);
+            }
+            if Instant::now() >= deadline {
+                if entries < MANY_ENTRIES {
+                    return Err(Errno::TIMEDOUT);
+                }
+                total.coverage = Coverage::TooLarge;
+                return Ok(());
+            }
+            let Some(entry) = unless_gone(directory.read().transpose())?.flatten() else {
+                open.pop();
+                continue;
+            };
+            let (parent, name) = (directory.fd()?, entry.file_name());
+            if name == c"." || name == c".." {
+                continue;
+            }
+            entries += 1;
+            let device = |stat: &Statx| (stat.stx_dev_major, stat.stx_dev_minor);
+            let Some(stat) = stat_entry(parent, name)?.filter(|stat| device(stat) == device(root))
+            else {
+                continue;
+            };
+            if is_directory(&stat) || stat.stx_nlink < 2 || linked.insert(stat.stx_ino) {
+                *total = *total + own_usage(&stat);
+            }
+            if is_directory(&stat) && depth == MAX_DEPTH {
+                total.coverage = Coverage::TooLarge;
+            } else if is_directory(&stat) {
+                let child =
+                    unless_gone(rustix::fs::openat(parent, name, DIRECTORY, Mode::empty()))?;
+                open.extend(child.map(Dir::new).transpose()?);
+            }
+        }
     }
-    let mut open = vec![Dir::new(rustix::fs::open(path, DIRECTORY, Mode::empty())?)?];
-    let mut linked = HashSet::new();
-    let deadline = Instant::now() + WALK_TIMEOUT;
-    let mut is_complete = true;
-    loop {
-        let depth = open.len();
-        let Some(directory) = open.last_mut() else {
-            break;
-        };
-        if Instant::now() >= deadline {
-            is_complete = false;
-            break;
-        }
-        let Some(entry) = unless_gone(directory.read().transpose())?.flatten() else {
-            open.pop();
-            continue;
-        };
-        let (parent, name) = (directory.fd()?, entry.file_name());
-        if name == c"." || name == c".." {
-            continue;
-        }
-        let device = |stat: &Statx| (stat.stx_dev_major, stat.stx_dev_minor);
-        let Some(stat) = stat_entry(parent, name)?.filter(|stat| device(stat) == device(&root))
-        else {
-            continue;
-        };
-        if is_directory(&stat) || stat.stx_nlink < 2 || linked.insert(stat.stx_ino) {
-            total = total + own_usage(&stat);
-        }
-        if is_directory(&stat) && depth == MAX_DEPTH {
-            is_complete = false;
-        } else if is_directory(&stat) {
-            let child = unless_gone(rustix::fs::openat(parent, name, DIRECTORY, Mode::empty()))?;
-            open.extend(child.map(Dir::new).transpose()?);
-        }
-    }
-    if !is_complete {
-        tracing::warn!(path = %path.display(), "directory is too large to measure completely");
-    }
-    Ok((total, is_complete))
 }
 
 /// `None` for an entry that is gone, and for a mount point, even of the same file system.
@@ -128,10 +161,7 @@ fn is_directory(stat: &Statx) -> bool {
 }
 
 fn own_usage(stat: &Statx) -> Usage {
-    Usage {
-        bytes: stat.stx_blocks.saturating_mul(512),
-        inodes: 1,
-    }
+    Usage::new(stat.stx_blocks.saturating_mul(512), 1)
 }
 
 #[cfg(test)]
@@ -158,7 +188,22 @@ mod tests {
     fn a_tree_that_is_too_deep_yields_a_lower_bound() {
         let tree = tempfile::tempdir().unwrap();
         fs::create_dir_all(tree.path().join("d/".repeat(MAX_DEPTH + 10))).unwrap();
-        assert_eq!(usage(tree.path()).unwrap().inodes, MAX_DEPTH as u64 + 1);
+        let used = usage(tree.path()).unwrap();
+        assert_eq!(used.inodes, MAX_DEPTH as u64 + 1);
+        assert_eq!(used.coverage, Coverage::TooLarge);
+    }
+
+    #[test]
+    fn a_timeout_in_a_small_tree_is_the_disks_fault() {
+        let tree = tempfile::tempdir().unwrap();
+        let walker = Walker {
+            timeout: Duration::ZERO,
+            ..Walker::default()
+        };
+        assert_eq!(
+            walker.usage(tree.path()).unwrap().coverage,
+            Coverage::Unreadable
+        );
     }
 
     #[test]

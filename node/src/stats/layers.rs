@@ -4,8 +4,9 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::storage::Usage;
-use super::{disk, readable};
+use super::disk::Walker;
+use super::readable;
+use super::storage::{Coverage, Usage};
 
 /// The runtime's measurement of one layer.
 #[derive(Debug, Clone, Copy)]
@@ -27,7 +28,7 @@ pub(super) struct Layers<'a> {
 
 impl Layers<'_> {
     /// Blocks.
-    pub(super) fn usage(&self, id: &str) -> Option<Usage> {
+    pub(super) fn usage(&self, id: &str, walker: &Walker) -> Option<Usage> {
         let reported = self
             .reports
             .and_then(|all| all.get(id))
@@ -35,14 +36,15 @@ impl Layers<'_> {
         match self
             .directories
             .get(id)
-            .and_then(|dir| readable(disk::measure(dir)))
+            .and_then(|dir| readable(walker.usage(dir)))
         {
-            Some((usage, true)) => Some(usage),
-            Some((part, false)) => {
+            Some(usage) if usage.coverage == Coverage::Complete => Some(usage),
+            Some(part) => {
                 let reported = reported.unwrap_or_default();
                 Some(Usage {
                     bytes: part.bytes.max(reported.bytes),
                     inodes: part.inodes.max(reported.inodes),
+                    coverage: part.coverage,
                 })
             }
             None => reported,

@@ -11,6 +11,7 @@ use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Volume};
 
+use super::disk::Walker;
 use super::layers::Layers;
 use super::sample::{container_id, statuses};
 use super::{disk, readable};
@@ -25,6 +26,28 @@ use crate::volumes::handles;
 pub(crate) struct Usage {
     pub(crate) bytes: u64,
     pub(crate) inodes: u64,
+    pub(crate) coverage: Coverage,
+}
+
+/// Whether a usage is exact or a lower bound. A sum has the greatest of its parts'.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Coverage {
+    #[default]
+    Complete,
+    /// The disk failed or stalled, which is not the pod's doing.
+    Unreadable,
+    /// The tree is too deep, or has too many entries for the time given.
+    TooLarge,
+}
+
+impl Usage {
+    pub(crate) fn new(bytes: u64, inodes: u64) -> Self {
+        Self {
+            bytes,
+            inodes,
+            coverage: Coverage::Complete,
+        }
+    }
 }
 
 impl Add for Usage {
@@ -34,6 +57,7 @@ impl Add for Usage {
         Self {
             bytes: self.bytes.saturating_add(other.bytes),
             inodes: self.inodes.saturating_add(other.inodes),
+            coverage: self.coverage.max(other.coverage),
         }
     }
 }
@@ -49,6 +73,7 @@ impl From<&cri::FilesystemUsage> for Usage {
         Self {
             bytes: usage.used_bytes.map_or(0, |one| one.value),
             inodes: usage.inodes_used.map_or(0, |one| one.value),
+            coverage: Coverage::Complete,
         }
     }
 }
@@ -186,12 +211,13 @@ impl PodStorage {
         pod: &Pod,
         volume_paths: &BTreeMap<String, PathBuf>,
         layers: &Layers<'_>,
+        walker: &Walker,
     ) -> Self {
         let logs = config.pod_log_dir(pod);
         let containers = statuses(pod).map(|status| {
             let storage = ContainerStorage {
-                layer: container_id(status).and_then(|id| layers.usage(id)),
-                logs: readable(disk::usage(&logs.join(&status.name))),
+                layer: container_id(status).and_then(|id| layers.usage(id, walker)),
+                logs: readable(walker.usage(&logs.join(&status.name))),
             };
             (status.name.clone(), storage)
         });
@@ -207,7 +233,7 @@ impl PodStorage {
                     .as_ref()
                     .map(|_| config.empty_dirs(pod.uid()).join(&volume.name));
                 let path = volume_paths.get(&volume.name).or(empty_dir.as_ref())?;
-                let storage = measure_volume(pod, volume, path)?;
+                let storage = measure_volume(pod, volume, path, walker)?;
                 Some((volume.name.clone(), storage))
             });
         let earlier = terminated_ids(pod)
@@ -215,9 +241,9 @@ impl PodStorage {
         Self {
             containers: containers.collect(),
             volumes: volumes.collect(),
-            hosts_file: readable(disk::usage(&config.hosts_file(pod.uid()))),
-            termination_logs: readable(disk::usage(&config.termination_logs(pod.uid()))),
-            earlier_layers: earlier.filter_map(|id| layers.usage(id)).sum(),
+            hosts_file: readable(walker.usage(&config.hosts_file(pod.uid()))),
+            termination_logs: readable(walker.usage(&config.termination_logs(pod.uid()))),
+            earlier_layers: earlier.filter_map(|id| layers.usage(id, walker)).sum(),
         }
     }
 
@@ -244,7 +270,12 @@ impl PodStorage {
 }
 
 /// The files of a volume that the agent has created.
-fn measure_volume(pod: &Pod, volume: &Volume, path: &Path) -> Option<VolumeStorage> {
+fn measure_volume(
+    pod: &Pod,
+    volume: &Volume,
+    path: &Path,
+    walker: &Walker,
+) -> Option<VolumeStorage> {
     if volume.host_path.is_some() || volume.image.is_some() || is_external(volume) {
         return None;
     }
@@ -260,7 +291,7 @@ fn measure_volume(pod: &Pod, volume: &Volume, path: &Path) -> Option<VolumeStora
         return None;
     }
     Some(VolumeStorage {
-        filesystem: readable(disk::filesystem(path))?.with(readable(disk::usage(path))?),
+        filesystem: readable(disk::filesystem(path))?.with(readable(walker.usage(path))?),
         is_ephemeral,
     })
 }

@@ -42,10 +42,7 @@ fn filesystem(usage: &[VolumeUsage]) -> Option<Filesystem> {
     };
     let (capacity, available, bytes) = figures(Unit::Bytes)?;
     let (inodes, inodes_free, inodes_used) = figures(Unit::Inodes).unwrap_or_default();
-    let used = Usage {
-        bytes,
-        inodes: inodes_used,
-    };
+    let used = Usage::new(bytes, inodes_used);
     Some(Filesystem {
         capacity,
         available,
