@@ -14,6 +14,7 @@ mod error;
 pub(crate) mod handles;
 mod host_path;
 mod image;
+mod ledger;
 mod local;
 mod metrics;
 mod mount_command;

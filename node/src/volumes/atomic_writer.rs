@@ -30,7 +30,7 @@ const DIRECTORY_MODE: u32 = 0o755;
 /// Makes the volume hold the payload. Nothing is written if it already does.
 pub(super) fn write(
     volume: &Path,
-    payload: &Payload,
+    payload: &Payload<'_>,
     fs_group: Option<u32>,
     now: Timestamp,
 ) -> io::Result<()> {
@@ -62,7 +62,7 @@ pub(super) fn write(
 }
 
 /// Whether a directory has exactly the payload's files.
-fn holds(directory: &Path, payload: &Payload) -> io::Result<bool> {
+fn holds(directory: &Path, payload: &Payload<'_>) -> io::Result<bool> {
     let Some(root) = if_exists(handles::open(directory))? else {
         return Ok(false);
     };
@@ -71,7 +71,7 @@ fn holds(directory: &Path, payload: &Payload) -> io::Result<bool> {
     }
     for (path, file) in payload.files() {
         let path = directory.join(path);
-        if !path.is_file() || fs::read(path)? != file.data {
+        if !path.is_file() || fs::read(path)? != *file.data {
             return Ok(false);
         }
     }
@@ -81,7 +81,7 @@ fn holds(directory: &Path, payload: &Payload) -> io::Result<bool> {
 /// Writes a new directory and points `..data` at it. Returns its name.
 fn commit(
     volume: &Path,
-    payload: &Payload,
+    payload: &Payload<'_>,
     fs_group: Option<u32>,
     now: Timestamp,
 ) -> io::Result<PathBuf> {
@@ -101,7 +101,7 @@ fn commit(
     committed.map(|()| name.into())
 }
 
-fn fill(directory: &Path, payload: &Payload, fs_group: Option<u32>) -> io::Result<()> {
+fn fill(directory: &Path, payload: &Payload<'_>, fs_group: Option<u32>) -> io::Result<()> {
     files::create_dirs(directory, DIRECTORY_MODE)?;
     for (path, file) in payload.files() {
         let path = directory.join(path);
@@ -117,10 +117,10 @@ fn fill(directory: &Path, payload: &Payload, fs_group: Option<u32>) -> io::Resul
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::volumes::tests::{mode, names, read};
+    use crate::volumes::tests::{ROOM, mode, names, read};
 
     fn write_files(volume: &Path, files: &[(&str, &str)]) -> io::Result<PathBuf> {
-        let mut payload = Payload::new(0o640);
+        let mut payload = Payload::new(0o640, ROOM);
         for (path, data) in files {
             payload.add(path, data.as_bytes(), None, None).unwrap();
         }

@@ -3,6 +3,8 @@
 use std::io;
 
 use super::csi::Failure;
+use super::ledger::OverLimit;
+use super::plan::MAX_MOUNTS;
 use crate::downward::DownwardError;
 use crate::objects::ObjectError;
 
@@ -15,6 +17,8 @@ pub(crate) enum VolumeError {
     Record(Cause),
     #[error("cannot find volume {volume:?} to mount into container {container:?}")]
     Missing { volume: String, container: String },
+    #[error("the pod has more than {MAX_MOUNTS} volumes and subPath mounts")]
+    TooManyMounts,
     /// A `volumeMount` that cannot be honored.
     #[error("{0}")]
     Mount(String),
@@ -55,6 +59,8 @@ pub(crate) enum Cause {
     Io(#[from] io::Error),
     #[error(transparent)]
     Csi(#[from] Failure),
+    #[error(transparent)]
+    OverLimit(#[from] OverLimit),
     #[error("failed to fetch {what} from API server: {message}")]
     Api { what: String, message: String },
     #[error("Trireme does not support {0}")]

@@ -9,9 +9,11 @@ use k8s_openapi::api::core::v1::{
     HostPathVolumeSource, NFSVolumeSource, Pod, SecretProjection, Volume, VolumeProjection,
 };
 
+use super::ledger::Pool;
 use super::{Cause, csi};
+use crate::allowance::memory_limit;
 use crate::context::Amounts;
-use crate::resources::amounts::{all_containers, amount, amount_of, limits, pod_limits, requests};
+use crate::resources::amounts::{all_containers, amount, amount_of, requests};
 use crate::spec::PodExt;
 
 /// The directory of the volumes in a pod's directory.
@@ -19,6 +21,8 @@ pub(super) const DIRECTORY: &str = "volumes";
 /// The same for the links to raw block devices.
 const DEVICE_DIRECTORY: &str = "volumeDevices";
 const DEFAULT_FILE_MODE: i32 = 0o644;
+/// The mounts of one pod. Each takes kernel memory, and by default a node can have 100 000 (`fs.mount-max`).
+pub(super) const MAX_MOUNTS: usize = 800;
 
 /// The work that a volume needs.
 pub(super) enum Plan<'a> {
@@ -138,11 +142,10 @@ impl Projection {
         })
     }
 
-    /// Only ConfigMaps may reach a disk.
     pub(super) fn medium(&self, pod: &Pod, allocatable: &Amounts) -> Medium {
-        match self.plugin {
-            "configmap" => Medium::Disk,
-            _ => memory(pod, allocatable, 0),
+        match Pool::of(self.plugin) {
+            Pool::Disk => Medium::Disk,
+            Pool::Memory => memory(pod, allocatable, 0),
         }
     }
 }
@@ -199,6 +202,13 @@ pub(super) fn used_volumes(pod: &Pod) -> Vec<&Volume> {
     }
     let volumes = pod.pod_spec().volumes.iter().flatten();
     volumes.filter(|one| used.contains(&one.name)).collect()
+}
+
+/// An upper bound on the mounts that the agent makes for a pod.
+pub(super) fn mount_count(pod: &Pod) -> usize {
+    let mounts = all_containers(pod).flat_map(|one| one.volume_mounts.iter().flatten());
+    let subpaths = mounts.flat_map(|one| one.sub_path.iter().chain(&one.sub_path_expr));
+    used_volumes(pod).len() + subpaths.filter(|path| !path.is_empty()).count()
 }
 
 /// Rejects a block volume in `volumeMounts` and a file system in `volumeDevices`.
@@ -307,12 +317,11 @@ pub(super) fn medium(
 
 /// A tmpfs as large as the least of its own limit, the pod's and the node's allocatable memory.
 fn memory(pod: &Pod, allocatable: &Amounts, size_limit: i64) -> Medium {
-    let has_limit = |resources| amount_of(&limits(resources), "memory") > 0;
-    let is_limited = has_limit(&pod.pod_spec().resources)
-        || all_containers(pod).all(|container| has_limit(&container.resources));
-    let pod_limit = is_limited.then(|| amount_of(&pod_limits(pod), "memory"));
     let sizes = [size_limit, amount_of(allocatable, "memory")].into_iter();
-    let size = sizes.chain(pod_limit).filter(|size| *size > 0).min();
+    let size = sizes
+        .chain(memory_limit(pod))
+        .filter(|size| *size > 0)
+        .min();
     let size = size.unwrap_or(0);
     Medium::Memory { size }
 }

@@ -1,6 +1,7 @@
 //! Fills configMap, secret, downwardAPI and projected volumes, and refreshes them when a source
 //! changes or a token is due. A failed refresh keeps the old files.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use seams::{Backoff, lock};
 use tokio::time::timeout;
 
-use super::payload::Payload;
+use super::ledger::Pool;
+use super::payload::{Payload, Source};
 use super::plan::{self, Projection};
 use super::set_up::CONCURRENCY;
 use super::state::{PodState, ReadyVolume};
@@ -25,61 +27,81 @@ const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::fr
 const MAX_WAIT: Duration = Duration::from_secs(300);
 
 impl Volumes {
-    /// The files that a volume should hold now.
+    /// The current sources of a volume's files.
     pub(super) async fn collect(
         &self,
         state: &Arc<PodState>,
         pod: &Pod,
         projection: &Projection,
-    ) -> Result<Payload, Cause> {
-        let mut payload = Payload::new(projection.default_mode);
+    ) -> Result<Vec<Source>, Cause> {
+        // Without the API server, each lookup would load another copy.
+        let mut config_maps = BTreeMap::new();
+        let mut secrets = BTreeMap::new();
+        let mut sources = Vec::new();
         for source in &projection.sources {
             if let Some(from) = &source.config_map {
-                let is_optional = from.optional == Some(true);
-                let found = self.objects.config_map(pod.namespace(), &from.name).await?;
-                if let Some(config_map) = require(found, &from.name, is_optional)? {
-                    let items = from.items.as_deref().unwrap_or_default();
-                    payload.add_config_map(&config_map, items, is_optional)?;
-                }
+                let found = match config_maps.remove(&from.name) {
+                    Some(found) => found,
+                    None => self.objects.config_map(pod.namespace(), &from.name).await?,
+                };
+                config_maps.insert(&from.name, found.clone());
+                let found = require(found, &from.name, from.optional == Some(true))?;
+                sources.extend(found.map(|one| Source::ConfigMap(one, from.clone())));
             } else if let Some(from) = &source.secret {
-                let is_optional = from.optional == Some(true);
-                let found = self.objects.secret(pod.namespace(), &from.name).await?;
-                if let Some(secret) = require(found, &from.name, is_optional)? {
-                    let items = from.items.as_deref().unwrap_or_default();
-                    payload.add_secret(&secret, items, is_optional)?;
-                }
+                let found = match secrets.remove(&from.name) {
+                    Some(found) => found,
+                    None => self.objects.secret(pod.namespace(), &from.name).await?,
+                };
+                secrets.insert(&from.name, found.clone());
+                let found = require(found, &from.name, from.optional == Some(true))?;
+                sources.extend(found.map(|one| Source::Secret(one, from.clone())));
             } else if let Some(from) = &source.downward_api {
-                let items = from.items.as_deref().unwrap_or_default();
-                payload.add_downward(pod, items, &self.allocatable)?;
+                sources.push(Source::Downward(from.items.clone().unwrap_or_default()));
             } else if let Some(from) = &source.service_account_token {
-                payload.add_token(pod, &from.path, &self.token(state, pod, from).await?)?;
+                sources.push(Source::Token {
+                    path: from.path.clone(),
+                    token: self.token(state, pod, from).await?,
+                });
             } else if source.cluster_trust_bundle.is_some() {
                 return Err(Cause::Unsupported("clusterTrustBundle projections".into()));
             } else if source.pod_certificate.is_some() {
                 return Err(Cause::Unsupported("podCertificate projections".into()));
             }
         }
-        Ok(payload)
+        Ok(sources)
     }
 
+    /// Writes the files if they fit. They are built under the disk lock, so a pod has one payload at a time.
     pub(super) async fn publish(
         &self,
-        state: &PodState,
-        pod: &Pod,
+        state: &Arc<PodState>,
         name: &str,
         volume: &ReadyVolume,
-        payload: Payload,
+        projection: &Projection,
+        sources: Vec<Source>,
     ) -> Result<(), Cause> {
-        let mount_points = plan::nested_mount_points(pod, name);
-        let (path, fs_group, now) = (volume.path.clone(), plan::fs_group(pod), self.ctx.now());
-        let write = move || {
+        let pod = state.pod();
+        let mount_points = plan::nested_mount_points(&pod, name);
+        let pod_dir = self.ctx.config.pod_dir(pod.uid());
+        let path = volume.path.clone();
+        let pool = Pool::of(projection.plugin);
+        let default_mode = projection.default_mode;
+        let allocatable = self.allocatable.clone();
+        let now = self.ctx.now();
+        let owner = state.clone();
+        let write = move || -> Result<(), Cause> {
+            let mut ledger = lock(&owner.ledger);
+            let mut payload = Payload::new(default_mode, ledger.room(&pod, &pod_dir, pool, &path)?);
+            payload.add_all(&sources, &pod, &allocatable)?;
             for mount_point in mount_points {
                 // The container that needs it fails to start; the files must still be refreshed.
                 if let Err(error) = files::create_dirs(&path.join(&mount_point), 0o755) {
                     tracing::warn!(?path, ?mount_point, %error, "cannot create a mount point");
                 }
             }
-            atomic_writer::write(&path, &payload, fs_group, now)
+            let written = atomic_writer::write(&path, &payload, plan::fs_group(&pod), now);
+            ledger.measure(pool, &path)?;
+            Ok(written?)
         };
         state.on_disk(write).await
     }
@@ -157,8 +179,8 @@ impl Volumes {
             if let (Some(ready), Some(projection)) = (ready.get(name), Projection::of(volume)) {
                 refreshes.push(async move {
                     let refresh = async {
-                        let payload = self.collect(state, pod, &projection).await?;
-                        self.publish(state, pod, name, ready, payload).await
+                        let sources = self.collect(state, pod, &projection).await?;
+                        self.publish(state, name, ready, &projection, sources).await
                     };
                     refresh.await.map_err(VolumeError::set_up(name))
                 });

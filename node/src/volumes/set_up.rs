@@ -37,6 +37,9 @@ impl Volumes {
             }
         }
         let has_work = !attempts.is_empty();
+        if has_work && plan::mount_count(pod) > plan::MAX_MOUNTS {
+            return Err(VolumeError::TooManyMounts);
+        }
         let mut results: Vec<_> = stream::iter(attempts).buffered(CONCURRENCY).collect().await;
         // An earlier attempt may have been cancelled just before it saved its work.
         if has_work || !state.is_refreshing.load(Ordering::Relaxed) {
@@ -124,11 +127,12 @@ impl Volumes {
                 create_directory(state, pod, path, medium).await?
             }
             Plan::Projection(projection) => {
-                let payload = self.collect(state, pod, &projection).await?;
+                let sources = self.collect(state, pod, &projection).await?;
                 let medium = projection.medium(pod, &self.allocatable);
                 let path = self.volume_path(pod, projection.plugin, name)?;
                 let mut ready = create_directory(state, pod, path, medium).await?;
-                self.publish(state, pod, name, &ready, payload).await?;
+                self.publish(state, name, &ready, &projection, sources)
+                    .await?;
                 ready.is_read_only = true;
                 ready
             }

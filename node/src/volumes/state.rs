@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{Notify, OnceCell, OwnedMutexGuard};
 use tokio_util::sync::CancellationToken;
 
+use super::ledger::Ledger;
 use super::tokens::Token;
 use super::usage::Gauge;
 use super::{Cause, handles};
@@ -80,6 +81,7 @@ pub(super) struct PodState {
     /// By volume name.
     pub(super) gauges: Mutex<BTreeMap<String, Arc<Gauge>>>,
     pub(super) record: Mutex<Record>,
+    pub(super) ledger: Mutex<Ledger>,
     /// Wakes the task that refreshes projected volumes.
     pub(super) changed: Notify,
     pub(super) is_refreshing: AtomicBool,
@@ -98,6 +100,7 @@ impl PodState {
             adopted: OnceCell::new(),
             gauges: Mutex::default(),
             record: Mutex::default(),
+            ledger: Mutex::default(),
             changed: Notify::new(),
             is_refreshing: AtomicBool::new(false),
             closed: ctx.tasks.token().child_token(),

@@ -18,8 +18,15 @@ use seams::Seams;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
+use super::ledger::{OverLimit, Room};
 use crate::config::Config;
 use crate::context::Context;
+
+pub(super) const ROOM: Room = Room {
+    bytes: 1 << 20,
+    block_bytes: 4096,
+    error: OverLimit::Disk,
+};
 
 pub(crate) fn object<T: DeserializeOwned>(value: Value) -> T {
     client::from_value(value).unwrap()

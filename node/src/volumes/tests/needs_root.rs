@@ -1,5 +1,6 @@
 //! Volumes with real mounts. Each test has a mount namespace of its own.
 
+mod limits;
 mod needs_loops;
 mod removal;
 
