@@ -12,13 +12,15 @@ use client::View;
 use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 
 use crate::context::Context;
-use cache::Cache;
+use cache::{Cache, MAX_POD_OBJECTS};
 use references::References;
 
 /// An object whose state is unknown, or a required one that is absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ObjectError {
-    #[error("object {namespace:?}/{name:?} not registered")]
+    #[error(
+        "object {namespace:?}/{name:?} not registered; a pod can use at most {MAX_POD_OBJECTS} of a kind"
+    )]
     Unregistered { namespace: String, name: String },
     #[error("failed to sync {kind} cache: timed out waiting for the condition")]
     SyncTimeout { kind: String },

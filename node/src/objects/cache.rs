@@ -20,6 +20,11 @@ use crate::context::Context;
 use crate::files;
 use crate::run_state::{self, Source};
 
+/// The objects of one kind that are watched for one pod. Each takes a watch, even if it does not exist.
+pub(super) const MAX_POD_OBJECTS: usize = 512;
+/// One pod's copies of one kind. `run_dir` is in memory, and other pods cannot start once it is full.
+pub(super) const MAX_POD_COPY_BYTES: u64 = 16 << 20;
+
 type Listener = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(super) struct Cache<K> {
@@ -56,12 +61,18 @@ impl<K: View + Resource + Serialize> Cache<K> {
 
     pub(super) fn register(self: &Arc<Self>, uid: &str, namespace: &str, names: BTreeSet<&str>) {
         let mut watches = lock(&self.watches);
-        for name in names.into_iter().filter(|name| can_exist(name)) {
-            let entry = watches.entry(Key::new(namespace, name));
-            let watch = entry.or_insert_with_key(|key| self.watch(key));
-            if watch.users.insert(uid.into()) {
-                self.unsaved.add(uid.into());
-            }
+        let is_used = |watch: &Watch<K>| watch.users.contains(uid);
+        let keys = names.into_iter().filter(|name| can_exist(name));
+        let mut keys = Vec::from_iter(keys.map(|name| Key::new(namespace, name)));
+        keys.retain(|key| !watches.get(key).is_some_and(is_used));
+        if keys.is_empty() {
+            return;
+        }
+        let used = watches.values().filter(|watch| is_used(watch)).count();
+        for key in keys.into_iter().take(MAX_POD_OBJECTS - used) {
+            let watch = watches.entry(key).or_insert_with_key(|key| self.watch(key));
+            watch.users.insert(uid.into());
+            self.unsaved.add(uid.into());
         }
     }
 
@@ -165,23 +176,31 @@ impl<K: View + Resource + Serialize> Cache<K> {
         }
     }
 
-    /// Writes the copies of a registered pod and removes those of any other.
-    fn save(&self, uid: &str) -> io::Result<()> {
-        let used: Vec<_> = lock(&self.watches)
+    /// Writes the copies of a registered pod, as many as fit, and removes those of any other.
+    pub(super) fn save(&self, uid: &str) -> io::Result<()> {
+        let mut used: Vec<_> = lock(&self.watches)
             .iter()
             .filter(|(_, watch)| watch.users.contains(uid))
             .map(|(key, watch)| (key.clone(), watch.informer.clone()))
             .collect();
+        used.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
         let directory = self.directory(uid);
         if used.is_empty() {
             files::if_exists(std::fs::remove_dir_all(&directory))?;
         }
+        let mut bytes = 0;
         for (key, informer) in &used {
-            if !informer.is_synced() || informer.is_unreadable(&key.namespace, &key.name) {
-                continue;
+            let path = directory.join(file_name(key));
+            let is_known =
+                informer.is_synced() && !informer.is_unreadable(&key.namespace, &key.name);
+            if is_known && bytes <= MAX_POD_COPY_BYTES {
+                let object = informer.get(&key.namespace, &key.name);
+                run_state::write(&path, &object.as_deref())?;
             }
-            let object = informer.get(&key.namespace, &key.name);
-            run_state::write(&directory.join(file_name(key)), &object.as_deref())?;
+            bytes += files::if_exists(path.metadata())?.map_or(0, |copy| copy.len());
+            if bytes > MAX_POD_COPY_BYTES {
+                files::if_exists(std::fs::remove_file(&path))?;
+            }
         }
         Ok(())
     }

@@ -66,3 +66,45 @@ async fn an_unreadable_object_is_not_absent() {
     let error = objects.secret("web", "s").await.unwrap_err();
     assert!(matches!(error, ObjectError::SyncTimeout { .. }));
 }
+
+#[tokio::test]
+async fn a_pod_gets_a_bounded_number_of_watches() {
+    let directory = tempfile::tempdir().unwrap();
+    let objects = Objects::new(&offline(directory.path()));
+    let secrets = (0..MAX_POD_OBJECTS).map(|index| json!({ "name": format!("s{index}") }));
+    for secrets in [secrets.collect(), json!([{ "name": "extra" }])] {
+        objects.register(&crate::volumes::tests::pod(
+            json!({ "imagePullSecrets": secrets }),
+        ));
+    }
+    let error = objects.secret("web", "extra").await.unwrap_err();
+    assert!(matches!(error, ObjectError::Unregistered { .. }));
+}
+
+#[tokio::test]
+async fn a_pods_copies_are_bounded() {
+    let (cluster, directory) = (Cluster::start().await, tempfile::tempdir().unwrap());
+    let mut sources = Vec::new();
+    for index in 0..20 {
+        let name = format!("c{index}");
+        cluster
+            .config_map(&name, json!({ "a": "x".repeat(1_000_000) }))
+            .await;
+        sources.push(json!({ "configMapRef": { "name": name } }));
+    }
+    let pod = cluster
+        .pod("app", json!({}), json!({ "envFrom": sources }))
+        .await;
+    let ctx = cluster.agent(directory.path());
+    let objects = Objects::new(&ctx);
+    objects.register(&pod);
+    for index in 0..20 {
+        let name = format!("c{index}");
+        let is_seen = || async { matches!(objects.config_map("web", &name).await, Ok(Some(_))) };
+        until("the ConfigMap is seen", is_seen).await;
+    }
+    ctx.tasks.shutdown().await;
+    objects.config_maps.save(pod.uid()).unwrap();
+    let copies = names(ctx.config.run_dir.join("configmaps").join(pod.uid()));
+    assert_eq!(copies.len() as u64, cache::MAX_POD_COPY_BYTES / 1_000_000);
+}
