@@ -109,7 +109,10 @@ impl Forwarder {
             lock(&cache).put(question, &response, Instant::now());
             Some(Answer::from(response))
         });
-        let answer = self.in_flight.run(domain, key, lookup).await;
+        let answer = self
+            .in_flight
+            .run((client.address, domain), key, lookup)
+            .await;
         answer.unwrap_or_else(|| Answer::empty(ResponseCode::ServFail))
     }
 }

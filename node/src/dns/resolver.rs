@@ -65,7 +65,12 @@ impl Resolver {
         Ok(())
     }
 
-    pub(super) async fn respond(&self, request: &Message, transport: Transport) -> Vec<u8> {
+    pub(super) async fn respond(
+        &self,
+        request: &Message,
+        transport: Transport,
+        client: IpAddr,
+    ) -> Vec<u8> {
         let answer = match message::question(request) {
             Ok(query) => {
                 let question = Question {
@@ -77,6 +82,7 @@ impl Resolver {
                 let client = ClientOptions {
                     uses_edns: request.edns.is_some(),
                     uses_tcp: transport == Transport::Tcp,
+                    address: Some(client),
                 };
                 self.resolve(question, client).await
             }

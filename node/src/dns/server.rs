@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::Service;
+use seams::Permits;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
@@ -26,6 +27,8 @@ use crate::network::{self, CHECK_INTERVAL, listener};
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a TCP client to send its next request or accept a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
+/// One client gets at most one in this many TCP connections.
+const CONNECTION_SHARES: usize = 8;
 /// Absorbs a burst of queries while the agent is busy; the kernel caps it at `rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 
@@ -157,9 +160,10 @@ fn bind(address: IpAddr) -> io::Result<(UdpSocket, TcpListener)> {
 }
 
 async fn serve(udp: UdpSocket, tcp: TcpListener, resolver: &Resolver) {
+    let clients = Permits::default();
     let connections = listener::serve(&tcp, max_in_flight(), |stream| {
         // A connection always ends with an error: end of file, or the timeout.
-        serve_connection(stream, resolver).map(drop)
+        serve_connection(stream, resolver, &clients).map(drop)
     });
     tokio::join!(serve_datagrams(&udp, resolver), connections);
 }
@@ -179,7 +183,9 @@ async fn serve_datagrams(socket: &UdpSocket, resolver: &Resolver) {
         };
         if let Some(request) = message::parse_request(&buffer[..length]) {
             responses.push(async move {
-                let response = resolver.respond(&request, Transport::Udp).await;
+                let response = resolver
+                    .respond(&request, Transport::Udp, client.ip())
+                    .await;
                 // A response that cannot be sent at once is lost like any datagram.
                 let _ = socket2::SockRef::from(socket).send_to(&response, &client.into());
             });
@@ -187,12 +193,23 @@ async fn serve_datagrams(socket: &UdpSocket, resolver: &Resolver) {
     }
 }
 
-async fn serve_connection(mut stream: TcpStream, resolver: &Resolver) -> io::Result<()> {
+async fn serve_connection(
+    mut stream: TcpStream,
+    resolver: &Resolver,
+    clients: &Permits<IpAddr>,
+) -> io::Result<()> {
+    let client = stream.peer_addr()?.ip();
+    let _permit = clients.try_acquire([client], |[open]| {
+        match open < max_in_flight() / CONNECTION_SHARES {
+            true => Ok(()),
+            false => Err(io::ErrorKind::QuotaExceeded),
+        }
+    })?;
     stream.set_nodelay(true)?;
     loop {
         let bytes = timeout(IDLE_TIMEOUT, message::read_frame(&mut stream)).await??;
         let request = message::parse_request(&bytes).ok_or(io::ErrorKind::InvalidData)?;
-        let response = resolver.respond(&request, Transport::Tcp).await;
+        let response = resolver.respond(&request, Transport::Tcp, client).await;
         timeout(IDLE_TIMEOUT, message::write_frame(&mut stream, &response)).await??;
     }
 }

@@ -1,7 +1,7 @@
 //! One question to one server: retransmission, and the fallbacks from EDNS and from UDP.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use futures::FutureExt;
@@ -26,6 +26,8 @@ const EDNS_TRANSMISSIONS: u32 = 2;
 pub(in crate::dns) struct ClientOptions {
     pub(in crate::dns) uses_edns: bool,
     pub(in crate::dns) uses_tcp: bool,
+    /// The query counts against it while it waits.
+    pub(in crate::dns) address: Option<IpAddr>,
 }
 
 /// Whether a response settles the question, so that no other server need be asked.

@@ -81,6 +81,7 @@ async fn ask(forwarder: &Forwarder, text: &str) -> String {
     let client = ClientOptions {
         uses_edns: true,
         uses_tcp: false,
+        address: None,
     };
     summary(&forwarder.resolve(question(text), client).await)
 }
@@ -129,6 +130,7 @@ async fn one_transport_is_enough() {
     let client = ClientOptions {
         uses_edns: false,
         uses_tcp: true,
+        address: None,
     };
     assert_eq!(
         summary(&tcp_only.resolve(question("a.test."), client).await),
