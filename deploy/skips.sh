@@ -6,7 +6,7 @@
 # `needs_root`, `needs_netns`, `needs_loops`, `needs_etcdctl`, `needs_etcd_server`,
 # `needs_kubectl`, `needs_containerd`, `needs_qemu`, `needs_kube_apiserver`, `needs_kube_scheduler`,
 # `needs_kubeadm`, `needs_promtool`, `needs_shared`, `needs_upstream_api`, `needs_rbac_fixtures`, `needs_old_release`,
-# `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`, `needs_postgres`, `needs_wireguard`.
+# `needs_previous_release`, `needs_seaweedfs`, `needs_traefik`, `needs_systemd`, `needs_postgres`, `needs_wireguard`, `needs_go`.
 # The module `drills` is such a name too.
 set -euo pipefail
 
@@ -22,6 +22,7 @@ skip() { # NAME REASON PROBE...
 
 new_kubectl() { kubectl version --client -o json | grep -Eq '"minor": *"(3[0-9]|[4-9][0-9])'; }
 loops() { unshare --mount true && losetup --find && command -v mkfs.ext4; }
+new_go() { go version | grep -Eq ' go1\.(2[6-9]|[3-9][0-9])'; }
 hosts() { new_kubectl && unshare --net --pid --mount --uts --fork --mount-proc true; }
 real_nodes() {
     local PATH="$PATH:/usr/sbin:/sbin" program
@@ -29,7 +30,7 @@ real_nodes() {
     [ -x /usr/lib/cni/ptp ] || [ -x /opt/cni/bin/ptp ] || [ -x /usr/libexec/cni/ptp ] || return
     [ "$(id -u)" = 0 ] && new_kubectl && unshare --net --pid --mount --fork --mount-proc true
 }
-bed() { real_nodes && loops && unshare --cgroup true && [ -x /lib/systemd/systemd ] && command -v dpkg-shlibdeps; }
+bed() { real_nodes && loops && unshare --cgroup true && [ -x /lib/systemd/systemd ] && command -v dpkg-shlibdeps && command -v minisign; }
 
 skip needs_root "they must run as root" test "$(id -u)" = 0
 skip needs_netns "this machine lets them create no network, process and mount namespaces" \
@@ -39,9 +40,10 @@ skip needs_etcdctl "etcdctl is missing (apt-get install etcd-client)" command -v
 skip needs_etcd_server "etcd is missing (apt-get install etcd-server)" command -v etcd
 skip needs_kubectl "kubectl 1.30 or newer is missing (Debian's kubernetes-client is older)" new_kubectl
 skip drills "they need root, namespaces and kubectl 1.30" hosts
+skip needs_go "Go 1.26 or newer is missing (Debian's golang is older)" new_go
 skip needs_promtool "promtool is missing (apt-get install prometheus)" command -v promtool
 skip needs_containerd "they need root, namespaces, kubectl 1.30 and the packages of deploy/setup.sh test" real_nodes
-skip needs_systemd "they need what needs_containerd does, loop devices, systemd and dpkg-dev" bed
+skip needs_systemd "they need what needs_containerd does, loop devices, systemd, dpkg-dev and minisign" bed
 skip needs_postgres "PostgreSQL is missing (deploy/setup.sh soak installs it)" compgen -G '/usr/lib/postgresql/*/bin/postgres'
 skip needs_wireguard "they need root, /dev/net/tun, wireguard-go and wireguard-tools" \
     test "$(id -u)" = 0 -a -c /dev/net/tun -a -x "$(command -v wireguard-go)" -a -x "$(command -v wg)"

@@ -11,7 +11,7 @@ struct Row {
     tests_may: &'static [&'static str],
 }
 
-/// All libraries below `program` but `seams`, which every crate may use.
+/// All libraries below `program` but `seams` and `x509`, which every crate may use.
 const ALL: &[&str] = &[
     "api",
     "apiserver",
@@ -51,6 +51,11 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "seams",
+        may: &[],
+        tests_may: &[],
+    },
+    Row {
+        name: "x509",
         may: &[],
         tests_may: &[],
     },
@@ -203,7 +208,7 @@ const TABLE: &[Row] = &[
 ];
 
 /// Free for every crate.
-const FREE: &str = "seams";
+const FREE: [&str; 2] = ["seams", "x509"];
 /// Free for the tests of every crate. It never enters the binary.
 const FREE_IN_TESTS: &str = "scripted";
 
@@ -221,7 +226,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
             continue;
         };
         for (dependency, for_tests) in dependencies(member) {
-            let allowed = dependency == FREE
+            let allowed = FREE.contains(&dependency.as_str())
                 || row.may.contains(&dependency.as_str())
                 || (for_tests && dependency == FREE_IN_TESTS)
                 || (for_tests && row.tests_may.contains(&dependency.as_str()));

@@ -2,17 +2,22 @@
 
 use jiff::Timestamp;
 
-pub(super) const BOOLEAN_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
-pub(super) const BIT_STRING: u8 = 0x03;
-pub(super) const OCTET_STRING: u8 = 0x04;
-pub(super) const OBJECT_IDENTIFIER: u8 = 0x06;
-pub(super) const UTF8_STRING: u8 = 0x0c;
-pub(super) const SET: u8 = 0x31;
+/// The whole encoding of TRUE.
+pub const BOOLEAN_TRUE: [u8; 3] = [0x01, 0x01, 0xff];
+/// The tag of a BIT STRING.
+pub const BIT_STRING: u8 = 0x03;
+/// The tag of an OCTET STRING.
+pub const OCTET_STRING: u8 = 0x04;
+/// The tag of an OBJECT IDENTIFIER.
+pub const OBJECT_IDENTIFIER: u8 = 0x06;
 
-const INTEGER: u8 = 0x02;
+pub(crate) const INTEGER: u8 = 0x02;
+pub(crate) const UTF8_STRING: u8 = 0x0c;
+pub(crate) const SEQUENCE: u8 = 0x30;
+pub(crate) const SET: u8 = 0x31;
+
 const UTC_TIME: u8 = 0x17;
 const GENERALIZED_TIME: u8 = 0x18;
-const SEQUENCE: u8 = 0x30;
 const CONTEXT: u8 = 0x80;
 const CONSTRUCTED: u8 = 0x20;
 
@@ -20,7 +25,7 @@ const CONSTRUCTED: u8 = 0x20;
 const GENERALIZED_SINCE_SECONDS: i64 = 2_524_608_000;
 
 /// A value with its tag and length.
-pub(super) fn value(tag: u8, content: &[u8]) -> Vec<u8> {
+pub fn value(tag: u8, content: &[u8]) -> Vec<u8> {
     let mut out = vec![tag];
     match content.len() {
         short @ 0..=0x7f => out.push(short as u8),
@@ -36,22 +41,22 @@ pub(super) fn value(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// A SEQUENCE of values.
-pub(super) fn sequence<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> Vec<u8> {
+pub fn sequence<P: AsRef<[u8]>>(parts: impl IntoIterator<Item = P>) -> Vec<u8> {
     value(SEQUENCE, &concat(parts))
 }
 
 /// `[number]` around a value.
-pub(super) fn explicit(number: u8, inner: &[u8]) -> Vec<u8> {
+pub fn explicit(number: u8, inner: &[u8]) -> Vec<u8> {
     value(CONTEXT | CONSTRUCTED | number, inner)
 }
 
 /// `[number]` in place of a primitive value's own tag.
-pub(super) fn implicit(number: u8, content: &[u8]) -> Vec<u8> {
+pub fn implicit(number: u8, content: &[u8]) -> Vec<u8> {
     value(CONTEXT | number, content)
 }
 
 /// An INTEGER that is not negative, of its big-endian bytes.
-pub(super) fn unsigned(bytes: &[u8]) -> Vec<u8> {
+pub fn unsigned(bytes: &[u8]) -> Vec<u8> {
     let from = bytes.iter().position(|byte| *byte != 0);
     let digits = &bytes[from.unwrap_or(bytes.len().saturating_sub(1))..];
     match digits.first() {
@@ -61,12 +66,12 @@ pub(super) fn unsigned(bytes: &[u8]) -> Vec<u8> {
 }
 
 /// A BIT STRING of whole bytes.
-pub(super) fn bits(bytes: &[u8]) -> Vec<u8> {
+pub fn bits(bytes: &[u8]) -> Vec<u8> {
     value(BIT_STRING, &concat([&[0][..], bytes]))
 }
 
 /// A point in time as certificates write it, in whole seconds.
-pub(super) fn time(at: Timestamp) -> Vec<u8> {
+pub fn time(at: Timestamp) -> Vec<u8> {
     let (tag, format) = match at.as_second() < GENERALIZED_SINCE_SECONDS {
         true => (UTC_TIME, "%y%m%d%H%M%SZ"),
         false => (GENERALIZED_TIME, "%Y%m%d%H%M%SZ"),

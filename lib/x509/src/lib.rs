@@ -1,0 +1,19 @@
+//! The one parser of the identity in a certificate or a certificate request. It accepts only input that Go's
+//! `crypto/x509` reads the same way, and never skips a part that it cannot read. Verifying a chain is the caller's job.
+//!
+//! - `subject`: distinguished names, and the Kubernetes user that one names
+//! - `request`: PKCS#10 requests
+//! - [`pem`]: PEM blocks
+//! - `reader`, [`der`]: strict DER input, and DER output
+//! - `error`: the reasons for a rejection
+
+pub mod der;
+mod error;
+pub mod pem;
+mod reader;
+mod request;
+mod subject;
+
+pub use error::Error;
+pub use request::{Ambiguity, Request};
+pub use subject::{Subject, User};
