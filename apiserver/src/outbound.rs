@@ -308,13 +308,11 @@ pub fn connector(identity: &Identity<'_>, servers: Servers) -> Result<TlsConnect
 
 /// Skips the malformed blocks of a CA bundle, as Go does. At least one certificate must remain.
 fn usable_authorities(pem: &[u8]) -> Result<Authorities, String> {
-    const BEGIN: &str = "\n-----BEGIN";
     Authorities::from_pem(pem).or_else(|error| {
-        let text = format!("\n{}", String::from_utf8_lossy(pem));
-        let blocks = text.split(BEGIN).skip(1);
-        let usable = blocks
-            .filter_map(|block| Authorities::from_pem(format!("{BEGIN}{block}\n").as_bytes()).ok());
-        let certificates = Vec::from_iter(usable.flat_map(|one| one.certificates().to_vec()));
+        let certificates = x509::pem::certificates(pem)
+            .filter(|der| x509_parser::parse_x509_certificate(der).is_ok())
+            .map(Into::into);
+        let certificates = Vec::from_iter(certificates);
         match certificates.is_empty() {
             true => Err(error),
             false => Ok(Authorities::new(certificates)),

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use api::doc::{Doc, Id, New};
-use x509_parser::prelude::X509Certificate;
 
 /// Group of those who may do everything, whatever the policies say.
 pub const MASTERS: &str = "system:masters";
@@ -95,9 +94,10 @@ impl User {
     }
 }
 
-/// The last of a subject's common names that is not empty, as Go reads it.
-pub(crate) fn common_name(certificate: &X509Certificate<'_>) -> Option<String> {
-    let names = certificate.subject().iter_common_name();
-    let name = names.filter_map(|name| name.as_str().ok()).last()?;
-    (!name.is_empty()).then(|| name.to_string())
+/// The user name in a certificate.
+pub(crate) fn common_name(
+    certificate: &x509_parser::prelude::X509Certificate<'_>,
+) -> Option<String> {
+    let subject = x509::Subject::of_certificate(certificate.as_raw()).ok()?;
+    Some(subject.user().ok()??.name)
 }

@@ -5,7 +5,7 @@
 //! - `node_serving_ca`: the separate authority of those serving certificates.
 //! - [`signing`]: the four signers of the cluster.
 //! - [`cleaner`]: requests that are done, or that nobody cared for.
-//! - `request`, `authority` and `der`: PKCS#10 in, X.509 out; pure.
+//! - `request` and `authority`: the rules for kubelets' requests, and the making of certificates; pure.
 //!
 //! It leaves who may name which signer to the API server's admission, and ClusterTrustBundles and
 //! PodCertificateRequests to clusters that turn on their (beta, off by default) APIs.
@@ -13,7 +13,6 @@
 pub mod approving;
 mod authority;
 pub mod cleaner;
-mod der;
 pub(crate) mod node_serving_ca;
 mod request;
 pub mod signing;

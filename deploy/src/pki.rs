@@ -419,8 +419,8 @@ impl NodeKey {
     pub(crate) fn is_of(path: &Path, node: &str) -> Result<bool, PkiError> {
         let user = format!("system:node:{node}");
         with_certificate(path, |certificate| {
-            let mut names = certificate.subject().iter_common_name();
-            names.any(|name| name.as_str().is_ok_and(|name| name == user))
+            let subject = x509::Subject::of_certificate(certificate.as_raw());
+            subject.is_ok_and(|subject| subject.common_name() == user)
         })
     }
 

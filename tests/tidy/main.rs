@@ -69,6 +69,13 @@ fn components_share_one_json_parser() {
 }
 
 #[test]
+fn certificate_subjects_have_one_parser() {
+    holds(sources::identity_parsers);
+    let second = Tree::of(&[("node/src/a.rs", "subject.iter_common_name()")]);
+    assert_eq!(sources::identity_parsers(&second).len(), 1);
+}
+
+#[test]
 fn every_source_file_is_part_of_a_crate() {
     holds(sources::reachable);
 }

@@ -59,6 +59,23 @@ pub(crate) fn json_parsers(tree: &Tree) -> Vec<String> {
         .collect()
 }
 
+/// Complains about shipped code that reads a subject or a certificate request without the crate `x509`.
+pub(crate) fn identity_parsers(tree: &Tree) -> Vec<String> {
+    let call = Regex::new(
+        r"iter_common_name|iter_organization|X509CertificationRequest|CertificateSigningRequestParams",
+    )
+    .expect("a valid pattern");
+    tree.rust_files()
+        .filter(|(path, _)| !path.contains("tests"))
+        .filter_map(|(path, text)| {
+            let name = call.find(text)?.as_str();
+            Some(format!(
+                "{path} uses {name}: use x509::Subject or x509::Request"
+            ))
+        })
+        .collect()
+}
+
 /// Complains about long files without an entry, and about entries without a long file.
 pub(crate) fn lengths(tree: &Tree, listed: &[(&str, &str)]) -> Vec<String> {
     let is_listed = |path: &str| listed.iter().any(|(name, _)| *name == path);

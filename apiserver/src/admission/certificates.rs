@@ -2,15 +2,13 @@
 //! requests to a signer, and what nobody may ask for.
 
 use api::doc::Doc;
-use x509_parser::certification_request::X509CertificationRequest;
-use x509_parser::prelude::FromDer;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::Attributes;
 use crate::error::Outcome;
+use crate::kinds::certificates::parse_request;
 use crate::storage::Along;
 use crate::user::MASTERS;
-use crate::validation::pem;
 use crate::validation::{At, same};
 
 const GROUP: &str = "certificates.k8s.io";
@@ -87,10 +85,10 @@ impl Plugin for CertificateSubjectRestriction {
         if spec.get("signerName").str() != CLIENT_SIGNER {
             return Ok(());
         }
-        let subject = Subject::of(spec.get("request").str());
-        let subject =
-            subject.map_err(|why| attempt.forbidden(format!("failed to parse CSR: {why}")))?;
-        if subject.organizations.iter().any(|group| group == MASTERS) {
+        let request = parse_request(spec.get("request").str());
+        let request =
+            request.map_err(|why| attempt.forbidden(format!("failed to parse CSR: {why}")))?;
+        if request.subject.organizations().contains(&MASTERS) {
             return Err(attempt.forbidden(format!(
                 "use of {CLIENT_SIGNER} signer with system:masters group is not allowed"
             )));
@@ -123,45 +121,13 @@ async fn require(attempt: &Attempt<'_>, verb: &str, request: At<'_>) -> Outcome<
     )))
 }
 
-/// Whom a certificate is requested for.
-pub(super) struct Subject {
-    pub(super) common_name: String,
-    organizations: Vec<String>,
-}
-
-impl Subject {
-    /// Reads the request of a document.
-    pub(super) fn of(encoded: &str) -> Result<Self, String> {
-        let no_block = || "PEM block type must be CERTIFICATE REQUEST".to_string();
-        let text = api::values::base64::decode(encoded).map_err(|_| no_block())?;
-        let block = pem::blocks(&text).into_iter().next().ok_or_else(no_block)?;
-        if block.kind != "CERTIFICATE REQUEST" {
-            return Err(no_block());
-        }
-        let parsed = X509CertificationRequest::from_der(&block.bytes);
-        let (_, request) = parsed.map_err(|error| error.to_string())?;
-        let subject = &request.certification_request_info.subject;
-        let text = |value: &x509_parser::x509::AttributeTypeAndValue<'_>| {
-            value.as_str().unwrap_or_default().to_string()
-        };
-        Ok(Self {
-            common_name: subject
-                .iter_common_name()
-                .last()
-                .map(text)
-                .unwrap_or_default(),
-            organizations: subject.iter_organization().map(text).collect(),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::testing::Server;
     use crate::user::User;
 
-    fn request(common_name: &str, organization: &str) -> String {
+    fn request(common_name: &str, organization: impl Into<rcgen::DnValue>) -> String {
         let mut params = rcgen::CertificateParams::default();
         let name = &mut params.distinguished_name;
         name.push(rcgen::DnType::CommonName, common_name);
@@ -183,6 +149,9 @@ mod tests {
         let of = "certificatesigningrequests.certificates.k8s.io \"r\" is forbidden";
         let want =
             format!("{of}: use of {CLIENT_SIGNER} signer with system:masters group is not allowed");
+        assert_eq!(refused.refusal(), (403, &*want));
+        let legacy = rcgen::DnValue::TeletexString("system:masters".try_into().unwrap());
+        let refused = server.create(path, &request("a", legacy)).await;
         assert_eq!(refused.refusal(), (403, &*want));
         server.create(path, &request("a", "devs")).await.ok();
         let approval =

@@ -9,10 +9,10 @@ use api::doc::Doc;
 use api::metadata;
 use api::status::{Qualified, Status};
 
-use super::certificates::Subject;
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::node::graph::{self, Kind};
 use crate::error::Outcome;
+use crate::kinds::certificates::parse_request;
 use crate::user::{NODE_PREFIX, NODES};
 use crate::validation::{At, same};
 
@@ -346,9 +346,9 @@ impl Write<'_, '_> {
         if !NODE_SIGNERS.contains(&spec.get("signerName").str()) {
             return Ok(());
         }
-        match Subject::of(spec.get("request").str()) {
+        match parse_request(spec.get("request").str()).map(|request| request.subject) {
             Err(why) => self.refuse(format!("unable to parse csr: {why}")),
-            Ok(subject) if subject.common_name.strip_prefix(NODE_PREFIX) == Some(self.node) => {
+            Ok(subject) if subject.common_name().strip_prefix(NODE_PREFIX) == Some(self.node) => {
                 Ok(())
             }
             Ok(_) => self.refuse(format!(

@@ -2,6 +2,7 @@
 //! that an expired one is an answer of 401 and not a broken connection.
 
 use std::collections::HashMap;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, SystemTime};
@@ -14,15 +15,12 @@ use seams::{Disk, Tasks, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::sync::watch;
 use tokio::time::sleep;
-use x509_parser::oid_registry::asn1_rs::{Oid, oid};
+use x509::Subject;
 use x509_parser::prelude::X509Certificate;
 
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
-use crate::user::{NODE_PREFIX, User, common_name};
-
-/// The attribute of a subject that is the user's UID.
-const UID: Oid<'static> = oid!(1.3.6.1.4.1.57683.2);
+use crate::user::{NODE_PREFIX, User};
 
 /// How often the file of authorities is compared with what was loaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
@@ -224,28 +222,38 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     let (_, certificate) =
         x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
     let authorities = trust.authorities.load_full();
-    trust.verify(chain, now).map_err(|error| {
-        let serial = &certificate.tbs_certificate.serial;
+    let serial = &certificate.tbs_certificate.serial;
+    let warn = |error: &dyn Display, message: &str| {
         if trust.should_log(digest, now) {
             let subject = certificate.subject().to_string();
-            tracing::warn!(subject, %serial, error, "rejected a client certificate");
+            let error = error.to_string();
+            tracing::warn!(subject, %serial, error, "{message}");
         }
+    };
+    let reject = |error: &dyn Display| {
+        warn(error, "rejected a client certificate");
         format!("verifying certificate SN={serial} failed: {error}")
-    })?;
-    let Some(name) = common_name(&certificate) else {
+    };
+    trust.verify(chain, now).map_err(|error| reject(&error))?;
+    let subject = Subject::of_certificate(leaf).map_err(|error| reject(&error))?;
+    let user = subject.user().map_err(|error| reject(&error))?;
+    let Some(x509::User { name, uid, groups }) = user else {
         return Ok(None);
     };
+    // A sign that a join token was misused; see SECURITY.md.
+    if name.starts_with(NODE_PREFIX)
+        && let Some(ambiguity) = subject.ambiguity()
+    {
+        warn(&ambiguity, "accepted an ambiguous node certificate");
+    }
     // Nodes would crowd out everybody else.
     if !name.starts_with(NODE_PREFIX) && trust.is_previous(&certificate) {
         trust.previous.record(format!("certificate of {name}"), now);
     }
-    let groups = certificate.subject().iter_organization();
     let mut user = User {
         name,
-        uid: uid(&certificate)?,
-        groups: groups
-            .filter_map(|o| o.as_str().ok().map(str::to_string))
-            .collect(),
+        uid: uid.unwrap_or_default(),
+        groups,
         ..User::default()
     };
     let id = format!("X509SHA256={}", hex::encode(digest));
@@ -261,21 +269,4 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     };
     trust.believe(&authorities, digest, end.min(now + lifetime), &identity);
     Ok(Some(identity))
-}
-
-fn uid(certificate: &X509Certificate<'_>) -> Result<String, String> {
-    let mut uids = Vec::new();
-    for attribute in certificate.subject().iter_by_oid(&UID) {
-        let text = attribute.as_str();
-        uids.push(text.map_err(|_| "unable to parse UID into a string".to_string())?);
-    }
-    match &uids[..] {
-        [] => Ok(String::new()),
-        [""] => Err("UID cannot be an empty string".to_string()),
-        [uid] => Ok((*uid).to_string()),
-        uids => Err(format!(
-            "expected 1 UID, but found multiple: [{}]",
-            uids.join(" ")
-        )),
-    }
 }

@@ -10,7 +10,6 @@ use percent_encoding::percent_decode_str;
 use super::certificate::Trust;
 use super::{Credentials, Found, Identity};
 use crate::user::User;
-use crate::user::common_name;
 
 /// Which proxies are believed, and which headers.
 pub struct FrontProxy {
@@ -49,9 +48,8 @@ impl FrontProxy {
             return Ok(None);
         };
         self.trust.verify(credentials.peer, now)?;
-        let (_, certificate) =
-            x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
-        let proxy = common_name(&certificate).unwrap_or_default();
+        let subject = x509::Subject::of_certificate(leaf).map_err(|error| error.to_string())?;
+        let proxy = subject.common_name().to_string();
         if !self.allowed_names.is_empty() && !self.allowed_names.contains(&proxy) {
             return Err(format!(
                 "x509: subject with cn={proxy} is not in the allowed list"

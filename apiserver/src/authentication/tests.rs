@@ -146,6 +146,36 @@ async fn certificates_say_name_groups_and_uid() {
 }
 
 #[tokio::test]
+async fn a_legacy_string_hides_no_name_in_a_certificate() {
+    let ours = authority("ours");
+    let config = Config {
+        client_ca: Some(trust(&ours)),
+        ..Config::default()
+    };
+    let authenticator = authenticator(config, &Arc::default());
+    let admin_with = |attribute: u64, value: rcgen::DnValue| {
+        let mut client = Client::named("admin");
+        let kind = DnType::CustomDnType(vec![2, 5, 4, attribute]);
+        client.params.distinguished_name.push(kind, value);
+        client.of(&ours)
+    };
+    let t61 = |text: &str| rcgen::DnValue::TeletexString(text.try_into().unwrap());
+    let found = user(&authenticator, &admin_with(3, t61("system:node:a_b")), &[]).await;
+    assert_eq!(found.name, "system:node:a_b");
+    let universal = rcgen::DnValue::UniversalString("a".try_into().unwrap());
+    for (bad, why) in [
+        (admin_with(3, universal), "unsupported string type"),
+        (
+            admin_with(10, t61("system:masters")),
+            "must not be a T61String",
+        ),
+    ] {
+        let error = ask(&authenticator, &bad, &[]).await.unwrap_err();
+        assert!(error.contains(why), "{error}");
+    }
+}
+
+#[tokio::test]
 async fn authorities_may_be_replaced() {
     let (old, new) = (authority("old"), authority("new"));
     let trust = trust(&old);

@@ -7,7 +7,6 @@ use api::doc::{Doc, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
 use api::values::base64;
-use x509_parser::certification_request::X509CertificationRequest;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
 use super::facts::Facts;
@@ -197,7 +196,10 @@ impl Leave {
 fn request(errors: &mut Errors, new: At<'_>, old: Option<At<'_>>) {
     let leave = old.map_or_else(Leave::default, |old| Leave::of_old(new, old));
     let spec = new.get("spec");
-    if let Some(complaint) = request_complaint(spec.get("request").str()) {
+    // The request is immutable, and one that an earlier release stored must still be denied or failed.
+    if old.is_none()
+        && let Some(complaint) = request_complaint(spec.get("request").str())
+    {
         errors.invalid(spec.get("request"), complaint);
     }
     let usages = spec.get("usages");
@@ -313,19 +315,16 @@ fn listed(conditions: &[At<'_>]) -> Raw {
     internal::list(conditions.iter().map(|at| internal::of_type(TYPE, *at)))
 }
 
+/// Reads `spec.request`, for validation and admission.
+pub(crate) fn parse_request(encoded: &str) -> Result<x509::Request, x509::Error> {
+    x509::Request::from_pem(&base64::decode(encoded).unwrap_or_default())
+}
+
 fn request_complaint(encoded: &str) -> Option<String> {
-    let bytes = base64::decode(encoded).unwrap_or_default();
-    let block = pem::blocks(&bytes).into_iter().next();
-    let Some(block) = block.filter(|block| block.kind == "CERTIFICATE REQUEST") else {
-        return Some("PEM block type must be CERTIFICATE REQUEST".to_string());
-    };
-    match X509CertificationRequest::from_der(&block.bytes) {
-        Err(error) => Some(format!("asn1: structure error: {error}")),
-        Ok((rest, _)) if !rest.is_empty() => Some("asn1: syntax error: trailing data".to_string()),
-        Ok((_, request)) => {
-            let is_signed = request.verify_signature().is_ok();
-            (!is_signed).then(|| "x509: certificate request has a wrong signature".to_string())
-        }
+    match parse_request(encoded) {
+        Err(error) => Some(error.to_string()),
+        Ok(request) if request.is_signed => None,
+        Ok(_) => Some("x509: certificate request has a wrong signature".to_string()),
     }
 }
 

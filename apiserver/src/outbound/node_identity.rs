@@ -14,7 +14,6 @@ use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
 use crate::user::NODE_PREFIX;
-use crate::user::common_name;
 
 /// `true` on a Node whose agent serves a certificate of the node serving authority.
 const ANNOTATION: &str = "trireme.io/verified-serving-certificate";
@@ -75,10 +74,10 @@ impl NodeIdentity {
                 )
             })
             .map_err(|error| error.to_string())?;
-        let (_, leaf) =
-            x509_parser::parse_x509_certificate(leaf).map_err(|error| error.to_string())?;
-        let (found, expected) = (common_name(&leaf).unwrap_or_default(), &self.common_name);
-        if found != *expected {
+        let subject = x509::Subject::of_certificate(leaf).map_err(|error| error.to_string())?;
+        let found = subject.common_name();
+        let expected = &self.common_name;
+        if found != expected {
             return Err(format!("certificate is for {found:?}, not {expected:?}"));
         }
         Ok(())

@@ -1,60 +1,6 @@
-//! PEM: bytes in base64 between lines that tell what they are.
+//! Checks of the PEM blocks in objects.
 
-use api::values::base64;
-
-/// A block.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Block {
-    /// Such as `CERTIFICATE`.
-    pub kind: String,
-    /// It has headers before the bytes.
-    pub has_headers: bool,
-    /// The bytes, of DER mostly.
-    pub bytes: Vec<u8>,
-}
-
-/// The well-formed blocks of a text; what stands around them is left out.
-pub fn blocks(text: &[u8]) -> Vec<Block> {
-    let text = String::from_utf8_lossy(text);
-    let mut found = Vec::new();
-    let mut lines = text.lines();
-    while let Some(line) = lines.next() {
-        let Some(kind) = marker(line, "BEGIN") else {
-            continue;
-        };
-        let mut inner = lines.clone();
-        if let Some(block) = block(kind, &mut inner) {
-            found.push(block);
-            lines = inner;
-        }
-    }
-    found
-}
-
-fn marker<'l>(line: &'l str, word: &str) -> Option<&'l str> {
-    let rest = line.trim_end().strip_prefix("-----")?.strip_prefix(word)?;
-    rest.strip_prefix(' ')?.strip_suffix("-----")
-}
-
-fn block(kind: &str, lines: &mut std::str::Lines<'_>) -> Option<Block> {
-    let mut body = String::new();
-    let mut has_headers = false;
-    for line in lines {
-        if let Some(end) = marker(line, "END") {
-            let bytes = base64::decode(&body).ok()?;
-            return (end == kind).then(|| Block {
-                kind: kind.to_string(),
-                has_headers,
-                bytes,
-            });
-        }
-        match line.contains(':') {
-            true => has_headers = true,
-            false => body.extend(line.chars().filter(|letter| !letter.is_whitespace())),
-        }
-    }
-    None
-}
+pub use x509::pem::{Block, blocks};
 
 /// Why a certificate and a key cannot make a pair, as far as their PEM tells.
 pub fn key_pair_complaint(certificate: &[u8], key: &[u8]) -> Option<String> {
@@ -96,18 +42,6 @@ pub fn key_pair_complaint(certificate: &[u8], key: &[u8]) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn blocks_are_found_among_other_text() {
-        let text = b"x\n-----BEGIN A-----\nAAEC\n-----END A-----\n-----BEGIN B-----\nk: v\n\nAA==\n-----END B-----\n-----BEGIN C-----\n!\n-----END C-----\n";
-        let found = blocks(text);
-        assert_eq!(found.len(), 2);
-        assert_eq!(
-            (found[0].kind.as_str(), &found[0].bytes[..]),
-            ("A", &[0, 1, 2][..])
-        );
-        assert!(found[1].has_headers && !found[0].has_headers);
-    }
 
     #[test]
     fn pairs_without_pem_are_told() {

@@ -40,7 +40,7 @@ impl Controller for Approving {
             return Ok(Again::Done);
         };
         if self.has_signer && plan::is_own_serving_request(&csr) {
-            return self.approve(&plan::approved_serving(&csr)).await;
+            return self.decide(&plan::decided_serving(&csr)).await;
         }
         let recognisers = plan::recognise(&csr)
             .map_err(|why| Error::other(format!("unable to parse csr {:?}: {why}", &*key.name)))?;
@@ -49,7 +49,7 @@ impl Controller for Approving {
             let reviews: Api<SubjectAccessReview> = Api::all(self.client.clone());
             let review = reviews.create(&PostParams::default(), &review).await?;
             if review.status.is_some_and(|status| status.allowed) {
-                return self.approve(&plan::approved(&csr, recogniser)).await;
+                return self.decide(&plan::decided(&csr, recogniser)).await;
             }
         }
         match recognisers {
@@ -65,12 +65,12 @@ impl Controller for Approving {
 }
 
 impl Approving {
-    async fn approve(&self, approved: &CertificateSigningRequest) -> Result<Again, Error> {
-        let name = approved.metadata.name.as_deref().unwrap_or_default();
+    async fn decide(&self, decided: &CertificateSigningRequest) -> Result<Again, Error> {
+        let name = decided.metadata.name.as_deref().unwrap_or_default();
         let requests: Api<CertificateSigningRequest> = Api::all(self.client.clone());
         let params = PostParams::default();
         requests
-            .replace_subresource("approval", name, &params, approved)
+            .replace_subresource("approval", name, &params, decided)
             .await?;
         Ok(Again::Done)
     }

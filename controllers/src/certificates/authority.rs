@@ -9,11 +9,9 @@ use ring::signature::{
 use rustls_pki_types::PrivateKeyDer;
 use rustls_pki_types::pem::PemObject;
 use thiserror::Error;
+use x509::{Request, Subject, der, pem};
 use x509_parser::extensions::ParsedExtension;
-use x509_parser::pem::Pem;
-
-use super::der;
-use super::request::Request;
+use x509_parser::parse_x509_certificate;
 
 /// Why an authority cannot be used.
 #[derive(Debug, Error)]
@@ -102,13 +100,12 @@ impl Authority {
     /// # Errors
     /// If one of them cannot be used.
     pub fn from_pem(certificate: &[u8], key: &[u8]) -> Result<Authority, AuthorityError> {
-        let blocks: Vec<Pem> = Pem::iter_from_buffer(certificate)
-            .filter_map(Result::ok)
-            .filter(|block| block.label == "CERTIFICATE")
-            .collect();
+        let blocks: Vec<Vec<u8>> = pem::certificates(certificate).collect();
         let key = Key::from_pem(key);
-        let has_key = |block: &&Pem| match (block.parse_x509(), &key) {
-            (Ok(parsed), Ok(key)) => *parsed.public_key().subject_public_key.data == *key.public(),
+        let has_key = |block: &&Vec<u8>| match (parse_x509_certificate(block), &key) {
+            (Ok((_, parsed)), Ok(key)) => {
+                *parsed.public_key().subject_public_key.data == *key.public()
+            }
             _ => false,
         };
         let block = match blocks.as_slice() {
@@ -118,8 +115,7 @@ impl Authority {
                 .find(has_key)
                 .ok_or(AuthorityError::Count(all.len()))?,
         };
-        let parsed = block
-            .parse_x509()
+        let (_, parsed) = parse_x509_certificate(block)
             .map_err(|error| AuthorityError::Certificate(error.to_string()))?;
         let key_id =
             parsed
@@ -148,18 +144,8 @@ impl Authority {
         client: ClientRequest<'_>,
         now: Timestamp,
     ) -> Result<String, SignError> {
-        const COMMON_NAME: [u32; 4] = [2, 5, 4, 3];
-        const ORGANIZATION: [u32; 4] = [2, 5, 4, 10];
-        let attribute = |oid: [u32; 4], text: &str| {
-            let text = der::value(der::UTF8_STRING, text.as_bytes());
-            der::value(der::SET, &der::sequence([object_identifier(&oid), text]))
-        };
-        let groups = client
-            .groups
-            .iter()
-            .map(|group| attribute(ORGANIZATION, group));
         let request = Request {
-            subject: der::sequence(groups.chain([attribute(COMMON_NAME, client.user)])),
+            subject: Subject::new(client.user, client.groups),
             public_key: client.public_key,
             is_signed: true,
             ..Request::default()
@@ -190,13 +176,13 @@ impl Authority {
             algorithm.clone(),
             self.subject.clone(),
             der::sequence([der::time(not_before), der::time(not_after)]),
-            request.subject.clone(),
+            request.subject.to_der(),
             request.public_key.clone(),
             der::explicit(3, &der::sequence(self.extensions(request, &usages))),
         ]);
         let signature = self.key.sign(&body).ok_or(SignError::Key)?;
         let certificate = der::sequence([body, algorithm, der::bits(&signature)]);
-        Ok(pem("CERTIFICATE", &certificate))
+        Ok(pem::encode(pem::CERTIFICATE, &certificate))
     }
 
     fn validity(&self, terms: &Terms<'_>) -> Result<(Timestamp, Timestamp), SignError> {
@@ -232,7 +218,7 @@ impl Authority {
         let names = alternative_names(request);
         if !names.is_empty() {
             // Without a subject the names are all there is to identify the holder.
-            let is_critical = request.subject == der::sequence::<[u8; 0]>([]);
+            let is_critical = request.subject.to_der() == der::sequence::<[u8; 0]>([]);
             all.push(extension(
                 &[2, 5, 29, 17],
                 is_critical,
@@ -454,17 +440,4 @@ fn object_identifier(components: &[u32]) -> Vec<u8> {
         rest.iter().for_each(|component| push(*component));
     }
     der::value(der::OBJECT_IDENTIFIER, &out)
-}
-
-fn pem(label: &str, content: &[u8]) -> String {
-    use base64::Engine;
-    use base64::engine::general_purpose::STANDARD;
-    let text = STANDARD.encode(content);
-    let mut out = format!("-----BEGIN {label}-----\n");
-    for line in text.as_bytes().chunks(64) {
-        out.push_str(&String::from_utf8_lossy(line));
-        out.push('\n');
-    }
-    out.push_str(&format!("-----END {label}-----\n"));
-    out
 }

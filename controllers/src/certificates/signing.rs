@@ -8,10 +8,10 @@ use jiff::SignedDuration;
 use k8s_openapi::ByteString;
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::api::{Api, PostParams};
+use x509::Request;
 
 use super::authority::{Authority, Terms};
 use super::node_serving_ca;
-use super::request::Request;
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error, keys_of};
 use crate::settings::Signer;
@@ -43,9 +43,7 @@ impl Controller for Signing {
         let Some(csr) = self.requests.get("", &key.name) else {
             return Ok(Again::Done);
         };
-        let decision = plan::decide(&csr)
-            .map_err(|why| Error::other(format!("unable to parse csr {:?}: {why}", &*key.name)))?;
-        let changed = match decision {
+        let changed = match plan::decide(&csr) {
             plan::Decision::Nothing => return Ok(Again::Done),
             plan::Decision::Fail(why) => plan::failed(&csr, why, self.context.now()),
             plan::Decision::Sign(request) => self.sign(signer, &csr, &request).await?,

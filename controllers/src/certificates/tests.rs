@@ -6,10 +6,11 @@ use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use kube::Api;
 use rcgen::{CertificateParams, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
+use x509::Request;
 use x509_parser::pem::Pem;
 
 use super::authority::{Authority, SignError, Terms};
-use super::request::{self, NotKubelet, check_kubelet_client, check_kubelet_serving};
+use super::request::{NotKubelet, check_kubelet_client, check_kubelet_serving};
 use crate::manager::CONTROLLERS;
 use crate::settings::{Settings, Signer};
 use crate::testing::{Cluster, eventually};
@@ -25,6 +26,20 @@ pub(super) fn pkcs10(name: &str, organization: &str, names: &[&str]) -> String {
         .distinguished_name
         .push(DnType::OrganizationName, organization);
     params.distinguished_name.push(DnType::CommonName, name);
+    let key = KeyPair::generate().unwrap();
+    params.serialize_request(&key).unwrap().pem().unwrap()
+}
+
+/// A node's request with a UID and two common names, the last a T61String.
+fn with_two_names(first: &str, last: &str) -> String {
+    let mut params = CertificateParams::default();
+    let subject = &mut params.distinguished_name;
+    subject.push(DnType::CommonName, first);
+    subject.push(DnType::OrganizationName, "system:nodes");
+    let uid = DnType::CustomDnType(vec![1, 3, 6, 1, 4, 1, 57_683, 2]);
+    subject.push(uid, "0");
+    let last = rcgen::DnValue::TeletexString(last.try_into().unwrap());
+    subject.push(DnType::CustomDnType(vec![2, 5, 4, 3]), last);
     let key = KeyPair::generate().unwrap();
     params.serialize_request(&key).unwrap().pem().unwrap()
 }
@@ -72,7 +87,7 @@ fn authority() -> (String, String) {
 #[test]
 fn a_kubelet_s_client_request_has_no_names_and_its_usages_alone() {
     let check = |name: &str, organization: &str, names: &[&str], used: &[&str]| {
-        let parsed = request::parse(pkcs10(name, organization, names).as_bytes()).unwrap();
+        let parsed = Request::from_pem(pkcs10(name, organization, names).as_bytes()).unwrap();
         check_kubelet_client(&parsed, &usages(used))
     };
     let node = "system:node:n";
@@ -129,7 +144,7 @@ fn a_kubelet_s_client_request_has_no_names_and_its_usages_alone() {
 fn a_kubelet_s_serving_request_has_names() {
     let check = |names: &[&str], used: &[&str]| {
         let text = pkcs10("system:node:n", "system:nodes", names);
-        let parsed = request::parse(text.as_bytes()).unwrap();
+        let parsed = Request::from_pem(text.as_bytes()).unwrap();
         check_kubelet_serving(&parsed, &usages(used))
     };
     let used = ["digital signature", "server auth"];
@@ -140,7 +155,8 @@ fn a_kubelet_s_serving_request_has_names() {
 
 #[test]
 fn what_is_no_request_is_refused() {
-    let refused = request::parse(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
+    let refused =
+        Request::from_pem(b"-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n");
     assert_eq!(
         refused.unwrap_err().to_string(),
         "PEM block type must be CERTIFICATE REQUEST"
@@ -152,7 +168,7 @@ fn a_certificate_says_what_was_asked_and_is_the_authority_s() {
     let (certificate, key) = authority();
     let signer = Authority::from_pem(certificate.as_bytes(), key.as_bytes()).unwrap();
     let text = pkcs10("jane", "dev", &["a.b", "10.0.0.1"]);
-    let request = request::parse(text.as_bytes()).unwrap();
+    let request = Request::from_pem(text.as_bytes()).unwrap();
     let now: Timestamp = "2026-06-01T00:00:00Z".parse().unwrap();
     let used = usages(&["client auth", "digital signature", "key encipherment"]);
     let terms = |life: SignedDuration| Terms {
@@ -214,6 +230,24 @@ fn a_certificate_says_what_was_asked_and_is_the_authority_s() {
     assert_eq!(refused, Err(SignError::Usages(odd.clone())));
 }
 
+#[test]
+fn the_signer_writes_only_the_names_that_were_checked() {
+    let (certificate, key) = authority();
+    let signer = Authority::from_pem(certificate.as_bytes(), key.as_bytes()).unwrap();
+    let request = Request::from_pem(with_two_names("admin", "system:node:a").as_bytes());
+    let terms = Terms {
+        life: SignedDuration::from_hours(1),
+        usages: &usages(&NODE_USAGES),
+        now: "2026-06-01T00:00:00Z".parse().unwrap(),
+        serial: [1; 16],
+    };
+    let made = signer.sign(&request.unwrap(), &terms).unwrap();
+    let der = x509::pem::certificates(made.as_bytes()).next().unwrap();
+    let (_, parsed) = x509_parser::parse_x509_certificate(&der).unwrap();
+    let subject = parsed.subject().to_string();
+    assert_eq!(subject, "O=system:nodes, CN=system:node:a");
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_node_gets_its_certificate_and_a_wrong_request_fails() {
     let dir = tempfile::tempdir().unwrap();
@@ -261,7 +295,17 @@ async fn a_node_gets_its_certificate_and_a_wrong_request_fails() {
     };
     ask("good", pkcs10("system:node:n1", "system:nodes", &[])).await;
     ask("bad", pkcs10("system:node:n1", "system:nodes", &["a.b"])).await;
+    ask("ambiguous", with_two_names("admin", "system:node:n1")).await;
     let requests: Api<CertificateSigningRequest> = Api::all(cluster.admin.clone());
+    let denial = eventually("the ambiguous request is decided", async || {
+        let found = requests.get("ambiguous").await.unwrap();
+        super::conditions(&found).first().cloned()
+    })
+    .await;
+    assert_eq!(
+        (denial.type_.as_str(), denial.message.as_deref()),
+        (super::DENIED, Some("the subject has several common names"))
+    );
     let signed = eventually("the certificate is there", async || {
         let found = requests.get("good").await.unwrap();
         super::issued(&found).is_some().then_some(found)

@@ -7,12 +7,10 @@ use std::path::Path;
 use std::str::FromStr;
 
 use api::kubeconfig::{Kubeconfig, Source};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use client::bootstrap_token::{KUBECONFIG_KEY, SIGNATURE_PREFIX, Token};
 use ring::digest::{SHA256, digest};
 use thiserror::Error;
-use x509_parser::pem::Pem;
+use x509::pem;
 
 /// The hash of an authority's public key: `sha256:` and 64 hexadecimal digits, as kubeadm has it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,9 +68,8 @@ impl DiscoveryError {
 impl Pin {
     /// The pin of each certificate in a PEM file.
     pub fn of(authority: &[u8]) -> Vec<Pin> {
-        let blocks = Pem::iter_from_buffer(authority).filter_map(Result::ok);
-        let pins = blocks.filter_map(|block| {
-            let parsed = block.parse_x509().ok()?;
+        let pins = pem::certificates(authority).filter_map(|der| {
+            let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
             let hash = digest(&SHA256, parsed.public_key().raw);
             let digits = hash.as_ref().iter();
             Some(Pin(digits.fold("sha256:".to_string(), |text, byte| {
@@ -114,11 +111,8 @@ pub struct Found {
 impl Found {
     /// Those of its authorities that have one of the pins, as PEM.
     pub fn pinned(&self, pins: &[Pin]) -> Vec<u8> {
-        let blocks = Pem::iter_from_buffer(&self.authority).filter_map(Result::ok);
-        let certificates = blocks.map(|block| {
-            let body = STANDARD.encode(block.contents);
-            format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n").into_bytes()
-        });
+        let certificates = pem::certificates(&self.authority);
+        let certificates = certificates.map(|der| pem::encode(pem::CERTIFICATE, &der).into_bytes());
         let is_pinned = |pem: &Vec<u8>| Pin::of(pem).iter().any(|pin| pins.contains(pin));
         certificates.filter(is_pinned).flatten().collect()
     }

@@ -4,8 +4,6 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use api::codec::{json, yaml};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, SubjectPublicKeyInfoDer};
 use serde_json::{Value, json};
@@ -162,16 +160,20 @@ impl Export {
             let key = key.map_err(|why| unusable(&why))?;
             let parsed = rustls::crypto::ring::sign::any_supported_type(&key);
             let parsed = parsed.map_err(|why| unusable(&why))?;
-            public.extend(parsed.public_key().map(|key| pem("PUBLIC KEY", &key)));
+            public.extend(
+                parsed
+                    .public_key()
+                    .map(|key| x509::pem::encode("PUBLIC KEY", &key)),
+            );
             let label = match key {
                 PrivateKeyDer::Pkcs1(_) => "RSA PRIVATE KEY",
                 PrivateKeyDer::Sec1(_) => "EC PRIVATE KEY",
                 _ => "PRIVATE KEY",
             };
-            signing.get_or_insert_with(|| pem(label, key.secret_der()));
+            signing.get_or_insert_with(|| x509::pem::encode(label, key.secret_der()));
         }
         for key in SubjectPublicKeyInfoDer::pem_slice_iter(file) {
-            let key = pem("PUBLIC KEY", &key.map_err(|why| unusable(&why))?);
+            let key = x509::pem::encode("PUBLIC KEY", &key.map_err(|why| unusable(&why))?);
             if !public.contains(&key) {
                 public.push(key);
             }
@@ -242,10 +244,4 @@ fn pod_ranges(config: &ServerConfig) -> (Vec<&str>, Vec<&str>) {
 
 fn argument(name: &str, value: &str) -> Value {
     json!({"name": name, "value": value})
-}
-
-fn pem(label: &str, der: &[u8]) -> String {
-    // 48 bytes are a line of 64 characters.
-    let lines = Vec::from_iter(der.chunks(48).map(|line| STANDARD.encode(line))).join("\n");
-    format!("-----BEGIN {label}-----\n{lines}\n-----END {label}-----\n")
 }

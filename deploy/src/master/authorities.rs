@@ -5,8 +5,6 @@ use std::net::IpAddr;
 use std::path::Path;
 use std::time::SystemTime;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use x509_parser::certificate::X509Certificate;
@@ -126,11 +124,7 @@ fn pkcs8(pem: &[u8], public_key_info: &[u8]) -> Option<String> {
             der_element(DER_SEQUENCE, &fields.concat())?
         }
     };
-    // 48 bytes are a line of 64 characters.
-    let lines = Vec::from_iter(der.chunks(48).map(|line| STANDARD.encode(line))).join("\n");
-    Some(format!(
-        "-----BEGIN PRIVATE KEY-----\n{lines}\n-----END PRIVATE KEY-----\n"
-    ))
+    Some(x509::pem::encode("PRIVATE KEY", &der))
 }
 
 fn der_element(tag: u8, contents: &[u8]) -> Option<Vec<u8>> {

@@ -43,17 +43,18 @@ pub(super) struct ClientCertificate {
 }
 
 impl ClientCertificate {
-    /// `None` if the certificate has no common name.
+    /// `None` if the certificate names no user.
     pub(super) fn parse(der: &CertificateDer<'_>) -> Option<Self> {
         let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
-        let subject = certificate.subject();
-        let name = subject.iter_common_name().last()?.as_str().ok();
-        let organizations = subject.iter_organization();
-        let groups = organizations.filter_map(|group| group.as_str().ok());
-        let groups = groups.chain(["system:authenticated"]).map(String::from);
+        let user = x509::Subject::of_certificate(der).ok()?.user().ok()??;
+        let groups = user
+            .groups
+            .into_iter()
+            .chain(["system:authenticated".into()]);
         Some(Self {
             user: UserInfo {
-                username: Some(name.filter(|name| !name.is_empty())?.into()),
+                username: Some(user.name),
+                uid: user.uid,
                 groups: Some(groups.collect()),
                 ..Default::default()
             },

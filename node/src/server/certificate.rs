@@ -82,8 +82,8 @@ impl Issued {
         let key = Arc::new(CertifiedKey::from_der(chain?, key, &provider())?);
         let (_, leaf) = x509_parser::parse_x509_certificate(key.end_entity_cert()?)
             .map_err(|_| CertificateError::Unusable("is malformed"))?;
-        let name = leaf.subject().iter_common_name().next();
-        if name.and_then(|name| name.as_str().ok()) != Some(&common_name(config)) {
+        let subject = x509::Subject::of_certificate(key.end_entity_cert()?);
+        if !subject.is_ok_and(|subject| subject.common_name() == common_name(config)) {
             return Err(CertificateError::Unusable("names another node"));
         }
         let issued = Self {

@@ -6,7 +6,7 @@ use std::time::UNIX_EPOCH;
 use http::{HeaderMap, HeaderValue, header};
 use seams::lock;
 use tokio::time::Instant;
-use x509_parser::prelude::{FromDer, X509Certificate};
+use x509::Subject;
 
 use super::tls::ClientCertificate;
 use crate::auth::Caller;
@@ -61,19 +61,12 @@ impl Credentials {
 
 /// A subject that cannot be read is anonymous.
 fn subject(der: &[u8]) -> Option<Caller> {
-    let Ok((_, certificate)) = X509Certificate::from_der(der) else {
-        return Some(Caller::default());
-    };
-    let subject = certificate.subject();
-    let mut organizations = subject.iter_organization();
-    if organizations.any(|name| name.as_str().is_ok_and(|name| name == ADMINS)) {
+    let subject = Subject::of_certificate(der).unwrap_or_default();
+    if subject.organizations().contains(&ADMINS) {
         return None;
     }
-    // Of several, Go takes the last.
-    let name = subject.iter_common_name().last();
-    let name = name.and_then(|name| name.as_str().ok());
     Some(Caller {
-        user: name.unwrap_or_default().to_owned(),
+        user: subject.common_name().to_owned(),
         ..Caller::default()
     })
 }

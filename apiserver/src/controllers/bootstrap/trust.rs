@@ -6,8 +6,6 @@ use std::sync::Arc;
 use std::time::SystemTime;
 
 use api::doc::{Doc, New};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use rustls_pki_types::CertificateDer;
 use rustls_pki_types::pem::PemObject as _;
 
@@ -25,8 +23,6 @@ const LISTS: [&str; 5] = [
     "requestheader-extra-headers-prefix",
     "requestheader-allowed-names",
 ];
-/// How wide lines of certificates are.
-const PEM_COLUMNS: usize = 64;
 
 /// What the ConfigMap holds: bundles of certificates and lists of texts, by key.
 type Data = BTreeMap<String, String>;
@@ -119,17 +115,8 @@ fn bundle(pem: &str, own: Vec<CertificateDer<'static>>, now: SystemTime) -> Stri
             once.push(certificate);
         }
     }
-    once.iter().map(|certificate| pem_of(certificate)).collect()
-}
-
-fn pem_of(certificate: &[u8]) -> String {
-    let text = STANDARD.encode(certificate);
-    let mut pem = "-----BEGIN CERTIFICATE-----\n".to_string();
-    for line in text.as_bytes().chunks(PEM_COLUMNS) {
-        pem.push_str(&String::from_utf8_lossy(line));
-        pem.push('\n');
-    }
-    pem + "-----END CERTIFICATE-----\n"
+    let encode = |der: &CertificateDer<'_>| x509::pem::encode(x509::pem::CERTIFICATE, der);
+    once.iter().map(encode).collect()
 }
 
 #[cfg(test)]

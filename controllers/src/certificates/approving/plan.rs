@@ -6,12 +6,16 @@ use k8s_openapi::api::authorization::v1::{
 use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
+use x509::Request;
 
-use crate::certificates::request::{self, RequestError};
+use crate::certificates::request;
 use crate::certificates::{
     APPROVED, DENIED, KUBE_APISERVER_CLIENT_KUBELET, NODE_SERVING_APPROVED, has_condition,
     is_node_serving, issued,
 };
+
+/// The reason of an automatic denial.
+const AMBIGUOUS: &str = "AmbiguousRequest";
 
 /// A kind of request that is approved if its author has a permission.
 #[derive(Debug, PartialEq, Eq)]
@@ -37,19 +41,19 @@ const NODE_CLIENT: Recogniser = Recogniser {
 /// The recognisers whose permission is asked for, in turn; none where there is nothing to decide.
 pub(super) fn recognise(
     csr: &CertificateSigningRequest,
-) -> Result<&'static [Recogniser], RequestError> {
+) -> Result<&'static [Recogniser], x509::Error> {
     const BOTH: &[Recogniser] = &[SELF_NODE_CLIENT, NODE_CLIENT];
     if is_decided(csr) {
         return Ok(&[]);
     }
-    let request = request::parse(&csr.spec.request.0)?;
+    let request = Request::from_pem(&csr.spec.request.0)?;
     let usages = csr.spec.usages.as_deref().unwrap_or_default();
     if csr.spec.signer_name != KUBE_APISERVER_CLIENT_KUBELET
         || request::check_kubelet_client(&request, usages).is_err()
     {
         return Ok(&[]);
     }
-    let is_self = csr.spec.username.as_deref().unwrap_or_default() == request.common_name;
+    let is_self = csr.spec.username.as_deref().unwrap_or_default() == request.subject.common_name();
     Ok(if is_self { BOTH } else { &BOTH[1..] })
 }
 
@@ -64,9 +68,9 @@ pub(super) fn is_own_serving_request(csr: &CertificateSigningRequest) -> bool {
         return false;
     }
     let usages = csr.spec.usages.as_deref().unwrap_or_default();
-    request::parse(&csr.spec.request.0).is_ok_and(|request| {
+    Request::from_pem(&csr.spec.request.0).is_ok_and(|request| {
         request::check_kubelet_serving(&request, usages).is_ok()
-            && csr.spec.username.as_ref() == Some(&request.common_name)
+            && csr.spec.username.as_deref() == Some(request.subject.common_name())
     })
 }
 
@@ -95,34 +99,44 @@ pub(super) fn review(
     }
 }
 
-/// The request with its approval.
-pub(super) fn approved(
+/// The request with its approval, or its denial if it is ambiguous.
+pub(super) fn decided(
     csr: &CertificateSigningRequest,
     recogniser: &Recogniser,
 ) -> CertificateSigningRequest {
-    with_approval(csr, "AutoApproved", recogniser.message)
+    with_decision(csr, "AutoApproved", recogniser.message)
 }
 
-/// The serving request of a node agent with its approval.
-pub(super) fn approved_serving(csr: &CertificateSigningRequest) -> CertificateSigningRequest {
+/// The serving request of a node agent with its approval, or its denial if it is ambiguous.
+pub(super) fn decided_serving(csr: &CertificateSigningRequest) -> CertificateSigningRequest {
     let message =
         "Auto approving the node's own serving certificate for the node serving authority.";
-    with_approval(csr, NODE_SERVING_APPROVED, message)
+    with_decision(csr, NODE_SERVING_APPROVED, message)
 }
 
-fn with_approval(
+fn with_decision(
     csr: &CertificateSigningRequest,
     reason: &str,
     message: &str,
 ) -> CertificateSigningRequest {
+    let (kind, reason, message) = match Request::from_pem(&csr.spec.request.0) {
+        Ok(Request {
+            ambiguity: None, ..
+        }) => (APPROVED, reason, message.to_string()),
+        Ok(Request {
+            ambiguity: Some(why),
+            ..
+        }) => (DENIED, AMBIGUOUS, why.to_string()),
+        Err(why) => (DENIED, AMBIGUOUS, why.to_string()),
+    };
     let mut csr = csr.clone();
     let status = csr.status.get_or_insert_default();
     let conditions = status.conditions.get_or_insert_default();
     conditions.push(CertificateSigningRequestCondition {
-        type_: APPROVED.into(),
+        type_: kind.into(),
         status: "True".into(),
         reason: Some(reason.into()),
-        message: Some(message.into()),
+        message: Some(message),
         ..CertificateSigningRequestCondition::default()
     });
     csr
@@ -154,7 +168,7 @@ mod tests {
         );
         let serving = csr("kubernetes.io/kubelet-serving", &NODE_USAGES, &request);
         assert_eq!(recognise(&serving).unwrap(), &[]);
-        assert_eq!(recognise(&approved(&node, &NODE_CLIENT)).unwrap(), &[]);
+        assert_eq!(recognise(&decided(&node, &NODE_CLIENT)).unwrap(), &[]);
         let garbage = csr(KUBE_APISERVER_CLIENT_KUBELET, &NODE_USAGES, "x");
         assert!(recognise(&garbage).is_err());
     }
@@ -182,7 +196,7 @@ mod tests {
             change(&mut changed);
             assert!(!is_own_serving_request(&changed), "change {index}");
         }
-        let mut approved = approved_serving(&own);
+        let mut approved = decided_serving(&own);
         assert!(!is_own_serving_request(&approved));
         approved.metadata.annotations = None;
         assert!(is_node_serving(&approved));

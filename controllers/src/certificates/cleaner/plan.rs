@@ -3,7 +3,6 @@
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::certificates::v1::CertificateSigningRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use x509_parser::pem::Pem;
 
 use crate::certificates::{APPROVED, DENIED, FAILED, conditions, issued};
 
@@ -44,9 +43,8 @@ fn has_expired(csr: &CertificateSigningRequest, now: Timestamp) -> bool {
     let Some(pem) = issued(csr) else {
         return false;
     };
-    let block = Pem::iter_from_buffer(pem).next().and_then(Result::ok);
-    let end = block.and_then(|block| {
-        let parsed = block.parse_x509().ok()?;
+    let end = x509::pem::certificates(pem).next().and_then(|der| {
+        let (_, parsed) = x509_parser::parse_x509_certificate(&der).ok()?;
         Some(parsed.validity().not_after.timestamp())
     });
     end.is_some_and(|end| now.as_second() > end)

@@ -5,8 +5,9 @@ use k8s_openapi::api::certificates::v1::{
     CertificateSigningRequest, CertificateSigningRequestCondition,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use x509::Request;
 
-use crate::certificates::request::{self, Request, RequestError};
+use crate::certificates::request;
 use crate::certificates::{
     APPROVED, DENIED, FAILED, KUBE_APISERVER_CLIENT, KUBE_APISERVER_CLIENT_KUBELET,
     KUBELET_SERVING, LEGACY_UNKNOWN, has_condition, has_true_condition, issued,
@@ -27,10 +28,10 @@ pub(super) enum Decision {
 }
 
 /// Decides about a request.
-pub(super) fn decide(csr: &CertificateSigningRequest) -> Result<Decision, RequestError> {
+pub(super) fn decide(csr: &CertificateSigningRequest) -> Decision {
     let is_approved = has_condition(csr, APPROVED) && !has_condition(csr, DENIED);
     if issued(csr).is_some() || !is_approved || has_true_condition(csr, FAILED) {
-        return Ok(Decision::Nothing);
+        return Decision::Nothing;
     }
     let usages = csr.spec.usages.as_deref().unwrap_or_default();
     let check: fn(&Request, &[String]) -> Result<(), String> = match &*csr.spec.signer_name {
@@ -42,13 +43,16 @@ pub(super) fn decide(csr: &CertificateSigningRequest) -> Result<Decision, Reques
         },
         KUBE_APISERVER_CLIENT => |_, usages| check_client_usages(usages),
         LEGACY_UNKNOWN => |_, _| Ok(()),
-        _ => return Ok(Decision::Nothing),
+        _ => return Decision::Nothing,
     };
-    let request = request::parse(&csr.spec.request.0)?;
-    Ok(match check(&request, usages) {
+    let request = match Request::from_pem(&csr.spec.request.0) {
+        Ok(request) => request,
+        Err(why) => return Decision::Fail(format!("unable to parse certificate request: {why}")),
+    };
+    match check(&request, usages) {
         Ok(()) => Decision::Sign(Box::new(request)),
         Err(why) => Decision::Fail(why),
-    })
+    }
 }
 
 fn check_client_usages(usages: &[String]) -> Result<(), String> {
@@ -114,7 +118,7 @@ mod tests {
     }
 
     fn fails(signer: &str, usages: &[&str], request: &str) -> String {
-        match decide(&approved(signer, usages, request)).unwrap() {
+        match decide(&approved(signer, usages, request)) {
             Decision::Fail(why) => why,
             other => panic!("{other:?}"),
         }
@@ -126,7 +130,7 @@ mod tests {
         let user = pkcs10("jane", "dev", &[]);
         let signs = |signer, usages: &[&str], request: &str| {
             matches!(
-                decide(&approved(signer, usages, request)).unwrap(),
+                decide(&approved(signer, usages, request)),
                 Decision::Sign(_)
             )
         };
@@ -161,13 +165,23 @@ mod tests {
     }
 
     #[test]
+    fn a_stored_request_with_a_malformed_first_block_fails() {
+        let hidden = pkcs10("admin", "system:masters", &[]).replace("END CERTIFICATE", "END X");
+        let request = hidden + &pkcs10("jane", "dev", &[]);
+        assert_eq!(
+            fails(KUBE_APISERVER_CLIENT, &["client auth"], &request),
+            "unable to parse certificate request: the first PEM block is malformed"
+        );
+    }
+
+    #[test]
     fn what_is_not_approved_or_failed_already_is_left_alone() {
         let node = pkcs10("system:node:n", "system:nodes", &[]);
         let fresh = csr(KUBE_APISERVER_CLIENT_KUBELET, &NODE_USAGES, &node);
-        assert_eq!(decide(&fresh).unwrap(), Decision::Nothing);
+        assert_eq!(decide(&fresh), Decision::Nothing);
         let approved = approved(KUBE_APISERVER_CLIENT_KUBELET, &NODE_USAGES, &node);
         let failed = failed(&approved, "why".into(), Timestamp::UNIX_EPOCH);
-        assert_eq!(decide(&failed).unwrap(), Decision::Nothing);
+        assert_eq!(decide(&failed), Decision::Nothing);
     }
 
     #[test]
