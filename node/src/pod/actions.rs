@@ -19,6 +19,7 @@ use super::record::{Failure, Record, until};
 use super::resize::Allocation;
 use super::signals::Signals;
 use super::{record_file, roles, status};
+use crate::environment::conceal_start;
 use crate::logs;
 use crate::probes::{Kind, Target};
 use crate::resources::values::sandbox_resources;
@@ -307,6 +308,10 @@ impl Job {
     ) -> Result<(), HostError> {
         let Services { ctx, runtime, .. } = &*self.services;
         let failed = |reason, message: String| {
+            let message = match roles::member(&self.record.pod, name) {
+                Some(member) => conceal_start(message, &member.spec),
+                None => message,
+            };
             self.container_event(
                 name,
                 EventType::Warning,

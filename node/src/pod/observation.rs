@@ -12,6 +12,7 @@ use super::config::IMAGE_ANNOTATION;
 use super::record::{Exit, Record, Run};
 use super::roles;
 use crate::context::Context;
+use crate::environment::conceal_start;
 use crate::runtime::cri::{ContainerState, PodSandboxState};
 use crate::runtime::{self, Runtime, cri};
 use crate::{files, logs};
@@ -155,6 +156,7 @@ async fn add_termination_message(ctx: &Context, pod: &Pod, name: &str, run: &mut
     let (Some(exit), Some(member)) = (&mut run.exit, roles::member(pod, name)) else {
         return;
     };
+    exit.message = conceal_start(std::mem::take(&mut exit.message), &member.spec);
     let limit = MESSAGE_BYTES.min(POD_MESSAGE_BYTES / roles::members(pod).count());
     let path = ctx.config.termination_log(pod.uid(), name, run.attempt);
     let mut message = ctx.tasks.blocking(move || read_end(&path, limit)).await;

@@ -57,7 +57,7 @@ fn create(root: &OwnedFd, subpath: &Path) -> io::Result<OwnedFd> {
             }
             Err(Errno::EXIST) => {}
             Err(Errno::ROFS) => {
-                let message = format!("{subpath:?} does not exist and the volume is read-only");
+                let message = "it does not exist and the volume is read-only";
                 return Err(io::Error::new(ErrorKind::NotFound, message));
             }
             Err(error) => return Err(error.into()),
