@@ -133,6 +133,8 @@ pub struct Config {
     pub cgroup_root: String,
     /// The node's pod capacity.
     pub max_pods: u32,
+    /// The most processes and threads of each pod.
+    pub pod_max_pids: Option<i64>,
     /// Quantities by resource that are not allocatable to pods.
     pub system_reserved: BTreeMap<String, String>,
     /// The CPUs of the system. Their number replaces the CPU quantity of `system_reserved`.
@@ -166,6 +168,8 @@ pub struct Config {
     pub shutdown_grace_periods: BTreeMap<i32, Duration>,
     /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether containers that name no seccomp profile get the runtime's default one.
+    pub seccomp_default: bool,
     /// The size at which a container log is rotated.
     pub log_max_bytes: u64,
     /// The number of log files kept per container.
@@ -239,6 +243,7 @@ impl Config {
             static_pod_dir: None,
             cgroup_root: "/".into(),
             max_pods: 110,
+            pod_max_pids: None,
             system_reserved: BTreeMap::new(),
             reserved_cpus: CpuSet::default(),
             static_cpus: None,
@@ -255,6 +260,7 @@ impl Config {
             max_restart_backoff: Duration::from_secs(300),
             shutdown_grace_periods: BTreeMap::new(),
             allowed_unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
             log_max_bytes: 10 << 20,
             log_max_files: 5,
             address: Ipv4Addr::UNSPECIFIED.into(),

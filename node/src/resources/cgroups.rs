@@ -69,6 +69,10 @@ impl Cgroups {
         machine: &Machine,
         driver: CgroupDriver,
     ) -> Result<Self> {
+        if ctx.config.pod_max_pids.is_some() {
+            // Without the controller the limit would be ignored silently.
+            machine.hierarchy.directory("pids", "/")?;
+        }
         let mut cgroups = Self {
             ctx: ctx.clone(),
             machine: Arc::new(machine.clone()),
@@ -246,7 +250,8 @@ impl Cgroups {
         }
     }
 
-    async fn apply_pod(&self, pod: &Pod, limits: Limits) -> Result<()> {
+    async fn apply_pod(&self, pod: &Pod, mut limits: Limits) -> Result<()> {
+        limits.pids = self.ctx.config.pod_max_pids;
         let shares = (qos_class(pod) == Qos::Burstable).then_some(limits.cpu_shares);
         self.apply(&self.name(pod), limits).await?;
         self.set_burstable_shares(pod.uid(), shares).await

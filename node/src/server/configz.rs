@@ -48,6 +48,8 @@ pub(super) fn render(config: &Config) -> Value {
         "clusterDNS": config.cluster_dns,
         "resolvConf": config.resolv_conf.to_string_lossy(),
     });
+    settings["podPidsLimit"] = config.pod_max_pids.unwrap_or(-1).into();
+    settings["seccompDefault"] = config.seccomp_default.into();
     let periods = config.shutdown_grace_periods.iter().map(|(priority, period)| {
 json!({ "priority": priority, "shutdownGracePeriodSeconds": period.as_secs() })
 });

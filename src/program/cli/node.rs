@@ -99,6 +99,14 @@ struct AgentFlags {
     /// The node's pod capacity [default: 110]
     #[arg(long, value_name = "N", help_heading = "Real node")]
     max_pods: Option<String>,
+    /// The most processes and threads of each pod; -1 for no limit [default: -1]
+    #[arg(
+        long,
+        value_name = "N",
+        allow_negative_numbers = true,
+        help_heading = "Real node"
+    )]
+    pod_max_pids: Option<String>,
     /// Resources that are not allocatable to pods [default: none]
     #[arg(long, value_name = "RESOURCE=QUANTITY,...", help_heading = "Real node")]
     system_reserved: Vec<String>,
@@ -166,6 +174,9 @@ struct AgentFlags {
     /// Unsafe sysctls that pods may set; a trailing * matches a prefix [default: none]
     #[arg(long, value_name = "NAME,...", help_heading = "Real node")]
     allowed_unsafe_sysctls: Vec<String>,
+    /// Give containers that name no seccomp profile the runtime's default one [default: false]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Real node")]
+    seccomp_default: Option<String>,
     /// The size at which a container log is rotated [default: 10MiB]
     #[arg(long, value_name = "SIZE", help_heading = "Real node")]
     container_log_max_size: Option<String>,

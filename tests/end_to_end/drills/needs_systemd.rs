@@ -1,6 +1,7 @@
 //! Drills on the test bed: the installed package under systemd, with only the manual's commands.
 
 mod churn;
+mod confinement;
 mod credential_providers;
 mod eviction;
 mod isolation;

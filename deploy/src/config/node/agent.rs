@@ -11,6 +11,9 @@ use super::Label;
 use crate::config::Problem;
 use crate::config::values::{ByteSize, PodNetwork, Span, text, texts};
 
+/// Linux's `PID_MAX_LIMIT`. It rejects a higher `pids.max`, so no pod would start.
+const PIDS_MAX: i64 = 4 << 20;
+
 /// The settings of a real node; `docs/settings.md` has the table of defaults.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(default, rename_all = "kebab-case")]
@@ -34,6 +37,9 @@ pub struct AgentConfig {
     /// The node's pod capacity.
     #[serde(with = "text")]
     pub max_pods: u32,
+    /// The most processes and threads of each pod; no limit unless positive.
+    #[serde(with = "text")]
+    pub pod_max_pids: i64,
     /// Resources that are not allocatable to pods, as `RESOURCE=QUANTITY`.
     #[serde(with = "texts")]
     pub system_reserved: Vec<Label>,
@@ -91,6 +97,9 @@ pub struct AgentConfig {
     /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
     #[serde(with = "texts")]
     pub allowed_unsafe_sysctls: Vec<String>,
+    /// Whether containers that name no seccomp profile get the runtime's default one.
+    #[serde(with = "text")]
+    pub seccomp_default: bool,
     /// The size at which a container log is rotated.
     #[serde(with = "text")]
     pub container_log_max_size: ByteSize,
@@ -159,6 +168,7 @@ impl Default for AgentConfig {
             pod_manifest_path: None,
             cgroup_root: "/".into(),
             max_pods: 110,
+            pod_max_pids: -1,
             system_reserved: Vec::new(),
             reserved_cpus: Vec::new(),
             cpu_manager_policy: "none".into(),
@@ -179,6 +189,7 @@ impl Default for AgentConfig {
             shutdown_grace_period_critical_pods: Span::from_millis(0),
             shutdown_grace_period_by_pod_priority: Vec::new(),
             allowed_unsafe_sysctls: Vec::new(),
+            seccomp_default: false,
             container_log_max_size: ByteSize::mib(10),
             container_log_max_files: 5,
             address: Ipv4Addr::UNSPECIFIED.into(),
@@ -238,6 +249,11 @@ impl AgentConfig {
                 "cgroup-root",
                 self.cgroup_root.starts_with('/'),
                 "use a cgroup path that starts with /",
+            ),
+            (
+                "pod-max-pids",
+                self.pod_max_pids <= PIDS_MAX,
+                "use at most 4194304, or -1 for no limit",
             ),
             (
                 "cpu-manager-policy",

@@ -12,6 +12,7 @@ use k8s_openapi::api::core::v1::{
 };
 
 use super::{ConfigError, ContainerInputs, IdRange, SandboxInputs};
+use crate::config::Config;
 use crate::runtime::cri::security_profile::ProfileType;
 use crate::runtime::cri::{self, NamespaceMode};
 use crate::spec::PodExt;
@@ -139,10 +140,7 @@ pub(super) fn of_container(
         no_new_privs: context.allow_privilege_escalation == Some(false),
         masked_paths,
         readonly_paths,
-        seccomp: Some(seccomp(
-            context.seccomp_profile.as_ref(),
-            &inputs.config.root_dir,
-        )?),
+        seccomp: Some(seccomp(context.seccomp_profile.as_ref(), inputs.config)?),
         apparmor_profile: apparmor
             .as_ref()
             .map(legacy_profile_name)
@@ -295,13 +293,17 @@ fn groups_policy(
 
 fn seccomp(
     spec: Option<&SeccompProfile>,
-    root_dir: &Path,
+    config: &Config,
 ) -> Result<cri::SecurityProfile, ConfigError> {
-    let directory = root_dir.join("seccomp");
+    let directory = config.root_dir.join("seccomp");
     let name = spec.and_then(|spec| spec.localhost_profile.as_ref());
     let name = name.filter(|name| !name.is_empty());
     let path = name.map(|name| format!("{}/{name}", directory.display()));
-    let kind = spec.map_or("Unconfined", |spec| &spec.type_);
+    let default = match config.seccomp_default {
+        true => "RuntimeDefault",
+        false => "Unconfined",
+    };
+    let kind = spec.map_or(default, |spec| &spec.type_);
     profile("seccompProfile", kind, &path)
 }
 

@@ -201,6 +201,26 @@ fn the_container_overrides_the_pod() {
 }
 
 #[test]
+fn seccomp_default_applies_only_where_no_profile_is_named() {
+    static CONFIG: std::sync::LazyLock<Config> = std::sync::LazyLock::new(|| Config {
+        seccomp_default: true,
+        ..Config::new("node")
+    });
+    let unconfined = json!({ "securityContext": { "seccompProfile": { "type": "Unconfined" } } });
+    for (pod, expected) in [
+        (pod(json!({}), json!({})), ProfileType::RuntimeDefault),
+        (pod(unconfined.clone(), json!({})), ProfileType::Unconfined),
+        (pod(json!({}), unconfined), ProfileType::Unconfined),
+    ] {
+        let config = container(&pod, &cri::Image::default(), |inputs| {
+            inputs.config = &CONFIG
+        });
+        let seccomp = context_of(config.unwrap()).seccomp.unwrap();
+        assert_eq!(seccomp.profile_type(), expected);
+    }
+}
+
+#[test]
 fn an_unknown_profile_is_an_error_not_unconfined() {
     for kind in ["Localhost", "Typo"] {
         let own = json!({ "securityContext": { "seccompProfile": { "type": kind } } });

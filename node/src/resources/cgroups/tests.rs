@@ -30,6 +30,26 @@ async fn the_root_and_the_classes_are_created_with_controllers() {
 }
 
 #[tokio::test]
+async fn the_pid_limit_is_set_on_pods_only_and_outlasts_a_resize() {
+    let node = FakeNode::new().await;
+    let pod = node.run("a", burstable("1", "2Mi"), 0).await;
+    let path = node.cgroups.parent(&pod);
+    assert_eq!(node.read(&path, "pids.max"), "max");
+    let ctx = offline_context(Config {
+        cgroup_root: "/node".into(),
+        pod_max_pids: Some(64),
+        ..Config::new("n")
+    });
+    let limited = Cgroups::new(&ctx, &node.machine, CgroupDriver::Cgroupfs);
+    let limited = limited.await.unwrap();
+    limited.ensure(&pod).await.unwrap();
+    assert_eq!(node.read(&path, "pids.max"), "64");
+    limited.grow(&pod).await.unwrap();
+    assert_eq!(node.read(&path, "pids.max"), "64");
+    assert_eq!(node.read(BURSTABLE, "pids.max"), "max");
+}
+
+#[tokio::test]
 async fn a_resize_grows_first_and_shrinks_last() {
     let node = FakeNode::new().await;
     let path = node

@@ -62,6 +62,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
         static_pod_dir: agent.pod_manifest_path,
         cgroup_root: agent.cgroup_root,
         max_pods: agent.max_pods,
+        pod_max_pids: Some(agent.pod_max_pids).filter(|limit| *limit > 0),
         system_reserved: read("system-reserved", reserved.collect())?,
         reserved_cpus: read(
             "reserved-cpus",
@@ -87,6 +88,7 @@ pub(crate) fn config(settings: &NodeConfig) -> Result<Option<Config>, ConfigErro
             shutdown_periods(settings),
         )?,
         allowed_unsafe_sysctls: agent.allowed_unsafe_sysctls,
+        seccomp_default: agent.seccomp_default,
         log_max_bytes: agent.container_log_max_size.0,
         log_max_files: agent.container_log_max_files,
         address: agent.address,
@@ -316,6 +318,14 @@ mod tests {
     }
 
     #[test]
+    fn only_a_positive_pod_max_pids_is_a_limit() {
+        for (text, limit) in [("-1", None), ("0", None), ("100", Some(100))] {
+            let config = from_flags(&[("pod-max-pids", text)]).unwrap();
+            assert_eq!(config.pod_max_pids, limit);
+        }
+    }
+
+    #[test]
     fn only_the_stable_cpu_options_are_accepted() {
         let with = |options| {
             from_flags(&[
@@ -375,6 +385,7 @@ mod tests {
             ("dns-stub-domains", "corp=ns.example"),
             ("node-ip", "192.0.2.1,192.0.2.2"),
             ("root-dir", "relative"),
+            ("pod-max-pids", "4194305"),
             ("shutdown-grace-period", "500ms"),
             ("shutdown-grace-period-critical-pods", "1s"),
             ("shutdown-grace-period-by-pod-priority", "0=30"),
