@@ -2,7 +2,7 @@
 //!
 //! 1. Structured data passes an allowlist: a string in a field that is not known to be harmless is removed.
 //! 2. Free text, such as logs and messages, is searched for the secrets that the first step and the key files
-//!    revealed, and for the usual forms of credentials.
+//!    revealed, for the usual forms of credentials, and for quoted commands.
 
 use std::collections::BTreeSet;
 
@@ -64,6 +64,14 @@ const PATTERNS: [&str; 9] = [
     r#"(?i)((?:password|passwd|token|api[_-]?key)\\?": ?\\?")[^"\\]+"#,
 ];
 
+/// The phrases of the agent, the kubelet and runtimes after which a command, a variable or their output follows. These
+/// may hold the value of a Secret, which a bundle cannot learn, so all that follows is removed.
+const QUOTATION: &str = concat!(
+    r#"exec: \\*"|executable file `|finding executable |cannot execute \\*"|with command \[|command timed out: "#,
+    r"|lifecycle hook \(|probe (?:failed|warning|errored[a-z ]*): |environment variable[^:]*: |SubPath `",
+    r"|subPath for volumeMount [^:]*: ",
+);
+
 /// Values that must not appear in free text.
 #[derive(Default)]
 pub(super) struct Secrets(BTreeSet<String>);
@@ -71,6 +79,7 @@ pub(super) struct Secrets(BTreeSet<String>);
 pub(super) struct Redactor {
     secrets: Vec<Regex>,
     patterns: Vec<Regex>,
+    quotation: Regex,
 }
 
 impl Secrets {
@@ -145,14 +154,24 @@ impl Redactor {
                 .into_iter()
                 .map(Regex::new)
                 .collect::<Result<_, _>>()?,
+            quotation: Regex::new(QUOTATION)?,
         })
     }
 
-    /// Removes known secrets and the usual forms of credentials.
+    /// Removes quoted commands up to the end of their line, known secrets, and the usual forms of credentials.
     pub(super) fn text(&self, text: &str) -> String {
+        let lines = text.split('\n').map(|line| self.without_quotation(line));
+        let text = Vec::from_iter(lines).join("\n");
         let replace =
             |text: String, secret: &Regex| secret.replace_all(&text, REDACTED).into_owned();
-        self.patterns(&self.secrets.iter().fold(text.to_string(), replace))
+        self.patterns(&self.secrets.iter().fold(text, replace))
+    }
+
+    fn without_quotation(&self, text: &str) -> String {
+        match self.quotation.find(text) {
+            Some(phrase) => format!("{}{REDACTED}", &text[..phrase.end()]),
+            None => text.to_string(),
+        }
     }
 
     /// The only free text on a metrics page is in the comments that carry reports for `status`.
@@ -172,12 +191,14 @@ impl Redactor {
         self.patterns.iter().fold(text.to_string(), replace)
     }
 
-    /// Applies [`Self::text`] to every string.
+    /// Applies [`Self::text`] to every string. A quotation lasts to the end of its string.
     pub(super) fn strings(&self, value: &mut Value) {
         match value {
             Value::Array(items) => items.iter_mut().for_each(|item| self.strings(item)),
             Value::Object(fields) => fields.values_mut().for_each(|field| self.strings(field)),
-            Value::String(text) if text != REDACTED => *text = self.text(text),
+            Value::String(text) if text != REDACTED => {
+                *text = self.text(&self.without_quotation(text))
+            }
             _ => {}
         }
     }
@@ -328,6 +349,31 @@ mod tests {
         let ordinary =
             "lease=\"kube-scheduler\" secret \"db\" not found at https://10.0.0.1:6443/api";
         assert_eq!(redactor.text(ordinary), ordinary);
+    }
+
+    #[test]
+    fn quoted_commands_are_removed_from_logs_and_messages() {
+        let redactor = Redactor::new(&Secrets::default()).unwrap();
+        for text in [
+            r#"Error: runc create failed: exec: "login hunter2": executable file not found in $PATH"#,
+            r#"WARN error="runc create failed: exec: \"/a hunter2\": stat /a hunter2: no such file""#,
+            "executable file `login hunter2` not found in $PATH",
+            r#"msg="ExecSync for \"0a\" with command [login hunter2] and timeout 1 (s)""#,
+            r#"error="Exec lifecycle hook ([login hunter2]) for Container \"c\" failed, message: \"hunter2\"""#,
+            "Liveness probe errored and resulted in unknown state: hunter2",
+            r#"command timed out: "login hunter2" timed out after 1s"#,
+            r#"environment variable value can't contain null(\x00): "A=hunter2\x00""#,
+            "error SubPath `/hunter2` must not be an absolute path",
+        ] {
+            let log = redactor.text(&format!("{text}\nnext line\n"));
+            assert!(
+                !log.contains("hunter2") && log.ends_with("]\nnext line\n"),
+                "{log}"
+            );
+            let mut status = json!({"waiting": {"message": format!("{text}\nhunter2")}});
+            redactor.strings(&mut status);
+            assert!(!status.to_string().contains("hunter2"), "{status}");
+        }
     }
 
     #[test]

@@ -41,7 +41,9 @@ spec:\n  containers:\n  - name: c\n    image: web\n    args: [--password, hunter
     env: [{name: DB_PASSWORD, value: hunter2-variable}, {name: PLAIN, value: hunter2}]
     livenessProbe: {httpGet: {port: 80, path: /hunter2, httpHeaders: [{name: X-Key, value: hunter2}]}}
 ---\napiVersion: v1\nkind: Event\nmetadata: {name: quoting}\ninvolvedObject: {namespace: secrets}
-message: 'login with hunter2-variable failed'",
+message: 'login with hunter2-variable failed'
+---\napiVersion: v1\nkind: Event\nmetadata: {name: expanded}\ninvolvedObject: {namespace: secrets}\nreason: Failed
+message: 'Error: runc create failed: exec: \"login hunter2\": executable file not found in $PATH'",
     );
 }
 
