@@ -1,17 +1,22 @@
 //! What commands print: lines that survive a closed pipe, and tables.
+//!
+//! Nodes and tenants choose some of the text. [`say`] and [`complain`] let none of it control the terminal. It cannot
+//! begin a line of a table or of standard error; in other output, pass it through [`printable`].
 
 use std::io::{self, IsTerminal, Write};
 
 use anyhow::{Context, Result, bail};
 
 use crate::base::progress;
+use crate::base::text::indented;
+pub(crate) use crate::base::text::{escaped, printable};
 
-/// A line on stdout, at once. Nobody may be reading any more (`trireme … | head`).
+/// [`escaped`] text or JSON on stdout, at once. Nobody may be reading any more (`trireme … | head`).
 pub(crate) fn say(line: &str) {
-    let _ = print_data(line);
+    let _ = print_data(&escaped(line));
 }
 
-/// Like [`say`], for output that users save: any write error but a closed pipe is returned.
+/// Like [`say`], for output that users save: it is exact, and any write error but a closed pipe is returned.
 pub(crate) fn print_data(line: &str) -> Result<()> {
     let _paused = progress::pause();
     let mut out = io::stdout().lock();
@@ -21,10 +26,10 @@ pub(crate) fn print_data(line: &str) -> Result<()> {
     }
 }
 
-/// A line on stderr.
-pub(crate) fn complain(line: &str) {
+/// An [`escaped`] message on stderr. Its further lines are indented.
+pub(crate) fn complain(message: &str) {
     let _paused = progress::pause();
-    let _ = writeln!(io::stderr().lock(), "{line}");
+    let _ = writeln!(io::stderr().lock(), "{}", indented(&escaped(message)));
 }
 
 /// Asks the user to type `word`, after a plan has been printed.
@@ -63,7 +68,7 @@ pub(crate) fn table(head: &[&str], rows: &[Vec<String>]) -> String {
         let padded = cells
             .iter()
             .zip(&widths)
-            .map(|(cell, width)| format!("{cell:width$}"));
+            .map(|(cell, width)| format!("{:width$}", printable(cell)));
         padded.collect::<Vec<_>>().join("  ").trim_end().to_string()
     };
     let mut lines = vec![line(head.to_vec())];
@@ -105,5 +110,11 @@ mod tests {
             table(&["ID", "NAME"], &rows),
             "ID      NAME\na       long cell\nlonger"
         );
+    }
+
+    #[test]
+    fn a_cell_cannot_forge_a_row() {
+        let rows = [vec!["a\nb\u{202e}".into(), "\x1b[2Jc".into()]];
+        assert_eq!(table(&["ID", "NAME"], &rows), "ID    NAME\na b    [2Jc");
     }
 }

@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
+use crate::base::text::printable;
 use crate::base::units::size;
 
 /// The time between redraws, and before the first: a command that is faster shows nothing.
@@ -100,7 +101,7 @@ fn spawn_drawer(state: Arc<Mutex<State>>) -> Option<(Sender<()>, JoinHandle<()>)
 }
 
 fn line(state: &State, elapsed: Duration) -> String {
-    let step = state.step.replace(char::is_control, " ");
+    let step = printable(&state.step);
     format!("{step}{} ({}s)", state.amount, elapsed.as_secs())
 }
 

@@ -16,7 +16,7 @@ use services::settings::Board;
 
 use self::proposal::Proposal;
 use crate::base::client::Client;
-use crate::base::output::{print_data, say, table};
+use crate::base::output::{print_data, printable, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{ConfigArguments, ConfigCommand, Format};
 
@@ -75,7 +75,9 @@ async fn diff(master: &ThisMaster, directory: &Directory, edits: &Edits) -> Resu
         .transpose()?;
     let board = read(&connect(master).await?).await?;
     let lines = proposal.map_or_else(|| board.warnings(), |proposal| proposal.changes(&board));
-    lines.iter().try_for_each(|line| print_data(line))?;
+    lines
+        .iter()
+        .try_for_each(|line| print_data(&printable(line)))?;
     ensure!(lines.is_empty(), "the settings differ");
     say("no differences");
     Ok(())

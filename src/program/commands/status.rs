@@ -45,7 +45,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use crate::base::access::{self, Cluster};
 use crate::base::client::{self, Client};
-use crate::base::output::{chain, complain, say, table};
+use crate::base::output::{chain, complain, printable, say, table};
 use crate::base::this_master::ThisMaster;
 use crate::cli::{Connection, Format, MACHINE_DIR, StatusArguments};
 use crate::commands::upgrade::survey::Survey;
@@ -116,9 +116,11 @@ pub(crate) async fn run(arguments: StatusArguments) -> Result<()> {
             say(&format!("{}\n", report.verdict(&troubles).text()));
             say(&report.tables().join("\n\n"));
             for line in report.warnings() {
-                complain(&format!("warning: {line}"));
+                complain(&format!("warning: {}", printable(&line)));
             }
-            troubles.iter().for_each(|trouble| complain(trouble));
+            troubles
+                .iter()
+                .for_each(|trouble| complain(&printable(trouble)));
         }
         Format::Json => say(&report.document(&troubles).to_string()),
     }

@@ -52,6 +52,7 @@ fn needs_etcdctl_a_cluster_with_faults_can_be_diagnosed() {
             ),
             ("connections", connection::the_deciding_rule_is_named),
             ("mistakes", explain::mistakes_are_named),
+            ("terminal", explain::a_status_cannot_control_the_terminal),
             ("secrets", support_bundle::plant_in_objects),
         ],
     );

@@ -250,7 +250,7 @@ impl fmt::Display for Condition<'_> {
     }
 }
 
-/// One word of a shell command.
+/// One word of a shell command, on one line.
 pub(super) fn quote(word: &str) -> String {
     match !word.is_empty()
         && word
@@ -258,6 +258,9 @@ pub(super) fn quote(word: &str) -> String {
             .all(|c| c.is_ascii_alphanumeric() || "-_./:".contains(c))
     {
         true => word.to_string(),
-        false => format!("'{}'", word.replace('\'', r"'\''")),
+        false => format!(
+            "'{}'",
+            crate::base::output::printable(word).replace('\'', r"'\''")
+        ),
     }
 }

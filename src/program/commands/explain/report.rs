@@ -6,6 +6,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::facts::Object;
+use crate::base::output::printable;
 
 /// The text shows this many causes; JSON has all.
 const SHOWN_MAX: usize = 20;
@@ -158,9 +159,4 @@ pub(crate) fn abridged(text: &str) -> String {
         Some((end, _)) => format!("{}...", printable(&text[..end])),
         None => printable(text),
     }
-}
-
-/// Users' text cannot move the cursor or forge a line.
-fn printable(text: &str) -> String {
-    text.replace(char::is_control, " ")
 }

@@ -7,7 +7,7 @@ use scheduler::explain::{Explanation, NodeVerdict, live};
 use serde_json::{Value, json};
 
 use crate::base::access::Cluster;
-use crate::base::output::table;
+use crate::base::output::{printable, table};
 
 pub(super) async fn explain(
     cluster: &Cluster,
@@ -31,8 +31,8 @@ pub(super) fn text(explanation: &Explanation) -> String {
         None => "is pending:".to_string(),
     };
     let mut parts = vec![
-        format!("pod {pod} (scheduler {scheduler}) {state}"),
-        explanation.summary.clone(),
+        printable(&format!("pod {pod} (scheduler {scheduler}) {state}")),
+        printable(&explanation.summary),
     ];
     let rows: Vec<_> = explanation.nodes.iter().flat_map(rows).collect();
     if !rows.is_empty() {
@@ -40,7 +40,10 @@ pub(super) fn text(explanation: &Explanation) -> String {
     }
     let told = explanation.told.as_ref();
     if let Some(told) = told.filter(|told| !told.is_empty() && **told != explanation.summary) {
-        parts.push(format!("\nIts PodScheduled condition says:\n{told}"));
+        parts.push(format!(
+            "\nIts PodScheduled condition says:\n{}",
+            printable(told)
+        ));
     }
     parts.join("\n")
 }

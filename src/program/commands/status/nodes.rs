@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use super::{PATIENCE, masters, pod_encryption};
 use crate::base::access::Cluster;
-use crate::base::output::{chain, table};
+use crate::base::output::{chain, printable, table};
 
 /// kubectl's columns take about 150 bytes a node, and the watch cache serves them without a quorum.
 const PATH: &str = "/api/v1/nodes?resourceVersion=0&includeObject=None";
@@ -235,7 +235,7 @@ impl Report {
     pub(super) fn table(&self) -> String {
         let nodes = match self {
             Report::Listed(nodes) => nodes,
-            Report::Unreadable { error } => return format!("NODES\nunknown: {error}"),
+            Report::Unreadable { error } => return format!("NODES\nunknown: {}", printable(error)),
         };
         let title = if nodes.stale {
             "NODES (LAST KNOWN)"

@@ -4,6 +4,7 @@ use serde::Serialize;
 
 use super::nodes;
 use super::quorum::{self, Quorum};
+use crate::base::output::printable;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 pub(super) enum State {
@@ -78,8 +79,12 @@ impl Verdict {
     }
 
     pub(super) fn text(&self) -> String {
-        let mut text = format!("{:?}: {}", self.state, self.summary);
-        text.extend(self.advice.iter().flat_map(|line| ["\n  ", line]));
+        let mut text = format!("{:?}: {}", self.state, printable(&self.summary));
+        text.extend(
+            self.advice
+                .iter()
+                .map(|line| format!("\n  {}", printable(line))),
+        );
         text
     }
 }

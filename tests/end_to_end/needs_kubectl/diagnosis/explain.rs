@@ -342,3 +342,28 @@ spec: {scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: absent}, ma
         "cannot scale Deployment absent",
     );
 }
+
+pub(super) fn a_status_cannot_control_the_terminal(kubectl: &Kubectl) {
+    kubectl.prints(&["get", "serviceaccounts"], "default");
+    kubectl.apply(
+        "apiVersion: v1\nkind: Pod\nmetadata: {name: web}
+spec: {schedulerName: absent, containers: [{name: web, image: web}]}",
+    );
+    let message = "a\x1b[2J\u{9b}\u{202e}\nforged";
+    let condition =
+        serde_json::json!({"type": "PodScheduled", "status": "False", "message": message});
+    let patch = serde_json::json!({"status": {"conditions": [condition]}}).to_string();
+    kubectl.must(&[
+        "patch",
+        "pod/web",
+        "--subresource=status",
+        "--patch",
+        &patch,
+    ]);
+    says(kubectl, "pod web -n terminal", &["a [2J   forged"]);
+    says(
+        kubectl,
+        "pod web -n terminal -o json",
+        &[r"a\u001b[2J\u009b\u202e\nforged"],
+    );
+}

@@ -13,7 +13,7 @@ use super::kinds::{DEFINITION, Id, Kind, Kinds};
 use super::manifest::remove;
 use super::source::Reader;
 use super::{history, text};
-use crate::base::output::{chain, complain, print_data, table};
+use crate::base::output::{chain, complain, escaped, print_data, table};
 use crate::cli::{GetArguments, ObjectFormat};
 use crate::commands::backup::input::Selection;
 
@@ -93,7 +93,12 @@ pub(crate) async fn run(arguments: &GetArguments) -> Result<()> {
         }
     }
     printer.finish()?;
-    ensure!(errors.is_empty(), "{}", errors.join("\nerror: "));
+    if let Some(last) = errors.pop() {
+        for error in errors {
+            complain(&format!("error: {error}"));
+        }
+        bail!(last);
+    }
     if printer.count == 0 {
         let is_confined =
             !arguments.all_namespaces && queries.iter().any(|query| query.0.resource.is_namespaced);
@@ -189,13 +194,13 @@ impl Printer<'_> {
                 } else {
                     "    },"
                 })?;
-                let item = format!("{object:#}");
+                let item = escaped(&format!("{object:#}"));
                 print_data(&format!(
                     "    {}",
                     item.trim_end_matches("\n}").replace('\n', "\n    ")
                 ))?;
             }
-            ObjectFormat::Json => print_data(&format!("{object:#}"))?,
+            ObjectFormat::Json => print_data(&escaped(&format!("{object:#}")))?,
             ObjectFormat::Yaml => {
                 if self.is_list {
                     object = Value::Array(vec![object]);
@@ -230,7 +235,7 @@ impl Printer<'_> {
             };
             if column.priority == 0 || self.arguments.output == ObjectFormat::Wide {
                 head.push(column.name.to_uppercase());
-                row.push(cell.replace(char::is_control, " "));
+                row.push(cell);
             }
         }
         match self.tables.last_mut().filter(|last| last.kind == kind.name) {

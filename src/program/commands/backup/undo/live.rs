@@ -96,5 +96,5 @@ pub(super) fn message(error: &Error) -> String {
         Some(_) => errors::message(error),
         None => errors::chain(error),
     };
-    text.replace(char::is_control, " ")
+    crate::base::output::printable(&text)
 }
