@@ -30,6 +30,10 @@ PROFILE := quick
 # Where `make package` puts the packages.
 DIST ?= $(CARGO_TARGET_DIR)/dist
 
+# The minisign secret key with which it signs them; by default none.
+SIGNING_KEY ?=
+export SIGNING_KEY
+
 # Further arguments for the program that a target runs: make run ARGS="--data /tmp/cluster".
 ARGS ?=
 
@@ -68,7 +72,7 @@ install: setup-build ## puts trireme and trireme-chaos with units, completions a
 	deploy/install.sh "$$CARGO_TARGET_DIR/release/trireme" "$(PREFIX)"
 
 .PHONY: package
-package: setup-package ## a .deb and a tarball with checksums, in DIST
+package: setup-package ## a .deb and a tarball with checksums, in DIST; signed with SIGNING_KEY=FILE
 	cargo build --release --locked $(SHIPPED)
 	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
 

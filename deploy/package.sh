@@ -2,6 +2,7 @@
 # Packages a program and the trireme-chaos beside it as a .deb (for /usr) and a tarball (for /usr/local), with their
 # checksums in SHA256SUMS: `package.sh PROGRAM DIR`. COMPRESSION is a level from 1 to 9, or 0 for only an
 # uncompressed .deb, which is quick. PACKAGE_DEPENDS replaces the slow search for library dependencies.
+# SIGNING_KEY names a minisign secret key, with which it signs SHA256SUMS.
 # The same programs give the same bytes.
 set -euo pipefail
 
@@ -14,6 +15,7 @@ mkdir -p "$2"
 out=$(realpath "$2")
 here=$(realpath "$(dirname "$0")")
 level=${COMPRESSION:-6}
+key=${SIGNING_KEY:+$(realpath --canonicalize-existing "$SIGNING_KEY")}
 umask 022
 
 # `trireme 0.2.0 (0a1b2c3d4e 2026-11-21 09:05:30)` becomes 0.2.0+20261121.090530+0a1b2c3d4e, which sorts by time.
@@ -77,5 +79,12 @@ done
 dpkg-deb --build --root-owner-group -Zgzip "-z$level" deb "$deb" >/dev/null
 
 sha256sum "${packages[@]}" >SHA256SUMS
-mv "${packages[@]}" SHA256SUMS "$out/"
-printf '%s\n' "${packages[@]/#/"$out/"}" "$out/SHA256SUMS"
+files=("${packages[@]}" SHA256SUMS)
+if [ -n "$key" ]; then
+    minisign -S -s "$key" -m SHA256SUMS -t "trireme $version" >&2
+    files+=(SHA256SUMS.minisig)
+fi
+# That of an earlier build would not match.
+rm -f "$out/SHA256SUMS.minisig"
+mv "${files[@]}" "$out/"
+printf '%s\n' "${files[@]/#/"$out/"}"

@@ -66,6 +66,9 @@ fi
 if [ "$level" = package ] || is_testing; then
     want dpkg-dev "finds the libraries that the package depends on" has dpkg-shlibdeps
 fi
+if [[ $level = package && -n ${SIGNING_KEY:-} ]] || is_testing; then
+    want minisign "signs packages" has minisign
+fi
 if [ "$level" = chaos ]; then
     want iproute2 "gives each master a network" has ip
     want nftables "partitions the network" has nft
