@@ -1,9 +1,10 @@
 //! Connects the `upgrader` crate to the store and the network.
 //!
-//! - `board`: the record and the reports in the store.
+//! - `board`: the record and the reports in the store; `admission`: a rollout without a valid signature is cancelled.
 //! - `member`: a member advances the record, and takes its orders from it.
 //! - `protocol`, `handler`, `node`: a node polls a master for its orders; `download`: how machines get the package.
 
+mod admission;
 mod board;
 mod download;
 mod handler;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::values::{
     ByteSize, CompactionMode, ElectionTimeout, InitialMember, LogFormat, Span, Url, text, texts,
 };
-use super::{Problem, Settings, placement};
+use super::{Problem, PublicKeys, Settings, placement};
 
 /// The settings of a store member.
 ///
@@ -68,6 +68,8 @@ pub struct StoreConfig {
     /// `listen-client-urls` is set. Default: false.
     #[serde(with = "text")]
     pub witness: bool,
+    /// The keys of which one must have signed a package of `trireme upgrade apply`. Default: none, which accepts any.
+    pub upgrade_public_keys: PublicKeys,
 
     /// The certificate that clients see.
     pub cert_file: Option<PathBuf>,
@@ -162,6 +164,7 @@ impl Default for StoreConfig {
             zone: String::new(),
             leader_regions: Vec::new(),
             witness: false,
+            upgrade_public_keys: PublicKeys::default(),
             cert_file: None,
             key_file: None,
             trusted_ca_file: None,

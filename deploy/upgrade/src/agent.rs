@@ -213,7 +213,7 @@ async fn download(
             workspace.append(&chunk).await?;
             offset += chunk.len() as u64;
         }
-        workspace.finish_download().await?;
+        workspace.finish_download(&package.sha256).await?;
     }
     if is_installed(package).await? {
         return Ok(ended(State::Upgraded));

@@ -5,6 +5,9 @@ use std::path::Path;
 
 use crate::{Error, Result};
 
+/// A byte order mark counts as one, since files get concatenated.
+pub(crate) const LINE_BREAKS: [char; 3] = ['\n', '\r', '\u{feff}'];
+
 /// The checksum that the file beside a package has for it, in lower case.
 pub(crate) async fn of(package: &Path) -> Result<String> {
     let file = package.with_file_name("SHA256SUMS");
@@ -24,15 +27,22 @@ pub(crate) async fn of(package: &Path) -> Result<String> {
     }
 }
 
+/// Whether a line has this checksum, under any name.
+pub(crate) fn lists(bytes: &[u8], sha256: &str) -> bool {
+    let text = decode(bytes);
+    let mut entries = text.split(LINE_BREAKS).filter_map(entry);
+    entries.any(|(sum, _)| sum.eq_ignore_ascii_case(sha256))
+}
+
 fn find(bytes: &[u8], name: &str) -> BTreeSet<String> {
     let text = decode(bytes);
-    let entries = text.split(['\n', '\r', '\u{feff}']).filter_map(entry);
+    let entries = text.split(LINE_BREAKS).filter_map(entry);
     let named = entries.filter(|(_, path)| path.rsplit(['/', '\\']).next() == Some(name));
     named.map(|(sum, _)| sum.to_lowercase()).collect()
 }
 
 /// PowerShell redirects output as UTF-16.
-fn decode(bytes: &[u8]) -> String {
+pub(crate) fn decode(bytes: &[u8]) -> String {
     let unit = match bytes {
         [0xff, 0xfe, ..] => u16::from_le_bytes,
         [0xfe, 0xff, ..] => u16::from_be_bytes,

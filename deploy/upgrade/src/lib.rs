@@ -1,7 +1,7 @@
 //! Rolls a package out to a cluster's machines. docs/design/upgrades.md gives the reasons.
 //!
 //! - Without IO: `rollout` (the record, orders and reports) and `plan` (its state machine).
-//! - The file: `checksums`, `package`.
+//! - The file: `checksums`, `signature`, `package`.
 //! - On each machine: `agent` follows orders, and starts `installer` in its own unit. They share `journal`,
 //!   `workspace` (the files of a rollout) and `installation` (the executable and its units). `reset` removes them.
 //! - `host`, `error`: the machine's programs and files.
@@ -23,6 +23,7 @@ mod package;
 mod plan;
 mod reset;
 mod rollout;
+mod signature;
 mod workspace;
 
 pub use agent::{Agent, Source};
@@ -33,6 +34,7 @@ pub use package::{Description, Kind, Package};
 pub use plan::{View, plan, restart_blocker};
 pub use reset::Reset;
 pub use rollout::{Action, FORMAT, Machine, Order, Phase, Report, Rollout, State};
+pub use signature::{Signature, SignatureError};
 pub use workspace::Workspace;
 
 type Result<T, E = Error> = std::result::Result<T, E>;

@@ -78,7 +78,7 @@ impl Package {
         fs::copy(file, workspace.download())
             .await
             .map_err(failed("copy", file))?;
-        workspace.finish_download().await?;
+        workspace.finish_download(sha256).await?;
         Package::unpack(sha256, workspace).await
     }
 
@@ -178,7 +178,7 @@ fn untar(file: &Path, dir: &Path) -> Command {
     tar
 }
 
-async fn require_checksum(file: &Path, expected: &str) -> Result<()> {
+pub(crate) async fn require_checksum(file: &Path, expected: &str) -> Result<()> {
     let (found, expected) = (host::sha256(file).await?, expected.to_string());
     match found == expected {
         true => Ok(()),

@@ -9,6 +9,7 @@ use tokio::io::{AsyncReadExt, AsyncSeekExt, AsyncWriteExt};
 
 use crate::error::failed;
 use crate::host::{self, OWN_PROGRAM};
+use crate::package::require_checksum;
 use crate::{Error, Result};
 
 /// Holds the workspaces and the journal. Like the executable, it belongs to the machine and not to one role.
@@ -98,7 +99,9 @@ impl Workspace {
         append.await.map_err(failed("write", &path))
     }
 
-    pub(crate) async fn finish_download(&self) -> Result<()> {
+    /// Makes the download the package, which masters serve, if it has this checksum.
+    pub(crate) async fn finish_download(&self, sha256: &str) -> Result<()> {
+        require_checksum(&self.download(), sha256).await?;
         let package = self.package();
         host::rename(&self.download(), &package)
             .await

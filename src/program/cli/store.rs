@@ -100,6 +100,9 @@ pub(super) struct StoreFlags {
     /// For `trireme store`: vote and keep the data, but avoid leading and serve no clients
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Cluster")]
     witness: Option<String>,
+    /// Minisign public keys, of which one must have signed a package of `trireme upgrade apply` [default: none]
+    #[arg(long, value_name = "KEY,...", help_heading = "Cluster")]
+    upgrade_public_keys: Vec<String>,
 
     /// Serving certificate for clients
     #[arg(long, value_name = "FILE", help_heading = "Certificates")]

@@ -25,7 +25,8 @@ pub(crate) struct UpgradeArguments {
 pub(crate) enum UpgradeCommand {
     /// Install a package on all machines; run it as root on a master
     ///
-    /// Verifies the file and takes a backup. Then masters upgrade one at a time, and nodes in batches;
+    /// Verifies the file and takes a backup; with the setting upgrade-public-keys, it needs SHA256SUMS and
+    /// SHA256SUMS.minisig beside the file. Then masters upgrade one at a time, and nodes in batches;
     /// containers keep running. A machine that does not become ready rolls back and stops the upgrade.
     /// The upgrade continues if this command is interrupted: run it again to follow it.
     Apply(UpgradeApplyArguments),

@@ -224,7 +224,7 @@ async fn serve(
     );
     services::spares::start(config, &member, &tasks);
     services::join::start(&config.api, serving.api(), &member);
-    services::upgrade::follow_as_master(&config.api, serving.api(), &member);
+    services::upgrade::follow_as_master(config, serving.api(), &member);
     if let Some(keys) = keys {
         keys.follow(serving.live(&config.api));
     }

@@ -75,7 +75,7 @@ async fn serve(config: &StoreConfig, member: member::Config, options: Options) -
         return Ok(());
     };
     if notify::is_service() {
-        services::upgrade::follow_as_store(&member);
+        services::upgrade::follow_as_store(config, &member);
     }
     until_told(&member, &mut signals).await?;
     let bound = config.shutdown_timeout.0;

@@ -1,9 +1,11 @@
-//! An upgrade in the store, below `/trireme/upgrade/`: `record`, `reports/members/NAME` and `reports/nodes/NAME`.
+//! An upgrade in the store, below `/trireme/upgrade/`: `record`, `signature`, `reports/members/NAME` and
+//! `reports/nodes/NAME`.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, Result};
+use deploy::config::PublicKeys;
 use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::request_op::Request;
@@ -12,12 +14,15 @@ use raft_store::pb::etcdserverpb::{
 };
 use raft_store::pb::mvccpb::KeyValue;
 use seams::lock;
-use upgrader::{FORMAT, Machine, Report, Rollout, State};
+use upgrader::{FORMAT, Machine, Report, Rollout, Signature, SignatureError, State};
 
+use super::admission::Admission;
 use crate::records::{Stored, prefixed, put_if_unchanged, unchanged};
-use crate::store_key::local_read;
+use crate::store_key::{self, local_read};
 
 const RECORD: &str = "/trireme/upgrade/record";
+/// Written with a new record, and read after it. As a field, members of 0.2.0 would drop it when they advance the record.
+const SIGNATURE: &str = "/trireme/upgrade/signature";
 const REPORTS: &str = "/trireme/upgrade/reports/";
 
 /// The stored rollout.
@@ -25,6 +30,8 @@ const REPORTS: &str = "/trireme/upgrade/reports/";
 pub struct Record {
     /// `None` before the first upgrade, and after a restore or recovery.
     pub rollout: Option<Rollout>,
+    /// It may be an earlier rollout's, which vouches only for the checksums that it lists.
+    signature: Option<KeyValue>,
     pub(super) revision: i64,
     cluster: u64,
 }
@@ -51,18 +58,25 @@ impl Record {
             })
             .await;
         let range = range.context("cannot read the state of the upgrade")?;
+        let signature = store_key::read(store, SIGNATURE).await;
         Record::decode(
             range.kvs.first(),
+            signature.context("cannot read the signature of the upgrade")?,
             range.header.unwrap_or_default().cluster_id,
         )
     }
 
-    fn decode(pair: Option<&KeyValue>, cluster: u64) -> Result<Record> {
+    fn decode(
+        pair: Option<&KeyValue>,
+        signature: Option<KeyValue>,
+        cluster: u64,
+    ) -> Result<Record> {
         let stored = pair
             .map(|pair| Stored::<Rollout>::decode(pair, FORMAT))
             .transpose()?;
         Ok(Record {
             rollout: stored.and_then(|stored| stored.of(cluster)),
+            signature,
             revision: pair.map_or(0, |pair| pair.mod_revision),
             cluster,
         })
@@ -71,6 +85,19 @@ impl Record {
     /// The rollout, if it is in progress.
     pub fn open(&self) -> Option<&Rollout> {
         self.rollout.as_ref().filter(|rollout| rollout.is_open())
+    }
+
+    /// The rollout, and whether a member with these keys lets it proceed.
+    pub(super) fn admit(&self, keys: &PublicKeys) -> Option<(&Rollout, Admission)> {
+        let rollout = self.rollout.as_ref()?;
+        let signature = || {
+            let pair = self.signature.as_ref().ok_or(SignatureError::Missing)?;
+            let stored = Stored::<Signature>::decode(pair, FORMAT);
+            stored
+                .map(|stored| stored.value)
+                .map_err(|_| SignatureError::Damaged)
+        };
+        Some((rollout, Admission::of(rollout, keys, signature)))
     }
 
     /// Replaces the record unless it has changed, and returns whether it did.
@@ -83,6 +110,7 @@ impl Record {
         &self,
         store: &dyn Store,
         rollout: &Rollout,
+        signature: Option<&Signature>,
         condition: Compare,
     ) -> Result<bool> {
         let (mut txn, RangeRequest { key, range_end, .. }) =
@@ -96,12 +124,29 @@ impl Record {
         txn.success.push(RequestOp {
             request: Some(Request::RequestDeleteRange(delete)),
         });
+        let request = match signature {
+            Some(value) => {
+                let stored = Stored {
+                    format: FORMAT,
+                    cluster: self.cluster,
+                    value,
+                };
+                Request::RequestPut(stored.put(SIGNATURE.into())?)
+            }
+            None => Request::RequestDeleteRange(DeleteRangeRequest {
+                key: SIGNATURE.into(),
+                ..DeleteRangeRequest::default()
+            }),
+        };
+        txn.success.push(RequestOp {
+            request: Some(request),
+        });
         commit(store, txn).await
     }
 
     /// Deletes the record unless it has changed.
     pub async fn forget(&self, store: &dyn Store) -> Result<()> {
-        Ok(crate::store_key::swap(store, RECORD, self.revision, None)
+        Ok(store_key::swap(store, RECORD, self.revision, None)
             .await
             .map(drop)?)
     }
@@ -151,7 +196,12 @@ impl Cache {
         let mut cached = lock(&self.0);
         if cached.revision != head.kvs.first().map_or(0, |pair| pair.mod_revision) {
             let range = member.mvcc().range(&local_read(RECORD))?;
-            *cached = Arc::new(Record::decode(range.kvs.first(), member.cluster_id())?);
+            let signature = member.mvcc().range(&local_read(SIGNATURE))?.kvs.pop();
+            *cached = Arc::new(Record::decode(
+                range.kvs.first(),
+                signature,
+                member.cluster_id(),
+            )?);
         }
         Ok(cached.clone())
     }

@@ -8,6 +8,7 @@ use apiserver::error::Outcome;
 use apiserver::instance::UpgradeHandler;
 use apiserver::user::User;
 use async_trait::async_trait;
+use deploy::config::PublicKeys;
 use raft_store::member::Member;
 use upgrader::{Machine, Report, Workspace};
 
@@ -21,6 +22,7 @@ const WAIT_PER_MACHINE: Duration = Duration::from_millis(2);
 pub(super) struct Handler {
     pub(super) member: Member,
     pub(super) cache: Cache,
+    pub(super) keys: PublicKeys,
 }
 
 #[async_trait]
@@ -47,12 +49,13 @@ impl Handler {
         }
         let record = self.cache.get(&self.member)?;
         let mut wait = IDLE_INTERVAL;
-        if let Some(rollout) = record
-            .open()
-            .filter(|rollout| rollout.machines.contains(node))
+        let admitted = record.admit(&self.keys);
+        if let Some((rollout, admission)) = &admitted
+            && rollout.is_open()
+            && rollout.machines.contains(node)
         {
             if let Some(report) = report.filter(|report| report.rollout == rollout.id) {
-                board::submit(&self.member, node, &report).await?;
+                board::submit(&self.member, node, &admission.report(report)).await?;
             }
             let polling = if rollout.batch.contains(node) {
                 &rollout.batch
@@ -62,7 +65,7 @@ impl Handler {
             wait = 2 * BUSY_INTERVAL + WAIT_PER_MACHINE * u32::try_from(polling.len())?;
         }
         Ok(serde_json::to_vec(&Reply {
-            order: record.rollout.as_ref().map(|rollout| rollout.order(node)),
+            order: admitted.map(|(rollout, admission)| admission.order(rollout, node)),
             wait_millis: u64::try_from(wait.as_millis())?,
         })?)
     }
@@ -70,8 +73,10 @@ impl Handler {
     async fn chunk(&self, path: &str) -> Outcome<Vec<u8>> {
         let requested = || {
             let (id, offset) = path.strip_prefix(PACKAGE)?.split_once('/')?;
-            let open = self.cache.get(&self.member).ok()?.open()?.id;
-            (id.parse() == Ok(open)).then_some((open, offset.parse::<u64>().ok()?))
+            let record = self.cache.get(&self.member).ok()?;
+            let open = record.open()?.id;
+            let is_served = id.parse() == Ok(open) && record.admit(&self.keys)?.1.is_admitted();
+            is_served.then_some((open, offset.parse::<u64>().ok()?))
         };
         let (id, offset) = requested().ok_or_else(Status::no_such_resource)?;
         let chunk = Workspace::of(id).chunk(offset).await;

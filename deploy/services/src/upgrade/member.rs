@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::Result;
 use apiserver::instance::Api;
 use client::remote::{Config, Remote, Source};
-use deploy::config::ApiConfig;
+use deploy::config::{PublicKeys, ServerConfig, StoreConfig};
 use deploy::keys::local::managed_pki;
 use deploy::master::change::rollout::Peer;
 use deploy::pki::Pair;
@@ -26,27 +26,31 @@ use crate::retry::Retry;
 const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Lets a master take part in upgrades and serve the other machines, until its member stops.
-pub fn follow_as_master(config: &ApiConfig, api: &Api, member: &Member) {
+pub fn follow_as_master(config: &ServerConfig, api: &Api, member: &Member) {
     let handler = Handler {
         member: member.clone(),
         cache: Cache::default(),
+        keys: config.store.upgrade_public_keys.clone(),
     };
     api.upgrade.get_or_init(|| Box::new(handler));
-    follow(Role::Server, managed_pki(config).map(PathBuf::from), member);
+    let pki = managed_pki(&config.api).map(PathBuf::from);
+    follow(Role::Server, pki, &config.store, member);
 }
 
 /// Lets a witness or a standalone member take part in upgrades, until it stops.
-pub fn follow_as_store(member: &Member) {
-    follow(Role::Store, None, member);
+pub fn follow_as_store(config: &StoreConfig, member: &Member) {
+    follow(Role::Store, None, config, member);
 }
 
-fn follow(role: Role, pki: Option<PathBuf>, member: &Member) {
+fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Member) {
+    let keys = config.upgrade_public_keys.clone();
     let own = member.clone();
     member.tasks().supervise("upgrade", move |tasks| {
         let follower = Follower {
             machine: Machine::Member(own.name().into()),
             member: own.clone(),
             pki: pki.clone(),
+            keys: keys.clone(),
             agent: Agent::new(role),
             cache: Cache::default(),
             download: None,
@@ -64,6 +68,7 @@ struct Follower {
     member: Member,
     /// A master's certificates. Other members download anonymously.
     pki: Option<PathBuf>,
+    keys: PublicKeys,
     agent: Agent,
     cache: Cache,
     /// With the ID of its rollout.
@@ -106,7 +111,10 @@ impl Follower {
 
     async fn take_part(&mut self) -> Result<()> {
         let Board { record, states } = Board::read(&self.member).await?;
-        let Some(rollout) = record.open() else {
+        let Some((rollout, admission)) = record
+            .admit(&self.keys)
+            .filter(|(rollout, _)| rollout.is_open())
+        else {
             return Ok(());
         };
         if self.seen.0 != record.revision {
@@ -126,13 +134,15 @@ impl Follower {
             }
             return Ok(());
         }
-        let mut order = rollout.order(&self.machine);
+        let mut order = admission.order(rollout, &self.machine);
         // Another member may have failed since this one got its turn.
         if order.action == Action::Install && restart_blocker(&self.machine, &peers).is_some() {
             order.action = Action::Prepare;
         }
         match self.follow(rollout, &order).await? {
-            Some(report) => board::submit(&self.member, &self.machine, &report).await,
+            Some(report) => {
+                board::submit(&self.member, &self.machine, &admission.report(report)).await
+            }
             None => Ok(()),
         }
     }

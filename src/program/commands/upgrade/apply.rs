@@ -12,7 +12,9 @@ use raft_store::release;
 use services::settings;
 use services::upgrade::Record;
 use tokio::time::timeout;
-use upgrader::{Machine, Package, Phase, Rollout, Workspace, restart_blocker};
+use upgrader::{
+    Machine, Package, Phase, Rollout, Signature, SignatureError, Workspace, restart_blocker,
+};
 
 use super::progress;
 use super::survey::Survey;
@@ -36,6 +38,8 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let sha256 = Package::checksum(&arguments.package, arguments.sha256.as_deref()).await;
     let sha256 = sha256.with_context(|| unusable(arguments))?;
     let master = ThisMaster::open(&arguments.dir)?;
+    let signature = signature(arguments, &master, &sha256).await;
+    let signature = signature.with_context(|| unusable(arguments))?;
     ensure!(
         systemctl::is_booted(),
         "this machine does not run systemd: upgrade by hand"
@@ -58,7 +62,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
                 client: &client,
                 id: client.seams.rng.next_u64(),
             }
-            .run(&sha256, &record)
+            .run(&sha256, signature.as_ref(), &record)
             .await?
         }
     };
@@ -97,6 +101,23 @@ pub(super) async fn abort(client: &Client) -> Result<()> {
     bail!("the upgrade kept changing: run the command again")
 }
 
+/// The package's signature, verified if this master has keys. Otherwise it is only passed on to members that may have some.
+async fn signature(
+    arguments: &Arguments,
+    master: &ThisMaster,
+    sha256: &str,
+) -> Result<Option<Signature>, SignatureError> {
+    let keys = &master.config.store.upgrade_public_keys;
+    let found = Signature::beside(&arguments.package).await;
+    if keys.is_empty() {
+        return Ok(found.ok());
+    }
+    let signature = found?;
+    signature.verify(keys, sha256)?;
+    say("verified the signature");
+    Ok(Some(signature))
+}
+
 /// A connection that outlasts the restart of any master.
 async fn connect(client: &Client) -> Result<Client> {
     let members = progress::retry(async || client.members().await).await;
@@ -118,10 +139,17 @@ struct Start<'a> {
 }
 
 impl Start<'_> {
-    async fn run(&self, sha256: &str, record: &Record) -> Result<u64> {
+    async fn run(
+        &self,
+        sha256: &str,
+        signature: Option<&Signature>,
+        record: &Record,
+    ) -> Result<u64> {
         let error = match self.prepare(sha256).await {
             Ok((rollout, condition)) => {
-                let begun = record.begin(&self.client.store, &rollout, condition).await;
+                let begun = record
+                    .begin(&self.client.store, &rollout, signature, condition)
+                    .await;
                 if begun
                     .context("cannot tell whether the upgrade has begun: run the command again")?
                 {

@@ -77,6 +77,47 @@ fn the_only_master_rolls_a_broken_release_back() {
     });
 }
 
+/// Builds a package whose program leaves a mark when it runs, and fails as a service.
+const MARKING_PACKAGE: &str = r#"
+    mkdir -p deb/DEBIAN deb/usr/bin
+    printf '#!/bin/sh\ntouch /var/lib/trireme-upgrade/ran\n[ "$2" = describe ] || exit 2\n/usr/bin/trireme "$@"\n' >deb/usr/bin/trireme
+    chmod -R 755 deb
+    dpkg-query --status trireme | grep -E '^(Package|Version|Architecture|Maintainer|Description):' >deb/DEBIAN/control
+    dpkg-deb --build deb p.deb; sha256sum p.deb >SHA256SUMS"#;
+
+#[test]
+fn a_master_with_keys_runs_nothing_of_a_package_that_none_has_signed() {
+    bed(|bed| {
+        let [m1] = bed.hosts(["m1"]);
+        m1.sh("trireme init --address 10.0.0.1 --start");
+        m1.sh(MARKING_PACKAGE);
+        m1.sh("for key in old new other; do minisign -G -W -p $key.pub -s $key.key; done");
+        assert_fails(
+            &m1,
+            r#"trireme config set upgrade-public-keys="$(cat old.key)""#,
+            "not a minisign public key",
+        );
+        m1.sh(r#"trireme config set upgrade-public-keys="$(sed 's/^un/\xef\xbb\xbfun/; s/$/ \r/' old.pub new.pub)""#);
+
+        let apply = "trireme upgrade apply p.deb";
+        assert_fails(&m1, apply, "requires a signature");
+        m1.sh("minisign -S -s other.key -m SHA256SUMS");
+        assert_fails(&m1, apply, "which is not in upgrade-public-keys");
+        m1.sh("test ! -e /var/lib/trireme-upgrade/ran");
+
+        // The command reads settings without keys, and the running master still has them.
+        m1.sh("cp -a /etc/trireme keyless; sed -i /^upgrade-public-keys/d keyless/server.yaml");
+        assert_fails(
+            &m1,
+            &format!("{apply} --dir keyless"),
+            "member m1: SHA256SUMS is signed by the key",
+        );
+
+        m1.sh("minisign -S -s new.key -m SHA256SUMS");
+        assert_fails(&m1, apply, "member m1: rolled back");
+    });
+}
+
 #[test]
 #[ignore = "several rollouts to five machines: make soak"]
 fn soak_an_upgrade_survives_interruptions_and_restarts_no_container() {
