@@ -35,10 +35,13 @@ pub(crate) struct TunnelDirectory {
 
 impl TunnelDirectory {
     /// The client CA usually signs the serving certificates too, and is known without any write to the store.
+    /// A master that holds its keys knows that it does.
     fn peer_verifier(&self) -> Verifier {
         let trusted = self.client_ca.as_deref().map(Trust::authorities);
         let mut trusted = trusted.unwrap_or_default();
-        if let Some(published) = self.objects.get("", "configmaps", NAMESPACE, ROOT_CA) {
+        if self.backends.node_authorities().is_none()
+            && let Some(published) = self.objects.get("", "configmaps", NAMESPACE, ROOT_CA)
+        {
             let pem = published.kept_doc().root().text(&["data", "ca.crt"]);
             trusted.extend(CertificateDer::pem_slice_iter(pem.as_bytes()).flatten());
         }

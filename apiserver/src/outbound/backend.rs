@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use api::tls::Verifier;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use bytes::Bytes;
 use futures::stream::{Stream, unfold};
 use go_http::Connection;
@@ -78,6 +78,7 @@ pub struct Backends {
     files: KubeletFiles,
     address_types: Vec<String>,
     connectors: ArcSwap<Connectors>,
+    node_authorities: ArcSwapOption<String>,
 }
 
 /// TLS to whom.
@@ -247,7 +248,18 @@ impl Backends {
             files,
             address_types,
             connectors: ArcSwap::from_pointee(connectors),
+            node_authorities: ArcSwapOption::empty(),
         }))
+    }
+
+    /// Sets the node serving authorities, as PEM, on a master that holds the keys of all CAs of the API. While they are
+    /// set, no ConfigMap adds to the authorities that verify nodes or other masters.
+    pub fn set_node_authorities(&self, pem: Option<String>) {
+        self.node_authorities.store(pem.map(Arc::new));
+    }
+
+    pub(crate) fn node_authorities(&self) -> Option<Arc<String>> {
+        self.node_authorities.load_full()
     }
 
     /// Reloads the files whenever they change, until the tasks end.

@@ -29,17 +29,16 @@ pub struct NodeIdentity {
 }
 
 impl NodeIdentity {
-    /// The identity of a Node, if it announces a verifiable certificate. `published` reads the ConfigMap
-    /// [`AUTHORITIES`].
-    pub(crate) fn announced(node: &Doc, published: impl FnOnce() -> Option<Doc>) -> Option<Self> {
+    /// The identity of a Node, if it announces a verifiable certificate. `authorities` returns the
+    /// node serving authorities, as PEM.
+    pub(crate) fn announced(node: &Doc, authorities: impl FnOnce() -> String) -> Option<Self> {
         let node = node.root();
         if node.text(&["metadata", "annotations", ANNOTATION]) != "true" {
             return None;
         }
-        let published = published().map(|map| map.root().text(&["data", "ca.crt"]).to_string());
         Some(Self {
             common_name: format!("{NODE_PREFIX}{}", node.text(&["metadata", "name"])),
-            authorities: published.unwrap_or_default(),
+            authorities: authorities(),
         })
     }
 
@@ -94,8 +93,8 @@ mod tests {
             let metadata = format!(r#"{{"name":"n","annotations":{{"{ANNOTATION}":"{value}"}}}}"#);
             Doc::literal(&format!(r#"{{"metadata":{metadata}}}"#))
         };
-        assert_eq!(NodeIdentity::announced(&node(""), || None), None);
-        let identity = NodeIdentity::announced(&node("true"), || None).unwrap();
+        assert_eq!(NodeIdentity::announced(&node(""), String::new), None);
+        let identity = NodeIdentity::announced(&node("true"), String::new).unwrap();
         let error = identity.verify(&[], SystemTime::UNIX_EPOCH).unwrap_err();
         assert!(error.ends_with("holds no certificate authority"), "{error}");
     }

@@ -47,12 +47,16 @@ impl Kubelet {
     /// If the node has no address that may be used.
     pub(crate) fn of_node(context: &Context, node: &Doc) -> Result<Self, String> {
         let mut kubelet = Self::of(node, context.backends.address_types())?;
-        let published = || {
+        let authorities = || {
+            if let Some(own) = context.backends.node_authorities() {
+                return String::clone(&own);
+            }
             let objects = context.objects();
             let map = objects.get("", "configmaps", "kube-system", AUTHORITIES);
-            map.map(|map| map.doc())
+            let pem = map.map(|map| map.doc().root().text(&["data", "ca.crt"]).to_string());
+            pem.unwrap_or_default()
         };
-        if let Some(identity) = NodeIdentity::announced(node, published) {
+        if let Some(identity) = NodeIdentity::announced(node, authorities) {
             kubelet.peer = Peer::Node(identity);
         }
         Ok(kubelet)

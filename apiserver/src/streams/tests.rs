@@ -354,6 +354,17 @@ async fn nodes_that_announce_a_serving_certificate_are_verified() {
 }
 
 #[tokio::test]
+async fn a_master_that_knows_the_node_authorities_ignores_the_config_map() {
+    let world = World::new().await;
+    let other = rcgen::generate_simple_self_signed(["other".to_string()]).unwrap();
+    let backends = &world.api.backends;
+    backends.set_node_authorities(Some(other.cert.pem()));
+    let refusal = world.refusal("/api/v1/nodes/verified/proxy/pods").await;
+    assert!(refusal.contains("invalid peer certificate"), "{refusal}");
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
 async fn links_and_redirects_lead_through_the_proxy() {
     let world = World::new().await;
     let base = format!("{PODS}/one/proxy");
