@@ -2,9 +2,12 @@
 
 use super::Request;
 use super::configuration::GROUP;
+use crate::user::MASTERS;
 
 /// The API server's own user.
 const API_SERVER: &str = "system:apiserver";
+/// The user as which masters rotate and retire the authorities.
+const KEY_ROTATION: &str = "trireme-keys";
 /// The components that hold a Lease in `kube-system`.
 const LEASE_HOLDERS: [&str; 5] = [
     API_SERVER,
@@ -16,10 +19,17 @@ const LEASE_HOLDERS: [&str; 5] = [
 
 /// Admission configuration is exempt so that it can always be repaired, as upstream. The control
 /// plane's Leases and the endpoints of the API are exempt so that failover never waits for a pod.
+/// Neither does the revocation of authorities and bootstrap tokens.
 pub(super) fn is_exempt(request: &Request<'_>) -> bool {
     let (info, user) = (request.info, &*request.user.name);
     match (&*info.group, &*info.resource, &*info.namespace) {
         (GROUP, ..) => true,
+        _ if user == KEY_ROTATION => request.user.is_in(MASTERS),
+        ("", "secrets", "kube-system") => {
+            info.verb == "delete"
+                && info.name.starts_with("bootstrap-token-")
+                && request.user.is_in(MASTERS)
+        }
         ("coordination.k8s.io", "leases", "kube-system") => LEASE_HOLDERS.contains(&user),
         ("", "endpoints", "default") | ("discovery.k8s.io", "endpointslices", "default") => {
             user == API_SERVER && info.name == "kubernetes"
