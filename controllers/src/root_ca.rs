@@ -10,7 +10,7 @@ use async_trait::async_trait;
 use client::{Informer, Queue, Selection, Subscription, View, errors};
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::Api;
-use kube::api::{ObjectMeta, Patch, PatchParams, PostParams};
+use kube::api::{DeleteParams, ObjectMeta, Patch, PatchParams, PostParams};
 use serde_json::json;
 
 use crate::context::Context;
@@ -100,6 +100,17 @@ impl Controller for RootCaPublisher {
         if is_described && known.data.as_ref() == Some(&data) {
             return Ok(Again::Done);
         }
+        if known.immutable == Some(true) && known.data.as_ref() != Some(&data) {
+            // It would keep retired authorities. Its deletion wakes the key again.
+            let params = DeleteParams::default().preconditions(known.only_this());
+            errors::if_unchanged(api.delete(NAME, &params).await)?;
+            if known.metadata.finalizers.iter().flatten().next().is_some() {
+                let patch = json!({"metadata": {"uid": known.uid(), "finalizers": null}});
+                let params = PatchParams::default();
+                errors::if_unchanged(api.patch(NAME, &params, &Patch::Merge(patch)).await)?;
+            }
+            return Ok(Again::Done);
+        }
         let strays = known
             .data
             .iter()
@@ -164,5 +175,12 @@ mod tests {
         eventually("they are put right", is_published).await;
         maps.delete(NAME, &Default::default()).await.unwrap();
         eventually("they are there again", is_published).await;
+        let locked = Patch::Merge(
+            json!({"data": {KEY: "x"}, "immutable": true, "metadata": {"finalizers": ["a.example/b"]}}),
+        );
+        maps.patch(NAME, &PatchParams::default(), &locked)
+            .await
+            .unwrap();
+        eventually("an immutable one is replaced", is_published).await;
     }
 }
