@@ -5,6 +5,7 @@
 //! - [`keyring`]: the keys that this master holds; [`transfer`]: how they reach another master.
 //! - [`encryption`], [`authorities`], `backup_secret`: the files that a ring stands for.
 //! - [`local`]: all of a master's files, for either kind of keys.
+//! - [`trust_bundle`]: how the authorities reach nodes. It shares `signature` with the transfer.
 //!
 //! It leaves the store and the API to `services::keys`.
 
@@ -14,7 +15,9 @@ pub mod encryption;
 pub mod keyring;
 pub mod local;
 pub mod ring;
+mod signature;
 pub mod transfer;
+pub mod trust_bundle;
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -25,8 +28,7 @@ use crate::files;
 use crate::master::MasterError;
 use crate::pki::PkiError;
 
-/// The ConfigMap that nodes follow. Its keys: `ca.crt`, all trusted authorities; `signer.crt`, the active one;
-/// `generation`, its name.
+/// The ConfigMap that nodes follow. Its data is a [`trust_bundle::SignedBundle`].
 pub const AUTHORITIES: &str = "/api/v1/namespaces/kube-system/configmaps/trireme-authorities";
 /// On a Node: the generation of its trust and its client certificate.
 pub const GENERATION_ANNOTATION: &str = "trireme.io/key-generation";

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use super::authorities::{API_CERTIFICATE, API_KEY};
 use super::encryption::{self, Found};
 use super::keyring::{Held, KeyId, Keyring, Keys};
 use super::ring::{Kind, Phase, Ring};
@@ -9,6 +10,7 @@ use super::{KeyError, authorities, backup_secret, read, write};
 use crate::config::{ApiConfig, ServerConfig};
 use crate::files;
 use crate::pki::ledger::Ledger;
+use crate::pki::rotation::keys_of;
 
 /// Holds the ID of the store member for which the files were last brought up to date.
 const SYNCED_FILE: &str = "keyring.member";
@@ -83,6 +85,24 @@ impl Local {
     pub fn peer_key(&self) -> Result<Vec<u8>, KeyError> {
         let key = self.peer_key.as_deref().map(read).transpose()?.flatten();
         key.ok_or_else(|| KeyError::Invalid("peer-key-file is not set or does not exist".into()))
+    }
+
+    /// The keys of all CAs of the API, as PEM. `None` if its settings name other files, or the operator has added a CA
+    /// whose key it does not hold.
+    ///
+    /// # Errors
+    /// If a file cannot be read.
+    pub fn api_ca_keys(&self) -> Result<Option<Vec<String>>, KeyError> {
+        if self.authorities_refusal.is_some() {
+            return Ok(None);
+        }
+        let active = read(&self.pki.join(API_KEY))?.unwrap_or_default();
+        let active = String::from_utf8_lossy(&active);
+        let held = Keyring::load(&self.pki, Kind::Authorities)?;
+        let held = held.keys.values().filter_map(|one| one.part(API_KEY));
+        let candidates: Vec<&str> = [&*active].into_iter().chain(held).collect();
+        let bundle = read(&self.pki.join(API_CERTIFICATE))?;
+        Ok(bundle.and_then(|bundle| keys_of(&bundle, &candidates)))
     }
 
     /// Examines the master, and takes the keys that the ring needs from its files into the keyring.

@@ -9,33 +9,15 @@ use base64::engine::general_purpose::STANDARD;
 use ring::agreement::{self, EphemeralPrivateKey, X25519};
 use ring::hkdf::{HKDF_SHA256, Salt};
 use ring::rand::SystemRandom;
-use ring::signature::{self, UnparsedPublicKey, VerificationAlgorithm};
-use rustls::SignatureScheme;
-use rustls::pki_types::PrivateKeyDer;
-use rustls::pki_types::pem::PemObject;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 use super::keyring::{Keys, Material};
+use super::signature;
 use crate::SealingKey;
 
 /// Separates these signatures and derived keys from all others.
 const CONTEXT: &str = "trireme key transfer 1";
-const SCHEMES: [(SignatureScheme, &dyn VerificationAlgorithm); 4] = [
-    (
-        SignatureScheme::ECDSA_NISTP256_SHA256,
-        &signature::ECDSA_P256_SHA256_ASN1,
-    ),
-    (
-        SignatureScheme::ECDSA_NISTP384_SHA384,
-        &signature::ECDSA_P384_SHA384_ASN1,
-    ),
-    (SignatureScheme::ED25519, &signature::ED25519),
-    (
-        SignatureScheme::RSA_PSS_SHA256,
-        &signature::RSA_PSS_2048_8192_SHA256,
-    ),
-];
 
 /// Why a transfer failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Error)]
@@ -184,26 +166,11 @@ fn message(parts: &[&str]) -> String {
 }
 
 fn sign(peer_key: &[u8], parts: &[&str]) -> Result<String, TransferError> {
-    let signed = || {
-        let key = PrivateKeyDer::from_pem_slice(peer_key).ok()?;
-        let key = rustls::crypto::ring::sign::any_supported_type(&key).ok()?;
-        let signer = key.choose_scheme(&SCHEMES.map(|(scheme, _)| scheme))?;
-        signer.sign(message(parts).as_bytes()).ok()
-    };
-    signed()
-        .map(|bytes| STANDARD.encode(bytes))
-        .ok_or(TransferError::PeerKey)
+    signature::sign(peer_key, &message(parts)).ok_or(TransferError::PeerKey)
 }
 
-fn verify(certificate: &[u8], parts: &[&str], signature: &str) -> Result<(), TransferError> {
-    let parsed = x509_parser::parse_x509_certificate(certificate);
-    let (_, certificate) = parsed.map_err(|_| TransferError::Signature)?;
-    let key = &certificate.public_key().subject_public_key.data;
-    let (message, signature) = (message(parts), decode(signature)?);
-    let is_valid = SCHEMES.iter().any(|(_, algorithm)| {
-        let key = UnparsedPublicKey::new(*algorithm, key);
-        key.verify(message.as_bytes(), &signature).is_ok()
-    });
+fn verify(certificate: &[u8], parts: &[&str], signed: &str) -> Result<(), TransferError> {
+    let is_valid = signature::is_valid(certificate, &message(parts), signed);
     is_valid.then_some(()).ok_or(TransferError::Signature)
 }
 

@@ -123,6 +123,22 @@ pub(super) fn has_key(bundle: &str, key: &KeyPair) -> bool {
     })
 }
 
+/// The key of each CA of a bundle; `None` if one is not among the candidates. All are PEM.
+pub(crate) fn keys_of(bundle: &[u8], candidates: &[&str]) -> Option<Vec<String>> {
+    let key_of = |block: Pem| {
+        let ca = block.parse_x509().ok()?;
+        let public = &*ca.public_key().subject_public_key.data;
+        let is_its =
+            |pem: &str| KeyPair::from_pem(pem).is_ok_and(|key| key.public_key_raw() == public);
+        candidates
+            .iter()
+            .copied()
+            .find(|pem| is_its(pem))
+            .map(String::from)
+    };
+    certificates(bundle).map(key_of).collect()
+}
+
 pub(super) fn certificates(pem: &[u8]) -> impl Iterator<Item = Pem> {
     let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
     blocks.filter(|block| block.label == "CERTIFICATE")

@@ -1,7 +1,8 @@
 //! A master's files through the phases of a rotation.
 
 use super::*;
-use crate::keys::ring::{Plan, Report};
+use crate::keys::local::Local;
+use crate::keys::ring::{Kind, Plan, Report};
 use crate::master::{Master, Ports};
 use crate::pki::Authority;
 
@@ -63,6 +64,15 @@ fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() 
         (counts[0], switched.join(" "))
     };
     assert_eq!(installed(&trust), (2, String::new()));
+    let local = Local::of(&master::settings(&master.dir).unwrap(), None).unwrap();
+    assert_eq!(
+        local.api_ca_keys().unwrap(),
+        None,
+        "one CA's key is unknown"
+    );
+    local.receive(Kind::Authorities, held.keys.clone()).unwrap();
+    let keys = [text(API_KEY), new.part(API_KEY).unwrap().into()];
+    assert_eq!(local.api_ca_keys().unwrap(), Some(keys.into()));
     let switch = next(&trust);
     assert_eq!(installed(&switch), (2, "admin api-admin".into()));
     assert!(text("api-admin.key") != admin_key);
