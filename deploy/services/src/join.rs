@@ -17,7 +17,7 @@ use deploy::config::ApiConfig;
 use deploy::keys::local::managed_pki;
 use raft_store::member::Member;
 
-pub use publish::{apply, publish, register};
+pub use publish::{apply, publish, register, revoke};
 
 /// Lets machines join through this master with a join secret, if `init` or `join` set it up.
 pub fn start(config: &ApiConfig, api: &Arc<Api>, member: &Member) {

@@ -3,6 +3,7 @@
 //! - `board`: rings and reports in the store.
 //! - `agent`: a master follows the ring; `exchange`: it fetches and hands out keys.
 //! - `leader`: the store's leader advances the ring, after [`rewrite`] for Secrets or `publish` for authorities.
+//! - `tokens`: those that a retirement revokes or replaces.
 //! - [`lockout`]: who still needs the previous authorities.
 
 mod agent;
@@ -12,6 +13,7 @@ mod leader;
 pub mod lockout;
 mod publish;
 pub mod rewrite;
+mod tokens;
 
 pub use agent::{Live, Master, TokenKeys, pending_encryption};
 pub use board::Board;

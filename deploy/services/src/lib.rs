@@ -2,7 +2,7 @@
 //!
 //! - [`archive`]: scheduled backups, the continuous archive and point-in-time restore.
 //! - [`keys`]: key rotation; [`certificates`]: renewal of the master's own certificates.
-//! - [`join`]: admitting machines that have a token or a join secret.
+//! - [`join`]: admitting machines that have a token or a join secret. It shares `objects` with the rotation.
 //! - [`spares`]: replacing a dead voter with a spare master.
 //! - [`settings`]: changes of the shared settings. It shares `records` and `retry` with the rotation.
 //! - [`upgrade`]: the rollout of a package; also the tasks of witnesses and nodes for it.
@@ -18,6 +18,7 @@ pub mod archive;
 pub mod certificates;
 pub mod join;
 pub mod keys;
+mod objects;
 mod records;
 mod retry;
 pub mod settings;

@@ -7,7 +7,7 @@ use anyhow::{Context, Result, bail};
 use client::bootstrap_token::{
     Remaining, SECRET_NAMESPACE, SECRET_PREFIX, SECRET_TYPE, Token, TokenSecret,
 };
-use client::{View, clock, errors};
+use client::{View, clock};
 use deploy::join::bundle::{Bundle, BundleKey};
 use deploy::join::discovery::Pin;
 use deploy::join::objects;
@@ -15,11 +15,11 @@ use deploy::join::secret::JoinSecret;
 use deploy::master::address::PLACEHOLDER;
 use deploy::master::local_kubeconfig;
 use jiff::Timestamp;
-use kube::api::{DeleteParams, ListParams};
+use kube::api::ListParams;
 use kube::{Api, Client};
 use seams::Seams;
 use serde_json::{Value, json};
-use services::join::{apply, publish, register};
+use services::join::{apply, publish, register, revoke};
 
 use crate::base::access::Cluster;
 use crate::base::output::{print_data, say, table};
@@ -123,10 +123,16 @@ async fn create(
         Some(dir) => Some(bundle(cluster, &ThisMaster::open(dir)?).await?),
         None => None,
     };
-    publish(client, cluster.server(), authority, &[]).await?;
     let token = Token::generate(&*cluster.seams.rng);
     let secret = objects::token(&token, description, &expiration(cluster, ttl));
     let secret = apply(client, &secret).await?;
+    publish(
+        client,
+        cluster.server(),
+        authority,
+        std::slice::from_ref(&token),
+    )
+    .await?;
     let mut command = format!("trireme join {} --token {token}", cluster.server());
     for pin in Pin::of(authority) {
         command.push_str(&format!(" --pin {pin}"));
@@ -171,9 +177,7 @@ async fn upload(
     for object in objects::bundle(&sealed, token, uid) {
         if let Err(error) = apply(client, &object).await {
             // Nobody has seen the token; if this fails too, it expires.
-            let _ = secrets(client)
-                .delete(&token.secret_name(), &DeleteParams::default())
-                .await;
+            let _ = revoke(client, &token.id).await;
             let size = size(sealed.len().try_into()?);
             return Err(error.context(format!(
                 "cannot upload the masters' shared settings and files ({size})"
@@ -212,15 +216,9 @@ fn row(secret: &TokenSecret, now: Timestamp) -> Vec<String> {
 async fn delete(client: &Client, tokens: &[String]) -> Result<()> {
     for token in tokens {
         let id = token.split('.').next().unwrap_or_default();
-        let name = format!("{SECRET_PREFIX}{id}");
-        match secrets(client)
-            .delete(&name, &DeleteParams::default())
-            .await
-        {
-            Err(error) if errors::is_not_found(&error) => bail!("there is no token {id}"),
-            other => other
-                .map(drop)
-                .with_context(|| format!("cannot delete the token {id}"))?,
+        let revoked = revoke(client, id).await;
+        if !revoked.with_context(|| format!("cannot delete the token {id}"))? {
+            bail!("there is no token {id}");
         }
         say(&format!("{id} is deleted"));
     }

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use client::bootstrap_token::{
-    KUBECONFIG_KEY, SECRET_NAMESPACE, SIGNATURE_PREFIX, Token, TokenSecret,
+    KUBECONFIG_KEY, SECRET_NAMESPACE, SECRET_PREFIX, SIGNATURE_PREFIX, Token, TokenSecret,
 };
 use client::errors;
 use deploy::join::objects::{self, JOINING_MASTERS, Object};
@@ -13,6 +13,7 @@ use raft_store::Store;
 use serde_json::{Value, json};
 
 use super::grants::{Grant, Grants};
+use crate::objects::{delete, get, is_locked, patch, set_data};
 
 const FIELD_MANAGER: &str = "trireme";
 
@@ -95,26 +96,21 @@ pub async fn register(
     Ok(token)
 }
 
+/// Deletes a token, even one with finalizers. Returns whether it existed.
+pub async fn revoke(client: &Client, id: &str) -> Result<bool, kube::Error> {
+    let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{SECRET_PREFIX}{id}");
+    delete(client, &path).await
+}
+
 /// Replaces the kubeconfig in `cluster-info`, if it differs, and its signatures in one write. A machine that joins with
 /// an earlier token then waits for the new signature, instead of taking the old one for a forgery.
 async fn drop_stale_signatures(client: &Client, kubeconfig: &str) -> Result<()> {
     let path = objects::cluster_info_path();
-    let request = http::Request::get(&path).body(Vec::new())?;
-    let info = match client.request::<Value>(request).await {
-        Err(error) if errors::is_not_found(&error) => return Ok(()),
-        info => info.context("cannot read cluster-info")?,
-    };
-    if info["data"][KUBECONFIG_KEY] == kubeconfig {
+    let info = get(client, &path).await;
+    let info = info.context("cannot read cluster-info")?;
+    if info.is_null() || (info["data"][KUBECONFIG_KEY] == kubeconfig && !is_locked(&info)) {
         return Ok(());
     }
-    let data = json!([{"op": "add", "path": "/data", "value": {KUBECONFIG_KEY: kubeconfig}}]);
-    let patched = patch(client, &path, "json-patch+json", &data).await;
-    patched.map(drop).context("cannot update cluster-info")
-}
-
-async fn patch(client: &Client, url: &str, kind: &str, body: &Value) -> Result<Value> {
-    let request = http::Request::patch(url)
-        .header(http::header::CONTENT_TYPE, format!("application/{kind}"))
-        .body(serde_json::to_vec(body)?)?;
-    Ok(client.request(request).await?)
+    let written = set_data(client, &path, &info, json!({KUBECONFIG_KEY: kubeconfig})).await;
+    written.context("cannot update cluster-info")
 }

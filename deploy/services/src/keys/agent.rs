@@ -8,24 +8,28 @@ use std::time::{Duration, SystemTime};
 use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::authentication::jwt::PublicKey;
 use apiserver::encryption::Encryption;
+use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::service_account_tokens::SigningKey;
+use apiserver::user::{MASTERS, User};
 use client::errors::chain;
+use client::transport::transport;
 use deploy::config::ApiConfig;
 use deploy::keys::KeyError;
 use deploy::keys::encryption::{self, Found};
 use deploy::keys::local::{Local, Position, managed_pki};
 use deploy::keys::ring::{Kind, Phase, Report, Ring};
+use kube::Client;
 use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
 use raft_store::server::tls::RELOAD_INTERVAL;
 use seams::{Seams, Tasks};
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::board::{self, Board};
 use super::exchange::Exchange;
-use super::leader;
+use super::{leader, publish};
 use crate::records::{is_witness, prefixed};
 use crate::retry::Retry;
 
@@ -36,6 +40,8 @@ const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(300);
+/// Admission webhooks and policies do not see the writes of this user.
+const USER: &str = "trireme-keys";
 
 /// A master that manages its keys.
 #[derive(Clone)]
@@ -95,6 +101,14 @@ pub fn pending_encryption(
         pending.reload();
     }
     Ok(Some(pending))
+}
+
+impl Live {
+    /// A client of this server, with all rights.
+    pub(super) fn client(&self) -> Client {
+        let own = InProcess::new(self.api.clone(), User::new(USER, &[MASTERS]));
+        Client::new(transport(own), "default")
+    }
 }
 
 impl Master {
@@ -184,6 +198,7 @@ impl Agent {
 
     /// One turn for each ring, and the wait for the next.
     async fn round(&mut self) -> Result<()> {
+        let loaded = self.load_node_authorities().await;
         let (member, range) = (self.master.member.clone(), prefixed(board::PREFIX));
         let request = WatchCreateRequest {
             key: range.key,
@@ -191,6 +206,11 @@ impl Agent {
             ..WatchCreateRequest::default()
         };
         let mut changes = Store::watch(&member, request).await?;
+        let request = WatchCreateRequest {
+            key: publish::STORE_KEY.into(),
+            ..WatchCreateRequest::default()
+        };
+        let mut bundle_changes = Store::watch(&member, request).await?;
         let mut leader = member.leader_watch();
         leader.mark_unchanged();
         // A failure of one ring must not hold up the others.
@@ -198,8 +218,14 @@ impl Agent {
         let secrets = self.turn(Kind::Secrets).await;
         let authorities = self.turn(Kind::Authorities).await;
         let wait = secrets?.wait.min(authorities?.wait).min(backups?.wait);
+        loaded?;
         tokio::select! {
             change = timeout(wait, changes.next()) => drop(change.ok().transpose()?),
+            change = bundle_changes.next(), if member.is_leader() => {
+                change?;
+                // Bounds the repairs that a persistent writer causes.
+                sleep(BUSY_INTERVAL).await;
+            }
             changed = leader.changed() => changed?,
         }
         Ok(())
@@ -223,7 +249,16 @@ impl Agent {
             ..Report::default()
         };
         let mut result = self.follow(&board, ring, &mut report).await;
+        let mut is_intact = true;
         if let (Ok(_), Some(live), true) = (&result, &self.live, member.is_leader()) {
+            let is_idle = ring.phase == Phase::Idle && ring.active.is_some();
+            if kind == Kind::Authorities
+                && is_idle
+                && report.refusal.is_none()
+                && matches!(result, Ok(true))
+            {
+                is_intact = leader::repair(&self.master, live, ring).await;
+            }
             let led = leader::lead(&self.master, live, &board, ring).await;
             result = led.and(result);
         }
@@ -234,6 +269,7 @@ impl Agent {
             Phase::Idle if is_settled && kind == Kind::Authorities && ring.keys.len() > 1 => {
                 OVERLAP_INTERVAL
             }
+            Phase::Idle if !is_intact => OVERLAP_INTERVAL,
             Phase::Idle if is_settled => IDLE_INTERVAL,
             _ => BUSY_INTERVAL,
         };
@@ -311,6 +347,16 @@ impl Agent {
         Ok(())
     }
 
+    /// Tells the API server which authorities verify nodes, so that it need not trust a ConfigMap.
+    async fn load_node_authorities(&self) -> Result<()> {
+        if let Some(live) = &self.live {
+            let keys = self.master.files(Local::api_ca_keys).await?;
+            let bundle = keys.as_deref().map(publish::node_serving_bundle);
+            live.api.backends.set_node_authorities(bundle.transpose()?);
+        }
+        Ok(())
+    }
+
     /// Returns whether all servers use the files.
     async fn load_authorities(
         &mut self,
@@ -329,6 +375,7 @@ impl Agent {
             .zip(keys)
             .ok_or_else(|| anyhow!("this master issues no tokens"))?;
         issuer.replace(signing, others);
+        self.load_node_authorities().await?;
         if ring.phase == Phase::Idle && ring.keys.len() > 1 {
             // Every changed report wakes all masters, so a busy client must not change it more often.
             if self.clients.0.elapsed() >= OVERLAP_INTERVAL {

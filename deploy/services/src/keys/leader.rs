@@ -4,16 +4,19 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result};
-use deploy::keys::keyring::Keyring;
+use client::errors::chain;
+use deploy::keys::keyring::{Held, Keyring};
 use deploy::keys::ring::{Kind, Phase, Plan, Ring};
 use tokio::time::timeout;
 
 use super::agent::{Live, Master};
 use super::board::Board;
-use super::{now, publish, rewrite};
+use super::{now, publish, rewrite, tokens};
 
 /// An attempt that takes longer is repeated; it finds less to do.
 const PUBLISH_TIMEOUT: Duration = Duration::from_secs(120);
+/// The rings wait for a repair or a revocation no longer than this.
+const REQUESTS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Ends the current phase if all masters have acknowledged it.
 pub(super) async fn lead(master: &Master, live: &Live, board: &Board, ring: &Ring) -> Result<()> {
@@ -23,6 +26,13 @@ pub(super) async fn lead(master: &Master, live: &Live, board: &Board, ring: &Rin
         .map(|one| board.report(one.id))
         .collect();
     let kind = board.kind;
+    // First, and without waiting for the other masters: a join secret can fetch the new keys.
+    if kind == Kind::Authorities && ring.phase.is_retiring() {
+        let api = live.client();
+        let revoked = tokens::revoke_bootstrap_tokens(&api, ring.since);
+        let revoked = timeout(REQUESTS_TIMEOUT, revoked).await;
+        revoked.context("revoking the bootstrap tokens timed out")??;
+    }
     let mut next = match ring.plan(&reports) {
         Plan::Wait => return Ok(()),
         Plan::Revert(next) => next,
@@ -46,6 +56,22 @@ pub(super) async fn lead(master: &Master, live: &Live, board: &Board, ring: &Rin
         );
     }
     Ok(())
+}
+
+/// Restores the nodes' bundle of an idle ring if it was changed or deleted, or is unsigned. Returns whether it is
+/// intact. A failure is no problem of this master, which would hold up a retirement.
+pub(super) async fn repair(master: &Master, live: &Live, ring: &Ring) -> bool {
+    let attempt = async {
+        let held = held(master).await?;
+        publish::for_nodes(&live.client(), ring, &held).await
+    };
+    let repaired = timeout(REQUESTS_TIMEOUT, attempt).await;
+    let Err(error) = repaired.context("the API did not respond").flatten() else {
+        return true;
+    };
+    let error = chain(error.as_ref());
+    tracing::warn!(error, "cannot repair the ConfigMap trireme-authorities");
+    false
 }
 
 /// Gives a restored or recovered cluster the ring that this master's files stand for.
@@ -78,9 +104,13 @@ async fn complete(master: &Master, live: &Live, board: &Board, ring: &Ring) -> R
 }
 
 async fn publish(master: &Master, live: &Live, ring: &Ring) -> Result<()> {
-    let held = master
-        .files(|local| Keyring::load(local.pki(), Kind::Authorities))
-        .await?;
+    let held = held(master).await?;
     let published = timeout(PUBLISH_TIMEOUT, publish::publish(live, ring, &held)).await;
     published.context("publishing the authorities timed out")?
+}
+
+async fn held(master: &Master) -> Result<Held> {
+    master
+        .files(|local| Keyring::load(local.pki(), Kind::Authorities))
+        .await
 }

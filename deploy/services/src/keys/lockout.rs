@@ -1,6 +1,6 @@
 //! Finds the nodes, tokens and clients that still depend on the previous authorities.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Result;
 use deploy::join::objects::JOIN_SECRET_LABEL;
@@ -12,7 +12,8 @@ use kube::Client;
 use serde_json::Value;
 
 use super::board::Board;
-use super::publish::{self, created, list, name};
+use super::tokens;
+use crate::objects::{created, list, name};
 
 /// A client that was seen within this time is taken to still use its previous credentials.
 const RECENT_SECONDS: i64 = 300;
@@ -41,14 +42,21 @@ pub async fn find(
     let mut locked_out = list(api, "/api/v1/nodes", "", |node| of_node(node, &generation)).await?;
     let witness = |name| format!("witness {name}: remove it, and join it again afterwards");
     locked_out.extend(board.witnesses.iter().map(|one| witness(&one.name)));
-    for secret in publish::previous_token_secrets(api, active).await? {
+    for secret in tokens::previous_in_secrets(api, active).await? {
         let secret = name(&secret);
         locked_out.push(format!(
             "copies of the token in Secret {secret}: recreate the Secret and hand out its new token"
         ));
     }
     let signer = active.part(API_CERTIFICATE).unwrap_or_default().trim_end();
+    // Their ConfigMaps are no longer updated, and a finalizer can keep them for ever.
+    let phase = "status.phase=Terminating";
+    let terminating = list(api, "/api/v1/namespaces", phase, |one| Some(name(one))).await?;
+    let terminating = BTreeSet::from_iter(terminating);
     let lacks_signer = |map: &Value| {
+        if terminating.contains(map["metadata"]["namespace"].as_str()?) {
+            return None;
+        }
         let has_it = map["data"]["ca.crt"]
             .as_str()
             .is_some_and(|bundle| bundle.contains(signer));
@@ -86,7 +94,7 @@ pub async fn find(
         "pods from before the rotation, which need a restart if they call the API and read ca.crt only once",
     ));
     let (mut tokens, mut secrets) = (Vec::new(), Vec::new());
-    for token in publish::bootstrap_tokens(api).await? {
+    for token in tokens::bootstrap_tokens(api).await? {
         match token["metadata"]["labels"][JOIN_SECRET_LABEL].is_null() {
             true => tokens.push(name(&token)),
             false => secrets.push(name(&token)),
@@ -99,6 +107,12 @@ pub async fn find(
             .into(),
     );
     Ok(Lockouts { locked_out, notes })
+}
+
+/// The Secrets, each `NAMESPACE/NAME`, whose token the retirement has invalidated but not replaced.
+pub async fn stale_secrets(api: &Client, active: &Material) -> Result<Vec<String>> {
+    let secrets = tokens::previous_in_secrets(api, active).await?;
+    Ok(secrets.iter().map(name).collect())
 }
 
 /// Why a Node would be locked out, if it would.

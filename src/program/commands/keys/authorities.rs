@@ -13,11 +13,13 @@ use tokio::time::timeout;
 
 use super::backups;
 use super::session::Session;
-use crate::base::output::say;
+use crate::base::output::{chain, complain, say};
 use crate::cli::{Format, RotationCommand};
 
 /// For listing all nodes, pods and token Secrets.
 const LOCKOUT_TIMEOUT: Duration = Duration::from_secs(300);
+/// The same where the result decides nothing.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Runs the command.
 pub(crate) async fn run(dir: &Path, command: &RotationCommand) -> Result<()> {
@@ -70,7 +72,19 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
         say("there are no previous authorities");
         return Ok(());
     }
-    if let Some(lockouts) = lockouts(session).await? {
+    let limit = if force {
+        REPORT_TIMEOUT
+    } else {
+        LOCKOUT_TIMEOUT
+    };
+    let found = match lockouts(session, limit).await {
+        Err(error) if force => {
+            complain(&format!("warning: {}", chain(&error)));
+            None
+        }
+        found => found?,
+    };
+    if let Some(lockouts) = found {
         print(&lockouts);
         if !force && !lockouts.locked_out.is_empty() {
             bail!(
@@ -80,13 +94,23 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
     }
     session.drive(session.ring().retiring(), timeout).await?;
     say("The previous authorities and service account keys are no longer trusted.");
+    match stale_secrets(session).await {
+        Ok(secrets) => {
+            for secret in secrets {
+                complain(&format!(
+                    "warning: the token in Secret {secret} no longer works and was not replaced: recreate the Secret"
+                ));
+            }
+        }
+        Err(error) => complain(&format!("warning: {}", chain(&error))),
+    }
     session.print_warnings();
     backups::wait_for_backup(session).await;
     Ok(())
 }
 
 async fn status(session: &Session, output: Format) -> Result<()> {
-    let (ring, lockouts) = (session.ring(), lockouts(session).await?);
+    let (ring, lockouts) = (session.ring(), lockouts(session, LOCKOUT_TIMEOUT).await?);
     if output == Format::Json {
         let mut status = session.status_json();
         status["active"] = json!(ring.active);
@@ -117,7 +141,7 @@ fn summary(ring: &Ring) -> String {
 }
 
 /// `None` unless previous authorities await their retirement.
-async fn lockouts(session: &Session) -> Result<Option<Lockouts>> {
+async fn lockouts(session: &Session, limit: Duration) -> Result<Option<Lockouts>> {
     let ring = session.ring();
     let (Phase::Idle, Some(active), [_, _, ..]) = (ring.phase, &ring.active, ring.keys.as_slice())
     else {
@@ -127,12 +151,23 @@ async fn lockouts(session: &Session) -> Result<Option<Lockouts>> {
     let cluster = session.master.cluster().await?;
     let (api, now) = (cluster.client()?, now(&cluster.seams));
     let found = lockout::find(&api, &session.board, &ring, held.get(active)?, now);
-    let found = timeout(LOCKOUT_TIMEOUT, found)
+    let found = timeout(limit, found)
         .await
         .context("the API did not respond")?;
     found
         .context("cannot determine who would be locked out")
         .map(Some)
+}
+
+async fn stale_secrets(session: &Session) -> Result<Vec<String>> {
+    let held = Keyring::load(session.local.pki(), Kind::Authorities)?;
+    let active = session.ring().active.context("no authority is active")?;
+    let cluster = session.master.cluster().await?;
+    let api = cluster.client()?;
+    let found = lockout::stale_secrets(&api, held.get(&active)?);
+    let found = timeout(REPORT_TIMEOUT, found).await;
+    let found = found.context("the API did not respond").flatten();
+    found.context("cannot check that the tokens in Secrets were replaced")
 }
 
 fn print(lockouts: &Lockouts) {
