@@ -2,6 +2,7 @@
 
 mod authorities;
 mod secrets;
+mod writers;
 
 use std::collections::BTreeSet;
 use std::thread;

@@ -1,5 +1,5 @@
 //! A joined node follows the rotation of the cluster's authorities: it updates its trust and its client certificate,
-//! tells the agent, and confirms on its Node.
+//! tells the agent, and confirms on its Node. It obeys only a bundle that an authority it trusts has signed.
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -8,6 +8,7 @@ use anyhow::{Context, Result, ensure};
 use client::remote::{Config, Source};
 use client::{Identity, errors};
 use deploy::join::discovery::Pin;
+use deploy::keys::trust_bundle::{SignedBundle, TrustBundle};
 use deploy::keys::{AUTHORITIES, GENERATION_ANNOTATION};
 use deploy::kubeconfig;
 use deploy::pki::rotation::is_issued_by;
@@ -85,7 +86,8 @@ impl Follower {
     }
 
     async fn run(self) {
-        let (mut backoff, mut confirmed) = (Backoff::new(BACKOFF.0, BACKOFF.1), Value::Null);
+        let mut backoff = Backoff::new(BACKOFF.0, BACKOFF.1);
+        let mut confirmed = None;
         loop {
             let result = timeout(TURN_TIMEOUT, self.turn(&mut confirmed)).await;
             let wait = match result.context("the API did not respond").flatten() {
@@ -105,27 +107,29 @@ impl Follower {
         }
     }
 
-    /// `confirmed` is the ConfigMap's data that this node has completely followed.
-    async fn turn(&self, confirmed: &mut Value) -> Result<()> {
+    /// `confirmed` is the bundle that this node has completely followed.
+    async fn turn(&self, confirmed: &mut Option<TrustBundle>) -> Result<()> {
         let request = http::Request::get(AUTHORITIES).body(Vec::new())?;
         let data = match self.api.request::<Value>(request).await {
             Ok(mut map) => map["data"].take(),
-            // The authorities were never rotated.
             Err(error) if errors::is_not_found(&error) || errors::is_forbidden(&error) => {
+                // Normal if the authorities were never rotated.
+                ensure!(
+                    confirmed.is_none(),
+                    "keeping the current authorities: {AUTHORITIES} or its role was deleted"
+                );
                 return Ok(());
             }
             Err(error) => return Err(error.into()),
         };
-        let text = |key: &str| {
-            data[key]
-                .as_str()
-                .with_context(|| format!("{AUTHORITIES} has no {key}"))
-        };
-        let (bundle, signer, generation) =
-            (text("ca.crt")?, text("signer.crt")?, text("generation")?);
-        self.trust(bundle).await?;
+        let bundle = self
+            .trust(serde_json::from_value(data).unwrap_or_default())
+            .await?;
+        let signer = bundle.active.as_str();
+        let generation = bundle.generation.as_str();
+        let is_new = confirmed.as_ref() != Some(&bundle);
         self.renew(signer).await?;
-        if data != *confirmed {
+        if is_new {
             let (disk, file, stored) = (
                 self.seams.disk.clone(),
                 self.generation_file(),
@@ -143,39 +147,35 @@ impl Follower {
             has_signer,
             "client-ca-file lacks the cluster's new CA: add ca.crt of {AUTHORITIES}"
         );
-        if data != *confirmed {
+        if is_new {
             sleep(RELOAD_DELAY).await;
             self.confirm(generation).await?;
             tracing::info!(
                 generation,
                 "updated the node's trust and client certificate"
             );
-            confirmed.clone_from(&data);
+            *confirmed = Some(bundle);
         }
         Ok(())
     }
 
-    /// Replaces the kubeconfig's authorities. A bundle that shares none with them would cut the node off.
-    async fn trust(&self, bundle: &str) -> Result<()> {
+    /// Verifies a bundle, and replaces the kubeconfig's authorities with it.
+    async fn trust(&self, signed: SignedBundle) -> Result<TrustBundle> {
         let current = match Config::kubeconfig(&self.kubeconfig, None, &*self.seams.disk)?.ca {
             Some(Source::File(path)) => self.seams.disk.read(&path)?,
             Some(Source::Bytes(pem)) => pem,
             None => Vec::new(),
         };
-        api::tls::Authorities::from_pem(bundle.as_bytes()).map_err(anyhow::Error::msg)?;
-        let current = Pin::of(&current);
-        let overlaps = Pin::of(bundle.as_bytes())
-            .iter()
-            .any(|pin| current.contains(pin));
-        ensure!(
-            overlaps,
-            "{AUTHORITIES} has none of the authorities that this node trusts"
-        );
-        let (path, bundle) = (self.kubeconfig.clone(), bundle.to_string());
-        Ok(self
-            .tasks
-            .blocking(move || kubeconfig::set_authority(&path, bundle.as_bytes()))
-            .await?)
+        let bundle = signed.verify(&current, &self.seams.disk.read(&self.certificate)?);
+        let bundle = bundle
+            .with_context(|| format!("keeping the current authorities: rejected {AUTHORITIES}"))?;
+        let authorities = bundle.authorities.clone().into_bytes();
+        api::tls::Authorities::from_pem(&authorities).map_err(anyhow::Error::msg)?;
+        let path = self.kubeconfig.clone();
+        self.tasks
+            .blocking(move || kubeconfig::set_authority(&path, &authorities))
+            .await?;
+        Ok(bundle)
     }
 
     async fn renew(&self, signer: &str) -> Result<()> {

@@ -1,0 +1,184 @@
+//! Who can write API objects neither adds to a node's trust nor holds up a revocation.
+
+use std::fs;
+
+use client::remote::{Config, Source};
+use serde_json::{Value, json};
+
+use super::super::{Host, Site, drill};
+use super::at;
+use crate::support::{Kubectl, until};
+
+const BUNDLE: [&str; 3] = [
+    "--namespace=kube-system",
+    "configmap",
+    "trireme-authorities",
+];
+const INFO: [&str; 3] = ["--namespace=kube-public", "configmap", "cluster-info"];
+const TOKEN_SECRETS: &str = "
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/service-account-token
+metadata: {name: locked, annotations: {kubernetes.io/service-account.name: default}}
+---
+apiVersion: v1
+kind: Secret
+type: kubernetes.io/service-account-token
+metadata: {name: plain, annotations: {kubernetes.io/service-account.name: default}}
+";
+/// Its Service does not exist, so it rejects everything.
+const FAILING_WEBHOOK: &str = "
+apiVersion: admissionregistration.k8s.io/v1
+kind: ValidatingWebhookConfiguration
+metadata: {name: failing}
+webhooks:
+- name: failing.example.com
+  admissionReviewVersions: [v1]
+  sideEffects: None
+  clientConfig: {service: {namespace: default, name: absent}}
+  namespaceSelector:
+    matchExpressions: [{key: kubernetes.io/metadata.name, operator: In, values: [kube-system, kube-public]}]
+  rules: [{apiGroups: [''], apiVersions: [v1], operations: ['*'], resources: [secrets, configmaps]}]
+";
+
+/// Null if the object does not exist.
+fn data(api: &Kubectl, object: &[&str]) -> Value {
+    let found = api.path(&[object, &["--ignore-not-found"]].concat(), "{.data}");
+    serde_json::from_str(&found).unwrap_or_default()
+}
+
+fn patch(api: &Kubectl, object: &[&str], patch: &Value) {
+    api.must(&[&["patch", "--type=merge", "-p", &patch.to_string()], object].concat());
+}
+
+fn lock(api: &Kubectl, object: &[&str]) {
+    let locked = json!({"immutable": true, "metadata": {"finalizers": ["example.com/kept"]}});
+    patch(api, object, &locked);
+}
+
+fn pki(master: &Host, name: &str) -> String {
+    fs::read_to_string(master.path(&format!("/etc/trireme/pki/{name}"))).unwrap()
+}
+
+fn trusted(node: &Host) -> String {
+    let path = node.path("/etc/trireme/node.kubeconfig");
+    match Config::kubeconfig(&path, None, &seams::RealDisk)
+        .unwrap()
+        .ca
+    {
+        Some(Source::Bytes(pem)) => String::from_utf8(pem).unwrap(),
+        _ => panic!("the kubeconfig holds no authority"),
+    }
+}
+
+#[test]
+fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let api = at(master);
+        let node = site.host("n1");
+        node.join_node(master);
+        let first = trusted(&node);
+        master.sh("trireme certs rotate");
+        let good = data(&api, &BUNDLE);
+        let is_repaired = || data(&api, &BUNDLE)["ca.crt"] == good["ca.crt"];
+        let foreign = pki(master, "api-ca.crt") + &pki(master, "peer-ca.crt");
+        let changed = json!({"data": {"ca.crt": foreign}});
+
+        patch(&api, &BUNDLE, &changed);
+        until("the change is undone", is_repaired);
+        api.must(&[&["delete"], &BUNDLE[..]].concat());
+        until("the deletion is undone", is_repaired);
+
+        // The repair fails while the binding names another role, so the node gets to see the change.
+        let binding = [
+            "--namespace=kube-system",
+            "rolebinding",
+            "trireme-authorities",
+        ];
+        let rebind = "--namespace=kube-system create rolebinding trireme-authorities --clusterrole=view --group=system:nodes";
+        api.must(&[&["delete"], &binding[..]].concat());
+        api.must(&Vec::from_iter(rebind.split(' ')));
+        patch(&api, &BUNDLE, &changed);
+        lock(&api, &BUNDLE);
+        node.start();
+        until("the node reports the bundle", || {
+            node.log()
+                .contains("not signed by an authority that this node trusts")
+        });
+        assert_eq!(trusted(&node), first);
+
+        api.must(&[&["delete"], &binding[..]].concat());
+        until("the immutable bundle is replaced", is_repaired);
+        node.stop();
+        node.start();
+        until("the node confirms the rotation", || {
+            let annotation = r"{.metadata.annotations.trireme\.io/key-generation}";
+            good["generation"] == api.path(&["node", "n1", "--ignore-not-found"], annotation)
+        });
+        assert_eq!(trusted(&node), pki(master, "api-ca.crt"));
+    });
+}
+
+#[test]
+fn no_object_and_no_webhook_blocks_a_rotation_or_a_revocation() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        let api = at(master);
+        let token = |name| data(&api, &["secret", name])["token"].clone();
+        until("the service account exists", || {
+            api.succeeds(&["get", "serviceaccount", "default"])
+        });
+        api.feed(&["create", "-f", "-"], TOKEN_SECRETS);
+        until("the Secrets have tokens", || {
+            token("locked").is_string() && token("plain").is_string()
+        });
+        let previous = token("plain");
+        master.sh("cd /etc/trireme; trireme token generate >secret; trireme token create --secret-file secret --master");
+        master.sh("trireme token create");
+        let tokens = || {
+            let list = master.sh("trireme token list -o json");
+            let list: Vec<Value> = serde_json::from_str(&list).unwrap();
+            Vec::from_iter(
+                list.iter()
+                    .map(|one| one["id"].as_str().unwrap().to_string()),
+            )
+        };
+        let ids = tokens();
+        let system = |kind: &str, name: &str| lock(&api, &["--namespace=kube-system", kind, name]);
+        system("secret", &format!("bootstrap-token-{}", ids[0]));
+        system("configmap", "extension-apiserver-authentication");
+        lock(&api, &INFO);
+        lock(&api, &["secret", "locked"]);
+        lock(&api, &["configmap", "kube-root-ca.crt"]);
+        api.feed(&["create", "-f", "-"], FAILING_WEBHOOK);
+
+        master.sh(&format!("trireme token delete {}", ids[1]));
+        master.sh("trireme certs rotate --timeout 50s");
+        let output = master.sh("trireme certs retire --force --timeout 50s 2>&1");
+        assert!(
+            output.contains("Secret default/locked no longer works"),
+            "{output}"
+        );
+        assert!(
+            !output.contains("Secret default/plain no longer works"),
+            "{output}"
+        );
+        assert_eq!(tokens(), Vec::<String>::new());
+        let active = pki(master, "api-ca.crt");
+        assert_eq!(data(&api, &BUNDLE)["ca.crt"], active);
+        let aggregation = [
+            "--namespace=kube-system",
+            "configmap",
+            "extension-apiserver-authentication",
+        ];
+        assert_eq!(data(&api, &aggregation)["client-ca-file"], active);
+        until("the other Secret has a new token", || {
+            let token = token("plain");
+            token.is_string() && token != previous
+        });
+        until("pods get only the new CA", || {
+            data(&api, &["configmap", "kube-root-ca.crt"])["ca.crt"] == active
+        });
+    });
+}
