@@ -1,4 +1,4 @@
-//! Signs the ConfigMap `cluster-info` with every token that may sign.
+//! Signs the ConfigMap `cluster-info` with every token that may sign, if it names only the cluster's authorities.
 
 mod plan;
 
@@ -10,6 +10,7 @@ use kube::api::{Api, PostParams};
 
 use crate::context::Context;
 use crate::controller::{Again, Controller, Error};
+use crate::root_ca;
 
 /// The controller. There is one thing to sync.
 pub struct Signer {
@@ -17,6 +18,7 @@ pub struct Signer {
     tokens: Informer<TokenSecret>,
     maps: Informer<ConfigMap>,
     _subscriptions: [Subscription; 2],
+    _bundle: root_ca::source::Watcher,
 }
 
 #[async_trait]
@@ -30,7 +32,9 @@ impl Controller for Signer {
             fields: Some(format!("metadata.name={CLUSTER_INFO}")),
             ..Selection::default()
         });
+        let waker = queue.clone();
         Self {
+            _bundle: root_ca::source::watch(context, move || waker.add(())),
             context: context.clone(),
             _subscriptions: [
                 tokens.wake(queue, |_, _| [()]),
@@ -49,7 +53,14 @@ impl Controller for Signer {
         let Some(map) = self.maps.get(CLUSTER_INFO_NAMESPACE, CLUSTER_INFO) else {
             return Ok(Again::Done);
         };
-        let Some(data) = plan::signed(&map, &self.tokens.list(), self.context.now()) else {
+        let root_ca = root_ca::source::read(&self.context).await?;
+        let is_authentic = plan::is_authentic(&map, &root_ca);
+        if !is_authentic {
+            // Also for a moment in every retirement.
+            tracing::info!("not signing cluster-info while its CAs are not all in root-ca-file");
+        }
+        let tokens = self.tokens.list();
+        let Some(data) = plan::signed(&map, &tokens, is_authentic, self.context.now()) else {
             return Ok(Again::Done);
         };
         let mut map = ConfigMap::clone(&map);
