@@ -112,7 +112,8 @@ impl Controller for EndpointsController {
             }
             return Ok(Again::Done);
         };
-        if !is_selecting(&service) {
+        // Nodes learn their masters from these Endpoints, and an editor of `default` can give the Service a selector.
+        if !is_selecting(&service) || *key == Key::new("default", "kubernetes") {
             return Ok(Again::Done);
         }
         let mut pods = self.pods.in_namespace(&key.namespace);

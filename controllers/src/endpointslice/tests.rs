@@ -145,3 +145,30 @@ async fn endpoints_made_by_hand_are_mirrored() {
     .await;
     endpoints.get("own").await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_selector_does_not_take_over_the_endpoints_of_the_api_servers() {
+    let cluster = Cluster::start().await;
+    let services: Api<Service> = Api::namespaced(cluster.admin.clone(), "default");
+    let endpoints: Api<Endpoints> = Api::namespaced(cluster.admin.clone(), "default");
+    let selector = Patch::Merge(json!({"spec": {"selector": {"app": "web"}}}));
+    eventually("the Service has a selector", || async {
+        endpoints.get("kubernetes").await.ok()?;
+        let params = PatchParams::default();
+        services.patch("kubernetes", &params, &selector).await.ok()
+    })
+    .await;
+    cluster.run(ROWS);
+    let later = from(json!({"metadata": {"name": "web"},
+        "spec": {"selector": {"app": "web"}, "ports": [{"port": 80}]}}));
+    let params = PostParams::default();
+    services.create(&params, &later).await.unwrap();
+    eventually("a later Service has Endpoints", || async {
+        endpoints.get("web").await.ok()
+    })
+    .await;
+    // The API servers would restore the addresses, but not the labels.
+    let labels = endpoints.get("kubernetes").await.unwrap().metadata.labels;
+    let keys = Vec::from_iter(labels.unwrap().into_keys());
+    assert_eq!(keys, ["endpointslice.kubernetes.io/skip-mirror"]);
+}
