@@ -33,6 +33,7 @@ use crate::pod::{self, Admission, Manager, Services, Workers};
 use crate::pod_table::PodTable;
 use crate::policy::Policies;
 use crate::probes::Prober;
+use crate::protected::Protection;
 use crate::resources::cgroups::Cgroups;
 use crate::runtime::{Capabilities, CriRuntime, Runtime};
 use crate::server::{self, Pages};
@@ -78,6 +79,7 @@ pub async fn start(
     config: Config,
     client: kube::Client,
     masters: Masters,
+    protection: &Protection,
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<(), StartError> {
@@ -93,8 +95,9 @@ pub async fn start(
             .downcast()
             .map_or_else(StartError::Machine, StartError::Cpus)
     })?;
-    let ctx = Context::new(config, client, seams, tasks);
+    let mut ctx = Context::new(config, client, seams, tasks);
     ctx.addresses.send_replace(node_ips);
+    protection.start_for_agent(&mut ctx).await;
     slack::restore(&ctx, masters.remote.clone()).await;
     network::start(&ctx);
     proxy::start(&ctx);

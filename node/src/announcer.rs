@@ -25,13 +25,15 @@ use k8s_openapi::api::core::v1::Service;
 use kube::{Api, Resource};
 use seams::{Seams, Tasks};
 use smoltcp::wire::EthernetAddress;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, MissedTickBehavior, interval, timeout};
 
 use self::frames::Heard;
 use self::held::Held;
 use self::link::{Interface, Link};
 pub use self::segment::Segment;
+use crate::network;
+use crate::protected::{self, Protected, Protection};
 
 /// Between claims of the same address, and between looks at the machine's interfaces.
 const PACE: Duration = Duration::from_secs(1);
@@ -47,6 +49,11 @@ pub struct Announcer {
     changed: Arc<Notify>,
     _subscription: Subscription,
     recorder: Recorder,
+    protected: watch::Receiver<Arc<Protected>>,
+    /// The default gateways, as last read.
+    gateways: Vec<IpAddr>,
+    /// The addresses on a path to the masters, which are reported once.
+    withheld: BTreeMap<IpAddr, Key>,
     held: Held,
     links: Vec<Link>,
     /// Interfaces where nothing can be told, which is complained of once.
@@ -57,7 +64,13 @@ pub struct Announcer {
 
 impl Announcer {
     /// The announcer of the node of this name. Nothing is answered before [`Self::run`].
-    pub fn new(node: String, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Announcer {
+    pub fn new(
+        node: String,
+        client: kube::Client,
+        protection: &Protection,
+        seams: &Seams,
+        tasks: &Tasks,
+    ) -> Announcer {
         let services = Informers::new(client.clone(), seams, tasks).of::<Service>();
         let changed = Arc::new(Notify::new());
         let (wake, name) = (changed.clone(), node.clone());
@@ -73,6 +86,9 @@ impl Announcer {
             client,
             services,
             changed,
+            protected: protection.current.subscribe(),
+            gateways: Vec::new(),
+            withheld: BTreeMap::new(),
             held: Held::default(),
             links: Vec::new(),
             mute: BTreeSet::new(),
@@ -82,12 +98,17 @@ impl Announcer {
 
     /// Answers until the tasks end.
     pub async fn run(mut self, tasks: &Tasks) {
+        let listed = protected::listed(self.protected.clone());
+        if tasks.token().run_until_cancelled(listed).await.is_none() {
+            return;
+        }
         let mut ticks = interval(PACE);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 () = tasks.cancelled() => return,
-                () = self.changed.notified() => self.look(),
+                () = self.changed.notified() => self.look().await,
+                Ok(()) = self.protected.changed() => self.look().await,
                 _ = ticks.tick(), if !self.held.is_empty() => {
                     self.connect();
                     self.claim();
@@ -106,19 +127,53 @@ impl Announcer {
     }
 
     /// Takes up the addresses that are this node's now.
-    fn look(&mut self) {
+    async fn look(&mut self) {
+        let mut given = self.given();
+        if !given.is_empty() {
+            match network::default_gateways().await {
+                Ok(gateways) => self.gateways = gateways,
+                Err(error) => tracing::warn!(%error, "cannot read the default gateways"),
+            }
+        }
+        self.withhold(&mut given);
+        let new = self.held.hold(given);
+        self.connect();
+        self.claim();
+        for (address, service) in new {
+            self.note(address, &service);
+        }
+    }
+
+    /// An announcement takes all ports of an address from its owner.
+    fn withhold(&mut self, given: &mut BTreeMap<IpAddr, Key>) {
+        let protected = self.protected.borrow().clone();
+        let mut withheld = given.clone();
+        withheld.retain(|it, _| protected.is_master(*it) || self.gateways.contains(it));
+        for (address, key) in &withheld {
+            given.remove(address);
+            if self.withheld.get(address) != Some(key)
+                && let Some(service) = self.services.get(&key.namespace, &key.name)
+            {
+                tracing::warn!(%address, service = %key, "not announcing the address of a master or gateway");
+                let message = format!(
+                    "node {} does not answer for {address}, which belongs to the masters or a gateway",
+                    self.node
+                );
+                let subject = service.object_ref(&());
+                (self.recorder).event(&subject, EventType::Warning, "AnnounceFailed", message);
+            }
+        }
+        self.withheld = withheld;
+    }
+
+    fn given(&self) -> BTreeMap<IpAddr, Key> {
         let services = self.services.list();
         let ours = services.iter().filter(|service| self.is_ours(service));
         let given = ours.flat_map(|service| {
             let key = Key::of(&**service);
             addresses(service).map(move |address| (address, key.clone()))
         });
-        let new = self.held.hold(given.collect::<BTreeMap<_, _>>());
-        self.connect();
-        self.claim();
-        for (address, service) in new {
-            self.note(address, &service);
-        }
+        given.collect()
     }
 
     fn is_ours(&self, service: &Service) -> bool {

@@ -14,6 +14,7 @@ use crate::heartbeat::VolumesInUse;
 use crate::network::PodRange;
 use crate::network::health::NetworkHealth;
 use crate::node_objects::node_reference;
+use crate::protected::Protected;
 
 /// Amounts by resource name: CPU in millicores, everything else in units.
 pub(crate) type Amounts = BTreeMap<String, i64>;
@@ -25,6 +26,8 @@ pub(crate) struct Context {
     /// The node's current addresses; never empty in a running agent.
     pub(crate) addresses: watch::Sender<Vec<IpAddr>>,
     pub(crate) pod_range: watch::Sender<PodRange>,
+    /// The paths to the masters.
+    pub(crate) protected: watch::Sender<Arc<Protected>>,
     /// The IDs of the sandboxes whose addresses are from an earlier pod range.
     pub(crate) stale_sandboxes: watch::Sender<BTreeSet<String>>,
     /// Signals that the health of a device has changed, so that pods renew their status.
@@ -51,6 +54,7 @@ impl Context {
             volumes_in_use: VolumesInUse::default(),
             addresses: watch::Sender::new(config.node_ips.clone()),
             pod_range: watch::Sender::new(PodRange::Usable),
+            protected: watch::Sender::default(),
             stale_sandboxes: watch::Sender::default(),
             device_health: watch::Sender::default(),
             is_shutting_down: watch::Sender::default(),

@@ -96,6 +96,11 @@ pub fn default_node_ips() -> io::Result<Vec<IpAddr>> {
     })
 }
 
+pub(crate) async fn default_gateways() -> io::Result<Vec<IpAddr>> {
+    let routes = netlink::connected(routes::Routes::read).await?;
+    Ok(routes.default_gateways().collect())
+}
+
 /// The back-off after a failure to configure the kernel.
 pub(crate) fn backoff() -> Backoff {
     Backoff::new(Duration::from_millis(200), Duration::from_secs(30))

@@ -18,6 +18,7 @@ pub(crate) mod admit;
 mod clock_steps;
 pub(crate) mod config;
 mod host;
+mod host_ports;
 mod jobs;
 mod lifecycle;
 mod manager;

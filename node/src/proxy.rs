@@ -5,12 +5,15 @@
 //! - `sync`: the loop that updates and repairs the tables; `conntrack`: stale UDP flows
 //! - `liveness`: detection of dead nodes
 //! - `overlap`: networks of the machine inside a Service range
+//! - `captures`: frontends on a path to the masters; `leftovers`: those that an earlier run loaded
 //! - `masters`: liveness of the API servers; `health`: HTTP health checks; `timing`: metrics
 
+mod captures;
 mod conntrack;
 mod endpoints;
 mod health;
 mod layout;
+mod leftovers;
 mod liveness;
 mod masters;
 mod overlap;

@@ -9,6 +9,7 @@ mod dra;
 mod failures;
 mod joining;
 mod load_image;
+mod masters;
 mod monitoring;
 mod needs_qemu;
 mod outside;

@@ -71,7 +71,8 @@ pub async fn look(client: &Client, known: &[String]) -> Result<Vec<String>, kube
     }
 }
 
-fn virtual_url(endpoints: &Value) -> Option<String> {
+/// The URL of the virtual IP, if Endpoints name one.
+pub fn virtual_url(endpoints: &Value) -> Option<String> {
     let ip = endpoints["metadata"]["annotations"][VIRTUAL_IP].as_str()?;
     let port = endpoints["subsets"][0]["ports"][0]["port"].as_u64()?;
     let address = SocketAddr::new(ip.parse().ok()?, port.try_into().ok()?);

@@ -140,7 +140,8 @@ async fn claim(
     local: &mut LocalAddresses,
     own: &[IpAddr],
 ) -> Result<(), ServeError> {
-    let mut conflicts = conflict::find(own).await?;
+    let protected = ctx.protected.borrow().clone();
+    let mut conflicts = conflict::find(own, &protected).await?;
     let mut usable = own.to_vec();
     usable.retain(|address| conflicts.iter().all(|it| it.address != *address));
     local.ensure(ctx, &usable).await?;

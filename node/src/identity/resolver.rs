@@ -1,6 +1,7 @@
 //! A pod's resolver configuration, from its `dnsPolicy` and `dnsConfig` and the node's `resolv.conf`.
 
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::io;
 use std::net::IpAddr;
 use std::path::Path;
 
@@ -10,6 +11,7 @@ use k8s_openapi::api::core::v1::Pod;
 use super::{IdentityError, single_line};
 use crate::context::Context;
 use crate::files;
+use crate::network::views::parsed;
 use crate::runtime::cri::DnsConfig;
 use crate::spec::PodExt;
 
@@ -44,6 +46,17 @@ pub(crate) async fn dns_config(
         (ctx.recorder).event(&subject, EventType::Warning, reason, message);
     }
     Ok(config)
+}
+
+/// The servers that the agent's own lookups may pass through, a stub's upstream servers included. It blocks.
+pub(crate) fn name_servers(configured: &Path) -> io::Result<BTreeSet<IpAddr>> {
+    let mut servers = BTreeSet::new();
+    let system = ["/etc/resolv.conf", RESOLVED_UPSTREAMS].map(Path::new);
+    for path in system.into_iter().chain([configured]) {
+        let text = files::if_exists(std::fs::read(path))?.unwrap_or_default();
+        servers.extend(parsed::<IpAddr>(&parse(&text).servers));
+    }
+    Ok(servers)
 }
 
 /// Reads the node's configuration. Pods cannot reach the node's loopback, so if that is all it

@@ -1,6 +1,7 @@
 //! The pod network against the kernel.
 
 mod machine;
+mod masters;
 
 use apiserver::testing::until;
 use serde_json::json;

@@ -24,6 +24,10 @@ pub(super) enum Reserved {
     Gateway(IpAddr),
     #[error("the master {0}")]
     Master(IpAddr),
+    #[error("the name server {0}")]
+    NameServer(IpAddr),
+    #[error("the address {0} of a node")]
+    OtherNode(IpAddr),
 }
 
 impl Reserved {
@@ -77,9 +81,11 @@ pub(super) fn find(range: IpNet, cluster: &[IpNet], reserved: &[Reserved]) -> Op
             network.prefix_len() >= cluster_bits
                 && (network.contains(&range) || range.contains(network))
         }
-        Reserved::Node(address) | Reserved::Gateway(address) | Reserved::Master(address) => {
-            range.contains(address)
-        }
+        Reserved::Node(address)
+        | Reserved::Gateway(address)
+        | Reserved::Master(address)
+        | Reserved::NameServer(address)
+        | Reserved::OtherNode(address) => range.contains(address),
     });
     found.cloned().map(|reserved| Overlap { range, reserved })
 }

@@ -82,14 +82,24 @@ pub(super) fn plan<'a>(
             routes.insert(*cidr, Some(if is_vxlan { cidr.network() } else { address }));
         }
     }
-    let all = config.cluster_cidrs.iter().chain(routes.keys());
-    Some(Plan {
+    let mut plan = Plan {
         pod_cidrs: own.pod_cidrs.clone(),
-        cluster_cidrs: IpNet::aggregate(&all.copied().collect()),
+        cluster_cidrs: Vec::new(),
         routes,
         tunnel: is_vxlan.then_some(tunnel),
         encryption,
-    })
+    };
+    plan.derive_cluster_cidrs(config);
+    Some(plan)
+}
+
+impl Plan {
+    /// Traffic to a range without a route leaves the cluster, and is masqueraded.
+    pub(super) fn derive_cluster_cidrs(&mut self, config: &Config) {
+        let configured = config.cluster_cidrs.iter().chain(&self.pod_cidrs);
+        let all = configured.chain(self.routes.keys());
+        self.cluster_cidrs = IpNet::aggregate(&all.copied().collect());
+    }
 }
 
 /// Whether another node's range is of a family in use here, and does not capture this node's pods.

@@ -1,14 +1,17 @@
 //! Applies the pod network when Nodes change, and repairs it when the machine's state does.
 //!
-//! Only the guard of encrypted traffic is touched before the Nodes are listed. Nothing is removed at exit.
+//! Before the Nodes are listed, it touches only the guard of encrypted traffic and routes that hide the masters.
+//! Nothing is removed at exit.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use client::pod_encryption::Mode;
-use client::{EventType, Informer, Selection, View};
+use client::{EventType, Informer, View};
 use ipnet::IpNet;
 use k8s_openapi::api::networking::v1::ServiceCIDR;
 use tokio::sync::{Notify, watch};
@@ -20,11 +23,12 @@ use super::links::Applied;
 use super::monitor::{self, Watched};
 use super::overlap::{self, Overlap, Reserved};
 use super::plan::{Plan, plan};
-use super::routes::Routes;
-use super::views::{NodeView, SliceView, parsed};
+use super::routes::{self, Routes};
+use super::views::{NodeView, parsed};
 use super::wireguard::{self, Ranges, WireGuard, WireGuardError};
 use super::{CHECK_INTERVAL, Family, PodRange, cni, links, netlink, pod_routes, retry, sysctl};
 use crate::context::{Context, publish};
+use crate::protected::{self, Protected};
 
 /// The interval of a full comparison, for changes that no event announced.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(60);
@@ -54,8 +58,6 @@ enum Error {
 struct Reconciler {
     ctx: Context,
     nodes: Informer<NodeView>,
-    /// Only the EndpointSlice of the Service `kubernetes`.
-    masters: Informer<SliceView>,
     /// Only if the built-in proxy translates their addresses.
     service_cidrs: Option<Informer<ServiceCIDR>>,
     firewall: Firewall,
@@ -77,11 +79,6 @@ pub(super) async fn run(ctx: Context) {
     let nodes = ctx.informers.of::<NodeView>();
     let publisher = wireguard::publish::run(ctx.clone(), nodes.clone(), wireguard.status());
     ctx.spawn("wireguard annotations", publisher);
-    let masters: Informer<SliceView> = ctx.informers.selected(Selection {
-        namespace: Some("default".into()),
-        fields: Some("metadata.name=kubernetes".into()),
-        ..Selection::default()
-    });
     let changed = Arc::new(Notify::new());
     let wake = changed.clone();
     let _subscription = nodes.on_change(move |old, new| {
@@ -89,14 +86,11 @@ pub(super) async fn run(ctx: Context) {
             wake.notify_one();
         }
     });
-    let wake = changed.clone();
-    let _masters_subscription = masters.on_change(move |_, _| wake.notify_one());
     let service_cidrs = (ctx.config.service_proxy).then(|| ctx.informers.of::<ServiceCIDR>());
     let wake = changed.clone();
     let _cidrs_subscription =
         (service_cidrs.as_ref()).map(|cidrs| cidrs.on_change(move |_, _| wake.notify_one()));
-    nodes.synced().await;
-    masters.synced().await;
+    protected::release_until(&ctx, nodes.synced(), |paths| release(&wireguard, paths)).await;
     if let Some(cidrs) = &service_cidrs
         && wireguard.last_mode() != Mode::Off
     {
@@ -109,7 +103,6 @@ pub(super) async fn run(ctx: Context) {
     let reconciler = Reconciler {
         ctx: ctx.clone(),
         nodes,
-        masters,
         service_cidrs,
         firewall: Firewall::default(),
         wireguard,
@@ -123,6 +116,12 @@ pub(super) async fn run(ctx: Context) {
     tokio::join!(biased; monitor, reconciler.run(&changed));
 }
 
+async fn release(wireguard: &WireGuard, paths: Arc<Protected>) -> io::Result<()> {
+    let guarded = wireguard.release(&paths).await;
+    let delete = move |handle| routes::delete(handle, move |range| paths.is_covered_by(range));
+    guarded.and(netlink::connected(delete).await)
+}
+
 /// Removes the pod network of an earlier run.
 pub(super) async fn remove(ctx: Context) {
     if let Err(error) = super::remove(&ctx.config, &ctx.tasks).await {
@@ -133,6 +132,7 @@ pub(super) async fn remove(ctx: Context) {
 impl Reconciler {
     async fn run(mut self, changed: &Notify) {
         let (mut backoff, mut addresses) = (super::backoff(), self.ctx.addresses.subscribe());
+        let mut paths = self.ctx.protected.subscribe();
         loop {
             let result = self.reconcile().await;
             self.ctx
@@ -159,6 +159,7 @@ impl Reconciler {
                 tokio::select! {
                     () = changed.notified() => break,
                     Ok(()) = addresses.changed() => break,
+                    Ok(()) = paths.changed() => break,
                     () = sleep_until(deadline) => break,
                     () = &mut rules_changed => break,
                     () = self.wireguard.guard_damaged() => {
@@ -288,14 +289,9 @@ impl Reconciler {
         let mut reserved =
             netlink::connected(|handle| overlap::reserved_by_machine(handle, routes)).await?;
         reserved.extend(self.ctx.node_ips().into_iter().map(Reserved::Node));
-        if let Some(masters) = self.masters.get("default", "kubernetes") {
-            reserved.extend(
-                masters
-                    .endpoints
-                    .iter()
-                    .map(|it| Reserved::Master(it.address)),
-            );
-        }
+        let paths = self.ctx.protected.borrow().clone();
+        reserved.extend(paths.masters().map(Reserved::Master));
+        reserved.extend(paths.name_servers.iter().copied().map(Reserved::NameServer));
         Ok(reserved)
     }
 
@@ -311,12 +307,23 @@ impl Reconciler {
     /// Takes the routes that would cut the machine off out of the plan.
     fn withhold_overlaps(&self, plan: &mut Plan, reserved: &[Reserved]) -> Vec<Overlap> {
         let (ranges, cluster) = (plan.routes.keys(), self.cluster_cidrs());
-        let overlaps =
-            Vec::from_iter(ranges.filter_map(|range| overlap::find(*range, &cluster, reserved)));
+        let paths = self.ctx.protected.borrow().clone();
+        let nodes = self.nodes.list();
+        let addresses = BTreeSet::from_iter(nodes.iter().flat_map(|it| &it.network.addresses));
+        // A master must answer all nodes. They write their own addresses, so those take no allocated range's route.
+        let hides_node = |range: &IpNet| {
+            let first = addresses.range::<IpAddr, _>(range.network()..).next();
+            let node = first.filter(|_| paths.is_unallocated(range))?;
+            overlap::find(*range, &[], &[Reserved::OtherNode(**node)])
+        };
+        let find =
+            |range: &IpNet| overlap::find(*range, &cluster, reserved).or_else(|| hides_node(range));
+        let overlaps = Vec::from_iter(ranges.filter_map(find));
         for overlap in &overlaps {
             plan.routes.remove(&overlap.range);
             plan.encryption.withhold(&overlap.range);
         }
+        plan.derive_cluster_cidrs(&self.ctx.config);
         overlaps
     }
 

@@ -147,6 +147,20 @@ pub(super) async fn set_fallbacks(handle: &Handle, mut missing: BTreeSet<IpNet>)
     Ok(())
 }
 
+/// Deletes those of the agent's routes, fallbacks included, whose destinations match.
+pub(super) async fn delete(handle: Handle, matches: impl Fn(&IpNet) -> bool) -> io::Result<()> {
+    let Routes(found) = Routes::read(handle.clone()).await?;
+    for route in found {
+        if route.header.protocol == PROTOCOL
+            && let Some(range) = destination(&route).filter(&matches)
+        {
+            handle.route().del(route).execute().await.map_err(error)?;
+            tracing::warn!(%range, "removed a pod route that hid the masters");
+        }
+    }
+    Ok(())
+}
+
 fn is_default(route: &RouteMessage) -> bool {
     route.header.destination_prefix_length == 0
 }

@@ -31,6 +31,7 @@ use super::nft::{Loaded, Watched};
 use super::plan::Plan;
 use crate::config::Config;
 use crate::context::{Context, publish};
+use crate::protected::Protected;
 
 pub(super) const DEVICE: &str = "trireme-wg";
 /// One above the usual port, which a machine's own VPN may have.
@@ -100,6 +101,20 @@ impl WireGuard {
     /// It applies while the Node names no mode.
     pub(super) fn last_mode(&self) -> Mode {
         self.saved.as_ref().map_or(Mode::Off, |saved| saved.mode)
+    }
+
+    /// Takes the ranges that cover a master out of the guard of an earlier run.
+    pub(super) async fn release(&self, protected: &Protected) -> io::Result<()> {
+        let Some(saved) = &self.saved else {
+            return Ok(());
+        };
+        let mut ranges = saved.ranges.clone();
+        ranges.protected.retain(|it| !protected.is_covered_by(it));
+        ranges.cluster.retain(|it| !protected.is_covered_by(it));
+        if ranges == saved.ranges {
+            return Ok(());
+        }
+        guard::apply(&self.ctx.tasks, &mut None, saved.mode, &ranges).await
     }
 
     pub(super) fn link(&self) -> Option<Link> {

@@ -78,6 +78,11 @@ impl Admission {
             let (rejection, victims) = (Rejection { reason, message }, Vec::new());
             return Err(Denial { rejection, victims });
         }
+        let protected = self.ctx.protected.borrow().clone();
+        super::host_ports::check(pod, &protected).map_err(|rejection| Denial {
+            rejection,
+            victims: Vec::new(),
+        })?;
         self.decide(pod, node, |_, others, facts| {
             admit::admit(pod, others, facts).map_err(|rejection| Denial {
                 rejection,

@@ -19,7 +19,7 @@ use super::signals::{Signals, Source};
 use super::static_pods::{StaticPod, is_mirror};
 use super::worker::Worker;
 use super::workers::{Handle, Workers};
-use super::{Services, record_file, relist};
+use super::{Services, host_ports, record_file, relist};
 use crate::devices::cpus;
 use crate::spec::{PodExt, is_static};
 
@@ -63,6 +63,9 @@ impl Manager {
             (ctx.addresses.subscribe(), ctx.stale_sandboxes.subscribe());
         let mut device_health = ctx.device_health.subscribe();
         let mut leftovers = self.adopt().await;
+        let table = self.services.table.clone();
+        let evictions = host_ports::evict_captures(ctx.clone(), table, self.workers.clone());
+        ctx.spawn("protected host ports", evictions);
         let changed = self.changed.clone();
         let _pods = admission
             .api_pods

@@ -3,6 +3,7 @@
 mod clock;
 mod ending;
 mod faults;
+mod host_ports;
 mod running;
 mod shutdown;
 mod world;

@@ -115,6 +115,7 @@ impl Reconciler {
         let (mut pods, mut has_nodes) = (self.shared.pods.subscribe(), false);
         let (mut backoff, mut retry_at, mut flows_at) = (network::backoff(), None, Instant::now());
         let mut received = Vec::new();
+        let mut paths = self.ctx.protected.subscribe();
         loop {
             // After a failure each attempt loads the whole table, so changes wait for the backoff.
             // A new mode does not, since it opens or closes the gate.
@@ -143,6 +144,7 @@ impl Reconciler {
                     _ => received.drain(..).for_each(|event| self.receive(event)),
                 },
                 _ = pods.changed() => {}
+                Ok(()) = paths.changed() => self.is_dirty = true,
                 () = nodes.synced(), if !has_nodes => {
                     has_nodes = true;
                     self.read_nodes(&nodes);
@@ -303,8 +305,11 @@ impl Reconciler {
         let pods = self.local_pods().await?;
         let (config, state) = (&self.ctx.config, &self.inputs.state);
         let nodes = self.inputs.nodes.clone().unwrap_or_default();
+        // The unassigned addresses of these ranges are denied. No new pod gets one from a range that covers a master.
+        let mut pod_ranges = parsed(&nodes.pod_ranges);
+        pod_ranges.retain(|range| !self.ctx.protected.borrow().is_covered_by(range));
         let network = Network {
-            pod_ranges: parsed(&nodes.pod_ranges),
+            pod_ranges,
             nodes: nodes.addresses,
             has_vxlan: matches!(config.pod_network, PodNetwork::Vxlan),
         };

@@ -176,6 +176,20 @@ pub(super) fn is_shared(object: &Object) -> bool {
     !matches!(object, Object::Element(element) if element.value.is_some())
 }
 
+/// The frontend's key in the verdict maps.
+pub(super) fn key(frontend: Frontend) -> Tuple {
+    let Frontend { protocol, port, .. } = frontend;
+    address(frontend).protocol(protocol).port(port)
+}
+
+/// The start of the frontend's keys, which is empty for a node port.
+fn address(frontend: Frontend) -> Tuple {
+    match frontend.is_node_port() {
+        true => Tuple::default(),
+        false => frontend.address.into(),
+    }
+}
+
 /// A part of a name that stands for a value.
 fn digest(value: impl Hash) -> String {
     format!("{:016x}", nft::digest(value))
@@ -197,7 +211,7 @@ impl Builder<'_> {
         };
         match backend.kind {
             Kind::ClusterDns => return self.verdict(lookup(false).name(), Verdict::Accept),
-            Kind::ClusterIp => self.element("cluster-ips", self.address(), None),
+            Kind::ClusterIp => self.element("cluster-ips", address(self.frontend), None),
             _ => {}
         }
         self.dispatch(lookup(false), &backend.endpoints);
@@ -254,7 +268,8 @@ impl Builder<'_> {
         for (slot, endpoint) in endpoints.iter().enumerate().rev() {
             let map = format!("{prefix}-slot-{slot}");
             (self.objects).push(Object::set(&map, fields.clone(), SetKind::Endpoints(ip)));
-            self.element(&map, self.address().port(port), Some((*endpoint).into()));
+            let key = address(self.frontend).port(port);
+            self.element(&map, key, Some((*endpoint).into()));
             let mut rule =
                 Rule::from_iter((slot > 0).then_some(Is(Field::Random(slot as u32 + 1), 0)));
             rule.push(Statement::protocol(protocol));
@@ -320,16 +335,6 @@ impl Builder<'_> {
     }
 
     fn verdict(&mut self, map: &str, verdict: Verdict) {
-        let Frontend { protocol, port, .. } = self.frontend;
-        let key = self.address().protocol(protocol).port(port);
-        self.element(map, key, Some(Value::Verdict(verdict)));
-    }
-
-    /// The start of the frontend's keys, which is empty for a node port.
-    fn address(&self) -> Tuple {
-        match self.frontend.is_node_port() {
-            true => Tuple::default(),
-            false => self.frontend.address.into(),
-        }
+        self.element(map, key(self.frontend), Some(Value::Verdict(verdict)));
     }
 }

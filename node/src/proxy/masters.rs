@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use client::Key;
+use client::{Key, View};
 use futures::future::join_all;
 use tokio::net::TcpStream;
 use tokio::sync::watch;
@@ -27,6 +27,18 @@ type Addresses = BTreeSet<SocketAddr>;
 
 pub(super) fn service_key() -> Key {
     Key::new("default", "kubernetes")
+}
+
+/// Keeps only the slice that the API servers write, and describes the others: a selector on the Service, which an editor
+/// of `default` can add, would mix pods into it. Without that slice, the administrator maintains the endpoints.
+pub(super) fn keep_own_slice(slices: &mut Vec<Arc<SliceView>>) -> Option<String> {
+    let own = slices.iter().position(|it| it.name() == "kubernetes")?;
+    let own = slices.remove(own);
+    let others = std::mem::replace(slices, vec![own]);
+    let name = others.iter().map(|it| it.name()).min()?;
+    Some(format!(
+        "Ignoring the EndpointSlice {name}, since only API servers may serve this Service"
+    ))
 }
 
 pub(super) struct Masters {

@@ -1,6 +1,7 @@
 //! Traffic through the proxy's rules in the kernel.
 
 mod dead_nodes;
+mod masters;
 mod tables;
 
 use std::collections::BTreeSet;
@@ -301,6 +302,9 @@ async fn a_dead_master_leaves_the_kubernetes_service() {
     slice["ports"] = json!([{ "name": "https", "port": 8080 }]);
     let slices = "/apis/discovery.k8s.io/v1/namespaces/default/endpointslices";
     cluster.write("POST", slices, &slice).await;
+    let unlabelled = json!({ "metadata": { "labels": null } });
+    let own = format!("{slices}/kubernetes");
+    cluster.write("PATCH", &own, &unlabelled).await;
     spreads(&a.host, "10.96.0.1:443", "bm").await;
     master.abort();
     spreads(&a.host, "10.96.0.1:443", "b").await;

@@ -1,8 +1,8 @@
 //! The proxy's loop: one transaction at a time, with whatever changed during the last one.
 //!
-//! Until the informers have synced, the rules of the previous run stay as they are. A table is
-//! replaced whole at the first sync, after an error, when its ranges change and when another
-//! program has changed it. The rules stay at exit.
+//! Until the informers have synced, the rules of the previous run stay as they are, unless they hide
+//! the masters. A table is replaced whole at the first sync, after an error, when its ranges change
+//! and when another program has changed it. The rules stay at exit.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,10 +17,12 @@ use k8s_openapi::api::networking::v1::ServiceCIDR;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, sleep_until};
 
+use super::captures::{self, Warnings};
 use super::conntrack::{self, Cleaner};
 use super::endpoints::Locality;
 use super::health::Health;
 use super::layout::Ranges;
+use super::leftovers;
 use super::liveness::Liveness;
 use super::masters::{self, Masters};
 use super::overlap::Overlap;
@@ -32,6 +34,7 @@ use crate::network::health::Part;
 use crate::network::nft::Loaded;
 use crate::network::views::{NodeView, parsed};
 use crate::network::{self, CHECK_INTERVAL, Family, netlink};
+use crate::protected::{self, Protected};
 
 /// While other programs keep committing, comparisons take at most one part in this many of the
 /// time, as far as [`MAX_CHECK_INTERVAL`] allows.
@@ -47,7 +50,9 @@ struct Proxy {
     liveness: Liveness,
     health: Health,
     cleaner: Cleaner,
-    /// The zone and the node addresses that the Services were translated for.
+    warnings: Warnings,
+    /// The paths to the masters, the zone and the node addresses that the Services were translated for.
+    protected: Arc<Protected>,
     zone: Option<String>,
     node_ips: Vec<IpAddr>,
     /// The machine's addresses at the last check.
@@ -80,6 +85,8 @@ pub(super) async fn run(ctx: Context) {
         masters: Masters::start(&ctx),
         health: Health::start(&ctx, nodes.clone()),
         cleaner: Cleaner::start(&ctx),
+        warnings: Warnings::default(),
+        protected: Arc::default(),
         zone: None,
         node_ips: ctx.node_ips(),
         networks: Vec::new(),
@@ -104,10 +111,16 @@ pub(super) async fn run(ctx: Context) {
         }),
         (proxy.service_cidrs).on_change(move |_, _| on_cidr.notify_one()),
     ];
-    proxy.changes.synced().await;
-    proxy.nodes.synced().await;
-    proxy.service_cidrs.synced().await;
+    let synced = async {
+        proxy.changes.synced().await;
+        proxy.nodes.synced().await;
+        proxy.service_cidrs.synced().await;
+    };
+    let tasks = &proxy.ctx.tasks;
+    let release = |paths: Arc<Protected>| tasks.blocking(move || leftovers::release(&paths));
+    protected::release_until(&proxy.ctx, synced, release).await;
 
+    let mut paths = proxy.ctx.protected.subscribe();
     let mut backoff = network::backoff();
     let mut next_check = Instant::now();
     let mut changed = BTreeSet::new();
@@ -136,6 +149,7 @@ pub(super) async fn run(ctx: Context) {
         tokio::select! {
             () = proxy.changes.changed() => {}
             () = reconfigured.notified() => {}
+            Ok(()) = paths.changed() => {}
             () = proxy.liveness.changed() => {}
             () = proxy.masters.changed() => drop(changed.insert(masters::service_key())),
             () = sleep_until(next_check) => {
@@ -155,7 +169,13 @@ impl Proxy {
             .filter_map(|it| it.spec.as_ref()?.cidrs.as_ref());
         let mut services: Vec<IpNet> = parsed(cidrs.flatten());
         let overlap = Overlap::new(&self.networks, &node_ips, &services);
-        if overlap != self.overlap || zone != self.zone || node_ips != self.node_ips {
+        let protected = self.ctx.protected.borrow().clone();
+        if overlap != self.overlap
+            || zone != self.zone
+            || node_ips != self.node_ips
+            || protected != self.protected
+        {
+            self.protected = protected;
             overlap.warn();
             self.overlap = overlap;
             (self.zone, self.node_ips) = (zone, node_ips);
@@ -171,6 +191,7 @@ impl Proxy {
         let mut pods = self.ctx.config.cluster_cidrs.clone();
         pods.extend(node.iter().flat_map(|node| &node.network.pod_cidrs));
         services.retain(|range| !self.overlap.affects(range));
+        services.retain(|range| !self.protected.masters().any(|it| range.contains(&it)));
         let mut result = Ok(());
         for index in [0, 1] {
             let table = &mut self.tables[index];
@@ -192,7 +213,8 @@ impl Proxy {
 
     fn update(&mut self, key: &Key) {
         let (mut translation, mut created) = (Translation::default(), None);
-        if let Some((service, slices)) = self.changes.get(key) {
+        let mut problem = None;
+        if let Some((service, mut slices)) = self.changes.get(key) {
             let config = &self.ctx.config;
             let locality = Locality {
                 node: &config.name,
@@ -202,12 +224,17 @@ impl Proxy {
                 unreachable: &self.liveness.unreachable,
             };
             let mut excluded = BTreeSet::new();
+            let mut ignored = None;
             if *key == masters::service_key() {
+                ignored = masters::keep_own_slice(&mut slices);
                 excluded = self.masters.unreachable_among(&slices);
             }
             translation = translate(&service, &slices, &excluded, &locality);
             created = (service.metadata.creation_timestamp.as_ref()).map(|time| time.0);
+            let withheld = captures::withhold(&self.protected, &mut translation);
+            problem = withheld.or(ignored).map(|message| (service, message));
         }
+        self.warnings.set(&self.ctx, key, problem);
         translation.frontends.retain(|frontend, backend| {
             // The address of `kubernetes` cannot be changed, and all pods depend on it.
             let hides_machine = backend.kind == Kind::ClusterIp

@@ -6,6 +6,7 @@ pub(crate) mod agent;
 mod authorities;
 pub(crate) mod certificate;
 mod certificate_metrics;
+mod protection;
 
 use std::path::Path;
 
@@ -42,8 +43,12 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
+        let protection = protection::of(&config.process, process)?;
         if let Some(node) = config.announce_as.clone() {
-            let announcer = Announcer::new(node, client.clone(), seams, tasks);
+            if real.is_none() {
+                protection.start(client.clone(), seams, tasks).await;
+            }
+            let announcer = Announcer::new(node, client.clone(), &protection, seams, tasks);
             let ends = tasks.clone();
             tasks.core("announcer", async move { announcer.run(&ends).await });
         }
@@ -56,7 +61,7 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),
             };
-            node::agent::start(real, client.clone(), masters, seams, tasks).await?;
+            node::agent::start(real, client.clone(), masters, &protection, seams, tasks).await?;
             if notify::is_service() {
                 let (remote, masters) = (process.remote.clone(), process.masters.clone());
                 services::upgrade::follow_as_node(client, remote, masters, seams.clone(), tasks);

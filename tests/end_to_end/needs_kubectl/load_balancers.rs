@@ -36,6 +36,7 @@ fn nodes_answer_for_load_balancers() {
         serve(node);
         node.start(&node.must(&invitation))
     });
+    no_node_answers_for_the_master(&kubectl, master.address);
     let pools = ADDRESSES
         .map(|address| format!("{address}-{address}"))
         .join(",");
@@ -70,6 +71,27 @@ fn nodes_answer_for_load_balancers() {
             assert_eq!(who(address).as_deref(), Some(old.name), "{address}");
         }
     }
+}
+
+fn no_node_answers_for_the_master(kubectl: &Kubectl, master: &str) {
+    let service = r#"{"apiVersion": "v1", "kind": "Service", "metadata": {"name": "grab",
+        "annotations": {"lb.trireme.io/announced-by": "n1"}},
+        "spec": {"type": "LoadBalancer", "loadBalancerClass": "example.com/other", "ports": [{"port": 80}]}}"#;
+    kubectl.feed(&["create", "-f-"], service);
+    let status =
+        format!(r#"{{"status": {{"loadBalancer": {{"ingress": [{{"ip": "{master}"}}]}}}}}}"#);
+    kubectl.must(&[
+        "patch",
+        "service/grab",
+        "--subresource=status",
+        "-p",
+        &status,
+    ]);
+    let messages = || kubectl.must(&["get", "events", "-ojsonpath={.items[*].message}"]);
+    until("the Service tells why nobody answers for it", || {
+        messages().contains(&format!("node n1 does not answer for {master},"))
+    });
+    assert!(!messages().contains(&format!("answers for {master} ")));
 }
 
 /// Waits until one node answers for all addresses, that which the Service names; yields it, and the other.

@@ -129,7 +129,7 @@ pub(super) fn named_sets(socket: &Netfilter, table: Table) -> io::Result<Vec<(St
 }
 
 /// Visits the key and value of each element.
-pub(super) fn elements(
+pub(crate) fn elements(
     socket: &Netfilter,
     table: Table,
     set: &str,

@@ -1,6 +1,8 @@
 //! An API server and dual-stack nodes, each in a network namespace on the bridge of another, which
 //! also plays the world outside. Pods are attached by the real CNI plugins.
 
+use std::sync::Arc;
+
 use apiserver::allocation::Settings;
 use apiserver::testing::{Server, eventually, until};
 use apiserver::user::{MASTERS, User};
@@ -9,10 +11,12 @@ use hosts::Bridge;
 use seams::Seams;
 use serde_json::{Value, json};
 use tempfile::TempDir;
+use tokio::sync::watch;
 
 use super::{Host, endpoint, service_json, slice_json};
 use crate::config::Config;
 use crate::context::Context;
+use crate::{Protection, ReadLocalMaster};
 
 const CNI_PATH: &str = "/usr/lib/cni:/opt/cni/bin";
 const SERVICE_CIDRS: &str = "/apis/networking.k8s.io/v1/servicecidrs";
@@ -29,6 +33,9 @@ pub(crate) struct Cluster {
 pub(crate) struct Node {
     pub(crate) host: Host,
     pub(crate) config: Config,
+    /// The masters of its kubeconfig. The agent reaches the API without them.
+    pub(crate) urls: Vec<String>,
+    pub(crate) read_local_master: ReadLocalMaster,
     agent: Option<Context>,
     _dir: TempDir,
 }
@@ -103,6 +110,8 @@ impl Cluster {
         let mut node = Node {
             host,
             config,
+            urls: Vec::new(),
+            read_local_master: Arc::new(|| Ok(None)),
             agent: None,
             _dir: dir,
         };
@@ -173,13 +182,16 @@ impl Node {
             })),
         };
         let config = self.config.clone();
+        let urls = watch::channel(self.urls.clone()).1;
+        let protection = Protection::new(urls, None, self.read_local_master.clone());
         let start = async move {
             let (client, seams) = (kube::Client::new(user, "default"), Seams::real());
-            let ctx = Context::new(config, client, &seams, &seams.tasks());
+            let mut ctx = Context::new(config, client, &seams, &seams.tasks());
             if ctx.config.node_ips.is_empty() {
                 ctx.addresses
                     .send_replace(crate::network::default_node_ips().unwrap());
             }
+            protection.start_for_agent(&mut ctx).await;
             crate::network::start(&ctx);
             crate::proxy::start(&ctx);
             crate::dns::start(&ctx);

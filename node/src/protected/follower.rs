@@ -1,0 +1,306 @@
+//! Keeps [`Protected`] current. Its sources are the URLs that the node dials and what their names resolve to, the
+//! machine's own settings and addresses, and the endpoints that the API servers publish for themselves.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use client::remote::masters::{self, ENDPOINTS};
+use client::{Informer, Selection, errors};
+use futures::future::{OptionFuture, join_all};
+use http::Uri;
+use seams::{Seams, Tasks};
+use serde_json::Value;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout};
+use tower::BoxError;
+
+use super::seen::{MAX_SERVERS, Seen};
+use super::{LocalMaster, Protected};
+use crate::checkpoint::Checkpoint;
+use crate::context::{Context, publish};
+use crate::network::views::SliceView;
+use crate::network::{self, netlink};
+
+/// For names, settings and the machine's addresses, whose changes nothing announces.
+const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
+/// For a lookup or a request.
+const TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads the settings of the master on this machine, if there is one. It may block.
+pub type ReadLocalMaster = Arc<dyn Fn() -> Result<Option<LocalMaster>, BoxError> + Send + Sync>;
+
+/// The paths to the masters, which the agent and the announcer leave alone. Clones share the state.
+#[derive(Clone)]
+pub struct Protection {
+    urls: watch::Receiver<Vec<String>>,
+    proxy_url: Option<String>,
+    read_local_master: ReadLocalMaster,
+    pub(crate) current: watch::Sender<Arc<Protected>>,
+}
+
+struct Follower {
+    protection: Protection,
+    client: kube::Client,
+    seams: Seams,
+    tasks: Tasks,
+    agent: Option<Agent>,
+    state: Protected,
+    /// What was read last.
+    settings: Option<LocalMaster>,
+    /// The URLs from the Endpoints of `kubernetes`.
+    published: Vec<String>,
+    seen: Seen,
+}
+
+/// The sources that only a real node has.
+struct Agent {
+    ctx: Context,
+    /// Only the one that the API servers write. Others can carry the label of `kubernetes` too.
+    slice: Informer<SliceView>,
+    checkpoint: Checkpoint<Seen>,
+}
+
+impl Protection {
+    /// `urls` are those that the node dials, through `proxy_url` if its kubeconfig has one.
+    pub fn new(
+        urls: watch::Receiver<Vec<String>>,
+        proxy_url: Option<String>,
+        read_local_master: ReadLocalMaster,
+    ) -> Self {
+        Self {
+            urls,
+            proxy_url,
+            read_local_master,
+            current: watch::Sender::default(),
+        }
+    }
+
+    /// Follows the masters until `tasks` end, for an announcer without an agent.
+    pub async fn start(&self, client: kube::Client, seams: &Seams, tasks: &Tasks) {
+        Follower::new(self, client, seams, tasks).start().await;
+    }
+
+    /// Connects the context to this state. Returns once that has all that is known without the network.
+    pub(crate) async fn start_for_agent(&self, ctx: &mut Context) {
+        ctx.protected = self.current.clone();
+        let mut follower = Follower::new(self, ctx.client.clone(), &ctx.seams, &ctx.tasks);
+        let checkpoint = Checkpoint::<Seen>::new(ctx, "masters");
+        match checkpoint.update(|seen| seen.clone()).await {
+            Ok(seen) => follower.seen = seen,
+            Err(error) => tracing::warn!(%error, "cannot read the masters' earlier addresses"),
+        }
+        follower.state.kubelet = Some(SocketAddr::new(ctx.config.address, ctx.config.port));
+        follower.agent = Some(Agent {
+            ctx: ctx.clone(),
+            slice: ctx.informers.selected(Selection {
+                namespace: Some("default".into()),
+                fields: Some("metadata.name=kubernetes".into()),
+                ..Selection::default()
+            }),
+            checkpoint,
+        });
+        follower.start().await;
+    }
+}
+
+impl Follower {
+    fn new(protection: &Protection, client: kube::Client, seams: &Seams, tasks: &Tasks) -> Self {
+        Self {
+            protection: protection.clone(),
+            client,
+            seams: seams.clone(),
+            tasks: tasks.clone(),
+            agent: None,
+            state: Protected::default(),
+            settings: None,
+            published: Vec::new(),
+            seen: Seen::default(),
+        }
+    }
+
+    async fn start(mut self) {
+        self.read_machine().await;
+        self.update(Vec::new()).await;
+        let tasks = self.tasks.clone();
+        let running = tasks
+            .token()
+            .run_until_cancelled_owned(Box::pin(self.run()));
+        tasks.core("protected paths", running);
+    }
+
+    async fn run(mut self) {
+        let slice = self.agent.as_ref().map(|agent| agent.slice.clone());
+        let changed = Arc::new(Notify::new());
+        let wake = changed.clone();
+        let _subscription = (slice.as_ref()).map(|it| it.on_change(move |_, _| wake.notify_one()));
+        let mut backoff = network::backoff();
+        let mut is_request_due = true;
+        loop {
+            let is_synced = slice.as_ref().is_none_or(Informer::is_synced);
+            let is_asking = is_synced && is_request_due;
+            self.update(Vec::new()).await;
+            if is_asking {
+                // An agent asks again only when the slice changes.
+                is_request_due = !self.read_endpoints().await || slice.is_none();
+            }
+            self.state.is_listed |= is_synced;
+            self.update(Vec::new()).await;
+            let resolved = self.resolve().await;
+            self.update(resolved).await;
+            let pause = match self.state.has_unresolved_name {
+                true => backoff.next(&*self.seams.rng),
+                false => {
+                    backoff.reset();
+                    self.seams.rng.jitter(REFRESH_INTERVAL)
+                }
+            };
+            let syncing = slice.as_ref().filter(|_| !is_synced);
+            tokio::select! {
+                () = changed.notified() => is_request_due = true,
+                Some(()) = OptionFuture::from(syncing.map(Informer::synced)) => {}
+                Ok(()) = self.protection.urls.changed() => {}
+                () = sleep(pause) => {}
+            }
+            self.read_machine().await;
+        }
+    }
+
+    /// The hosts and ports that lead to an API server.
+    fn targets(&self) -> Vec<(String, u16)> {
+        let own = self.protection.urls.borrow().clone();
+        let proxy = &self.protection.proxy_url;
+        let urls = proxy.iter().chain(&own).chain(&self.published);
+        let targets = urls.filter_map(|url| host_and_port(url));
+        targets.take(MAX_SERVERS).collect()
+    }
+
+    fn names(&self) -> Vec<(String, u16)> {
+        let mut targets = self.targets();
+        targets.retain(|(host, _)| host.parse::<IpAddr>().is_err());
+        targets
+    }
+
+    /// What cannot be read keeps its last value.
+    async fn read_machine(&mut self) {
+        let read = self.protection.read_local_master.clone();
+        match self.tasks.blocking(move || read()).await {
+            Ok(settings) => self.settings = settings,
+            Err(error) => {
+                tracing::warn!(%error, "cannot read the ports of the master on this machine");
+                self.settings.get_or_insert_default();
+            }
+        }
+        let Some(ctx) = self.agent.as_ref().map(|agent| agent.ctx.clone()) else {
+            return;
+        };
+        match own_addresses().await {
+            Ok(addresses) => self.state.own_addresses = addresses,
+            Err(error) => tracing::warn!(%error, "cannot list the machine's addresses"),
+        }
+        self.state.own_addresses.extend(ctx.node_ips());
+        if self.names().is_empty() {
+            return self.state.name_servers.clear();
+        }
+        let read = move || crate::identity::name_servers(&ctx.config.resolv_conf);
+        match self.tasks.blocking(read).await {
+            Ok(servers) => self.state.name_servers = servers,
+            Err(error) => tracing::warn!(%error, "cannot read the machine's name servers"),
+        }
+    }
+
+    /// Only the Endpoints name the virtual IP. Returns whether there was a response.
+    async fn read_endpoints(&mut self) -> bool {
+        let request = async {
+            let request = http::Request::get(ENDPOINTS).body(Vec::new())?;
+            match timeout(TIMEOUT, self.client.request::<Value>(request)).await? {
+                Err(error) if errors::is_not_found(&error) => Ok(Value::Null),
+                response => response.map_err(BoxError::from),
+            }
+        };
+        let response: Result<Value, BoxError> = request.await;
+        match &response {
+            Ok(endpoints) => {
+                self.published = Vec::from_iter(masters::virtual_url(endpoints));
+                if self.agent.is_none() {
+                    self.published.extend(masters::urls(endpoints));
+                }
+            }
+            Err(error) => tracing::debug!(%error, "cannot read the API server endpoints"),
+        }
+        response.is_ok()
+    }
+
+    async fn resolve(&mut self) -> Vec<SocketAddr> {
+        let net = self.seams.net.clone();
+        let lookups = self.names().into_iter().map(|(host, port)| {
+            let net = net.clone();
+            async move {
+                let found = timeout(TIMEOUT, net.resolve(&host)).await.ok()?.ok()?;
+                Some(found.into_iter().map(move |ip| SocketAddr::new(ip, port)))
+            }
+        });
+        let results = join_all(Vec::from_iter(lookups)).await;
+        // The client logs the cause.
+        self.state.has_unresolved_name = results.iter().any(Option::is_none);
+        results.into_iter().flatten().flatten().collect()
+    }
+
+    async fn update(&mut self, resolved: Vec<SocketAddr>) {
+        let mut current = Vec::new();
+        let agent = self.agent.as_ref();
+        if let Some(slice) = agent.and_then(|it| it.slice.get("default", "kubernetes")) {
+            for port in slice.ports.iter().take(MAX_SERVERS) {
+                let endpoints = slice.endpoints.iter().take(MAX_SERVERS);
+                current.extend(endpoints.map(|it| SocketAddr::new(it.address, port.number)));
+            }
+        }
+        // A master that was set up by hand keeps its settings elsewhere.
+        let is_own = |server: &SocketAddr| self.state.own_addresses.contains(&server.ip());
+        let is_master = current
+            .iter()
+            .any(|it| is_own(it) && !it.ip().is_loopback());
+        let assumed = is_master.then(LocalMaster::default);
+        self.state.local_master = self.settings.clone().or(assumed);
+
+        let before = self.seen.clone();
+        let now = client::clock::now(&*self.seams.clock);
+        self.seen.update(current.into_iter().chain(resolved), now);
+        let targets = self.targets().into_iter();
+        let literal = |(host, port): (String, u16)| Some(SocketAddr::new(host.parse().ok()?, port));
+        let servers = targets.filter_map(literal).chain(self.seen.servers());
+        self.state.servers = servers.map(canonical).collect();
+        publish(&self.protection.current, Arc::new(self.state.clone()));
+        if let Some(agent) = self.agent.as_ref().filter(|_| self.seen != before)
+            && let Err(error) = agent.checkpoint.replace(self.seen.clone()).await
+        {
+            tracing::warn!(%error, "cannot save the masters' addresses");
+        }
+    }
+}
+
+pub(super) fn host_and_port(url: &str) -> Option<(String, u16)> {
+    let uri: Uri = url.parse().ok()?;
+    let default_port = match uri.scheme_str()? {
+        "http" => 80,
+        "socks5" => 1080,
+        _ => 443,
+    };
+    let host = uri.host()?.trim_matches(['[', ']']);
+    Some((host.into(), uri.port_u16().unwrap_or(default_port)))
+}
+
+/// A connection to an IPv4-mapped address leaves as IPv4.
+fn canonical(server: SocketAddr) -> SocketAddr {
+    SocketAddr::new(server.ip().to_canonical(), server.port())
+}
+
+/// Without link-local addresses, which come and go with pods.
+async fn own_addresses() -> io::Result<BTreeSet<IpAddr>> {
+    let all = netlink::connected(|handle| async move { netlink::addresses(&handle).await }).await?;
+    let addresses = all.into_iter().map(|(address, _)| address);
+    let is_link_local = |it: &IpAddr| matches!(it, IpAddr::V6(it) if it.is_unicast_link_local());
+    Ok(addresses.filter(|it| !is_link_local(it)).collect())
+}
