@@ -2,7 +2,6 @@
 //! functions are rules in the schema table; this interprets them. What types contain no rule is never
 //! looked at, custom resources get the defaults of their schema.
 
-pub mod image;
 mod place;
 mod resources;
 #[cfg(test)]
@@ -12,6 +11,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use crate::doc::{Doc, Entries, Id, Kind, Node};
+use crate::image::Reference;
 use crate::schema::rule::{Condition, Key, Keys, Literal, Place, Rule, Setter, Value};
 use crate::schema::{Shape, Type};
 use crate::values::Quantity;
@@ -251,7 +251,7 @@ impl Pass<'_> {
             }
             Condition::Latest(place, wanted) => {
                 let image = find(place).and_then(Node::as_str).unwrap_or_default();
-                (image::tag(image) == Some("latest")) == wanted
+                Reference::parse(image).is_ok_and(|image| image.is_latest()) == wanted
             }
             Condition::Any(ways) => ways
                 .iter()

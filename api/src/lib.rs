@@ -16,6 +16,8 @@
 //! - [`tls`]: certificate verification by the rules of Go's standard library
 //! - [`patch`]: JSON patch, merge patch, strategic merge patch
 //! - [`selector`]: label and field selectors; [`name`]: what things may be called
+//! - [`url`] and [`query`]: URLs and their parameters, by Go's rules; [`image`]: image references
+//! - [`user_name`], [`bearer_token`], [`bootstrap_token`]: the syntax of identities and credentials
 //! - [`pattern`]: regular expressions in Go's syntax
 //! - [`field`]: errors about fields; [`status`]: errors as clients see them; [`bounded`]: how many are told
 //! - [`limits`]: how long the lists and maps of one object may be
@@ -27,6 +29,8 @@
 
 pub mod apply;
 pub mod at;
+pub mod bearer_token;
+pub mod bootstrap_token;
 pub mod bounded;
 pub mod codec;
 pub mod config;
@@ -38,6 +42,7 @@ pub mod edit;
 pub mod fence;
 pub mod field;
 pub mod gates;
+pub mod image;
 pub mod in_tree;
 pub mod jsonpath;
 pub mod kubeconfig;
@@ -48,6 +53,7 @@ pub mod name;
 pub mod page;
 pub mod patch;
 pub mod pattern;
+pub mod query;
 pub mod quota;
 pub mod resources;
 pub mod schema;
@@ -57,4 +63,6 @@ pub mod slack;
 pub mod status;
 pub mod structural;
 pub mod tls;
+pub mod url;
+pub mod user_name;
 pub mod values;

@@ -23,6 +23,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 
 pub use aggregated::Aggregated;
+use api::query::Query;
 use bytes::Bytes;
 pub use custom::Custom;
 use seams::lock;
@@ -342,9 +343,8 @@ impl OpenApi {
 
 /// With its hash in the URL a document may be kept for ever; with another hash it is elsewhere.
 fn versioned(key: &str, hash: &str, body: Bytes, ask: &Ask<'_>) -> Document {
-    let mut query = form_urlencoded::parse(ask.query.as_bytes());
-    let asked = query.find(|(name, _)| name == "hash");
-    let asked = asked.map_or_else(String::new, |(_, value)| value.into_owned());
+    let query = Query::parse(ask.query);
+    let asked = query.text("hash");
     let mut document = Document {
         etag: format!("\"{hash}\""),
         varies: true,

@@ -1,102 +1,16 @@
 //! What a request asks for, read from its method, path and query as upstream reads them.
 
 use std::net::SocketAddr;
-use std::num::IntErrorKind::{NegOverflow, PosOverflow};
-use std::num::ParseIntError;
 
 use api::name::path_segment;
+pub use api::query::Query;
 use api::selector::FieldSelector;
-use api::status::Status;
 use http::Method;
 use percent_encoding::percent_decode_str;
 use rustls_pki_types::CertificateDer;
 use tokio::sync::Notify;
 
-use crate::error::Outcome;
 use crate::user::User;
-
-/// The parameters of a query. Of equal keys the first counts.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Query(Vec<(String, String)>);
-
-impl Query {
-    /// Reads a query without its question mark.
-    pub fn parse(text: &str) -> Self {
-        let pairs = form_urlencoded::parse(text.as_bytes());
-        Self(pairs.into_owned().collect())
-    }
-
-    /// The value of a key.
-    pub fn get(&self, key: &str) -> Option<&str> {
-        let found = self.0.iter().find(|(known, _)| known == key);
-        found.map(|(_, value)| &**value)
-    }
-
-    /// The value of a key, empty if there is none.
-    pub fn text(&self, key: &str) -> &str {
-        self.get(key).unwrap_or_default()
-    }
-
-    /// All values of a key.
-    pub fn all<'q>(&'q self, key: &'q str) -> impl Iterator<Item = &'q str> {
-        let found = self.0.iter().filter(move |(known, _)| known == key);
-        found.map(|(_, value)| &**value)
-    }
-
-    /// Whether a flag is set: anything but `false` and `0`, as upstream converts it.
-    pub fn flag(&self, key: &str) -> bool {
-        self.get(key).is_some_and(is_true)
-    }
-
-    /// A flag that may be absent.
-    pub fn maybe_flag(&self, key: &str) -> Option<bool> {
-        self.get(key).map(is_true)
-    }
-
-    /// A number; what is none counts as absent.
-    pub fn number(&self, key: &str) -> Option<i64> {
-        self.get(key)?.parse().ok()
-    }
-
-    /// The most objects of a page. As upstream, a list at resourceVersion 0 comes in one piece.
-    pub fn limit(&self) -> usize {
-        match self.number("limit").map(usize::try_from) {
-            Some(Ok(limit @ 1..)) if self.text("resourceVersion") != "0" => limit,
-            _ => usize::MAX,
-        }
-    }
-
-    /// Whether a list is of the state at its resourceVersion, and not of a later one.
-    pub(crate) fn is_exact(&self) -> bool {
-        match self.text("resourceVersionMatch") {
-            "" => self.limit() < usize::MAX && self.number("resourceVersion") > Some(0),
-            other => other == "Exact",
-        }
-    }
-
-    /// A number, where one is given.
-    ///
-    /// # Errors
-    ///
-    /// In the words of Go's strconv, if it is none.
-    pub fn integer(&self, key: &str) -> Outcome<Option<i64>> {
-        let read = |text: &str| {
-            text.parse().map_err(|error: ParseIntError| {
-                let why = match error.kind() {
-                    PosOverflow | NegOverflow => "value out of range",
-                    _ => "invalid syntax",
-                };
-                let message = format!("strconv.ParseInt: parsing {text:?}: {why}");
-                Status::bad_request(message).into()
-            })
-        };
-        self.get(key).map(read).transpose()
-    }
-}
-
-fn is_true(value: &str) -> bool {
-    !value.eq_ignore_ascii_case("false") && value != "0"
-}
 
 /// What a request is about.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -117,6 +31,8 @@ pub struct RequestInfo {
     pub is_in_namespace: bool,
     /// The path begins with `/watch/`, which upstream still serves.
     pub is_old_watch: bool,
+    /// The method is GET or HEAD. Below `/watch/`, the verb does not show that.
+    pub is_get: bool,
     /// Plural name.
     pub resource: String,
     /// Empty for the object itself.
@@ -166,8 +82,11 @@ impl RequestInfo {
             _ => "",
         }
         .to_string();
-        if parts[0] == "watch" && parts.len() >= 2 {
-            info.is_old_watch = true;
+        info.is_get = info.verb == "get";
+        // An aggregated server takes the verb from the path too, so that is the one to authorize.
+        if matches!(&*parts[0], "watch" | "proxy") && parts.len() >= 2 {
+            info.verb.clone_from(&parts[0]);
+            info.is_old_watch = info.verb == "watch";
             parts = &parts[1..];
         }
         if parts[0] == "namespaces" && parts.len() > 1 {
@@ -177,6 +96,9 @@ impl RequestInfo {
                 parts = &parts[2..];
             }
         }
+        if info.verb == "proxy" {
+            parts = parts.get(..2).unwrap_or(parts);
+        }
         let part = |at: usize| parts.get(at).cloned().unwrap_or_default();
         (info.resource, info.name, info.subresource) = (part(0), part(1), part(2));
         info.rest = parts.get(3..).unwrap_or_default().join("/");
@@ -185,9 +107,7 @@ impl RequestInfo {
     }
 
     fn refine(&mut self, query: &Query) {
-        if self.verb == "get" && self.is_old_watch {
-            self.verb = "watch".to_string();
-        } else if self.verb == "get" && self.name.is_empty() {
+        if self.verb == "get" && self.name.is_empty() {
             let watches = query.flag("watch");
             self.verb = if watches { "watch" } else { "list" }.to_string();
             let selector = FieldSelector::parse(query.text("fieldSelector")).unwrap_or_default();
@@ -255,23 +175,6 @@ mod tests {
     }
 
     #[test]
-    fn a_limit_makes_a_list_at_a_resource_version_exact() {
-        for (query, is_exact) in [
-            ("resourceVersion=7&resourceVersionMatch=Exact", true),
-            ("resourceVersion=7&limit=5", true),
-            (
-                "resourceVersion=7&limit=5&resourceVersionMatch=NotOlderThan",
-                false,
-            ),
-            ("resourceVersion=7", false),
-            ("resourceVersion=0&limit=5", false),
-            ("limit=5", false),
-        ] {
-            assert_eq!(Query::parse(query).is_exact(), is_exact, "{query}");
-        }
-    }
-
-    #[test]
     fn resources_are_told_from_paths() {
         for path in [
             "/",
@@ -300,6 +203,14 @@ mod tests {
             (Method::GET, "/api/v1/namespaces/a/pods", "list|a|pods||"),
             (Method::GET, "/api/v1/pods?watch=1", "watch||pods||"),
             (Method::GET, "/api/v1/pods?watch=false", "list||pods||"),
+            (Method::POST, "/api/v1/watch/pods", "watch||pods||"),
+            (Method::GET, "/api/v1/proxy/nodes/n/a", "proxy||nodes|n|"),
+            // A server in Go drops this selector, so it must not narrow what is authorized.
+            (
+                Method::GET,
+                "/api/v1/pods?fieldSelector=metadata.name=p,a!=;",
+                "list||pods||",
+            ),
             (
                 Method::GET,
                 "/api/v1/watch/namespaces/a/pods",
@@ -352,12 +263,5 @@ mod tests {
         let proxy = info(Method::GET, "/api/v1/namespaces/a/pods/p:80/proxy/x/y");
         assert_eq!((&*proxy.name, &*proxy.rest), ("p:80", "x/y"));
         assert!(proxy.is_long_running());
-    }
-
-    #[test]
-    fn flags_are_lenient() {
-        let query = Query::parse("a=true&b=0&c=FALSE&d=&e");
-        assert!(query.flag("a") && !query.flag("b") && !query.flag("c"));
-        assert!(query.flag("d") && query.flag("e") && !query.flag("f"));
     }
 }

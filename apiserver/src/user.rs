@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use api::doc::{Doc, Id, New};
+use api::user_name;
 
 /// Group of those who may do everything, whatever the policies say.
 pub const MASTERS: &str = "system:masters";
@@ -20,8 +21,6 @@ pub const NODES: &str = "system:nodes";
 pub const NODE_PREFIX: &str = "system:node:";
 /// Group of all service accounts; those of a namespace have it appended after a colon.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
-/// What a service account's name starts with; namespace, a colon and its name follow.
-pub const SERVICE_ACCOUNT_PREFIX: &str = "system:serviceaccount:";
 
 /// An identity as authentication found it and authorization judges it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -84,13 +83,12 @@ impl User {
         if !self.is_in(NODES) {
             return None;
         }
-        self.name.strip_prefix(NODE_PREFIX)
+        user_name::node(&self.name)
     }
 
     /// Namespace and name of the service account that this is.
     pub fn service_account(&self) -> Option<(&str, &str)> {
-        let rest = self.name.strip_prefix(SERVICE_ACCOUNT_PREFIX)?;
-        rest.split_once(':')
+        user_name::service_account(&self.name)
     }
 }
 

@@ -3,8 +3,10 @@
 
 use std::fmt;
 use std::str::FromStr;
-use std::time::Duration;
+use std::time::SystemTime;
 
+use api::bootstrap_token::{ALPHABET, ID_LENGTH, SECRET_LENGTH, is_id, remaining, split};
+pub use api::bootstrap_token::{Remaining, SECRET_NAMESPACE, SECRET_PREFIX, SECRET_TYPE};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jiff::Timestamp;
@@ -14,12 +16,6 @@ use seams::Rng;
 use serde::Deserialize;
 use thiserror::Error;
 
-/// The type of the Secrets.
-pub const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
-/// Where the Secrets are.
-pub const SECRET_NAMESPACE: &str = "kube-system";
-/// A Secret's name is this and the token's id.
-pub const SECRET_PREFIX: &str = "bootstrap-token-";
 /// Where the signed ConfigMap is, for everyone to read.
 pub const CLUSTER_INFO_NAMESPACE: &str = "kube-public";
 /// The signed ConfigMap's name.
@@ -28,10 +24,6 @@ pub const CLUSTER_INFO: &str = "cluster-info";
 pub const KUBECONFIG_KEY: &str = "kubeconfig";
 /// Its keys with signatures are this and a token's id.
 pub const SIGNATURE_PREFIX: &str = "jws-kubeconfig-";
-
-const ID_LENGTH: usize = 6;
-const SECRET_LENGTH: usize = 16;
-const ALPHABET: &[u8; 36] = b"abcdefghijklmnopqrstuvwxyz0123456789";
 
 /// A text that is no token.
 #[derive(Debug, Clone, PartialEq, Eq, Error)]
@@ -94,17 +86,11 @@ impl FromStr for Token {
     type Err = NotAToken;
 
     fn from_str(text: &str) -> Result<Token, NotAToken> {
-        let (id, secret) = text.split_once('.').ok_or(NotAToken)?;
-        let is_part = |part: &str, length: usize| {
-            part.len() == length && part.bytes().all(|byte| ALPHABET.contains(&byte))
-        };
-        match is_part(id, ID_LENGTH) && is_part(secret, SECRET_LENGTH) {
-            true => Ok(Token {
-                id: id.into(),
-                secret: secret.into(),
-            }),
-            false => Err(NotAToken),
-        }
+        let (id, secret) = split(text).ok_or(NotAToken)?;
+        Ok(Token {
+            id: id.into(),
+            secret: secret.into(),
+        })
     }
 }
 
@@ -174,40 +160,19 @@ impl<'de> Deserialize<'de> for Bytes {
     }
 }
 
-/// How long a token is still good.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Remaining {
-    /// For ever.
-    Always,
-    /// For so long.
-    For(Duration),
-    /// It has ended, or nobody can read when it ends.
-    Nothing,
-}
-
 impl TokenSecret {
     /// How long the token is still good.
     pub fn remaining(&self, now: Timestamp) -> Remaining {
-        let text = &self.data.expiration.0;
-        if text.is_empty() {
-            return Remaining::Always;
-        }
-        let end: Option<Timestamp> = text.parse().ok();
-        let rest = end.and_then(|end| Duration::try_from(end.duration_since(now)).ok());
-        match rest.filter(|rest| !rest.is_zero()) {
-            Some(rest) => Remaining::For(rest),
-            None => Remaining::Nothing,
-        }
+        remaining(&self.data.expiration.0, SystemTime::from(now).into())
     }
 
     /// The id and the secret of a token that signs now.
     pub fn signing(&self, now: Timestamp) -> Option<Token> {
         let name = self.metadata.name.as_deref().unwrap_or_default();
         let id = name.strip_prefix(SECRET_PREFIX)?;
-        let is_id = id.len() == ID_LENGTH && id.bytes().all(|byte| ALPHABET.contains(&byte));
         let data = &self.data;
         let is_good = self.type_ == SECRET_TYPE
-            && is_id
+            && is_id(id)
             && data.token_id.0 == id
             && !data.token_secret.0.is_empty()
             && data.usage_bootstrap_signing.0 == "true"
@@ -221,6 +186,8 @@ impl TokenSecret {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use seams::SeededRng;
 
     use super::*;
@@ -281,7 +248,14 @@ mod tests {
                 .signing(now)
                 .is_none()
         );
-        assert!(secret("sometime", "true").signing(now).is_none());
+        // The API server rejects these, so they must not sign, and must be cleaned up.
+        for unreadable in ["sometime", "2027-01-01 00:00:00Z", "2027-01-01T00:00Z"] {
+            assert_eq!(
+                secret(unreadable, "true").remaining(now),
+                Remaining::Nothing
+            );
+            assert!(secret(unreadable, "true").signing(now).is_none());
+        }
         let later = secret("2026-01-01T01:00:00+00:00", "true");
         assert_eq!(
             later.remaining(now),

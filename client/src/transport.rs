@@ -96,7 +96,7 @@ impl Identity {
             format!("system:serviceaccounts:{namespace}"),
             "system:authenticated".to_string(),
         ];
-        Some((format!("system:serviceaccount:{namespace}:{name}"), groups))
+        Some((api::user_name::of_service_account(namespace, name), groups))
     }
 }
 

@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::image::Reference;
 use api::values::go::quote;
 use client::EventType;
 use k8s_openapi::api::core::v1::{ObjectReference, Pod, Secret};
@@ -27,7 +28,6 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Checkpoint;
 use crate::context::Context;
-use crate::image_reference::Reference;
 use crate::pod_table::PodTable;
 use crate::runtime::{Capabilities, Runtime, cri};
 use access::PullRecords;

@@ -7,6 +7,7 @@ use regex::Regex;
 
 use super::ValueType;
 use crate::name;
+use crate::url::Url;
 use crate::values::{duration, ip};
 
 /// A format that is known for its type.
@@ -37,7 +38,7 @@ type Check = fn(&str) -> bool;
 /// Names are compared without their dashes.
 const TEXT_FORMATS: [(&str, Check); 26] = [
     ("bsonobjectid", |text| is_hex(text, 24)),
-    ("uri", is_request_uri),
+    ("uri", |text| Url::parse_request(text).is_ok()),
     ("email", is_email),
     ("hostname", is_hostname),
     ("ipv4", |text| {
@@ -198,43 +199,6 @@ fn is_email(text: &str) -> bool {
         );
         format!(r"^([ \t]*{address}|{name}{comments}<{address}>){comments}$")
     })
-}
-
-/// An absolute URI or an absolute path, as Go's `url.ParseRequestURI` accepts it.
-fn is_request_uri(text: &str) -> bool {
-    if text.bytes().any(|byte| byte.is_ascii_control()) {
-        return false;
-    }
-    let is_scheme = |scheme: &str| matches_regex!(scheme, "^[a-zA-Z][-+.a-zA-Z0-9]*$");
-    let is_escaped = |part: &str| matches_regex!(part, "^([^%]|%[0-9a-fA-F]{2})*$");
-    let before_query = text.split('?').next().unwrap_or_default();
-    let split = before_query.split_once(':');
-    let Some((_, rest)) = split.filter(|(scheme, _)| is_scheme(scheme)) else {
-        return text == "*" || before_query.starts_with('/') && is_escaped(before_query);
-    };
-    let Some(rest) = rest.strip_prefix("//") else {
-        return !rest.starts_with('/') || is_escaped(rest);
-    };
-    let authority = rest.split('/').next().unwrap_or_default();
-    let (user, host) = authority.rsplit_once('@').unwrap_or(("", authority));
-    let (name, port) = match host.rsplit_once(':') {
-        Some((name, port)) if !host.ends_with(']') => (name, port),
-        _ => (host, ""),
-    };
-    let is_host = match name
-        .strip_prefix('[')
-        .and_then(|name| name.strip_suffix(']'))
-    {
-        Some(literal) => {
-            let address = literal.split("%25").next().unwrap_or_default();
-            address.parse::<Ipv6Addr>().is_ok()
-        }
-        None => matches_regex!(name, r"^([^ #%\[\\^`{|}]|%(25|[89a-fA-F].))*$"),
-    };
-    is_host
-        && is_escaped(rest)
-        && port.bytes().all(|byte| byte.is_ascii_digit())
-        && matches_regex!(user, r"^[-a-zA-Z0-9._:~!$&'()*+,;=%@]*$")
 }
 
 /// The digits of an ISBN, where `X` is 10.

@@ -20,7 +20,7 @@ use super::subject::Subject;
 use crate::authorization::{self, Attributes};
 use crate::error::Outcome;
 use crate::failure;
-use crate::user::{SERVICE_ACCOUNT_PREFIX, SERVICE_ACCOUNTS, User};
+use crate::user::{SERVICE_ACCOUNTS, User};
 
 const OUT_OF_BUDGET: &str =
     "validation failed due to running out of cost budget, no further validation rules will be run";
@@ -229,7 +229,7 @@ impl Evaluator {
 async fn authorize(attempt: &Attempt<'_>, check: &AccessCheck) -> Decision {
     let account = check.service_account.as_ref().map(|(namespace, name)| {
         let group = format!("{SERVICE_ACCOUNTS}:{namespace}");
-        let name = format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}");
+        let name = api::user_name::of_service_account(namespace, name);
         User::new(&name, &[SERVICE_ACCOUNTS, &group])
     });
     let user = account.as_ref().unwrap_or(attempt.request.user);

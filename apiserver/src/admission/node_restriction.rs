@@ -8,12 +8,13 @@ mod tokens;
 use api::doc::Doc;
 use api::metadata;
 use api::status::{Qualified, Status};
+use api::user_name;
 
 use super::{Attempt, Operation, Plugin};
 use crate::authorization::node::graph::{self, Kind};
 use crate::error::Outcome;
 use crate::kinds::certificates::parse_request;
-use crate::user::{NODE_PREFIX, NODES};
+use crate::user::NODES;
 use crate::validation::{At, same};
 
 /// Marks pods that a node runs of its own and only shows.
@@ -47,7 +48,7 @@ impl Plugin for NodeRestriction {
         if !user.is_in(NODES) || attempt.operation == Operation::Connect {
             return Ok(());
         }
-        let Some(node) = user.name.strip_prefix(NODE_PREFIX) else {
+        let Some(node) = user_name::node(&user.name) else {
             return Ok(());
         };
         if node.is_empty() {
@@ -348,9 +349,7 @@ impl Write<'_, '_> {
         }
         match parse_request(spec.get("request").str()).map(|request| request.subject) {
             Err(why) => self.refuse(format!("unable to parse csr: {why}")),
-            Ok(subject) if subject.common_name().strip_prefix(NODE_PREFIX) == Some(self.node) => {
-                Ok(())
-            }
+            Ok(subject) if user_name::node(subject.common_name()) == Some(self.node) => Ok(()),
             Ok(_) => self.refuse(format!(
                 "can only create a node CSR with CN=system:node:{}",
                 self.node

@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use api::bearer_token;
 use api::field::aggregate;
 use async_trait::async_trait;
 use base64::Engine as _;
@@ -77,24 +78,13 @@ impl Tokens {
 }
 
 fn header_token(headers: &HeaderMap) -> Option<String> {
-    let value = headers.get(header::AUTHORIZATION)?;
-    let text = String::from_utf8_lossy(value.as_bytes());
-    let mut parts = text.trim().split(' ');
-    let is_bearer = parts.next()?.eq_ignore_ascii_case("bearer");
-    let token = parts.next()?;
-    (is_bearer && !token.is_empty()).then(|| token.to_string())
+    bearer_token::parse(headers.get(header::AUTHORIZATION)?.as_bytes())
 }
 
 /// Whether there is a token after more than one space, where none is looked for.
 pub fn is_misplaced(headers: &HeaderMap) -> bool {
     let value = headers.get(header::AUTHORIZATION);
-    let text = value
-        .and_then(|value| value.to_str().ok())
-        .unwrap_or_default();
-    let rest = text.trim().split_once(' ');
-    rest.is_some_and(|(scheme, rest)| {
-        scheme.eq_ignore_ascii_case("bearer") && rest.starts_with(' ')
-    })
+    value.is_some_and(|value| bearer_token::is_misplaced(value.as_bytes()))
 }
 
 fn is_websocket(headers: &HeaderMap) -> bool {

@@ -3,21 +3,19 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use api::bootstrap_token::{self, Remaining, SECRET_NAMESPACE, SECRET_PREFIX, SECRET_TYPE};
 use api::doc::Doc;
-use api::values::time::{self, Precision};
+use api::user_name;
+use api::values::time::Moment;
 use async_trait::async_trait;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use seams::Clock;
 
-use super::service_account::seconds;
 use super::{Found, Identity, TokenCheck, is_same_secret};
 use crate::storage::Lookup;
 use crate::user::User;
 
-const NAMESPACE: &str = "kube-system";
-const SECRET_TYPE: &str = "bootstrap.kubernetes.io/token";
-const USER_PREFIX: &str = "system:bootstrap:";
 const GROUP: &str = "system:bootstrappers";
 
 /// Checks tokens by which nodes join.
@@ -29,20 +27,20 @@ pub(super) struct BootstrapTokens {
 #[async_trait]
 impl TokenCheck for BootstrapTokens {
     async fn check(&self, token: &str, _audiences: &[String]) -> Found {
-        let Some((id, secret)) = token
-            .split_once('.')
-            .filter(|(id, secret)| is_word(id, 6) && is_word(secret, 16))
-        else {
+        let Some((id, secret)) = bootstrap_token::split(token) else {
             return Ok(None);
         };
-        let name = format!("bootstrap-token-{id}");
-        let stored = self.lookup.get("", "secrets", NAMESPACE, &name).await;
+        let name = format!("{SECRET_PREFIX}{id}");
+        let stored = self
+            .lookup
+            .get("", "secrets", SECRET_NAMESPACE, &name)
+            .await;
         let stored = stored.map(|stored| stored.doc());
-        let now = seconds(self.clock.wall());
+        let now = Moment::from(self.clock.wall());
         Ok(
             stored.and_then(|stored| match judge(&stored, id, secret, now) {
                 Ok(groups) => Some(Identity::of(User {
-                    name: format!("{USER_PREFIX}{id}"),
+                    name: user_name::of_bootstrap_token(id),
                     groups,
                     ..User::default()
                 })),
@@ -55,14 +53,8 @@ impl TokenCheck for BootstrapTokens {
     }
 }
 
-/// Lower case letters and digits.
-fn is_word(text: &str, length: usize) -> bool {
-    let is_in = |c: u8| c.is_ascii_lowercase() || c.is_ascii_digit();
-    text.len() == length && text.bytes().all(is_in)
-}
-
 /// The groups that a token makes a member of, or why it is no good.
-fn judge(stored: &Doc, id: &str, secret: &str, now: i64) -> Result<Vec<String>, String> {
+fn judge(stored: &Doc, id: &str, secret: &str, now: Moment) -> Result<Vec<String>, String> {
     let root = stored.root();
     let data = |key: &str| {
         let bytes = STANDARD
@@ -83,9 +75,7 @@ fn judge(stored: &Doc, id: &str, secret: &str, now: i64) -> Result<Vec<String>, 
     if data("token-id") != id {
         return invalid("token-id");
     }
-    let expiration = data("expiration");
-    let ends = time::parse(&expiration, Precision::Seconds);
-    if !expiration.is_empty() && !ends.is_ok_and(|ends| ends.seconds > now) {
+    if bootstrap_token::remaining(&data("expiration"), now) == Remaining::Nothing {
         return Err("has expired".to_string());
     }
     if data("usage-bootstrap-authentication") != "true" {

@@ -7,15 +7,13 @@ use std::collections::BTreeMap;
 
 use api::name;
 use api::status::Status;
+use api::user_name;
 use http::HeaderMap;
 
 use super::front_proxy::{remove_prefixed, unescape_key, values};
 use super::service_account;
 use crate::authorization::{Attributes, Authorizer, forbidden};
-use crate::user::{
-    ANONYMOUS, AUTHENTICATED, MASTERS, NODE_PREFIX, NODES, SERVICE_ACCOUNT_PREFIX, UNAUTHENTICATED,
-    User,
-};
+use crate::user::{ANONYMOUS, AUTHENTICATED, MASTERS, NODES, UNAUTHENTICATED, User};
 
 const USER: &str = "impersonate-user";
 const GROUP: &str = "impersonate-group";
@@ -182,13 +180,13 @@ impl Mode {
         let is_name_only =
             wanted.uid.is_empty() && wanted.groups.is_empty() && wanted.extra.is_empty();
         let node = node_of(&wanted.name);
-        let account = account_of(&wanted.name);
+        let account = user_name::service_account(&wanted.name);
         match self {
             Self::AssociatedNode => {
                 let key = "authentication.kubernetes.io/node-name";
                 let own = requestor.extra.get(key).map(Vec::as_slice);
                 let is_own = matches!((own, node), (Some([own]), Some(node)) if own == node);
-                is_name_only && is_own && account_of(&requestor.name).is_some()
+                is_name_only && is_own && user_name::service_account(&requestor.name).is_some()
             }
             Self::ArbitraryNode => is_name_only && node.is_some(),
             Self::ServiceAccount => is_name_only && account.is_some(),
@@ -253,7 +251,7 @@ impl Attempt<'_> {
             attributes.name = if is_own { "*" } else { node };
             groups = vec![NODES.to_string()];
         }
-        if let Some((namespace, name)) = account_of(&wanted.name) {
+        if let Some((namespace, name)) = user_name::service_account(&wanted.name) {
             attributes.resource = "serviceaccounts";
             (attributes.namespace, attributes.name) = (namespace, name);
             if groups.is_empty() {
@@ -372,17 +370,8 @@ fn without_extra(user: &User) -> User {
 }
 
 fn node_of(user: &str) -> Option<&str> {
-    let node = user.strip_prefix(NODE_PREFIX)?;
+    let node = user_name::node(user)?;
     name::dns_1123_subdomain(node).is_empty().then_some(node)
-}
-
-/// Namespace and name of a well-formed service account.
-fn account_of(user: &str) -> Option<(&str, &str)> {
-    let rest = user.strip_prefix(SERVICE_ACCOUNT_PREFIX)?;
-    let (namespace, account) = rest.split_once(':')?;
-    let is_good =
-        name::dns_1123_label(namespace).is_empty() && name::dns_1123_subdomain(account).is_empty();
-    is_good.then_some((namespace, account))
 }
 
 fn check_keys(extra: &BTreeMap<String, Vec<String>>) -> Result<(), String> {

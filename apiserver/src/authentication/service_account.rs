@@ -8,6 +8,7 @@ use std::time::SystemTime;
 
 use api::doc::{Doc, Node};
 use api::legacy_token::{INVALID_SINCE, LAST_USED};
+use api::user_name;
 use api::values::time::{self, Moment, Precision};
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
@@ -20,7 +21,7 @@ use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity, TokenCheck, common, is_same_secret};
 use crate::storage::Lookup;
 use crate::text::go_list;
-use crate::user::{SERVICE_ACCOUNT_PREFIX, SERVICE_ACCOUNTS, User};
+use crate::user::{SERVICE_ACCOUNTS, User};
 
 /// Issuer of the tokens in secrets.
 pub const LEGACY_ISSUER: &str = "kubernetes/serviceaccount";
@@ -35,7 +36,7 @@ const INVALIDATED: &str = "service account token has been invalidated";
 /// The user that a service account is.
 pub fn user(namespace: &str, name: &str, uid: &str) -> User {
     User {
-        name: format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
+        name: user_name::of_service_account(namespace, name),
         uid: uid.to_string(),
         groups: vec![
             SERVICE_ACCOUNTS.to_string(),
@@ -373,8 +374,7 @@ impl LegacyClaims {
                 "serviceAccountUID",
             )?,
         };
-        let wanted = format!("{SERVICE_ACCOUNT_PREFIX}{}:{}", found.namespace, found.name);
-        match subject == wanted {
+        match user_name::service_account(&subject) == Some((&*found.namespace, &*found.name)) {
             true => Ok(found),
             false => Err("sub claim is invalid".to_string()),
         }

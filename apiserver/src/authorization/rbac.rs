@@ -13,7 +13,7 @@ use seams::lock;
 use super::rules::Rule;
 use super::{Attributes, Decision, Rules};
 use crate::storage::{Object, Objects};
-use crate::user::{SERVICE_ACCOUNT_PREFIX, User};
+use crate::user::User;
 
 /// The group of roles and bindings.
 pub const GROUP: &str = "rbac.authorization.k8s.io";
@@ -350,7 +350,7 @@ impl Subject {
                     return None;
                 }
                 let shown = format!("{kind} {:?}", format!("{name}/{namespace}"));
-                let whom = Whom::User(format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"));
+                let whom = Whom::User(api::user_name::of_service_account(namespace, name));
                 return Some(Self { whom, shown });
             }
             _ => return None,

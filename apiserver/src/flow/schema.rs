@@ -6,7 +6,7 @@ use sha2::{Digest, Sha256};
 
 use super::queues::Kind;
 use crate::request::RequestInfo;
-use crate::user::{SERVICE_ACCOUNT_PREFIX, User};
+use crate::user::User;
 
 /// The level without limits.
 pub const EXEMPT: &str = "exempt";
@@ -224,8 +224,7 @@ impl Subject {
             Self::User(name) => name == "*" || *name == user.name,
             Self::Group(name) => name == "*" || user.is_in(name),
             Self::ServiceAccount(namespace, name) => {
-                let rest = user.name.strip_prefix(SERVICE_ACCOUNT_PREFIX);
-                let found = rest.and_then(|rest| rest.split_once(':'));
+                let found = user.service_account();
                 found.is_some_and(|found| found.0 == namespace && (name == "*" || found.1 == name))
             }
         }

@@ -17,6 +17,7 @@ use std::collections::HashSet;
 use api::doc::{Doc, New};
 use api::field::FieldError;
 use api::name;
+use api::url::Url;
 use api::values::base64;
 
 use self::previous::Previous;
@@ -542,6 +543,5 @@ fn is_protected(group: &str) -> bool {
 }
 
 fn is_url(text: &str) -> bool {
-    let (scheme, rest) = text.split_once("://").unwrap_or_default();
-    !scheme.is_empty() && !rest.is_empty()
+    Url::parse_request(text).is_ok_and(|url| !url.scheme.is_empty() && !url.host.is_empty())
 }

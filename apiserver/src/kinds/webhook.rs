@@ -2,6 +2,7 @@
 
 use api::field::FieldError;
 use api::name;
+use api::url::Url;
 
 use crate::validation::{At, Errors};
 
@@ -19,97 +20,29 @@ pub fn client_config(errors: &mut Errors, at: At<'_>) {
     }
 }
 
-/// The parts of a URL that matter here.
-#[derive(Default)]
-struct Url<'u> {
-    scheme: &'u str,
-    user: Option<&'u str>,
-    host: &'u str,
-    query: &'u str,
-    fragment: &'u str,
-}
-
-fn parse(text: &str) -> Result<Url<'_>, String> {
-    let fail = |why: &str| Err(format!("parse {text:?}: {why}"));
-    if text.bytes().any(|byte| byte < b' ' || byte == 0x7f) {
-        return fail("net/url: invalid control character in URL");
-    }
-    let (rest, fragment) = text.split_once('#').unwrap_or((text, ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    if rest.starts_with(':') {
-        return fail("missing protocol scheme");
-    }
-    let is_scheme = |part: &str| {
-        part.starts_with(|first: char| first.is_ascii_alphabetic())
-            && part
-                .bytes()
-                .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte))
-    };
-    let (scheme, rest) = match rest.split_once(':') {
-        Some((scheme, after)) if is_scheme(scheme) => (scheme, after),
-        Some((first, _)) if !first.contains('/') => {
-            return fail("first path segment in URL cannot contain colon");
-        }
-        _ => ("", rest),
-    };
-    if let Some(bad) = bad_escape(rest) {
-        return fail(&format!("invalid URL escape {bad:?}"));
-    }
-    let authority = rest.strip_prefix("//").unwrap_or_default();
-    let authority = authority.split('/').next().unwrap_or_default();
-    let (user, host) = match authority.rsplit_once('@') {
-        Some((user, host)) => (Some(user), host),
-        None => (None, authority),
-    };
-    if let Some((_, port)) = host.rsplit_once(':')
-        && !host.ends_with(']')
-        && !port.bytes().all(|byte| byte.is_ascii_digit())
-    {
-        return fail(&format!("invalid port {:?} after host", format!(":{port}")));
-    }
-    Ok(Url {
-        scheme,
-        user,
-        host,
-        query,
-        fragment,
-    })
-}
-
-fn bad_escape(text: &str) -> Option<String> {
-    let escapes = text.match_indices('%').map(|(at, _)| &text[at + 1..]);
-    let is_good = |rest: &str| {
-        let bytes = rest.as_bytes();
-        bytes.len() >= 2 && bytes[..2].iter().all(u8::is_ascii_hexdigit)
-    };
-    let mut bad = escapes.filter(|rest| !is_good(rest));
-    bad.next()
-        .map(|rest| format!("%{}", rest.chars().take(2).collect::<String>()))
-}
-
 fn check_url(errors: &mut Errors, at: At<'_>) {
-    let url = match parse(at.str()) {
+    let url = match Url::parse(at.str()) {
         Ok(url) => url,
         Err(why) => return errors.required(at, format!("url must be a valid URL: {why}{FORM}")),
     };
-    if url.scheme.to_lowercase() != "https" {
+    if url.scheme != "https" {
         let detail = format!("'https' is the only allowed URL scheme{FORM}");
-        errors.invalid_value(at, url.scheme, detail);
+        errors.invalid_value(at, &*url.scheme, detail);
     }
     if url.host.is_empty() {
-        errors.invalid_value(at, url.host, format!("host must be specified{FORM}"));
+        errors.invalid_value(at, &*url.host, format!("host must be specified{FORM}"));
     }
-    if let Some(user) = url.user {
+    if let Some(user) = url.user.as_deref() {
         let detail = "user information is not permitted in the URL";
         errors.invalid_value(at, user, detail);
     }
     if !url.fragment.is_empty() {
         let detail = "fragments are not permitted in the URL";
-        errors.invalid_value(at, url.fragment, detail);
+        errors.invalid_value(at, &*url.fragment, detail);
     }
-    if !url.query.is_empty() {
+    if url.has_query() {
         let detail = "query parameters are not permitted in the URL";
-        errors.invalid_value(at, url.query, detail);
+        errors.invalid_value(at, url.query.as_deref().unwrap_or_default(), detail);
     }
 }
 

@@ -228,7 +228,7 @@ impl Row {
                 is_named && (part.takes_path || info.rest.is_empty())
             }
         };
-        is_placed && is_known
+        is_placed && is_known && info.verb != "proxy"
     }
 
     /// Whether the path takes the verb: POST is for collections and parts of objects, the `/watch/` of
@@ -236,7 +236,7 @@ impl Row {
     pub(super) fn takes(&self, info: &RequestInfo) -> bool {
         let is_of_all = self.resource().namespaced && info.namespace.is_empty();
         match &*info.verb {
-            _ if info.is_old_watch => info.verb == "watch",
+            _ if info.is_old_watch => info.is_get,
             verb if is_of_all => matches!(verb, "list" | "watch"),
             "create" => info.name.is_empty() == info.subresource.is_empty(),
             "update" | "patch" => !info.name.is_empty(),

@@ -13,7 +13,6 @@ use super::Issuer;
 use crate::authentication::service_account::{credential_id, seconds};
 use crate::storage::Lookup;
 use crate::text::texts;
-use crate::user::SERVICE_ACCOUNT_PREFIX;
 
 const KIND: Qualified<'static> = Qualified {
     group: "authentication.k8s.io",
@@ -308,7 +307,7 @@ impl Claims {
         doc.set(
             top,
             "sub",
-            &format!("{SERVICE_ACCOUNT_PREFIX}{namespace}:{name}"),
+            &api::user_name::of_service_account(&namespace, &name),
         );
         doc
     }

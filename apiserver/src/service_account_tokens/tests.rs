@@ -14,7 +14,6 @@ use crate::authentication::service_account::LEGACY_ISSUER;
 use crate::authentication::{self, Authenticator, Identity};
 use crate::storage::fake::Fake;
 use crate::storage::{Lookup, Objects as _};
-use crate::user::SERVICE_ACCOUNT_PREFIX;
 
 const RSA: &[u8] = include_bytes!("testdata/rsa.pem");
 const P256: &[u8] = include_bytes!("testdata/p256.pem");
@@ -323,7 +322,7 @@ async fn forged_tokens_are_refused() {
 /// What controllers put into a secret of type `kubernetes.io/service-account-token`.
 fn legacy_token(issuer: &Issuer, account: &Doc, secret: &str) -> String {
     let of = |key: &str| account.root().text(&["metadata", key]);
-    let subject = format!("{SERVICE_ACCOUNT_PREFIX}{}:{}", of("namespace"), of("name"));
+    let subject = format!("system:serviceaccount:{}:{}", of("namespace"), of("name"));
     let mut claims = Doc::new();
     let top = claims.top();
     for (key, value) in [

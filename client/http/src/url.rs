@@ -1,8 +1,9 @@
-//! URLs as Go's `net/url` reads them, and the targets of redirects.
+//! The URLs of requests, and the targets of redirects. Their syntax is [`api::url`]'s.
 
 use std::fmt;
 use std::net::Ipv6Addr;
 
+use api::url::{Problem, split};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use http::header::{AUTHORIZATION, LOCATION};
@@ -26,6 +27,9 @@ pub enum UrlError {
     /// The port is not a number of 16 bits.
     #[error("invalid port")]
     Port,
+    /// Go's `url.Parse` rejects it for another reason. The text is left out, since it may hold a password.
+    #[error("invalid URL")]
+    Syntax,
 }
 
 /// A host and a port.
@@ -103,25 +107,23 @@ impl Url {
     ///
     /// See [`UrlError`].
     pub fn parse(text: &str) -> Result<Self, UrlError> {
-        let (scheme, authority, _) = split(text);
-        let (is_tls, default_port) = match &*scheme.unwrap_or_default().to_ascii_lowercase() {
+        let parsed = api::url::Url::parse(text).map_err(|error| match error.problem {
+            Problem::Port(_) => UrlError::Port,
+            _ => UrlError::Syntax,
+        })?;
+        let (is_tls, default_port) = match &*parsed.scheme {
             "http" => (false, 80),
             "https" => (true, 443),
             _ => return Err(UrlError::Scheme),
         };
-        let authority = authority.unwrap_or_default();
-        let (user, authority) = authority.rsplit_once('@').unwrap_or(("", authority));
-        let with_port = authority
-            .rsplit_once(':')
-            .filter(|_| !authority.ends_with(']'));
-        let (host, port) = with_port.unwrap_or((authority, ""));
+        let (host, port) = parsed.host_and_port();
         let number = match port {
             "" => default_port,
             port => port.parse().map_err(|_| UrlError::Port)?,
         };
         Ok(Self {
             has_port: !port.is_empty(),
-            basic_auth: basic_auth(user),
+            basic_auth: basic_auth(parsed.user.as_deref().unwrap_or_default()),
             ..Self::new(is_tls, Address::new(host, number)?, text)
         })
     }
@@ -203,22 +205,6 @@ pub fn redirect_location<B>(response: &Response<B>) -> Option<String> {
 /// Whether a reference has a scheme.
 pub fn is_absolute(reference: &str) -> bool {
     split(reference).0.is_some()
-}
-
-/// The scheme, the authority and the rest of a reference.
-fn split(reference: &str) -> (Option<&str>, Option<&str>, &str) {
-    const DELIMITERS: &[char] = &['/', '?', '#'];
-    let (scheme, rest) = match reference.split_once(':') {
-        Some((scheme, rest)) if !scheme.contains(DELIMITERS) => (Some(scheme), rest),
-        _ => (None, reference),
-    };
-    match rest.strip_prefix("//") {
-        Some(rest) if scheme.is_some() || !rest.starts_with('/') => {
-            let (authority, rest) = split_before(rest, DELIMITERS);
-            (scheme, Some(authority), rest)
-        }
-        _ => (scheme, None, rest),
-    }
 }
 
 fn split_before<'a>(text: &'a str, delimiters: &[char]) -> (&'a str, &'a str) {
@@ -321,6 +307,8 @@ mod tests {
         }
         assert_eq!(join("ftp://b.example/"), Err(UrlError::Scheme));
         assert_eq!(join("http://b:x/"), Err(UrlError::Port));
+        assert_eq!(join("http://b:+1/"), Err(UrlError::Port));
+        assert_eq!(join(r"http://a\@b/"), Err(UrlError::Syntax));
     }
 
     #[test]

@@ -48,7 +48,7 @@ pub(super) fn check_kubelet_serving(
         NotKubelet::ServerUsages,
     )?;
     refuse(
-        !request.subject.common_name().starts_with("system:node:"),
+        api::user_name::node(request.subject.common_name()).is_none(),
         NotKubelet::CommonName,
     )
 }
@@ -68,7 +68,7 @@ pub(super) fn check_kubelet_client(request: &Request, usages: &[String]) -> Resu
     refuse(!request.ip_addresses.is_empty(), NotKubelet::IpAddresses)?;
     refuse(!request.uris.is_empty(), NotKubelet::Uris)?;
     refuse(
-        !request.subject.common_name().starts_with("system:node:"),
+        api::user_name::node(request.subject.common_name()).is_none(),
         NotKubelet::CommonName,
     )?;
     refuse(

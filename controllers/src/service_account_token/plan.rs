@@ -58,7 +58,7 @@ pub(crate) fn claims(account: &ServiceAccount, secret: &str) -> Value {
         "kubernetes.io/serviceaccount/secret.name": secret,
         "kubernetes.io/serviceaccount/service-account.name": name,
         "kubernetes.io/serviceaccount/service-account.uid": account.uid(),
-        "sub": format!("system:serviceaccount:{namespace}:{name}"),
+        "sub": api::user_name::of_service_account(namespace, name),
     })
 }
 

@@ -13,8 +13,6 @@ use serde_json::{Value, json};
 pub const JOINERS: &str = "system:bootstrappers:kubeadm:default-node-token";
 /// The additional group of a join secret that admits masters.
 pub const JOINING_MASTERS: &str = "system:bootstrappers:trireme:masters";
-/// A token's user is this and its ID.
-pub const USER_PREFIX: &str = "system:bootstrap:";
 /// Marks the token of a join secret.
 pub const JOIN_SECRET_LABEL: &str = "trireme.io/join-secret";
 
@@ -216,7 +214,7 @@ pub fn bundle(sealed: &[u8], token: &Token, owner_uid: &str) -> Vec<Object> {
         "data": {BUNDLE_KEY: STANDARD.encode(sealed)},
     });
     let secrets = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets");
-    let user = format!("{USER_PREFIX}{}", token.id);
+    let user = api::user_name::of_bootstrap_token(&token.id);
     let user = json!({"apiGroup": "rbac.authorization.k8s.io", "kind": "User", "name": user});
     let mut all = vec![Object::new(secrets, secret)];
     all.extend(reader(SECRET_NAMESPACE, &name, "secrets", &name, &user));

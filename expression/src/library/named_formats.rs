@@ -2,8 +2,8 @@
 
 use api::name;
 use api::structural::formats::accepts;
+use api::url::Url;
 
-use super::url::Url;
 use super::{Catalog, Opaque, Run};
 use crate::cost::Cost;
 use crate::error::{Error, Result};
@@ -48,7 +48,11 @@ pub(super) const FORMATS: [Format; 13] = [
     }),
     row::<7>("format.labelValue", 40, name::label_value),
     row::<8>("format.uri", 1103, |text| {
-        Url::parse_request(text).err().into_iter().collect()
+        Vec::from_iter(
+            Url::parse_request(text)
+                .err()
+                .map(|error| error.to_string()),
+        )
     }),
     row::<9>("format.uuid", 70, |text| {
         unless(accepts("uuid", text), "does not match the UUID format")

@@ -2,10 +2,10 @@
 
 use std::net::IpAddr;
 
+use api::url::Url;
 use api::values::ip::Cidr;
 
 use super::named_formats::FORMATS;
-use super::url::Url;
 use super::{AccessCheck, Amount, Decision, Semver, Stage};
 
 const TYPE_NAMES: [&str; 11] = [

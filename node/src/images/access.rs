@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use api::image::Reference;
 use serde::{Deserialize, Serialize};
 
 use super::credentials::{Credential, Owner};
 use super::usage::names;
-use crate::image_reference::Reference;
 use crate::runtime::cri;
 
 /// The bound on credentials per image and repository; others are verified by a pull every time.

@@ -5,13 +5,14 @@ use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use api::image::{DEFAULT_REGISTRY, LEGACY_REGISTRY};
+use api::url::Url;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use k8s_openapi::api::core::v1::Secret;
 use ring::digest::{SHA256, digest};
 use serde::Deserialize;
 
-use crate::image_reference::{DEFAULT_REGISTRY, LEGACY_REGISTRY};
 use crate::runtime::cri;
 
 /// A login to a registry. It has no `Debug`, so that it cannot reach a log.
@@ -134,8 +135,12 @@ impl Keyring {
         Ok(())
     }
 
+    /// As in the kubelet, an invalid URL matches nothing.
     pub(super) fn insert(&mut self, url: &str, username: String, password: String, owner: Owner) {
-        self.0.entry(location(url)).or_default().push(Credential {
+        let Some(location) = location(url) else {
+            return;
+        };
+        self.0.entry(location).or_default().push(Credential {
             username,
             password,
             owner,
@@ -173,13 +178,14 @@ fn decode_auth(auth: &str) -> Option<(String, String)> {
 }
 
 /// A configured URL without its scheme and the registry API's version prefix.
-fn location(url: &str) -> String {
-    let url = url.split_once("://").map_or(url, |(_, rest)| rest);
-    let (authority, path) = url.split_once('/').unwrap_or((url, ""));
-    let versioned = path.strip_prefix("v1/").or(path.strip_prefix("v2/"));
-    match versioned.unwrap_or(path) {
-        "" => authority.into(),
-        path => format!("{authority}/{path}"),
+fn location(url: &str) -> Option<String> {
+    let has_scheme = url.starts_with("https://") || url.starts_with("http://");
+    let scheme = if has_scheme { "" } else { "https://" };
+    let Url { host, path, .. } = Url::parse(&format!("{scheme}{url}")).ok()?;
+    let versioned = path.strip_prefix("/v1/").or(path.strip_prefix("/v2/"));
+    match versioned.or(path.strip_prefix('/')).unwrap_or_default() {
+        "" => Some(host),
+        path => Some(format!("{host}/{path}")),
     }
 }
 
@@ -258,6 +264,8 @@ pub(super) mod tests {
             ("https://a.example/v2/", "a.example/x", true),
             ("http://a.example/v1/team", "a.example/team/x", true),
             ("a.example/team", "a.example/other/x", false),
+            ("https://user@a.example/?b", "a.example/x", true),
+            ("oci://a.example", "a.example/x", false),
             ("a.example", "a.example:5000/x", false),
             ("a.example:5000", "a.example:5000/x", true),
             ("a.example", "a.example.org/x", false),

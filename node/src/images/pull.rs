@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::image::Reference;
 use api::values::duration;
 use api::values::go::quote;
 use client::{EventType, View};
@@ -13,7 +14,6 @@ use tracing::warn;
 
 use super::credentials::{Credential, Keyring, Owner};
 use super::{ImageError, ImageRequest, Images};
-use crate::image_reference::Reference;
 use crate::runtime::cri;
 
 /// Frees the slot of a stalled pull; containerd 1.6 has no progress timeout of its own.

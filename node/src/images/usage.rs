@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use api::image::Reference;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::Instant;
 
-use crate::image_reference::Reference;
 use crate::runtime::cri;
 use crate::spec::PodExt;
 

@@ -88,8 +88,9 @@ impl Auth {
             return Ok(certificate.user.clone());
         }
         let unauthorized = || HttpError::new(StatusCode::UNAUTHORIZED, "Unauthorized");
-        let token = bearer_token(headers).ok_or_else(unauthorized)?;
-        let user = self.tokens.get(token, self.review_token(token)).await;
+        let header = headers.get(AUTHORIZATION).ok_or_else(unauthorized)?;
+        let token = api::bearer_token::parse(header.as_bytes()).ok_or_else(unauthorized)?;
+        let user = self.tokens.get(&token, self.review_token(&token)).await;
         let user = user.map_err(|error| {
             tracing::warn!(error, "TokenReview failed");
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Authentication error")
@@ -161,12 +162,6 @@ async fn retry<T, F: Future<Output = kube::Result<T>>>(
         sleep(backoff.next_exact()).await;
     }
     review().await
-}
-
-fn bearer_token(headers: &HeaderMap) -> Option<&str> {
-    let (scheme, token) = headers.get(AUTHORIZATION)?.to_str().ok()?.split_once(' ')?;
-    let token = token.trim();
-    (scheme.eq_ignore_ascii_case("bearer") && !token.is_empty()).then_some(token)
 }
 
 fn access_spec(

@@ -232,7 +232,7 @@ mod tests {
     }
 
     fn parse(text: &str) -> Result<Options> {
-        let query = Query::of(&format!("/?{text}").parse().unwrap());
+        let query = Query::parse(text);
         parse_options(&query, Timestamp::from_second(100).unwrap())
     }
 

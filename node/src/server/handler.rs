@@ -52,7 +52,8 @@ async fn dispatch(
     route: Route,
     request: Request<Incoming>,
 ) -> Result<Response> {
-    let (query, pages) = (Query::of(request.uri()), &server.pages);
+    let query = Query::parse(request.uri().query().unwrap_or_default());
+    let pages = &server.pages;
     match route {
         Route::Healthz => {
             server.health_checks.record("ping", "healthz", true);

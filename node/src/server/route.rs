@@ -1,7 +1,8 @@
 //! Maps a request to an endpoint, and an endpoint to its authorization attributes. Both come from
 //! one parse, so a path cannot be authorized as one endpoint and served as another.
 
-use http::{Method, Uri};
+pub(super) use api::query::Query;
+use http::Method;
 
 /// The pod, and the container if there is one, that a path names.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -119,39 +120,7 @@ impl Route {
 
 /// `None` for a malformed escape or invalid UTF-8.
 fn percent_decode(text: &str) -> Option<String> {
-    let mut pieces = text.split('%');
-    let mut bytes = pieces.next()?.as_bytes().to_vec();
-    for piece in pieces {
-        let (digits, rest) = piece.split_at_checked(2)?;
-        bytes.extend(hex::decode(digits).ok()?);
-        bytes.extend(rest.as_bytes());
-    }
-    String::from_utf8(bytes).ok()
-}
-
-/// The decoded parameters of a request.
-pub(super) struct Query(Vec<(String, String)>);
-
-impl Query {
-    pub(super) fn of(uri: &Uri) -> Self {
-        let pairs = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes());
-        Self(pairs.into_owned().collect())
-    }
-
-    pub(super) fn all(&self, name: &str) -> impl Iterator<Item = &str> {
-        let named = self.0.iter().filter(move |(key, _)| key == name);
-        named.map(|(_, value)| value.as_str())
-    }
-
-    pub(super) fn get(&self, name: &str) -> Option<&str> {
-        self.all(name).next()
-    }
-
-    /// As in the Kubernetes API, any value but `0` and `false` is true.
-    pub(super) fn flag(&self, name: &str) -> bool {
-        let is_true = |value: &str| value != "0" && !value.eq_ignore_ascii_case("false");
-        self.get(name).is_some_and(is_true)
-    }
+    String::from_utf8(api::url::unescape(text).ok()?).ok()
 }
 
 #[cfg(test)]

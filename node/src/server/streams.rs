@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     fn query(text: &str) -> Query {
-        Query::of(&format!("/?{text}").parse().unwrap())
+        Query::parse(text)
     }
 
     #[test]

@@ -6,6 +6,7 @@ use std::path::Path;
 use std::process::Stdio;
 use std::time::Duration;
 
+use api::image::Reference;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::process::Command;
 use tokio::time::timeout;
@@ -13,7 +14,6 @@ use tokio::time::timeout;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, Volumes, handles, plan};
 use crate::files::{self, POD_DIR_MODE};
-use crate::image_reference::Reference;
 use crate::runtime::Capabilities;
 use crate::spec::PodExt;
 

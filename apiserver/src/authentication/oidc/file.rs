@@ -2,6 +2,7 @@
 
 use api::field::FieldError;
 use api::tls::Authorities;
+use api::url::Url;
 use serde::Deserialize;
 
 const AUTHENTICATORS_MAX: usize = 64;
@@ -53,8 +54,8 @@ pub(super) struct Issuer {
     pub(super) discovery_url: String,
     pub(super) certificate_authority: String,
     pub(super) audiences: Vec<String>,
-    audience_match_policy: String,
-    egress_selector_type: String,
+    pub(super) audience_match_policy: String,
+    pub(super) egress_selector_type: String,
 }
 
 #[derive(Default, Deserialize)]
@@ -141,7 +142,7 @@ impl File {
 }
 
 impl Issuer {
-    fn validate(
+    pub(super) fn validate(
         &self,
         path: &str,
         earlier: &[&Self],
@@ -338,25 +339,21 @@ fn extra_key(field: &str, key: &str, errors: &mut Vec<FieldError>) {
 }
 
 fn https_url(field: &str, url: &str, errors: &mut Vec<FieldError>) {
-    let (rest, fragment) = url.split_once('#').unwrap_or((url, ""));
-    let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
-    let (scheme, rest) = rest.split_once("://").unwrap_or_default();
-    let authority = rest.split('/').next().unwrap_or_default();
+    let parsed = match Url::parse(url) {
+        Ok(parsed) => parsed,
+        Err(error) => return errors.push(FieldError::invalid(field, url, error.to_string())),
+    };
     for (is_wrong, detail) in [
+        (parsed.scheme != "https", "URL scheme must be https"),
         (
-            !scheme.eq_ignore_ascii_case("https"),
-            "URL scheme must be https",
-        ),
-        (
-            !scheme.is_empty() && url.parse::<http::Uri>().is_err(),
-            "URL is malformed",
-        ),
-        (
-            authority.contains('@'),
+            parsed.user.is_some(),
             "URL must not contain a username or password",
         ),
-        (!query.is_empty(), "URL must not contain a query"),
-        (!fragment.is_empty(), "URL must not contain a fragment"),
+        (parsed.has_query(), "URL must not contain a query"),
+        (
+            !parsed.fragment.is_empty(),
+            "URL must not contain a fragment",
+        ),
     ] {
         if is_wrong {
             errors.push(FieldError::invalid(field, url, detail));

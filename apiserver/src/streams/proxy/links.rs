@@ -26,14 +26,7 @@ pub(super) struct Links {
 impl Links {
     /// A link as it leads through the proxy. Links to elsewhere and relative ones stay.
     pub(super) fn rewrite(&self, link: &str) -> String {
-        let (scheme, rest) = scheme(link);
-        let (authority, rest) = match rest.strip_prefix("//") {
-            None => (None, rest),
-            Some(rest) => {
-                let end = rest.find(['/', '?', '#']).unwrap_or(rest.len());
-                (Some(&rest[..end]), &rest[end..])
-            }
-        };
+        let (scheme, authority, rest) = api::url::split(link);
         let host = authority.map(|a| a.rsplit_once('@').map_or(a, |(_, host)| host));
         let host = host.unwrap_or_default();
         let end = rest.find(['?', '#']).unwrap_or(rest.len());
@@ -43,29 +36,16 @@ impl Links {
             return link.to_string();
         }
         let start = match authority {
-            Some(authority) if host == self.requested => format!("{scheme}//{authority}"),
+            Some(authority) if host == self.requested => match scheme {
+                Some(scheme) => format!("{scheme}://{authority}"),
+                None => format!("//{authority}"),
+            },
             _ => String::new(),
         };
         if path.starts_with(&self.prefix) {
             return format!("{start}{path}{more}");
         }
         format!("{start}{}{more}", clean(&format!("{}{path}", self.prefix)))
-    }
-}
-
-/// The scheme of a URL with its colon, and the rest.
-fn scheme(url: &str) -> (&str, &str) {
-    let Some(colon) = url.find(':') else {
-        return ("", url);
-    };
-    let scheme = &url[..colon];
-    let is_scheme = scheme.starts_with(|c: char| c.is_ascii_alphabetic())
-        && scheme
-            .bytes()
-            .all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-    match is_scheme {
-        true => url.split_at(colon + 1),
-        false => ("", url),
     }
 }
 

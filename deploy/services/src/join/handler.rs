@@ -12,7 +12,6 @@ use async_trait::async_trait;
 use client::bootstrap_token::{SECRET_NAMESPACE, SECRET_PREFIX};
 use deploy::join::bundle::Bundle;
 use deploy::join::handover::{Request, Verified};
-use deploy::join::objects::USER_PREFIX;
 use raft_store::member::Member;
 
 use super::grants::Grants;
@@ -28,7 +27,7 @@ impl JoinHandler for Handler {
         let unavailable = |error: anyhow::Error| Status::unavailable(format!("{error:#}"));
         let request: Request =
             serde_json::from_slice(body).map_err(|error| Status::bad_request(error.to_string()))?;
-        let id = user.name.strip_prefix(USER_PREFIX).unwrap_or_default();
+        let id = api::user_name::bootstrap_token(&user.name).ok_or_else(Status::unauthorized)?;
         let key = self.master_key(api, id).await.map_err(unavailable)?;
         let verified = key.and_then(|key| request.verify(&key).ok());
         let verified = verified.ok_or_else(Status::unauthorized)?;

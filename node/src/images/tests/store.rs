@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 use std::time::Duration;
 
+use api::image::Reference;
 use seams::lock;
 
-use crate::image_reference::Reference;
 use crate::runtime::{Result, Runtime, RuntimeError, cri};
 
 /// Images are known by their normalized names, which also serve as IDs.

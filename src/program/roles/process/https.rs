@@ -165,13 +165,8 @@ async fn check(
     if PUBLIC_PATHS.contains(&path.as_str()) {
         return next.run(request).await;
     }
-    let header = request
-        .headers()
-        .get(AUTHORIZATION)
-        .and_then(|value| value.to_str().ok());
-    let token = header.and_then(|header| header.split_once(' '));
-    let token = token.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"));
-    let token = token.map(|(_, token)| token.trim().to_string());
+    let header = request.headers().get(AUTHORIZATION);
+    let token = header.and_then(|header| api::bearer_token::parse(header.as_bytes()));
     match guard.admit(&chain, token, path).await {
         Ok(()) => next.run(request).await,
         Err(rejection) => rejection.into_response(),
