@@ -4,7 +4,7 @@
 //!
 //! - [`transport`]: what carries requests, and in whose name; [`errors`]: what comes back
 //! - [`remote`]: servers over HTTPS, with failover
-//! - [`key`]: names of objects, and what is held of them
+//! - [`key`]: names of objects, and what is held of them; [`path`]: names in the paths of requests
 //! - [`informer`]: objects in memory, kept up to date by a watch: the state machine of the
 //!   `reflector`, the `store` with its indexes; [`lenient`]: repairs of what Rust's types cannot read
 //! - `json`, `precompiled`: one parser per type; `object`: views with their type erased; `tolerations`: shared among views
@@ -33,6 +33,7 @@ pub mod lenient;
 pub mod lru;
 pub mod metrics;
 mod object;
+pub mod path;
 pub mod pod_encryption;
 #[cfg(not(test))]
 mod precompiled;

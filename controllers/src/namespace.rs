@@ -286,7 +286,8 @@ impl Namespaces {
     }
 
     async fn delete(&self, resource: &Resource, namespace: &str, name: &str) -> Result<(), String> {
-        self.send(Request::new(resource.path(namespace)).delete(name, &background()))
+        let name = client::path::segment(name).map_err(|error| errors::message(&error))?;
+        self.send(Request::new(resource.path(namespace)).delete(&name, &background()))
             .await
     }
 

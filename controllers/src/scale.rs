@@ -5,10 +5,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use client::errors;
+use client::path::segment;
 use k8s_openapi::api::autoscaling::v1::Scale;
 use kube::Client;
 use kube::core::GroupVersionKind;
-use kube::discovery::pinned_kind;
+use kube::discovery::{ApiCapabilities, ApiResource, pinned_kind};
 use seams::lock;
 use tokio::time::Instant;
 
@@ -71,8 +72,7 @@ impl Scales {
             return Ok(known);
         }
         let (group, version) = target.group_version();
-        let kind = GroupVersionKind::gvk(group, version, target.kind);
-        let (resource, can) = pinned_kind(&self.client, &kind).await?;
+        let (resource, can) = discover(&self.client, group, version, target.kind).await?;
         let mut parts = can.subresources.iter();
         let kind = Kind {
             plural: resource.plural,
@@ -93,6 +93,7 @@ impl Scales {
             name,
             ..
         } = target;
+        let name = segment(name)?;
         let root = match target.group_version() {
             ("", _) => "/api",
             _ => "/apis",
@@ -138,6 +139,24 @@ impl Scales {
             .request(request.map_err(kube::Error::HttpError)?)
             .await
     }
+}
+
+/// How the kind in a reference is served. Its group and version become part of a path.
+pub(crate) async fn discover(
+    client: &Client,
+    group: &str,
+    version: &str,
+    kind: &str,
+) -> kube::Result<(ApiResource, ApiCapabilities)> {
+    let group = match group {
+        "" => String::new(),
+        group => segment(group)?,
+    };
+    pinned_kind(
+        client,
+        &GroupVersionKind::gvk(&group, &segment(version)?, kind),
+    )
+    .await
 }
 
 #[cfg(test)]

@@ -135,8 +135,7 @@ impl ServiceAccountTokens {
         let account = match cached {
             Some(cached) => (*cached).clone(),
             // Perhaps it is newer than the cache.
-            None => match accounts
-                .get_opt(name)
+            None => match client::path::get_opt(&accounts, name)
                 .await?
                 .filter(|found| is_for(uid, found))
             {
@@ -177,8 +176,7 @@ impl ServiceAccountTokens {
         }
         let accounts =
             Api::<ServiceAccount>::namespaced(self.context.client.clone(), &secret.namespace);
-        let Some(live) = accounts
-            .get_opt(account)
+        let Some(live) = client::path::get_opt(&accounts, account)
             .await?
             .filter(|live| is_for(uid, live))
         else {

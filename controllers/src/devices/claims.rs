@@ -340,7 +340,7 @@ impl Claims {
             Some(pod) => Some(pod),
             None => {
                 let pods: Api<Pod> = Api::namespaced(self.context.client.clone(), namespace);
-                pods.get_opt(name).await?.map(Arc::new)
+                client::path::get_opt(&pods, name).await?.map(Arc::new)
             }
         };
         let lives = pod.is_some_and(|pod| pod.uid() == uid && !plan::is_done(&pod));

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use client::errors;
+use client::path::segment;
 use http::Request as HttpRequest;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference};
 use kube::api::{DeleteParams, GetParams, Patch, PatchParams, Preconditions, PropagationPolicy};
@@ -65,7 +66,8 @@ impl Remote {
             Some(Err(found)) => return Ok(found),
             Some(Ok(path)) => path,
         };
-        let request = Request::new(path).get_metadata(&identity.name, &GetParams::default());
+        let request =
+            Request::new(path).get_metadata(&segment(&identity.name)?, &GetParams::default());
         let response = self.send(request).await;
         if response.as_ref().is_err_and(is_not_served) {
             return self.get_unserved(identity).await;
@@ -113,7 +115,7 @@ impl Remote {
                 return Ok(());
             };
             let request = Request::new(path).patch_metadata(
-                &identity.name,
+                &segment(&identity.name)?,
                 &PatchParams::default(),
                 &Patch::Merge(patch),
             );
@@ -172,7 +174,7 @@ impl Remote {
             }),
             ..DeleteParams::default()
         };
-        let request = Request::new(path).delete(&identity.name, &params);
+        let request = Request::new(path).delete(&segment(&identity.name)?, &params);
         let request = request.map_err(kube::Error::BuildRequest)?;
         self.client
             .request::<serde::de::IgnoredAny>(request)

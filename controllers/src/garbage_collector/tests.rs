@@ -1,6 +1,7 @@
 //! Garbage on a real API server.
 
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use k8s_openapi::api::rbac::v1::Role;
 use kube::Api;
 use kube::api::{DeleteParams, PostParams};
 use serde_json::{Value, json};
@@ -150,6 +151,23 @@ async fn owners_are_who_they_are_and_not_who_has_their_name() {
     nodes.delete("n", &DeleteParams::default()).await.unwrap();
     gone(&maps, "of-node").await;
     assert!(maps.get_opt("unknown").await.unwrap().is_some());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_name_is_not_read_as_a_query() {
+    let (cluster, maps) = cluster().await;
+    let owner = make(&maps, "owner", &[]).await;
+    let roles = Api::<Role>::namespaced(cluster.admin.clone(), "a");
+    let reference = json!({"apiVersion": "v1", "kind": "ConfigMap", "name": "owner", "uid": owner.metadata.uid});
+    let role = json!({"metadata": {"name": "a?b", "ownerReferences": [reference]}});
+    roles
+        .create(&PostParams::default(), &client::from_value(role).unwrap())
+        .await
+        .unwrap();
+    maps.delete("owner", &DeleteParams::default())
+        .await
+        .unwrap();
+    gone(&roles, "a%3Fb").await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -12,13 +12,12 @@ use k8s_openapi::api::autoscaling::v2::{
     CrossVersionObjectReference, MetricIdentifier, MetricSpec,
 };
 use kube::Client;
-use kube::core::GroupVersionKind;
-use kube::discovery::pinned_kind;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::plan::Measured;
 use super::plan::replicas::{PodMetric, PodMetrics};
+use crate::scale::discover;
 use crate::selector::Selector;
 
 /// The versions of the API of custom metrics, the better one first; adapters may have only one.
@@ -85,6 +84,10 @@ fn query(pairs: &[(&str, &str)]) -> String {
         query.append_pair(name, value);
     });
     query.finish()
+}
+
+fn segment(name: &str) -> Result<String, String> {
+    client::path::segment(name).map_err(|error| errors::message(&error))
 }
 
 /// A metric's own selector, as text.
@@ -188,7 +191,7 @@ impl Metrics {
             ("labelSelector", pods),
             ("metricLabelSelector", &selector(metric)),
         ]);
-        let path = format!("pods/*/{}?{query}", metric.name);
+        let path = format!("pods/*/{}?{query}", segment(&metric.name)?);
         let values = self.custom(namespace, &path).await?;
         let metrics = values.into_iter().map(|value| {
             let metric = PodMetric {
@@ -207,15 +210,16 @@ impl Metrics {
         object: &CrossVersionObjectReference,
         metric: &MetricIdentifier,
     ) -> Result<Measured, String> {
-        let (kind, name) = (object.kind.as_str(), &metric.name);
+        let kind = object.kind.as_str();
+        let name = segment(&metric.name)?;
         let query = query(&[("metricLabelSelector", &selector(metric))]);
         let api_version = object.api_version.as_deref().unwrap_or("v1");
         let (group, version) = api_version.split_once('/').unwrap_or(("", api_version));
         let path = if kind == "Namespace" && group.is_empty() {
             format!("metrics/{name}?{query}")
         } else {
-            let known = GroupVersionKind::gvk(group, version, kind);
-            let (resource, _) = pinned_kind(&self.client, &known).await.map_err(|error| {
+            let found = discover(&self.client, group, version, kind).await;
+            let (resource, _) = found.map_err(|error| {
                 let error = errors::message(&error);
                 format!(
                     "unable to fetch metrics from custom metrics API: unable to map kind \
@@ -226,7 +230,7 @@ impl Metrics {
                 "" => resource.plural,
                 group => format!("{}.{group}", resource.plural),
             };
-            format!("{plural}/{}/{name}?{query}", object.name)
+            format!("{plural}/{}/{name}?{query}", segment(&object.name)?)
         };
         let values = self.custom(namespace, &path).await?;
         match values.as_slice() {
@@ -245,7 +249,7 @@ impl Metrics {
         metric: &MetricIdentifier,
     ) -> Result<Measured, String> {
         let query = query(&[("labelSelector", &selector(metric))]);
-        let name = &metric.name;
+        let name = segment(&metric.name)?;
         let path =
             format!("/apis/external.metrics.k8s.io/v1beta1/namespaces/{namespace}/{name}?{query}");
         let values: Vec<ExternalValue> = self.get(&path, "external").await?;

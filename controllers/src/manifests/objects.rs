@@ -52,7 +52,9 @@ impl<'c> Objects<'c> {
     /// Reads an object, whoever manages it.
     pub(super) async fn get(&self, item: &Item) -> Result<Option<DynamicObject>, String> {
         let api = self.of(item).await?;
-        bounded(api.get_opt(&item.name)).await.map_err(words)
+        bounded(client::path::get_opt(&api, &item.name))
+            .await
+            .map_err(words)
     }
 
     /// Brings an object to what a file says, whoever changed it.
@@ -60,7 +62,9 @@ impl<'c> Objects<'c> {
         let api = self.of(&manifest.item).await?;
         let params = PatchParams::apply(self.manager).force().validation_strict();
         let patch = Patch::Apply(&manifest.object);
-        let applied = bounded(api.patch(&manifest.item.name, &params, &patch));
+        let name = client::path::segment(&manifest.item.name)
+            .map_err(|error| client::errors::message(&error))?;
+        let applied = bounded(api.patch(&name, &params, &patch));
         let uid = applied.await.map_err(words)?.metadata.uid;
         lock(&self.applied).extend(uid);
         Ok(())
@@ -78,7 +82,7 @@ impl<'c> Objects<'c> {
             }),
             ..DeleteParams::background()
         };
-        match bounded(api.delete(&item.name, &params)).await {
+        match bounded(api.delete(&client::path::escape(&item.name), &params)).await {
             Ok(_) => Ok(()),
             Err(Failure::Api(error)) if errors::is_not_found(&error) => Ok(()),
             Err(failure) => Err(words(failure)),
@@ -100,7 +104,9 @@ impl<'c> Objects<'c> {
             Err(Failure::NoKind(_)) => return Ok(None),
             Err(failure) => return Err(failure.into()),
         };
-        let found = bounded(api.get_opt(&item.name)).await.map_err(words)?;
+        let found = bounded(client::path::get_opt(&api, &item.name))
+            .await
+            .map_err(words)?;
         // A file may name it in another way: a cluster-scoped object with another namespace.
         let is_applied = |uid: &String| lock(&self.applied).contains(uid);
         let found = found.filter(|object| {

@@ -264,7 +264,7 @@ impl Binder {
             return Ok(Some(found));
         }
         let volumes: Api<Volume> = Api::all(self.context.client.clone());
-        Ok(volumes.get_opt(name).await?.map(Arc::new))
+        Ok(client::path::get_opt(&volumes, name).await?.map(Arc::new))
     }
 
     fn waiting_pods(&self, claim: &Claim) -> Vec<String> {
@@ -330,7 +330,7 @@ impl Binder {
             return Ok(known);
         }
         let claims: Api<Claim> = Api::namespaced(self.context.client.clone(), namespace);
-        Ok(claims.get_opt(name).await?.map(Arc::new))
+        Ok(client::path::get_opt(&claims, name).await?.map(Arc::new))
     }
 
     fn using_pods(&self, volume: &Volume) -> Vec<String> {

@@ -1,10 +1,10 @@
 //! Reads the [`Facts`] of an explanation. Only the subject must be readable; other failures are reported with the result.
 
 use std::collections::{BTreeSet, HashMap};
-use std::fmt::Write;
 use std::sync::Arc;
 
 use anyhow::{Context, Result, anyhow, bail};
+pub(crate) use client::path::escape;
 use client::{clock, errors};
 use futures::{StreamExt, stream};
 use http::Request;
@@ -352,15 +352,4 @@ fn warnings(mut events: Vec<Object>) -> HashMap<String, String> {
         (text(&value["involvedObject"]["uid"]).to_string(), warning)
     };
     events.iter().map(entry).collect()
-}
-
-/// Percent-encodes a path segment or a query value.
-pub(crate) fn escape(value: &str) -> String {
-    value.bytes().fold(String::new(), |mut out, byte| {
-        match byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
-            true => out.push(char::from(byte)),
-            false => drop(write!(out, "%{byte:02X}")),
-        }
-        out
-    })
 }
