@@ -1,8 +1,7 @@
 //! JSON web tokens: parts, public keys and signatures. What the claims mean is the caller's.
 
-use crate::text::texts;
 use api::codec::json;
-use api::doc::{Doc, New, Node};
+use api::doc::{Doc, Kind, New, Node};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::{Algorithm, DecodingKey, crypto};
@@ -45,6 +44,10 @@ impl<'t> Token<'t> {
         let header = part(header)?;
         let algorithm = header.root().text(&["alg"]);
         let is_known = algorithm == "ES512" || algorithm.parse::<Algorithm>().is_ok();
+        // A token with a critical extension means something only to those who implement it, and none is implemented.
+        if header.root().get("crit").is_some() {
+            return None;
+        }
         Some(Self {
             signed,
             signature,
@@ -62,7 +65,7 @@ impl<'t> Token<'t> {
     /// For whom it is: a text or a list of texts.
     pub fn audiences(&self) -> Vec<String> {
         let found = self.claims.root().get("aud");
-        found.map(texts).unwrap_or_default()
+        found.and_then(string_or_list).unwrap_or_default()
     }
 
     /// The name of the signature's algorithm.
@@ -80,14 +83,34 @@ impl<'t> Token<'t> {
 
 fn part(encoded: &str) -> Option<Doc> {
     let bytes = URL_SAFE_NO_PAD.decode(encoded).ok()?;
-    json::parse(bytes).ok()
+    let mut doc = json::parse(bytes).ok()?;
+    // The last of equal keys counts. An expression that iterates over claims must not find the others.
+    doc.drop_duplicates();
+    Some(doc)
 }
 
-/// A time in claims, in seconds since 1970.
+/// A time in claims, in seconds since 1970. Some identity providers quote the number.
 pub(crate) fn numeric_date(claims: &Doc, path: &[&str]) -> Option<i64> {
     let node = claims.root().path(path)?;
+    let quoted = || {
+        node.as_str()?
+            .parse()
+            .ok()
+            .filter(|at: &f64| at.is_finite())
+    };
     #[expect(clippy::cast_possible_truncation, reason = "whole seconds suffice")]
-    node.as_i64().or_else(|| node.as_f64().map(|at| at as i64))
+    node.as_i64()
+        .or_else(|| node.as_f64().or_else(quoted).map(|at| at as i64))
+}
+
+/// The values of a claim that is null, a string or a list of strings; none if it is anything else.
+pub(crate) fn string_or_list(claim: Node<'_>) -> Option<Vec<String>> {
+    let string = |node: Node<'_>| node.as_str().map(String::from);
+    match claim.kind() {
+        Kind::Null => Some(Vec::new()),
+        Kind::List => claim.children().map(string).collect(),
+        _ => string(claim).map(|one| vec![one]),
+    }
 }
 
 /// Header, payload and signature in the compact form.

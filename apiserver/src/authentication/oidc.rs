@@ -20,12 +20,11 @@ use tokio::time::{Instant, sleep};
 pub use config::{Claim, Config, read};
 pub use expressions::Expressions;
 
-use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date};
+use super::jwt::{KeySet, LEEWAY_SECONDS, Token, numeric_date, string_or_list};
 use super::service_account::{credential_id, seconds};
 use super::{CREDENTIAL_ID, Found, Identity, TokenCheck};
 use crate::outbound::Client;
 use crate::text::go_list;
-use crate::text::texts;
 use crate::user::User;
 
 /// Between attempts to reach a provider, and between looks at keys because of a token.
@@ -164,7 +163,14 @@ impl Provider {
         if numeric_date(claims, &["exp"]).is_none_or(|at| now > at) {
             return Err("oidc: verify token: oidc: token is expired".to_string());
         }
-        if numeric_date(claims, &["nbf"]).is_some_and(|at| now + 5 * LEEWAY_SECONDS < at) {
+        let not_before = numeric_date(claims, &["nbf"]);
+        if not_before.is_none() && claims.root().get("nbf").is_some_and(|at| !at.is_null()) {
+            return Err(
+                "oidc: verify token: oidc: failed to unmarshal claims: nbf is not a number"
+                    .to_string(),
+            );
+        }
+        if not_before.is_some_and(|at| now + 5 * LEEWAY_SECONDS < at) {
             let error = "oidc: verify token: oidc: current time before the nbf (not before) time";
             return Err(error.to_string());
         }
@@ -215,7 +221,13 @@ impl Provider {
             user.name = self.username(root)?;
         }
         if let Some(mapping) = &config.groups {
-            let groups = root.get(&mapping.claim).map(texts).unwrap_or_default();
+            let claim = &mapping.claim;
+            let groups = root.get(claim).map_or(Some(Vec::new()), string_or_list);
+            let groups = groups.ok_or_else(|| {
+                format!(
+                    "oidc: parse groups claim {claim:?}: it is not a string or a list of strings"
+                )
+            })?;
             user.groups.extend(
                 groups
                     .iter()

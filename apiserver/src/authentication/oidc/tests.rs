@@ -128,6 +128,31 @@ async fn claims_become_users() {
         ),
         ("true", "false", "oidc: email not verified"),
         (
+            r#""jti""#,
+            r#""exp":1,"jti""#,
+            "oidc: verify token: oidc: token is expired",
+        ),
+        (
+            r#""jti""#,
+            r#""nbf":"9999999998","jti""#,
+            "oidc: verify token: oidc: current time before the nbf (not before) time",
+        ),
+        (
+            r#""jti""#,
+            r#""nbf":[],"jti""#,
+            "oidc: verify token: oidc: failed to unmarshal claims: nbf is not a number",
+        ),
+        (
+            r#""aud":"k8s""#,
+            r#""aud":{"a":"k8s"}"#,
+            r#"oidc: verify token: oidc: expected audience in ["k8s"] got []"#,
+        ),
+        (
+            r#"["x","y"]"#,
+            r#"{"a":"x"}"#,
+            r#"oidc: parse groups claim "roles": it is not a string or a list of strings"#,
+        ),
+        (
             "acme",
             "evil",
             "oidc: required claim hd value does not match. Got = evil, want = acme",
