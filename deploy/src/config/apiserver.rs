@@ -300,6 +300,7 @@ impl ApiConfig {
             });
         }
         problems.extend(self.access_problems());
+        problems.extend(self.oidc_conflict());
         problems.extend(self.option_problems());
         if !self.listen_api_url.secure {
             problems.push(Problem {
@@ -319,10 +320,6 @@ impl ApiConfig {
         if self.oidc_issuer_url.is_some() != self.oidc_client_id.is_some() {
             let message = "set both this and oidc-client-id, or neither".into();
             wrong("oidc-issuer-url", message);
-        }
-        if self.oidc_issuer_url.is_some() && self.authentication_config.is_some() {
-            let message = "set this or oidc-issuer-url, not both".into();
-            wrong("authentication-config", message);
         }
         let unknown = |mode: &&String| !MODES.contains(&mode.as_str());
         if let Some(mode) = self.authorization_mode.iter().find(unknown) {

@@ -5,9 +5,11 @@
 //! restricts access is never merely a notice.
 //!
 //! - `api`, `component`, `etcd`: the settings of an API server, of the controller manager and scheduler, and of a store
+//! - `access`: how the settings of authentication and authorization depend on each other
 //! - `standalone`: further settings of an API server outside a master
 //! - `gates`, `plugins`, `runtime`, `tls`, `values`: the syntax and meaning of single settings
 
+mod access;
 mod api;
 mod component;
 mod etcd;

@@ -5,7 +5,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use client::bootstrap_token::Token;
 use client::remote::{Config, Remote, Source};
 use client::{Identity, errors};
@@ -101,6 +101,10 @@ impl Discovery {
         };
         let info = match get(&self.connect(&anonymous)?, &cluster_info_path()).await {
             Err(error) if errors::is_not_found(&error) || errors::is_forbidden(&error) => Value::Null,
+            Err(error) if errors::status(&error).is_some_and(|status| status.code == 401) => bail!(
+                "cannot read cluster-info from {server}, which rejects anonymous requests: while machines join, the \
+                 masters need anonymous-auth=true, and no AlwaysAllow among their authorizers"
+            ),
             info => info.with_context(|| {
                 format!("cannot read cluster-info from {server}: check the URL and that the master is running")
             })?,

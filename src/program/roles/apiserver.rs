@@ -173,7 +173,7 @@ pub(crate) async fn start(
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<Serving> {
-    telemetry::notices(config.options.notices());
+    telemetry::notices(config.notices());
     let tasks = tasks.child();
     let tls = tls(config, seams)?;
     tls.watch(seams.disk.clone(), &tasks);
@@ -235,10 +235,17 @@ fn parts(config: &ApiConfig, name: &str, seams: &Seams, tasks: &Tasks) -> Result
     let address = advertised.unwrap_or(&config.listen_api_url).authority();
     let issuer = issuer(config, &address, seams)?;
     let admission = admission(config, seams)?;
+    let authorization = access::authorization(config, seams)?;
     Ok(Parts {
         name: name.to_string(),
-        authentication: access::authentication(config, issuer.as_ref(), seams, tasks)?,
-        authorization: access::authorization(config, seams)?,
+        authentication: access::authentication(
+            config,
+            &authorization,
+            issuer.as_ref(),
+            seams,
+            tasks,
+        )?,
+        authorization,
         issuer,
         addresses: Addresses {
             default: address,

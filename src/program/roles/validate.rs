@@ -27,7 +27,7 @@ pub(crate) fn settings(
     if !problems.is_empty() {
         return Err(ConfigError::Unusable(problems).into());
     }
-    let mut warnings = config.api.options.notices();
+    let mut warnings = config.api.notices();
     warnings.extend(
         old.iter()
             .map(|one| format!("{}: {}", one.key, one.message)),

@@ -1,5 +1,7 @@
 //! The binary as `etcd` and `kube-apiserver`, with the command lines of controller-runtime and kwokctl.
 
+mod access;
+
 use std::fs;
 use std::net::TcpStream;
 use std::os::unix::fs::symlink;

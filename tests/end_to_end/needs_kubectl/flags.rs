@@ -9,7 +9,7 @@ use std::process::Command;
 use crate::support::text;
 
 /// The status code of a GET; `000` if the connection or the handshake fails.
-fn status_code(url: &str, options: &[&str]) -> String {
+pub(super) fn status_code(url: &str, options: &[&str]) -> String {
     let mut curl = Command::new("curl");
     curl.args([
         "--silent",

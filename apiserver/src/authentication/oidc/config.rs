@@ -1,9 +1,9 @@
 //! The identity providers of an AuthenticationConfiguration.
 
-use api::config::validated;
+use api::config::{ConfigError, validated};
 
 use super::Expressions;
-use super::file::{Authenticator, File, Mapping};
+use super::file::{Authenticator, File, Issuer, Mapping};
 use crate::authentication::Anonymous;
 use crate::authentication::jwt::ALGORITHMS;
 
@@ -45,6 +45,25 @@ pub struct Config {
     pub required: Vec<(String, String)>,
     /// Mappings and rules in CEL. A mapping here replaces the claim above.
     pub expressions: Expressions,
+}
+
+impl Config {
+    /// Validates the issuer of a provider that comes from flags, as [`read`] validates those of a file.
+    ///
+    /// # Errors
+    ///
+    /// If its URL is not HTTPS or is reserved, or if its audience or its authorities are unusable.
+    pub fn validate_issuer(&self, reserved_issuers: &[String]) -> Result<(), ConfigError> {
+        let issuer = Issuer {
+            url: self.issuer.clone(),
+            certificate_authority: self.ca.clone(),
+            audiences: self.audiences.clone(),
+            ..Issuer::default()
+        };
+        let mut errors = Vec::new();
+        issuer.validate("jwt[0].issuer", &[], reserved_issuers, &mut errors);
+        validated(&errors)
+    }
 }
 
 /// Reads an AuthenticationConfiguration: its providers, and where anonymous requests are allowed, if it says so.

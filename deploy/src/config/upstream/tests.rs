@@ -331,3 +331,23 @@ fn the_flags_of_test_frameworks_become_settings() {
         assert!(api(line).unwrap_err().contains(expected), "{line}");
     }
 }
+
+#[test]
+fn access_settings_without_effect_get_a_notice() {
+    assert_eq!(api("").unwrap().api.notices(), [""; 0]);
+    for (line, expected) in [
+        (
+            "authorization-mode=RBAC,AlwaysAllow",
+            "Resetting AnonymousAuth",
+        ),
+        ("authorization-mode=RBAC,Node,RBAC", "more than once"),
+        ("oidc-groups-claim=g", "without oidc-issuer-url"),
+        ("requestheader-uid-headers=U", "lacks X-Remote-Uid"),
+    ] {
+        let notices = api(line).unwrap().api.notices();
+        assert!(
+            notices.len() == 1 && notices[0].contains(expected),
+            "{line}: {notices:?}"
+        );
+    }
+}

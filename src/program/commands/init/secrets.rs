@@ -11,8 +11,12 @@ use crate::cli::InitArguments;
 use crate::commands::discovery::{self, Discovery};
 use crate::commands::receipt::Receipt;
 
-/// No machine can join if one of these is off.
-const REQUIRED_SETTINGS: [&str; 2] = ["anonymous-auth", "enable-bootstrap-token-auth"];
+/// No machine can join if one of these settings has its value. `AlwaysAllow` turns anonymous access off.
+const OBSTACLES: [(&str, &str); 3] = [
+    ("anonymous-auth", "false"),
+    ("authorization-mode", "AlwaysAllow"),
+    ("enable-bootstrap-token-auth", "false"),
+];
 
 /// The secrets that `init` was given.
 pub(super) struct Secrets {
@@ -47,11 +51,11 @@ impl Secrets {
         if secrets.is_empty() {
             return Ok(());
         }
-        for required in REQUIRED_SETTINGS {
-            let given = master.settings.iter().rfind(|(key, _)| key == required);
+        for (setting, obstacle) in OBSTACLES {
+            let given = master.settings.iter().rfind(|(key, _)| key == setting);
             ensure!(
-                given.is_none_or(|(_, value)| value != "false"),
-                "no machine can join with {required}=false: set it after they have joined"
+                given.is_none_or(|(_, value)| !value.contains(obstacle)),
+                "no machine can join with {setting}={obstacle}: set it after they have joined"
             );
         }
         let server = master.api_url().to_string();

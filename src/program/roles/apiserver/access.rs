@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use anyhow::{Context, Result, anyhow, bail};
+use anyhow::{Context, Result, anyhow, bail, ensure};
 use apiserver::authentication::certificate::Trust;
 use apiserver::authentication::front_proxy::FrontProxy;
 use apiserver::authentication::jwt::ALGORITHMS;
@@ -19,10 +19,13 @@ use super::{WEBHOOK_PATIENCE, read, wrong};
 
 /// What an identity provider may take for an answer.
 const PROVIDER_PATIENCE: std::time::Duration = std::time::Duration::from_secs(30);
+/// What load balancers and probes ask for. These paths change nothing, whatever the method.
+const HEALTH_PATHS: [&str; 3] = ["/healthz", "/livez", "/readyz"];
 
 /// Which credentials count.
 pub(super) fn authentication(
     config: &ApiConfig,
+    authorizers: &[Wanted],
     issuer: Option<&Arc<Issuer>>,
     seams: &Seams,
     tasks: &Tasks,
@@ -41,6 +44,10 @@ pub(super) fn authentication(
         group_headers: config.requestheader_group_headers.clone(),
         extra_prefixes: config.requestheader_extra_headers_prefix.clone(),
     });
+    let client_ca = trust(&config.api_client_ca_file)?;
+    if let (Some(proxy), Some(clients)) = (&front_proxy, &client_ca) {
+        check_front_proxy(proxy, clients)?;
+    }
     let static_tokens = match &config.token_auth_file {
         None => None,
         Some(path) => {
@@ -65,18 +72,15 @@ pub(super) fn authentication(
             ))
         }
     };
-    let (providers, anonymous) = providers(config, seams)?;
-    let anonymous = anonymous.unwrap_or(match config.anonymous_auth {
-        true => Anonymous::Everywhere,
-        false => Anonymous::Nowhere,
-    });
+    let (providers, of_file) = providers(config, seams)?;
+    let anonymous = anonymous(config, of_file, authorizers)?;
     let providers = providers.into_iter();
     let oidc = providers.map(|provider| start_provider(provider, seams, tasks));
     let oidc = oidc.collect::<Result<_>>()?;
     Ok(authentication::Config {
         api_audiences: audiences,
         front_proxy,
-        client_ca: trust(&config.api_client_ca_file)?,
+        client_ca,
         static_tokens,
         service_account_issuers: vec![config.service_account_issuer.clone()],
         service_account_keys: issuer.map(|issuer| issuer.keys()),
@@ -86,6 +90,55 @@ pub(super) fn authentication(
         anonymous,
         ..authentication::Config::default()
     })
+}
+
+/// Where requests need no credentials. `of_file` is what the authentication configuration says.
+///
+/// Upstream looks for `AlwaysAllow` only in the flags. Where files combine it with anonymous access everywhere, only
+/// the health checks stay open here.
+fn anonymous(
+    config: &ApiConfig,
+    of_file: Option<Anonymous>,
+    authorizers: &[Wanted],
+) -> Result<Anonymous> {
+    let wanted = match of_file {
+        Some(wanted) => wanted,
+        None if config.allows_anonymous() => Anonymous::Everywhere,
+        None => Anonymous::Nowhere,
+    };
+    ensure!(
+        config.anonymous_auth || wanted == Anonymous::Nowhere,
+        "anonymous: Forbidden: --anonymous-auth flag cannot be set when anonymous field is configured in \
+         authentication configuration file"
+    );
+    let allows_all = authorizers
+        .iter()
+        .any(|one| matches!(one, Wanted::AlwaysAllow));
+    if wanted == Anonymous::Everywhere && allows_all {
+        tracing::warn!(
+            "the AlwaysAllow authorizer limits anonymous requests to {}, so no machine can join: use another authorizer",
+            HEALTH_PATHS.join(", ")
+        );
+        return Ok(Anonymous::On(HEALTH_PATHS.map(String::from).into()));
+    }
+    Ok(wanted)
+}
+
+/// Fails if every client with a certificate would pass for a front proxy, which may name any user.
+fn check_front_proxy(proxy: &FrontProxy, clients: &Trust) -> Result<()> {
+    let of_clients = clients.authorities();
+    let is_shared = proxy
+        .trust
+        .authorities()
+        .iter()
+        .any(|one| of_clients.contains(one));
+    ensure!(
+        !is_shared || !proxy.allowed_names.is_empty(),
+        "--requestheader-client-ca-file and --client-ca-file contain overlapping certificates; \
+         --requestheader-allowed-names must be specified to ensure regular client certificates cannot set \
+         authenticating proxy headers for arbitrary users"
+    );
+    Ok(())
 }
 
 /// Authorities of certificates, read again when their file changes.
@@ -100,8 +153,8 @@ type Providers = (Vec<oidc::Config>, Option<Anonymous>);
 
 /// The identity providers of the configuration file, or the one of the settings.
 fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
+    let reserved = std::slice::from_ref(&config.service_account_issuer);
     if let Some(path) = &config.authentication_config {
-        let reserved = std::slice::from_ref(&config.service_account_issuer);
         return oidc::read(&read(path, seams)?, reserved).map_err(|why| wrong(path, why));
     }
     let Some(issuer) = &config.oidc_issuer_url else {
@@ -119,12 +172,7 @@ fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
         Some(path) => String::from_utf8_lossy(&read(path, seams)?).into_owned(),
     };
     let claim = &config.oidc_username_claim;
-    let prefix = match config.oidc_username_prefix.as_deref() {
-        Some("-") => String::new(),
-        Some(prefix) => prefix.to_string(),
-        None if claim == "email" => String::new(),
-        None => format!("{issuer}#"),
-    };
+    let prefix = username_prefix(config.oidc_username_prefix.as_deref(), claim, issuer);
     let required = config.oidc_required_claim.iter().map(|claim| {
         let pair = claim.split_once('=');
         let pair = pair.with_context(|| format!("oidc-required-claim: {claim:?} is not KEY=VALUE"));
@@ -148,7 +196,19 @@ fn providers(config: &ApiConfig, seams: &Seams) -> Result<Providers> {
         required: required.collect::<Result<_>>()?,
         expressions: oidc::Expressions::default(),
     };
+    provider
+        .validate_issuer(reserved)
+        .context("invalid authentication configuration")?;
     Ok((vec![provider], None))
+}
+
+/// As upstream, an empty prefix is the default one. Otherwise the provider's users could take any name.
+fn username_prefix(given: Option<&str>, claim: &str, issuer: &str) -> String {
+    match given.unwrap_or_default() {
+        "-" => String::new(),
+        "" if claim != "email" => format!("{issuer}#"),
+        prefix => prefix.to_string(),
+    }
 }
 
 /// An identity provider, whose keys are fetched from now on.
@@ -206,4 +266,26 @@ fn authorization_webhook(config: &ApiConfig, seams: &Seams) -> Result<Wanted> {
     };
     let webhook = authorization::webhook::Webhook::new(client, settings, seams);
     Ok(Wanted::Webhook(Arc::new(webhook)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_dash_or_the_email_claim_leaves_names_without_a_prefix() {
+        for (given, claim, wanted) in [
+            (None, "sub", "i#"),
+            (Some(""), "sub", "i#"),
+            (Some("-"), "sub", ""),
+            (None, "email", ""),
+            (Some("p:"), "email", "p:"),
+        ] {
+            assert_eq!(
+                username_prefix(given, claim, "i"),
+                wanted,
+                "{given:?} {claim}"
+            );
+        }
+    }
 }
