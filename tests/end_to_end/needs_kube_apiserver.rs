@@ -2,6 +2,8 @@
 //! where it names none, these tests are counted as skipped (`deploy/skips.sh`).
 
 mod apply;
+mod parsing;
+mod servers;
 mod writes;
 
 use std::fs::{self, File};

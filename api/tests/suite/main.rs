@@ -4,6 +4,7 @@ mod conform;
 mod defaults;
 mod fuzz;
 mod golden;
+mod needs_go;
 mod patches;
 mod properties;
 mod structural;

@@ -3,20 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
-use std::time::Duration;
 
-use client::Identity;
-use client::remote::{Config, Remote};
-use seams::Seams;
 use serde_json::{Value, json};
-use tokio::runtime::Runtime;
-use tokio::time::timeout;
 
+use super::servers::{Pair, Server};
 use super::writes::{Templates, Verb, Write};
-use crate::support::{Dev, port_base, until};
+use crate::support::until;
 
 const WRITES_PER_SEED: usize = 12;
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[test]
 fn random_writes_give_the_same_results_as_on_a_stock_cluster() {
@@ -32,32 +26,12 @@ fn soak_random_writes_give_the_same_results_as_on_a_stock_cluster() {
 }
 
 fn compare_seeds(seeds: Range<u64>) {
-    let dir = tempfile::tempdir().unwrap();
-    let (port, other) = (port_base(), port_base().to_string());
-    let store = Dev::start(
-        &dir.path().join("store"),
-        &["--masters", "1", "--port-base", &port.to_string()],
-    );
-    let (_upstream, _) = super::set_up(&dir.path().join("server"), port, &store);
-    let options = [
-        "--masters=1",
-        "--port-base",
-        &other,
-        "--set=enable-controllers=false",
-        "--set=enable-scheduler=false",
-    ];
-    let ours = Dev::run(&dir.path().join("ours"), &options);
-    let configs = [
-        Config::kubeconfig(&ours.dir.join("kubeconfig"), None, &*Seams::real().disk).unwrap(),
-        Config {
-            servers: vec![format!("https://127.0.0.1:{port}")],
-            is_insecure: true,
-            headers: vec![("authorization".into(), "Bearer secret".into())],
-            ..Config::default()
-        },
-    ];
+    let pair = Pair::start();
     let templates = Templates::load();
-    let servers = configs.map(|config| Server::prepare(&config, &templates.definition));
+    let servers = &pair.servers;
+    for server in servers {
+        server.define(&templates.definition);
+    }
     let (mut counts, mut failures) = (BTreeMap::<_, usize>::new(), Vec::new());
     for seed in seeds {
         for write in templates.sequence(seed, WRITES_PER_SEED) {
@@ -211,38 +185,15 @@ fn normalized(mut object: Value) -> Value {
     object
 }
 
-struct Server {
-    client: kube::Client,
-    runtime: Runtime,
-}
-
 impl Server {
-    /// Connects, and creates what the kinds need.
-    fn prepare(config: &Config, definition: &Value) -> Self {
-        let runtime = Runtime::new().unwrap();
-        let client = runtime.block_on(async {
-            let seams = Seams::real();
-            let access = Remote::access("end-to-end", config, &seams, &seams.tasks());
-            access.unwrap().client(&Identity::Component, None)
-        });
-        let server = Self { client, runtime };
-        for (path, object) in [
-            (
-                "/apis/apiextensions.k8s.io/v1/customresourcedefinitions",
-                definition,
-            ),
-            (
-                "/api/v1/namespaces/default/serviceaccounts",
-                &json!({"metadata": {"name": "default"}}),
-            ),
-        ] {
-            let (code, response) = server.send("POST", path, "json", object.to_string());
-            assert_eq!(code, 201, "{response}");
-        }
+    /// Creates what the kinds need.
+    fn define(&self, definition: &Value) {
+        let path = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions";
+        let (code, response) = self.send("POST", path, "json", definition.to_string());
+        assert_eq!(code, 201, "{response}");
         until("the custom resource is served", || {
-            !server.get("/apis/example.com/v2/apps").is_null()
+            !self.get("/apis/example.com/v2/apps").is_null()
         });
-        server
     }
 
     fn observe(&self, write: &Write) -> Observation {
@@ -280,22 +231,5 @@ impl Server {
             (404 | 429, _) => Value::Null,
             (code, response) => panic!("GET {path}: {code} {response}"),
         }
-    }
-
-    fn send(&self, method: &str, uri: &str, format: &str, body: String) -> (u16, Value) {
-        let request = http::Request::builder().method(method).uri(uri);
-        let request = request.header("content-type", format!("application/{format}"));
-        let exchange = async {
-            let response = self
-                .client
-                .send(request.body(body.into_bytes().into()).unwrap())
-                .await
-                .unwrap();
-            let code = response.status().as_u16();
-            let body = response.into_body().collect_bytes().await.unwrap();
-            (code, serde_json::from_slice(&body).unwrap_or_default())
-        };
-        self.runtime
-            .block_on(async { timeout(REQUEST_TIMEOUT, exchange).await.unwrap() })
     }
 }
