@@ -13,7 +13,6 @@ mod pull;
 mod tests;
 mod usage;
 
-use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -28,6 +27,7 @@ use tokio::time::Instant;
 
 use crate::checkpoint::Checkpoint;
 use crate::context::Context;
+use crate::keyed_semaphore::KeyedSemaphore;
 use crate::pod_table::PodTable;
 use crate::runtime::{Capabilities, Runtime, cri};
 use access::PullRecords;
@@ -37,6 +37,8 @@ pub use providers::{CredentialProviders, CredentialProvidersError};
 use usage::Usage;
 
 const MAX_PARALLEL_PULLS: u32 = 8;
+/// A slow registry holds a slot for up to an hour. Even two namespaces leave slots for others.
+const MAX_NAMESPACE_PULLS: usize = 3;
 /// The delay after errors that have no back-off: a retry costs one local call at most.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -91,7 +93,10 @@ struct State {
     docker_configs: Vec<PathBuf>,
     providers: Providers,
     slots: Semaphore,
-    image_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
+    namespace_slots: KeyedSemaphore,
+    /// By namespace and image.
+    replica_locks: KeyedSemaphore,
+    image_locks: KeyedSemaphore,
     backoff: Mutex<PullBackoff>,
     usage: Mutex<Usage>,
     records: Checkpoint<PullRecords>,
@@ -109,7 +114,9 @@ impl State {
             docker_configs,
             providers: Providers::new(ctx, providers),
             slots: Semaphore::new(MAX_PARALLEL_PULLS as usize),
-            image_locks: Mutex::default(),
+            namespace_slots: KeyedSemaphore::default(),
+            replica_locks: KeyedSemaphore::default(),
+            image_locks: KeyedSemaphore::default(),
             backoff: Mutex::default(),
             usage: Mutex::default(),
             new_intent: Notify::new(),

@@ -1,6 +1,5 @@
 //! One image pull: back-off, queueing, the credentials in turn, and the record of which one worked.
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use api::image::Reference;
@@ -8,12 +7,12 @@ use api::values::duration;
 use api::values::go::quote;
 use client::{EventType, View};
 use seams::lock;
-use tokio::sync::{Mutex, OwnedMutexGuard};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::timeout;
 use tracing::warn;
 
 use super::credentials::{Credential, Keyring, Owner};
-use super::{ImageError, ImageRequest, Images};
+use super::{ImageError, ImageRequest, Images, MAX_NAMESPACE_PULLS};
 use crate::runtime::cri;
 
 /// Frees the slot of a stalled pull; containerd 1.6 has no progress timeout of its own.
@@ -47,7 +46,7 @@ impl Images {
             .providers
             .lookup(request.pod, &reference.repository)
             .await;
-        let _turn = self.lock_image(reference).await;
+        let _turn = self.lock_image(request.pod.namespace(), reference).await;
         if let Some(image) = self.find_present(request, reference).await? {
             return Ok(image);
         }
@@ -102,13 +101,25 @@ impl Images {
     }
 
     /// Serializes the pulls of one image, so that the replicas of a large one take a single slot.
-    async fn lock_image(&self, reference: &Reference) -> OwnedMutexGuard<()> {
-        let mutex: Arc<Mutex<()>> = {
-            let mut locks = lock(&self.state.image_locks);
-            locks.retain(|_, mutex| Arc::strong_count(mutex) > 1);
-            locks.entry(reference.normalized()).or_default().clone()
-        };
-        mutex.lock_owned().await
+    ///
+    /// The namespace's slot comes before the image's lock, so that a namespace that waits for its own stalled pulls
+    /// keeps nobody else from an image.
+    async fn lock_image(
+        &self,
+        namespace: &str,
+        reference: &Reference,
+    ) -> [OwnedSemaphorePermit; 3] {
+        let state = &self.state;
+        let image = reference.normalized();
+        let replicas = format!("{namespace}/{image}");
+        [
+            state.replica_locks.acquire(&replicas, 1).await,
+            state
+                .namespace_slots
+                .acquire(namespace, MAX_NAMESPACE_PULLS)
+                .await,
+            state.image_locks.acquire(&image, 1).await,
+        ]
     }
 
     async fn pull_and_record(

@@ -210,6 +210,30 @@ async fn replicas_of_a_stalled_image_do_not_block_other_pulls() {
 }
 
 #[tokio::test]
+async fn stalled_pulls_of_one_namespace_do_not_block_another() {
+    let fixture = Fixture::start().await;
+    let images = Vec::from_iter(
+        (0..2 * MAX_PARALLEL_PULLS).map(|index| format!("stalled.example/app:{index}")),
+    );
+    let stalled = images
+        .iter()
+        .map(|image| fixture.ensure("a", image, "Always", &[]));
+    let other = async {
+        let are_stalled = || async { fixture.pulls().len() >= MAX_NAMESPACE_PULLS };
+        apiserver::testing::until("the pulls have begun", are_stalled).await;
+        let pod = json!({ "metadata": { "namespace": "other", "name": "b", "uid": "b" } });
+        fixture
+            .ensure_for(&from_value(pod).unwrap(), "nginx", "Always", &[])
+            .await
+    };
+    tokio::select! {
+        _ = join_all(stalled) => panic!("the pulls ended"),
+        result = tokio::time::timeout(apiserver::testing::PATIENCE, other) => result.unwrap().unwrap(),
+    }
+    assert_eq!(fixture.pulls().len(), MAX_NAMESPACE_PULLS + 1);
+}
+
+#[tokio::test]
 async fn collection_frees_what_is_wanted_and_spares_needed_images() {
     let fixture = Fixture::start().await;
     for name in [
