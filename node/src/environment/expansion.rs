@@ -39,7 +39,7 @@ impl Budget {
         }
     }
 
-    pub(super) fn spend(&mut self, bytes: usize) -> Result<(), TooLarge> {
+    pub(crate) fn spend(&mut self, bytes: usize) -> Result<(), TooLarge> {
         self.spent = self.spent.saturating_add(bytes);
         let Self {
             subject,

@@ -19,7 +19,7 @@ use crate::stats::storage::{Coverage, Usage};
 const MAX_DISK_BYTES: u64 = 256 << 20;
 const DISK_BLOCK_BYTES: u64 = 4096;
 /// The kernel's memory for an inode and its directory entry.
-const INODE_BYTES: u64 = 1024;
+pub(super) const INODE_BYTES: u64 = 1024;
 const PLUGINS: [&str; 4] = ["configmap", "downward-api", "projected", "secret"];
 
 /// The volumes of a pod that share a limit.
@@ -65,6 +65,19 @@ impl Pool {
         match plugin {
             "configmap" => Self::Disk,
             _ => Self::Memory,
+        }
+    }
+}
+
+impl Room {
+    /// What remains after the missing `mount_points` have been created in `volume`, each with all of its parents.
+    pub(super) fn after_creating(self, volume: &Path, mount_points: &BTreeSet<PathBuf>) -> Self {
+        let missing = mount_points.iter().filter(|one| !volume.join(one).exists());
+        let directories: u64 = missing.map(|one| one.iter().count() as u64).sum();
+        let needed = cost(Usage::new(directories * self.block_bytes, directories));
+        Self {
+            bytes: self.bytes.saturating_sub(needed),
+            ..self
         }
     }
 }

@@ -8,6 +8,7 @@ use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice, VolumeMount};
 
 use super::image::{self, Mounter};
+use super::ledger::INODE_BYTES;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, plan, subpath};
 use crate::environment::{Budget, by_name};
@@ -37,7 +38,7 @@ impl Volumes {
         }
         let mut mounts = Vec::new();
         let env = by_name(env);
-        let mut budget = Budget::new(pod, "the expanded subPathExpr");
+        let mut budget = Budget::new(pod, "the memory for subPaths and their directories");
         for (index, mount) in wanted.iter().enumerate() {
             let request = Request {
                 pod,
@@ -222,7 +223,11 @@ fn subpath_of(
             "unable to provision SubPath `{written}`: must not contain '..'"
         ))
     } else {
-        Ok(Some(plan::clean(&path)).filter(|path| path != Path::new("")))
+        let path = plan::clean(&path);
+        // The agent creates missing directories, and the size of a tmpfs does not limit their number.
+        let spent = budget.spend(path.iter().count() * INODE_BYTES as usize);
+        spent.map_err(|error| error.to_string())?;
+        Ok(Some(path).filter(|path| path != Path::new("")))
     }
 }
 

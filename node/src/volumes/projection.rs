@@ -91,7 +91,8 @@ impl Volumes {
         let owner = state.clone();
         let write = move || -> Result<(), Cause> {
             let mut ledger = lock(&owner.ledger);
-            let mut payload = Payload::new(default_mode, ledger.room(&pod, &pod_dir, pool, &path)?);
+            let room = ledger.room(&pod, &pod_dir, pool, &path)?;
+            let mut payload = Payload::new(default_mode, room.after_creating(&path, &mount_points));
             payload.add_all(&sources, &pod, &allocatable)?;
             for mount_point in mount_points {
                 // The container that needs it fails to start; the files must still be refreshed.

@@ -130,3 +130,33 @@ fn a_pod_with_too_many_mounts_gets_none() {
         assert_eq!(mounts_below(&ctx.config.pods_dir()), 0);
     });
 }
+
+#[test]
+fn the_directories_of_mounts_count() {
+    in_mount_namespace(async |directory| {
+        let ctx = offline(directory);
+        let volumes = start(&ctx);
+        let deep = (0..50).map(|index| format!("{index}/{}", "d/".repeat(200)));
+        let with_mounts = |mounts: Vec<Value>| {
+            let resources = json!({ "limits": { "memory": "8Mi" } });
+            Arc::new(pod(json!({
+                "volumes": [
+                    { "name": "outer", "downwardAPI": {} },
+                    { "name": "v", "emptyDir": { "medium": "Memory" } },
+                ],
+                "containers": [{ "name": "c", "resources": resources, "volumeMounts": mounts }],
+            })))
+        };
+
+        let mount = |path| json!({ "name": "v", "mountPath": format!("/outer/{path}") });
+        let mut nested = Vec::from_iter(deep.clone().map(mount));
+        nested.push(json!({ "name": "outer", "mountPath": "/outer" }));
+        let error = volumes.set_up(&with_mounts(nested)).await.unwrap_err();
+        assert!(error.to_string().contains(OVER_LIMIT), "{error}");
+
+        let mount = |path| json!({ "name": "v", "mountPath": format!("/{path}"), "subPath": path });
+        let pod = with_mounts(deep.map(mount).collect());
+        let error = mounts(&volumes, &pod).await.unwrap_err();
+        assert!(error.to_string().contains("their directories"), "{error}");
+    });
+}
