@@ -71,6 +71,7 @@ impl Authorities {
         intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<(), Error> {
+        check_subjects(leaf, intermediates)?;
         let verifier =
             WebPkiClientVerifier::builder_with_provider(self.roots.clone(), provider()).build();
         let verifier = verifier.map_err(|error| Error::General(error.to_string()))?;
@@ -96,6 +97,7 @@ impl Authorities {
         name: &ServerName<'_>,
         now: UnixTime,
     ) -> Result<(), Error> {
+        check_subjects(leaf, intermediates)?;
         // Version 1 fails here, as in Go: it has no subject alternative names.
         let parsed = ParsedCertificate::try_from(leaf)?;
         verify_server_cert_signed_by_trust_anchor(
@@ -117,6 +119,24 @@ impl Authorities {
         })?;
         verify_server_name(&parsed, name)
     }
+}
+
+/// Rejects a chain in which any subject is malformed, as Go does; webpki takes subjects for opaque bytes. Release 0.2.0 could
+/// be made to sign a subject with a wrong length, after which the requester chose the rest of the certificate, even `CA:TRUE`.
+///
+/// # Errors
+///
+/// The first fault.
+pub fn check_subjects(
+    leaf: &CertificateDer<'_>,
+    intermediates: &[CertificateDer<'_>],
+) -> Result<(), Error> {
+    let check = |certificate: &[u8]| match x509::Subject::of_certificate(certificate) {
+        Ok(_) => Ok(()),
+        Err(error) => Err(Error::General(error.to_string())),
+    };
+    check(leaf)?;
+    intermediates.iter().try_for_each(|one| check(one))
 }
 
 /// Verifies peers against a CA bundle. Without one it checks only that the peer holds its certificate's key.

@@ -17,8 +17,6 @@ pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 pub const ANONYMOUS: &str = "system:anonymous";
 /// Group of all nodes.
 pub const NODES: &str = "system:nodes";
-/// What a node's name starts with.
-pub const NODE_PREFIX: &str = "system:node:";
 /// Group of all service accounts; those of a namespace have it appended after a colon.
 pub const SERVICE_ACCOUNTS: &str = "system:serviceaccounts";
 
@@ -90,12 +88,4 @@ impl User {
     pub fn service_account(&self) -> Option<(&str, &str)> {
         user_name::service_account(&self.name)
     }
-}
-
-/// The user name in a certificate.
-pub(crate) fn common_name(
-    certificate: &x509_parser::prelude::X509Certificate<'_>,
-) -> Option<String> {
-    let subject = x509::Subject::of_certificate(certificate.as_raw()).ok()?;
-    Some(subject.user().ok()??.name)
 }

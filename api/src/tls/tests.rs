@@ -152,6 +152,31 @@ fn the_name_of_a_trusted_authority_is_not_enough() {
 }
 
 #[test]
+fn a_malformed_subject_anywhere_in_a_chain_is_rejected() {
+    let well_formed: Change = |_| {};
+    let malformed: Change = |params| {
+        let value = rcgen::DnValue::UniversalString("a".try_into().unwrap());
+        let subject = &mut params.distinguished_name;
+        subject.push(DnType::OrganizationName, value);
+    };
+    let root = issue("root", None, well_formed);
+    let authorities = Authorities::new(vec![root.der().clone()]);
+    for (middle, leaf, is_valid) in [
+        (well_formed, well_formed, true),
+        (malformed, well_formed, false),
+        (well_formed, malformed, false),
+    ] {
+        let middle = issue("middle", Some(&root), middle);
+        let leaf = issue("leaf", Some(&middle), leaf);
+        let chain = [middle.der().clone()];
+        let name = "leaf".try_into().unwrap();
+        let client = authorities.verify_client(leaf.der(), &chain, now());
+        let server = authorities.verify_server(leaf.der(), &chain, &name, now());
+        assert_eq!([client.is_ok(), server.is_ok()], [is_valid; 2]);
+    }
+}
+
+#[test]
 fn unusable_files_are_rejected_with_the_reason() {
     let error = Authorities::from_pem(b"text").unwrap_err();
     assert_eq!(error, "CA bundle: no PEM certificate found");

@@ -20,7 +20,7 @@ use x509_parser::prelude::X509Certificate;
 
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
-use crate::user::User;
+use crate::user::{NODES, User};
 
 /// How often the file of authorities is compared with what was loaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
@@ -241,12 +241,12 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
         return Ok(None);
     };
     // A sign that a join token was misused; see SECURITY.md.
-    let is_node = api::user_name::node(&name).is_some();
-    if is_node && let Some(ambiguity) = subject.ambiguity() {
+    let is_in_nodes = groups.iter().any(|group| group == NODES);
+    if is_in_nodes && let Some(ambiguity) = subject.ambiguity() {
         warn(&ambiguity, "accepted an ambiguous node certificate");
     }
     // Nodes would crowd out everybody else.
-    if !is_node && trust.is_previous(&certificate) {
+    if api::user_name::node(&name).is_none() && trust.is_previous(&certificate) {
         trust.previous.record(format!("certificate of {name}"), now);
     }
     let mut user = User {

@@ -32,7 +32,6 @@ use crate::outbound::pool::Pool;
 use crate::outbound::service::Route;
 use crate::outbound::tunnels::{OnNode, Tunnels};
 use crate::outbound::{self, Identity, Servers, decode};
-use crate::user::common_name;
 
 /// The idle timeout of streams, as upstream.
 pub const IDLE: Duration = Duration::from_hours(4);
@@ -128,8 +127,8 @@ impl Connectors {
 
 fn subject_name(chain: &[u8]) -> Option<String> {
     let leaf = CertificateDer::from_pem_slice(chain).ok()?;
-    let (_, leaf) = x509_parser::parse_x509_certificate(&leaf).ok()?;
-    common_name(&leaf)
+    let user = x509::Subject::of_certificate(&leaf).ok()?.user().ok()??;
+    Some(user.name)
 }
 
 /// Where a request goes.

@@ -13,8 +13,6 @@ use rustls::server::ParsedCertificate;
 use rustls_pki_types::pem::PemObject as _;
 use rustls_pki_types::{CertificateDer, UnixTime};
 
-use crate::user::NODE_PREFIX;
-
 /// `true` on a Node whose agent serves a certificate of the node serving authority.
 const ANNOTATION: &str = "trireme.io/verified-serving-certificate";
 /// The ConfigMap in `kube-system` in which the controllers publish the authorities.
@@ -37,7 +35,7 @@ impl NodeIdentity {
             return None;
         }
         Some(Self {
-            common_name: format!("{NODE_PREFIX}{}", node.text(&["metadata", "name"])),
+            common_name: api::user_name::of_node(node.text(&["metadata", "name"])),
             authorities: authorities(),
         })
     }
@@ -57,6 +55,7 @@ impl NodeIdentity {
             ));
         }
         let (leaf, intermediates) = chain.split_first().ok_or("the node sent no certificate")?;
+        api::tls::check_subjects(leaf, intermediates).map_err(|error| error.to_string())?;
         let now = now.duration_since(SystemTime::UNIX_EPOCH);
         let now = UnixTime::since_unix_epoch(now.unwrap_or_default());
         let algorithms = ring::default_provider()

@@ -2,6 +2,7 @@
 #![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 mod build;
+mod generate;
 mod needs_go;
 mod requests;
 mod subjects;

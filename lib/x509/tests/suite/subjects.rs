@@ -4,6 +4,7 @@ use x509::der::{sequence, value};
 use x509::{Error, Subject, User};
 
 use crate::build::*;
+use crate::generate::{any_certificate, cases};
 
 fn user(rdns: &[Vec<u8>]) -> Result<Option<User>, Error> {
     Subject::of_certificate(&certificate(&sequence(rdns)))?.user()
@@ -59,6 +60,25 @@ fn names_that_release_0_2_0_signed_unseen_do_not_authenticate() {
         let found = user(&[group, rdn(CN, UTF8, "jane")]);
         assert_eq!(found, Err(Error::HiddenMasters));
     }
+}
+
+/// Release 0.2.0 checked requests with x509-parser.
+#[test]
+fn every_name_that_is_accepted_was_visible_to_release_0_2_0() {
+    let mut accepted = 0;
+    for case in cases(any_certificate) {
+        let Ok(subject) = Subject::of_certificate(&case.input) else {
+            continue;
+        };
+        let (_, seen) = x509_parser::parse_x509_certificate(&case.input).unwrap();
+        let seen = seen.subject();
+        let groups = seen.iter_organization().count();
+        assert_eq!(groups, subject.organizations().len());
+        let has_several = subject.ambiguity() == Some(x509::Ambiguity::SeveralCommonNames);
+        assert_eq!(seen.iter_common_name().count() > 1, has_several);
+        accepted += 1;
+    }
+    assert!(accepted > 200);
 }
 
 #[test]
