@@ -6,6 +6,7 @@ use std::collections::HashSet;
 use api::doc::{Doc, New};
 use api::edit::{items_at, keep, remove_path};
 use api::field::FieldError;
+use api::url::Url;
 use api::values::base64;
 use x509_parser::prelude::{FromDer, X509Certificate};
 
@@ -321,11 +322,16 @@ pub(crate) fn parse_request(encoded: &str) -> Result<x509::Request, x509::Error>
 }
 
 fn request_complaint(encoded: &str) -> Option<String> {
-    match parse_request(encoded) {
-        Err(error) => Some(error.to_string()),
-        Ok(request) if request.is_signed => None,
-        Ok(_) => Some("x509: certificate request has a wrong signature".to_string()),
+    let request = match parse_request(encoded) {
+        Ok(request) => request,
+        Err(error) => return Some(error.to_string()),
+    };
+    for uri in &request.uris {
+        if let Err(error) = Url::parse(uri) {
+            return Some(format!("x509: cannot parse URI {uri:?}: {error}"));
+        }
     }
+    (!request.is_signed).then(|| "x509: certificate request has a wrong signature".to_string())
 }
 
 fn certificate_complaint(encoded: &str) -> Option<String> {
@@ -380,6 +386,24 @@ mod tests {
             "spec":{{"request":"{encoded}","signerName":"example.com/x","usages":["client auth"],"expirationSeconds":600}},
             "status":{{"conditions":[{{"type":"Approved","status":"True","lastUpdateTime":null,"lastTransitionTime":null}}]}}}}"#
         )
+    }
+
+    #[test]
+    fn a_request_with_a_malformed_uri_is_rejected() {
+        let complaint = |uri: &str| {
+            let mut params = rcgen::CertificateParams::default();
+            params.subject_alt_names = vec![rcgen::SanType::URI(uri.try_into().unwrap())];
+            let request = params.serialize_request(&rcgen::KeyPair::generate().unwrap());
+            let mut encoded = String::new();
+            base64::encode(request.unwrap().pem().unwrap().as_bytes(), &mut encoded);
+            request_complaint(&encoded)
+        };
+        assert_eq!(complaint("spiffe://cluster.local/ns/a"), None);
+        let malformed = complaint("http://%zz/").unwrap();
+        assert!(
+            malformed.starts_with("x509: cannot parse URI"),
+            "{malformed}"
+        );
     }
 
     #[test]

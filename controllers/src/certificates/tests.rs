@@ -18,7 +18,11 @@ use crate::testing::{Cluster, eventually};
 pub(super) const NODE_USAGES: [&str; 2] = ["digital signature", "client auth"];
 
 /// A request of a subject with names.
-pub(super) fn pkcs10(name: &str, organization: &str, names: &[&str]) -> String {
+pub(super) fn pkcs10(
+    name: &str,
+    organization: impl Into<rcgen::DnValue>,
+    names: &[&str],
+) -> String {
     let names: Vec<String> = names.iter().map(ToString::to_string).collect();
     let mut params = CertificateParams::new(names).unwrap();
     params.distinguished_name = rcgen::DistinguishedName::new();

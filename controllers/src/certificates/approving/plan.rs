@@ -43,14 +43,12 @@ pub(super) fn recognise(
     csr: &CertificateSigningRequest,
 ) -> Result<&'static [Recogniser], x509::Error> {
     const BOTH: &[Recogniser] = &[SELF_NODE_CLIENT, NODE_CLIENT];
-    if is_decided(csr) {
+    if is_decided(csr) || csr.spec.signer_name != KUBE_APISERVER_CLIENT_KUBELET {
         return Ok(&[]);
     }
     let request = Request::from_pem(&csr.spec.request.0)?;
     let usages = csr.spec.usages.as_deref().unwrap_or_default();
-    if csr.spec.signer_name != KUBE_APISERVER_CLIENT_KUBELET
-        || request::check_kubelet_client(&request, usages).is_err()
-    {
+    if request::check_kubelet_client(&request, usages).is_err() {
         return Ok(&[]);
     }
     let is_self = csr.spec.username.as_deref().unwrap_or_default() == request.subject.common_name();

@@ -49,6 +49,10 @@ pub(super) fn decide(csr: &CertificateSigningRequest) -> Decision {
         Ok(request) => request,
         Err(why) => return Decision::Fail(format!("unable to parse certificate request: {why}")),
     };
+    // Release 0.2.0 admitted such a request without seeing the group, and signing would re-encode it.
+    if let Err(why @ x509::Error::HiddenMasters) = request.subject.user() {
+        return Decision::Fail(why.to_string());
+    }
     match check(&request, usages) {
         Ok(()) => Decision::Sign(Box::new(request)),
         Err(why) => Decision::Fail(why),
@@ -171,6 +175,16 @@ mod tests {
         assert_eq!(
             fails(KUBE_APISERVER_CLIENT, &["client auth"], &request),
             "unable to parse certificate request: the first PEM block is malformed"
+        );
+    }
+
+    #[test]
+    fn a_stored_request_with_a_hidden_group_fails() {
+        let hidden = rcgen::DnValue::TeletexString("system:masters".try_into().unwrap());
+        let request = pkcs10("jane", hidden, &[]);
+        assert_eq!(
+            fails(KUBE_APISERVER_CLIENT, &["client auth"], &request),
+            "the group system:masters must not be a T61String or BMPString"
         );
     }
 
