@@ -6,7 +6,7 @@
 //! - `protocol`: TLS handshakes, with a fallback to HTTP/2
 //! - `transport`, `pool`, [`service`]: pooled connections to Services
 //! - [`backend`]: streaming requests to kubelets, pods and services; `node_identity` verifies the certificates of nodes
-//! - `tunnels`: the route to a node or pod
+//! - `tunnels`: the route to a node or pod; `reservations`: each user's share of the connections to a node
 
 pub mod backend;
 mod call;
@@ -15,6 +15,7 @@ mod error;
 pub(crate) mod node_identity;
 mod pool;
 mod protocol;
+pub(crate) mod reservations;
 mod review;
 #[cfg(test)]
 mod tests;

@@ -4,7 +4,7 @@
 //! - [`log`]: output of containers; [`mod@watch`]: watches over a WebSocket, with [`messages`] as logs
 //! - [`remote`]: exec, attach and port-forward, passed on or translated
 //! - [`proxy`]: the HTTP of nodes, pods and services, with [`target`], which finds them, and [`html`]
-//! - `aggregated`: requests to aggregated API servers; `reservation`: each user's share of the connections to a node
+//! - `aggregated`: requests to aggregated API servers; `reserved`: connections within a user's share
 //! - [`upgrade`]: connections that become something else; [`pipe`]: bytes in both directions
 //! - [`websocket`] and [`spdy`]: what connections become, with [`outbox`], where frames wait;
 //!   [`translate`] and [`tunnel`]: the one for clients, the other for kubelets
@@ -21,7 +21,7 @@ pub mod outbox;
 pub mod pipe;
 pub mod proxy;
 pub mod remote;
-mod reservation;
+mod reserved;
 pub mod spdy;
 pub mod target;
 #[cfg(test)]
@@ -53,8 +53,7 @@ use crate::registry::Call;
 use crate::request::{Query, RequestInfo};
 use crate::respond::Reply;
 use crate::user::User;
-pub(crate) use reservation::Reservations;
-pub use reservation::Reserved;
+pub use reserved::Reserved;
 
 /// A request as it came, with what can become of its connection.
 pub struct Inbound<'a> {

@@ -61,7 +61,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "go-http",
-        may: &[],
+        may: &["api"],
         tests_may: &[],
     },
     Row {

@@ -19,10 +19,10 @@ use crate::flow::memory::Memory;
 use crate::leases::Leases;
 use crate::metrics::Metrics;
 use crate::outbound::backend::{Backends, Location};
+use crate::outbound::reservations::Reservations;
 use crate::outbound::tunnels::Tunnels;
 use crate::outbound::webhook::Webhooks;
 use crate::storage::{Along, Objects, Storage};
-use crate::streams::Reservations;
 use crate::user::User;
 
 /// Resources, their storage, and the checks on writes.

@@ -251,7 +251,7 @@ async fn a_users_streams_of_one_pod_are_limited_while_they_are_open() {
     let exec = format!("{PODS}/one/exec?command=x&stdout=true");
     let _session = world.upgrade("POST", &exec, &[SPDY]).await.unwrap();
     let mut followed = Vec::new();
-    for _ in 1..super::reservation::POD_MAX {
+    for _ in 1..crate::outbound::reservations::POD_MAX {
         let request = Request::get(format!("{log}?follow=true")).body(Full::default());
         followed.push(world.send(request.unwrap()).await);
     }

@@ -3,17 +3,8 @@
 //! The limit is a dynamic threshold: a user gets another connection while it holds less than a quarter of what is
 //! still free. Each heavy user therefore leaves most of the rest to others.
 
-use std::ops::Deref;
-use std::sync::Arc;
+use seams::{Permit, Permits};
 
-use api::status::Status;
-use seams::{BoxedStream, Permit, Permits};
-use tokio_util::io::InspectReader;
-
-use crate::error::Outcome;
-use crate::instance::Api;
-use crate::outbound::backend::Location;
-use crate::registry::Call;
 use crate::request::RequestInfo;
 use crate::user::{MASTERS, User};
 
@@ -21,21 +12,14 @@ use crate::user::{MASTERS, User};
 const NODE_MAX: usize = 1536;
 const FREE_PER_HELD: usize = 4;
 /// One user's logs and sessions of one pod. Through three masters they stay below the kubelet API's limit for a pod.
-pub(super) const POD_MAX: usize = 128;
-const RETRY_AFTER_SECONDS: u32 = 1;
+pub(crate) const POD_MAX: usize = 128;
 
 /// The open connections of one API server.
 #[derive(Default)]
 pub(crate) struct Reservations(Permits<Key>);
 
-/// A location, with the right to one connection to it.
-pub struct Reserved {
-    location: Location,
-    permit: Arc<Permit<Key>>,
-}
-
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Key {
+pub(crate) enum Key {
     Node(String),
     UserOnNode(Tenant, String),
     /// With the pod's namespace and name. Proxied requests have none, since they bypass the kubelet.
@@ -43,14 +27,14 @@ enum Key {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Tenant {
+pub(crate) enum Tenant {
     User(String),
     /// All of one namespace, whose editors can create any number.
     ServiceAccounts(String),
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
-enum LimitError {
+pub(crate) enum LimitError {
     #[error(
         "this user has too many logs, sessions and proxied requests open on the node; close some"
     )]
@@ -59,45 +43,8 @@ enum LimitError {
     Pod,
 }
 
-impl Reserved {
-    /// Fails with status 429 if the user has no connection left.
-    pub(super) fn new(call: &Call<'_>, location: Location) -> Outcome<Self> {
-        let node = location
-            .on_node
-            .as_ref()
-            .map_or(&location.host, |one| &one.node);
-        let permit = call
-            .context
-            .reservations
-            .acquire(call.user, node, call.info);
-        let permit = permit
-            .map_err(|error| Status::too_many_requests(error.to_string(), RETRY_AFTER_SECONDS))?;
-        Ok(Self {
-            location,
-            permit: Arc::new(permit),
-        })
-    }
-
-    /// Connects. The reservation lasts as long as the connection.
-    pub(super) async fn dial(&self, api: &Api) -> Result<BoxedStream, String> {
-        let stream = api.dial(&self.location).await?;
-        let permit = self.permit.clone();
-        Ok(Box::new(InspectReader::new(stream, move |_: &[u8]| {
-            let _held = &permit;
-        })))
-    }
-}
-
-impl Deref for Reserved {
-    type Target = Location;
-
-    fn deref(&self) -> &Location {
-        &self.location
-    }
-}
-
 impl Reservations {
-    fn acquire(
+    pub(crate) fn acquire(
         &self,
         user: &User,
         node: &str,
