@@ -130,9 +130,8 @@ async fn poll(
             Ok(masters) if masters == known => {}
             Ok(masters) => {
                 tracing::info!(?masters, "the API server endpoints changed");
-                match transports.iter().try_for_each(|one| one.turn_to(&masters)) {
-                    Ok(()) => drop(sender.send_replace(masters)),
-                    Err(error) => tracing::warn!(%error, "cannot use the new API server endpoints"),
+                if adopt(&transports, &client, &known, &masters).await {
+                    sender.send_replace(masters);
                 }
             }
             Err(error) => tracing::debug!(%error, "cannot discover the API server endpoints"),
@@ -144,6 +143,32 @@ async fn poll(
             () = changed(&client, &known, &*rng), if is_eager => {}
         }
     }
+}
+
+/// Moves the transports to the `next` servers, and returns whether they stay there. They give up a known server only
+/// if one of the next responds: otherwise a wrong list would be the last that they ever read.
+pub(super) async fn adopt(
+    transports: &[Remote],
+    client: &Client,
+    known: &[String],
+    next: &[String],
+) -> bool {
+    let turn_to = |servers: &[String]| {
+        let turned = transports.iter().try_for_each(|one| one.turn_to(servers));
+        turned.map_err(|error| error.to_string())
+    };
+    let mut result = turn_to(next);
+    if result.is_ok() && known.iter().any(|url| !next.contains(url)) {
+        let response = look(client, next).await;
+        result = response.map(drop).map_err(|error| errors::chain(&error));
+    }
+    let Err(error) = result else {
+        return true;
+    };
+    tracing::warn!(error, "cannot use the new API server endpoints");
+    // They were valid before.
+    let _ = turn_to(known);
+    false
 }
 
 /// Returns once the Endpoints add a server to the `known` ones. The caller sets the deadline.

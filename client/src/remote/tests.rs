@@ -318,6 +318,19 @@ async fn masters_that_came_later_are_asked_when_the_first_one_vanishes() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn known_masters_are_given_up_only_for_one_that_responds() {
+    let world = World::start().await;
+    let remotes = [world.remote()];
+    let client = kube::Client::new(transport(remotes[0].clone()), "default");
+    let known = &world.config.servers;
+    let nobody = ["https://127.0.0.1:1".to_string()];
+    assert!(!masters::adopt(&remotes, &client, known, &nobody).await);
+    put(&client, "m", "1").await;
+    assert!(masters::adopt(&remotes, &client, known, &known[1..]).await);
+    assert_eq!(world.current(&remotes[0]), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn servers_that_are_not_there_are_passed_over() {
     let mut world = World::start().await;
     let nobody = "https://127.0.0.1:1".to_string();
