@@ -5,7 +5,13 @@ use crate::sources::{Declared, declared};
 use crate::tree::Tree;
 
 /// Where people look for their way, besides the pages below `docs/`.
-const DOCUMENTS: [&str; 3] = ["ARCHITECTURE.md", "CONTRIBUTING.md", "README.md"];
+const DOCUMENTS: [&str; 5] = [
+    "ARCHITECTURE.md",
+    "CHANGELOG.md",
+    "CONTRIBUTING.md",
+    "README.md",
+    "SECURITY.md",
+];
 
 /// What stands between backticks and ends so is a file of the repository.
 const FILES: [&str; 5] = [".md", ".proto", ".py", ".rs", ".sh"];
