@@ -16,16 +16,20 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures::future::join;
 use ipnet::IpNet;
 use tokio::sync::watch;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 pub use self::follower::{Protection, ReadLocalMaster};
 use crate::context::Context;
 use crate::network::views::{Protocol, parsed};
 use crate::{dns, network};
+
+/// Longer than a name server's restart, or the wait for the network at boot.
+const LOOKUP_FAILURE_TOLERANCE: Duration = Duration::from_secs(300);
 
 /// The settings of a master on this machine.
 #[derive(Debug, Clone, PartialEq)]
@@ -47,13 +51,15 @@ pub(crate) struct Protected {
     pub(crate) servers: BTreeSet<SocketAddr>,
     /// Empty unless the node dials a name.
     pub(crate) name_servers: BTreeSet<IpAddr>,
-    /// The last lookup of such a name failed.
-    pub(crate) has_unresolved_name: bool,
+    /// Since when each round of lookups has failed for such a name.
+    pub(crate) unresolved_since: Option<Instant>,
     /// Whether the cluster has been asked for its masters.
     pub(crate) is_listed: bool,
     /// Where the kubelet API listens.
     pub(crate) kubelet: Option<SocketAddr>,
     pub(crate) local_master: Option<LocalMaster>,
+    /// Whether `local_master` has the default ports in place of settings that could not be read.
+    pub(crate) is_master_assumed: bool,
     pub(crate) own_addresses: BTreeSet<IpAddr>,
 }
 
@@ -117,18 +123,32 @@ impl Protected {
         target.port() == dns::PORT && servers.any(|server| self.intersect(*server, target.ip()))
     }
 
-    /// On a master, whether the range lies outside all that it allocates to nodes.
-    pub(crate) fn is_unallocated(&self, range: &IpNet) -> bool {
+    /// On a master, whether the range lies outside all that it allocates to nodes. `known` are the cluster's ranges
+    /// from other sources than the master's settings, which may be unreadable.
+    pub(crate) fn is_unallocated(&self, range: &IpNet, known: &[IpNet]) -> bool {
         self.local_master.as_ref().is_some_and(|master| {
             let ranges: Vec<IpNet> = parsed(&master.pod_ranges);
-            !ranges.iter().any(|cluster| cluster.contains(range))
+            !ranges.iter().chain(known).any(|it| it.contains(range))
         })
     }
 
-    /// The paths for which existing rules and pods are removed. A name server that works may be one of them.
+    /// The paths for which existing rules are removed. A name server that works may be one of them.
     pub(crate) fn without_working_name_servers(&self) -> Self {
         let mut protected = self.clone();
-        protected.name_servers.retain(|_| self.has_unresolved_name);
+        if self.unresolved_since.is_none() {
+            protected.name_servers.clear();
+        }
+        protected
+    }
+
+    /// The paths for which running pods are evicted. That is final, so assumed ports and short failures do not count.
+    pub(crate) fn confirmed(&self, now: Instant) -> Self {
+        let mut protected = self.clone();
+        protected.local_master.take_if(|_| self.is_master_assumed);
+        let is_recent = |since| now.duration_since(since) < LOOKUP_FAILURE_TOLERANCE;
+        if self.unresolved_since.is_none_or(is_recent) {
+            protected.name_servers.clear();
+        }
         protected
     }
 

@@ -313,7 +313,7 @@ impl Reconciler {
         // A master must answer all nodes. They write their own addresses, so those take no allocated range's route.
         let hides_node = |range: &IpNet| {
             let first = addresses.range::<IpAddr, _>(range.network()..).next();
-            let node = first.filter(|_| paths.is_unallocated(range))?;
+            let node = first.filter(|_| paths.is_unallocated(range, &cluster))?;
             overlap::find(*range, &[], &[Reserved::OtherNode(**node)])
         };
         let find =

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::{EventType, Key, View};
 use k8s_openapi::api::core::v1::Pod;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::admit::Rejection;
 use super::config::port_mappings;
@@ -21,7 +21,7 @@ use crate::spec::{PodExt, is_static};
 
 /// The pod's own grace period would prolong the outage at will.
 const GRACE: Duration = Duration::from_secs(2);
-/// For pods that are adopted late, or admitted while the paths change.
+/// For pods that are adopted late or admitted while the paths change, and for lookups that keep failing.
 const CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// A pod on the host's network gets no rules. A static pod is part of the machine's own configuration.
@@ -51,7 +51,7 @@ pub(super) fn check(pod: &Pod, protected: &Protected) -> Result<(), Rejection> {
 pub(super) async fn evict_captures(ctx: Context, table: PodTable, workers: Workers) {
     let mut protected = ctx.protected.subscribe();
     loop {
-        let current = protected.borrow_and_update().without_working_name_servers();
+        let current = protected.borrow_and_update().confirmed(Instant::now());
         for entry in table.list() {
             if entry.is_active
                 && !entry.is_evicted

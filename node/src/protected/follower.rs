@@ -14,7 +14,7 @@ use http::Uri;
 use seams::{Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use tower::BoxError;
 
 use super::seen::{MAX_SERVERS, Seen};
@@ -50,6 +50,7 @@ struct Follower {
     state: Protected,
     /// What was read last.
     settings: Option<LocalMaster>,
+    are_settings_unreadable: bool,
     /// The URLs from the Endpoints of `kubernetes`.
     published: Vec<String>,
     seen: Seen,
@@ -116,6 +117,7 @@ impl Follower {
             agent: None,
             state: Protected::default(),
             settings: None,
+            are_settings_unreadable: false,
             published: Vec::new(),
             seen: Seen::default(),
         }
@@ -150,7 +152,7 @@ impl Follower {
             self.update(Vec::new()).await;
             let resolved = self.resolve().await;
             self.update(resolved).await;
-            let pause = match self.state.has_unresolved_name {
+            let pause = match self.state.unresolved_since.is_some() {
                 true => backoff.next(&*self.seams.rng),
                 false => {
                     backoff.reset();
@@ -186,11 +188,12 @@ impl Follower {
     /// What cannot be read keeps its last value.
     async fn read_machine(&mut self) {
         let read = self.protection.read_local_master.clone();
-        match self.tasks.blocking(move || read()).await {
+        let settings = self.tasks.blocking(move || read()).await;
+        self.are_settings_unreadable = settings.is_err();
+        match settings {
             Ok(settings) => self.settings = settings,
             Err(error) => {
                 tracing::warn!(%error, "cannot read the ports of the master on this machine");
-                self.settings.get_or_insert_default();
             }
         }
         let Some(ctx) = self.agent.as_ref().map(|agent| agent.ctx.clone()) else {
@@ -244,7 +247,9 @@ impl Follower {
         });
         let results = join_all(Vec::from_iter(lookups)).await;
         // The client logs the cause.
-        self.state.has_unresolved_name = results.iter().any(Option::is_none);
+        let has_failed = results.iter().any(Option::is_none);
+        let since = self.state.unresolved_since.unwrap_or_else(Instant::now);
+        self.state.unresolved_since = has_failed.then_some(since);
         results.into_iter().flatten().flatten().collect()
     }
 
@@ -262,7 +267,9 @@ impl Follower {
         let is_master = current
             .iter()
             .any(|it| is_own(it) && !it.ip().is_loopback());
-        let assumed = is_master.then(LocalMaster::default);
+        self.state.is_master_assumed =
+            self.settings.is_none() && (is_master || self.are_settings_unreadable);
+        let assumed = self.state.is_master_assumed.then(LocalMaster::default);
         self.state.local_master = self.settings.clone().or(assumed);
 
         let before = self.seen.clone();

@@ -61,6 +61,37 @@ fn only_the_ports_in_use_are_protected() {
 }
 
 #[test]
+fn only_a_lasting_lookup_failure_confirms_the_name_servers() {
+    let start = Instant::now();
+    for (unresolved_since, seconds, is_confirmed) in [
+        (None, 300, false),
+        (Some(start), 0, false),
+        (Some(start), 299, false),
+        (Some(start), 300, true),
+    ] {
+        let node = Protected {
+            unresolved_since,
+            ..node()
+        };
+        let confirmed = node.confirmed(start + Duration::from_secs(seconds));
+        let found = confirmed.has_name_server(socket("10.0.9.53:53"));
+        assert_eq!(found, is_confirmed, "after {seconds} s");
+    }
+}
+
+#[test]
+fn a_master_without_settings_takes_the_clusters_ranges_as_allocated() {
+    let master = Protected {
+        local_master: Some(LocalMaster::default()),
+        ..node()
+    };
+    let range = |text: &str| text.parse::<IpNet>().unwrap();
+    let known = [range("10.244.0.0/16")];
+    assert!(!master.is_unallocated(&range("10.244.2.0/24"), &known));
+    assert!(master.is_unallocated(&range("198.51.100.0/24"), &known));
+}
+
+#[test]
 fn urls_have_default_ports() {
     for (url, host, port) in [
         ("https://api.example", "api.example", 443),
@@ -117,6 +148,8 @@ async fn names_endpoints_the_virtual_ip_and_saved_masters_are_followed() {
     assert!(has("192.0.2.9:6443") && has("192.0.2.50:3128"));
     let master = protection.current.borrow().local_master.clone();
     assert_eq!(master, Some(LocalMaster::default()));
+    let confirmed = protection.current.borrow().confirmed(Instant::now());
+    assert_eq!(confirmed.local_master, None, "assumed ports evict no pod");
     until("all sources are read", || async {
         let saved = std::fs::read_to_string(&file).unwrap();
         let all = ["127.0.0.1:8443", "192.0.2.1:6443", "192.0.2.100:6443"];
