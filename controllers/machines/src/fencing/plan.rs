@@ -84,7 +84,11 @@ pub(super) fn fence_taint() -> Taint {
 }
 
 pub(super) fn is_fenced(node: &Node) -> bool {
-    node.spec.taints.iter().any(|one| {
+    find_fence_taint(node).is_some()
+}
+
+fn find_fence_taint(node: &Node) -> Option<&Taint> {
+    node.spec.taints.iter().find(|one| {
         one.key == OUT_OF_SERVICE
             && one.effect == NO_EXECUTE
             && one.value.as_deref() == Some(TAINT_VALUE)
@@ -97,14 +101,22 @@ pub(super) fn is_monitored(node: &Node) -> bool {
 }
 
 /// Whether a pod could start again on the fenced node if the taint were removed now.
-pub(super) fn blocks_release(pod: &Pod) -> bool {
+///
+/// A pod that is newer than the taint did not run before the power-off. A controller whose template has a `nodeName`
+/// replaces such pods as fast as they are evicted, so waiting for them might never end.
+pub(super) fn blocks_release(node: &Node, pod: &Pod) -> bool {
+    let fenced = find_fence_taint(node).and_then(|taint| taint.time_added.as_ref());
+    let created = pod.metadata.creation_timestamp.as_ref();
+    let is_new = fenced
+        .zip(created)
+        .is_some_and(|(fenced, created)| created.0 > fenced.0);
     let fence = fence_taint();
     let stays = pod
         .spec
         .tolerations
         .iter()
         .any(|one| taint::tolerates(one, &fence));
-    !stays && !pod.is_terminal()
+    !is_new && !stays && !pod.is_terminal()
 }
 
 /// A drain and a graceful shutdown announce a reboot, and a site that lost power boots slowly.
@@ -337,6 +349,29 @@ mod tests {
                 admit(&mut record, &node, was_requested, &POLICY),
                 expected,
                 "{record:?}"
+            );
+        }
+    }
+
+    #[test]
+    fn only_pods_from_before_the_fence_delay_its_end() {
+        let at = |second: u8| Some(format!("2030-01-01T00:00:0{second}Z"));
+        for (fenced, created, blocks) in [
+            (at(5), at(4), true),
+            (at(5), at(5), true),
+            (at(5), at(6), false),
+            (None, at(6), true),
+        ] {
+            let mut taint = json!(fence_taint());
+            taint["timeAdded"] = json!(fenced);
+            let node = json!({"metadata": {}, "spec": {"taints": [taint]}});
+            let node: Node = client::from_value(node).unwrap();
+            let mut pod = Pod::default();
+            pod.metadata.creation_timestamp = client::from_value(json!(created)).unwrap();
+            assert_eq!(
+                blocks_release(&node, &pod),
+                blocks,
+                "{fenced:?} {created:?}"
             );
         }
     }

@@ -235,7 +235,7 @@ impl Fencing {
         let pods = Api::<Pod>::all(self.context.client.clone())
             .list(&params)
             .await?;
-        if let Some(pod) = pods.items.iter().find(|pod| plan::blocks_release(pod)) {
+        if let Some(pod) = pods.iter().find(|pod| plan::blocks_release(node, pod)) {
             let problem = format!(
                 "back, but out of service until pod {}/{} is gone",
                 pod.namespace(),
