@@ -2,6 +2,7 @@
 
 use super::Request;
 use super::configuration::GROUP;
+use crate::authorization::rbac;
 use crate::user::MASTERS;
 
 /// The API server's own user.
@@ -24,7 +25,13 @@ pub(super) fn is_exempt(request: &Request<'_>) -> bool {
     let (info, user) = (request.info, &*request.user.name);
     match (&*info.group, &*info.resource, &*info.namespace) {
         (GROUP, ..) => true,
-        _ if user == KEY_ROTATION => request.user.is_in(MASTERS),
+        ("", "configmaps", "kube-system" | "kube-public")
+        | ("", "secrets", _)
+        | (rbac::GROUP, "roles" | "rolebindings", "kube-system")
+            if user == KEY_ROTATION =>
+        {
+            request.user.is_in(MASTERS)
+        }
         ("", "secrets", "kube-system") => {
             info.verb == "delete"
                 && info.name.starts_with("bootstrap-token-")
