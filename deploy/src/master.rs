@@ -44,6 +44,9 @@ pub use names::{follow_settings, set_address};
 pub use shared::Shared;
 pub use witness::{WITNESS_FILE, is_witness, witness_settings};
 
+/// The user as which masters call nodes, and ask each other for relays.
+pub const KUBELET_CLIENT: &str = "kube-apiserver-kubelet-client";
+
 /// Why the files of a master could not be made.
 #[derive(Debug, Error)]
 pub enum MasterError {
@@ -231,12 +234,7 @@ impl Master {
                 "kubernetes-admin",
                 "system:masters",
             ),
-            (
-                "api-ca",
-                "kubelet-client",
-                "kube-apiserver-kubelet-client",
-                "system:masters",
-            ),
+            ("api-ca", "kubelet-client", KUBELET_CLIENT, "system:masters"),
         ] {
             ledger.ensure(authority, name, &Request::client(common_name, group))?;
         }

@@ -8,6 +8,7 @@ use deploy::keys::GENERATION_ANNOTATION;
 use deploy::keys::authorities::API_CERTIFICATE;
 use deploy::keys::keyring::Material;
 use deploy::keys::ring::Ring;
+use deploy::master::KUBELET_CLIENT;
 use kube::Client;
 use serde_json::Value;
 
@@ -139,6 +140,8 @@ fn clients(board: &Board) -> BTreeMap<&str, i64> {
         let known = latest.entry(client.as_str()).or_insert(*at);
         *known = (*at).max(*known);
     }
+    // The masters' own, for relays. The retirement reissues it before it ends any trust.
+    latest.remove(format!("certificate of {KUBELET_CLIENT}").as_str());
     latest
 }
 

@@ -45,13 +45,8 @@ pub(super) async fn publish(live: &Live, ring: &Ring, held: &Held) -> Result<()>
     Ok(())
 }
 
-/// Writes the bundle that nodes follow, unless it is intact.
+/// Lets nodes read the bundle that they follow, and writes it unless it is intact.
 pub(super) async fn for_nodes(api: &Client, ring: &Ring, held: &Held) -> Result<()> {
-    let map = get(api, AUTHORITIES).await?;
-    let found = SignedBundle::deserialize(&map["data"]).unwrap_or_default();
-    if found.is_of(ring, held) && !is_locked(&map) {
-        return Ok(());
-    }
     let metadata = json!({"name": NAME});
     let role = json!({
         "apiVersion": format!("{RBAC}/v1"), "kind": "Role", "metadata": metadata,
@@ -67,6 +62,11 @@ pub(super) async fn for_nodes(api: &Client, ring: &Ring, held: &Held) -> Result<
             "/apis/{RBAC}/v1/namespaces/kube-system/{resource}/{NAME}?fieldManager=trireme-keys&force=true"
         );
         patch(api, &url, "apply-patch+yaml", &object).await?;
+    }
+    let map = get(api, AUTHORITIES).await?;
+    let found = SignedBundle::deserialize(&map["data"]).unwrap_or_default();
+    if found.is_of(ring, held) && !is_locked(&map) {
+        return Ok(());
     }
     let data = serde_json::to_value(SignedBundle::of(ring, held)?)?;
     set_data(api, AUTHORITIES, &map, data).await?;

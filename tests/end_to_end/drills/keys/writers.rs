@@ -6,7 +6,7 @@ use client::remote::{Config, Source};
 use serde_json::{Value, json};
 
 use super::super::{Host, Site, drill};
-use super::at;
+use super::{at, status};
 use crate::support::{Kubectl, until};
 
 const BUNDLE: [&str; 3] = [
@@ -38,7 +38,7 @@ webhooks:
   clientConfig: {service: {namespace: default, name: absent}}
   namespaceSelector:
     matchExpressions: [{key: kubernetes.io/metadata.name, operator: In, values: [kube-system, kube-public]}]
-  rules: [{apiGroups: [''], apiVersions: [v1], operations: ['*'], resources: [secrets, configmaps]}]
+  rules: [{apiGroups: [''], apiVersions: [v1], operations: ['*'], resources: [secrets, configmaps, services]}]
 ";
 
 /// Null if the object does not exist.
@@ -97,8 +97,13 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
             "trireme-authorities",
         ];
         let rebind = "--namespace=kube-system create rolebinding trireme-authorities --clusterrole=view --group=system:nodes";
-        api.must(&[&["delete"], &binding[..]].concat());
-        api.must(&Vec::from_iter(rebind.split(' ')));
+        until(
+            "the binding is replaced before the masters restore it",
+            || {
+                api.must(&[&["delete"], &binding[..]].concat());
+                api.succeeds(&Vec::from_iter(rebind.split(' ')))
+            },
+        );
         patch(&api, &BUNDLE, &changed);
         lock(&api, &BUNDLE);
         node.start();
@@ -117,6 +122,34 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
             good["generation"] == api.path(&["node", "n1", "--ignore-not-found"], annotation)
         });
         assert_eq!(trusted(&node), pki(master, "api-ca.crt"));
+
+        api.must(&[&["delete"], &binding[..]].concat());
+        until("the binding of an intact bundle is restored", || {
+            api.succeeds(&[&["get"], &binding[..]].concat())
+        });
+    });
+}
+
+#[test]
+fn the_masters_own_client_certificate_does_not_hold_up_a_retirement() {
+    drill(|site: &Site| {
+        let master = &site.cluster(1, "")[0];
+        master.sh(
+            "cd /etc/trireme; cp pki/api-admin.crt earlier.crt; cp pki/api-admin.key earlier.key",
+        );
+        master.sh("trireme certs rotate");
+        let locked_out = || status(master, "certs")["retirement"]["lockedOut"].to_string();
+        until("the later of two clients is listed", || {
+            for pair in ["pki/kubelet-client", "earlier"] {
+                let url = format!("https://{}:6443/api", master.address);
+                master.sh(&format!(
+                    "cd /etc/trireme; curl -fsS --noproxy '*' --cacert pki/api-ca.crt --cert {pair}.crt --key {pair}.key {url}"
+                ));
+            }
+            locked_out().contains("kubernetes-admin")
+        });
+        let listed = locked_out();
+        assert!(!listed.contains("kubelet-client"), "{listed}");
     });
 }
 
@@ -152,6 +185,12 @@ fn no_object_and_no_webhook_blocks_a_rotation_or_a_revocation() {
         lock(&api, &["secret", "locked"]);
         lock(&api, &["configmap", "kube-root-ca.crt"]);
         api.feed(&["create", "-f", "-"], FAILING_WEBHOOK);
+        let create = "--as=trireme-keys --as-group=system:masters --namespace=kube-system create --dry-run=server";
+        let creates = |what| api.succeeds(&Vec::from_iter(format!("{create} {what}").split(' ')));
+        until("the masters' user is not exempt for other kinds", || {
+            !creates("service clusterip one --tcp=80")
+        });
+        assert!(creates("configmap one"));
 
         master.sh(&format!("trireme token delete {}", ids[1]));
         master.sh("trireme certs rotate --timeout 50s");
