@@ -61,6 +61,7 @@ async fn services_leave_the_masters_alone_and_earlier_rules_are_released() {
         })
         .await;
     }
+    a.host.reaches(WEB, "b").await;
 
     n1.urls = MASTERS.map(|it| format!("https://{it}")).into();
     n1.restart(None).await;
