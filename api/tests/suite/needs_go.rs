@@ -1,5 +1,6 @@
 //! Seeded inputs for our parsers and for those of Go's standard library (`testdata/parsers.go`), which must agree.
 //! `go` is 1.26 or later, as for Kubernetes 1.36: earlier versions accept more hosts.
+#![allow(clippy::unwrap_used, reason = "helpers of tests")]
 
 use std::collections::BTreeMap;
 use std::io::Write;
