@@ -20,7 +20,7 @@ use x509_parser::prelude::X509Certificate;
 
 use super::previous_keys::Sightings;
 use super::{CREDENTIAL_ID, Found, Identity};
-use crate::user::{NODES, User};
+use crate::user::User;
 
 /// How often the file of authorities is compared with what was loaded.
 const RELOAD_INTERVAL: Duration = Duration::from_secs(3);
@@ -240,10 +240,9 @@ pub fn authenticate(trust: &Trust, chain: &[CertificateDer<'static>], now: Syste
     let Some(x509::User { name, uid, groups }) = user else {
         return Ok(None);
     };
-    // A sign that a join token was misused; see SECURITY.md.
-    let is_in_nodes = groups.iter().any(|group| group == NODES);
-    if is_in_nodes && let Some(ambiguity) = subject.ambiguity() {
-        warn(&ambiguity, "accepted an ambiguous node certificate");
+    // It may be a sign that a join token was misused; see SECURITY.md.
+    if let Some(ambiguity) = subject.ambiguity() {
+        warn(&ambiguity, "accepted an ambiguous client certificate");
     }
     // Nodes would crowd out everybody else.
     if api::user_name::node(&name).is_none() && trust.is_previous(&certificate) {
