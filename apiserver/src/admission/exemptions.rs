@@ -1,5 +1,7 @@
 //! The writes that no webhook or policy sees, so that a broken one cannot lock a cluster out.
 
+use api::bootstrap_token::SECRET_PREFIX;
+
 use super::Request;
 use super::configuration::GROUP;
 use crate::authorization::rbac;
@@ -34,7 +36,7 @@ pub(super) fn is_exempt(request: &Request<'_>) -> bool {
         }
         ("", "secrets", "kube-system") => {
             info.verb == "delete"
-                && info.name.starts_with("bootstrap-token-")
+                && info.name.starts_with(SECRET_PREFIX)
                 && request.user.is_in(MASTERS)
         }
         ("coordination.k8s.io", "leases", "kube-system") => LEASE_HOLDERS.contains(&user),
