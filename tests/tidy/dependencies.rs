@@ -272,12 +272,12 @@ mod tests {
 
     fn complaints(client: &str) -> Vec<String> {
         check(&Tree::of(&[
-            ("api/Cargo.toml", "[package]\nname = 'api'"),
-            ("seams/Cargo.toml", "[package]\nname = 'seams'"),
+            ("lib/api/Cargo.toml", "[package]\nname = 'api'"),
+            ("lib/seams/Cargo.toml", "[package]\nname = 'seams'"),
             ("apiserver/Cargo.toml", "[package]\nname = 'apiserver'"),
             ("chaos/Cargo.toml", "[package]\nname = 'chaos'"),
             (
-                "client/Cargo.toml",
+                "lib/client/Cargo.toml",
                 &format!("[package]\nname = 'client'\n{client}"),
             ),
         ]))

@@ -20,7 +20,7 @@ pub(crate) const API_SERVER: &[&str] = &[
     "cost testing",
 ];
 
-/// Likewise for `src/program/`.
+/// Likewise for `cli/src/`.
 pub(crate) const PROGRAM: &[&str] = &[
     "embedded cli",
     "base",

@@ -39,9 +39,9 @@ fn the_api_server_imports_down_its_layers() {
 #[test]
 fn the_program_imports_down_its_layers() {
     holds(|tree| {
-        let mut complaints = layers::check(tree, "src/program/", layers::PROGRAM);
+        let mut complaints = layers::check(tree, "cli/src/", layers::PROGRAM);
         for layer in ["base", "roles", "commands"] {
-            let dir = format!("src/program/{layer}/");
+            let dir = format!("cli/src/{layer}/");
             complaints.extend(layers::cycle(tree, &dir, &format!("crate::{layer}")));
         }
         complaints

@@ -300,22 +300,17 @@ fn stale(binary: &Path, workspace: &Path) -> Option<String> {
     let Some(built) = changed(binary) else {
         return Some("is missing".into());
     };
-    let crates = fs::read_dir(workspace).into_iter().flatten().flatten();
+    let folders = ["", "controllers", "deploy", "lib"].map(|dir| workspace.join(dir));
+    let crates = folders.iter().flat_map(fs::read_dir).flatten().flatten();
     // The binary has nothing of these.
     let crates = crates.filter(|one| {
-        !["bench", "chaos"]
+        !["bench", "chaos", "scripted"]
             .map(Into::into)
             .contains(&one.file_name())
     });
-    let mut sources = crates.map(|one| one.path().join("src")).chain(
-        [
-            "src",
-            "deploy/hosts/src",
-            "deploy/local/src",
-            "deploy/services/src",
-        ]
-        .map(|dir| workspace.join(dir)),
-    );
+    let mut sources = crates
+        .map(|one| one.path().join("src"))
+        .chain([workspace.join("src")]);
     let newer = sources.find(|source| changed(source).is_some_and(|time| time > built));
     newer.map(|source| format!("is older than what is in {}", source.display()))
 }

@@ -7,7 +7,7 @@ use super::values::parse_bool;
 use super::{Problem, problem};
 
 /// `NAME on` or `NAME off` for each gate of the Kubernetes minor version.
-const DEFAULTS: &str = include_str!("../../../../api/schema/gates.txt");
+const DEFAULTS: &str = include_str!("../../../../lib/api/schema/gates.txt");
 
 /// Gates that can be turned off, with the admission plugin that they stand for.
 pub(super) const PLUGIN_GATES: [(&str, &str); 2] = [

@@ -1,5 +1,5 @@
 // Reads a JSON list of texts, and writes a list of what Go's standard library makes of each.
-// The argument names the parser. See api/tests/suite/needs_go.rs.
+// The argument names the parser. See lib/api/tests/suite/needs_go.rs.
 package main
 
 import (

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Writes types.txt, resources.txt and gates.txt from the fact tables of one Kubernetes minor.
 
-    api/schema/import.py 1.36 FACTS_DIRECTORY
+    lib/api/schema/import.py 1.36 FACTS_DIRECTORY
 
 The tables are derived from upstream's tree by a tool of its own (types.csv, fields.csv, enums.csv,
 defaults.csv, resources.csv, ...); README.md beside this script explains the format written here.
@@ -17,7 +17,7 @@ import re
 import sys
 
 KEEP = ("default", "wire")
-# Wire layouts of types with a codec of their own; api/src/schema.rs knows them by name.
+# Wire layouts of types with a codec of their own; lib/api/src/schema.rs knows them by name.
 SPECIAL = {"Time", "MicroTime", "Duration", "Quantity", "IntOrString", "RawExtension", "FieldsV1", "JSON",
            "JSONSchemaPropsOrArray", "JSONSchemaPropsOrBool", "JSONSchemaPropsOrStringArray"}
 SCALARS = {"string": "string", "int32": "int32", "int64": "int64", "bool": "bool", "float64": "float",
