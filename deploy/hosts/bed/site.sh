@@ -70,7 +70,7 @@ END
 create_image() (
     mkdir -p "$state"/image/root/{bin,tmp}
     cd "$state/image"
-    cc -Os -static -o root/pause "$here/../pause.c"
+    cc -Os -static -o root/pause "$here/../../../lib/hosts/pause.c"
     cp "$(command -v busybox)" root/bin
     root/bin/busybox --install root/bin
     ln -s usr/lib usr/lib64 root
