@@ -219,29 +219,8 @@ impl FromStr for Url {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Url, String> {
-        let wrong = || format!("`{text}` is not a URL such as https://10.0.0.1:2379");
-        let (scheme, rest) = text.trim().split_once("://").ok_or_else(wrong)?;
-        let secure = match scheme {
-            "https" => true,
-            "http" => false,
-            _ => return Err(wrong()),
-        };
-        let authority = rest.strip_suffix('/').unwrap_or(rest);
-        let (host, port) = authority.rsplit_once(':').ok_or_else(wrong)?;
-        let port = port.parse().map_err(|_| wrong())?;
-        let bare = host
-            .strip_prefix('[')
-            .and_then(|host| host.strip_suffix(']'));
-        let host = match bare {
-            Some(v6) if v6.parse::<IpAddr>().is_ok() => v6,
-            Some(_) => return Err(wrong()),
-            None => host,
-        };
-        let named = |c: char| c.is_ascii_alphanumeric() || "-._".contains(c);
-        if host.is_empty() || (bare.is_none() && !host.chars().all(named)) {
-            return Err(wrong());
-        }
-        let host = host.to_string();
+        let parsed = text.trim().parse::<seams::Endpoint>();
+        let seams::Endpoint { secure, host, port } = parsed.map_err(|error| error.to_string())?;
         Ok(Url { secure, host, port })
     }
 }
@@ -500,6 +479,28 @@ pub mod texts {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// etcd's clients read the URLs that members publish, and `api::url` is compared with their parser.
+    #[test]
+    fn a_member_url_names_the_same_host_as_in_go() {
+        use seams::Rng as _;
+        let rng = seams::SeededRng::new(1);
+        let pieces = Vec::from_iter("a B.b _ 1.2.3.4 [::1] [ ] : :1 :80 + @ / ? # %41".split(' '));
+        let mut accepted = 0;
+        for _ in 0..20_000 {
+            let piece = |_| pieces[rng.below(pieces.len() as u64) as usize];
+            let rest: String = (0..rng.below(6)).map(piece).collect();
+            let text = format!("https://{rest}");
+            let Ok(ours) = text.parse::<Url>() else {
+                continue;
+            };
+            let theirs = api::url::Url::parse(&text.replace("[1.2.3.4]", "1.2.3.4")).unwrap();
+            let (host, port) = theirs.host_and_port();
+            assert_eq!((host, port.parse()), (&*ours.host, Ok(ours.port)), "{text}");
+            accepted += 1;
+        }
+        assert!(accepted > 200, "{accepted}");
+    }
 
     #[test]
     fn spans_read_and_write() {

@@ -4,7 +4,8 @@
 //! runs in one process under turmoil, deterministically by seed, with faults.
 //!
 //! - [`clock`]: monotonic and wall time; [`rng`]: randomness.
-//! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them.
+//! - [`disk`]: files and directories, synchronous; [`net`]: TCP streams; [`cork`]: fewer writes to them;
+//!   `endpoint`: the URLs of store members.
 //! - [`spawn`]: [`Tasks`], the owner of everything that runs; [`mod@lock`]: what tasks share.
 //! - [`panics`]: the record of panics behind metrics and health checks.
 //! - `backoff`: delays between retries; `errors`: an error with its causes; `permits`: limits by key.
@@ -18,6 +19,7 @@ mod backoff;
 pub mod clock;
 pub mod cork;
 pub mod disk;
+mod endpoint;
 mod errors;
 #[cfg(feature = "sim")]
 pub mod fault_disk;
@@ -40,6 +42,7 @@ pub use backoff::Backoff;
 pub use clock::{Clock, RealClock};
 pub use cork::corked;
 pub use disk::{Disk, File, Open, RealDisk};
+pub use endpoint::{Endpoint, EndpointError};
 pub use errors::{causes, error_chain, join_causes};
 #[cfg(feature = "sim")]
 pub use fault_disk::FaultDisk;

@@ -254,10 +254,10 @@ fn check_members(members: &[MemberInfo], name: &str) -> Result<()> {
                 ));
             }
         }
-        let scheme = |url: &&String| !url.starts_with("https://") && !url.starts_with("http://");
-        if let Some(url) = peer_urls.iter().find(scheme) {
+        let is_malformed = |url: &&String| url.parse::<seams::Endpoint>().is_err();
+        if let Some(url) = peer_urls.iter().find(is_malformed) {
             return bad(format!(
-                "`{url}` of {name} is not an https:// or http:// URL"
+                "`{url}` of {name} is not an https:// or http:// URL with a host and a port"
             ));
         }
     }

@@ -576,15 +576,7 @@ impl Member {
 }
 
 fn check_urls(urls: &[String]) -> Result<()> {
-    let well_formed = |url: &String| {
-        let rest = url
-            .strip_prefix("http://")
-            .or_else(|| url.strip_prefix("https://"));
-        rest.and_then(|rest| rest.rsplit_once(':'))
-            .is_some_and(|(host, port)| {
-                !host.is_empty() && !host.contains('/') && port.parse::<u16>().is_ok()
-            })
-    };
+    let well_formed = |url: &String| url.parse::<seams::Endpoint>().is_ok();
     if urls.is_empty() || !urls.iter().all(well_formed) {
         return Err(Error::MemberBadUrls);
     }

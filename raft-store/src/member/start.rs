@@ -436,17 +436,12 @@ fn dialer(seams: &Seams, tls: Option<ClientTls>) -> Dial {
     Arc::new(move |url: String| {
         let (net, tls) = (net.clone(), tls.clone());
         Box::pin(async move {
-            let invalid = || std::io::Error::other(format!("{url} is not a peer URL"));
-            let (scheme, authority) = url.split_once("://").ok_or_else(invalid)?;
-            let authority = authority.trim_end_matches('/');
-            let stream = net.connect(authority).await?;
-            match (scheme, tls) {
-                ("https", Some(tls)) => {
-                    let (host, _) = authority.rsplit_once(':').ok_or_else(invalid)?;
-                    tls.connect(host, stream).await
-                }
-                ("http", None) => Ok(stream),
-                ("https", None) => Err(std::io::Error::other(format!(
+            let peer: seams::Endpoint = url.parse().map_err(std::io::Error::other)?;
+            let stream = net.connect(&peer.authority()).await?;
+            match (peer.secure, tls) {
+                (true, Some(tls)) => tls.connect(&peer.host, stream).await,
+                (false, None) => Ok(stream),
+                (true, None) => Err(std::io::Error::other(format!(
                     "{url} requires TLS, but this member has no peer certificates"
                 ))),
                 _ => Err(std::io::Error::other(format!(

@@ -95,19 +95,15 @@ impl Endpoint {
     pub(super) fn new(url: &str, dialer: &Arc<Dialer>) -> Result<Arc<Endpoint>> {
         let bad =
             || Error::InvalidArgument(format!("{url} is no endpoint: want https://host:port"));
-        let (secure, authority) = match url.split_once("://") {
-            Some(("https", rest)) => (true, rest),
-            Some(("http", rest)) => (false, rest),
-            Some(_) => return Err(bad()),
-            None => (dialer.tls.is_some(), url),
+        let default_scheme = match (url.contains("://"), &dialer.tls) {
+            (true, _) => "",
+            (false, Some(_)) => "https://",
+            (false, None) => "http://",
         };
-        let authority = authority.trim_end_matches('/').to_owned();
-        let (host, port) = authority.rsplit_once(':').ok_or_else(bad)?;
-        port.parse::<u16>().map_err(|_| bad())?;
-        let host = host
-            .trim_start_matches('[')
-            .trim_end_matches(']')
-            .to_owned();
+        let parsed = format!("{default_scheme}{url}").parse::<seams::Endpoint>();
+        let parsed = parsed.map_err(|_| bad())?;
+        let authority = parsed.authority();
+        let seams::Endpoint { secure, host, .. } = parsed;
         if secure && dialer.tls.is_none() {
             let reason = format!("{url} needs TLS, but no certificates are configured");
             return Err(Error::InvalidArgument(reason));

@@ -86,24 +86,10 @@ pub fn check_peer_urls(urls: &[String]) -> Result<Vec<String>> {
     Ok(checked)
 }
 
+/// The text is stored and shown to etcd's clients, which accept no other spelling.
 fn is_peer_url(url: &str) -> bool {
-    let Some(address) = url
-        .strip_prefix("http://")
-        .or_else(|| url.strip_prefix("https://"))
-    else {
-        return false;
-    };
-    let Some((host, port)) = address.rsplit_once(':') else {
-        return false;
-    };
-    let bracketed = host
-        .strip_prefix('[')
-        .and_then(|host| host.strip_suffix(']'));
-    let host_fits = match bracketed {
-        Some(v6) => v6.parse::<std::net::Ipv6Addr>().is_ok(),
-        None => !host.is_empty() && !host.contains([':', '/', '?', '#', '@', '[', ']', ' ']),
-    };
-    host_fits && port.parse::<u16>().is_ok()
+    url.parse::<seams::Endpoint>()
+        .is_ok_and(|endpoint| endpoint.to_string() == url)
 }
 
 #[cfg(test)]
