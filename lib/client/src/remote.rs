@@ -22,9 +22,10 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use api::url::Url;
 use futures::future::BoxFuture;
-use http::uri::{Authority, Scheme};
-use http::{Request, Response, Uri};
+use http::uri::Authority;
+use http::{Request, Response};
 use kube::client::Body;
 use seams::{Seams, Tasks, lock};
 use tokio::sync::watch;
@@ -340,11 +341,11 @@ impl Service<Request<Body>> for Remote {
 
 fn authority(server: &str) -> Result<Authority, ConfigError> {
     let wrong = || ConfigError::new(format!("{server:?} is not https://HOST:PORT"));
-    let uri: Uri = server.parse().map_err(|_| wrong())?;
-    if uri.scheme() != Some(&Scheme::HTTPS) || !matches!(uri.path(), "" | "/") {
+    let url = Url::parse(server).map_err(|_| wrong())?;
+    if url.scheme != "https" || url.user.is_some() || !matches!(&*url.path, "" | "/") {
         return Err(wrong());
     }
-    uri.authority().cloned().ok_or_else(wrong)
+    url.host.parse().map_err(|_| wrong())
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use api::url::Url;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use futures::future::BoxFuture;
@@ -30,16 +31,18 @@ impl Proxy {
     /// The error does not quote the URL, which may hold a password.
     pub(super) fn parse(url: &str) -> Result<Self, ConfigError> {
         let unsupported = || ConfigError::new("proxy-url must be an http:// or socks5:// URL");
-        let uri: Uri = url.parse().map_err(|_| unsupported())?;
-        let (is_socks, default_port) = match uri.scheme_str() {
-            Some("http") => (false, 80),
-            Some("socks5") => (true, 1080),
+        let url = Url::parse(url).map_err(|_| unsupported())?;
+        let (is_socks, default_port) = match &*url.scheme {
+            "http" => (false, 80),
+            "socks5" => (true, 1080),
             _ => return Err(unsupported()),
         };
+        let uri = format!("{}://{}", url.scheme, url.host).parse::<Uri>();
+        let uri = uri.map_err(|_| unsupported())?;
         let authority = uri.authority().ok_or_else(unsupported)?;
-        let login = authority.as_str().rsplit_once('@').map(|(login, _)| {
+        let login = url.user.map(|login| {
             let decode = |text| percent_decode_str(text).decode_utf8_lossy().into_owned();
-            let (user, password) = login.split_once(':').unwrap_or((login, ""));
+            let (user, password) = login.split_once(':').unwrap_or((&login, ""));
             (decode(user), decode(password))
         });
         let port = authority.port_u16().unwrap_or(default_port);
