@@ -5,7 +5,6 @@ use std::path::Path;
 use std::sync::Arc;
 
 use api::kubeconfig::{Kubeconfig, Source};
-use api::tls::Authorities;
 use client::bootstrap_token::{KUBECONFIG_KEY, SIGNATURE_PREFIX, TokenSecret};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::ConfigMap;
@@ -19,12 +18,18 @@ pub(super) fn is_authentic(map: &ConfigMap, root_ca: &str) -> bool {
         let Source::Bytes(pem) = file.first_cluster().ok()?.ca? else {
             return None;
         };
-        let named = Authorities::from_pem(&pem).ok()?;
-        let known = Authorities::from_pem(root_ca.as_bytes()).ok()?;
-        let mut named = named.certificates().iter();
-        Some(named.all(|one| known.certificates().contains(one)))
+        Some(pem == root_ca.as_bytes() || is_subset(&pem, root_ca.as_bytes()))
     };
     root_ca.is_empty() || has_only_known() == Some(true)
+}
+
+/// Whether everything in `named` that begins like a PEM block is a certificate of `known`. The readers of joining
+/// machines differ in what they make of a malformed block, so none may be skipped.
+fn is_subset(named: &[u8], known: &[u8]) -> bool {
+    let known = Vec::from_iter(x509::pem::certificates(known));
+    let found = x509::pem::certificates(named).filter(|one| known.contains(one));
+    let starts = String::from_utf8_lossy(named).matches("-----BEGIN").count();
+    starts > 0 && found.count() == starts
 }
 
 /// The data with a signature of each token that signs now, and of no other; none if it is so
@@ -47,4 +52,24 @@ pub(super) fn signed(
         }
     }
     (signed != *data).then_some(signed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_block_that_only_some_readers_see_is_not_skipped() {
+        let [old, new, foreign] =
+            [b"old", b"new", b"bad"].map(|der| x509::pem::encode(x509::pem::CERTIFICATE, der));
+        let known = format!("# Rotating.\n{old}{new}");
+        let is_known = |named: &str| is_subset(named.as_bytes(), known.as_bytes());
+        assert!(is_known(&new));
+        assert!(is_known(&(new.clone() + &old).replace('\n', "\r\n")));
+        assert!(!is_known(""));
+        // Go resumes within the line of a stray end, and rustls also ends lines at a carriage return.
+        for before in ["", "-----END ", "\r", " "] {
+            assert!(!is_known(&format!("{old}{before}{foreign}")), "{before:?}");
+        }
+    }
 }
