@@ -26,7 +26,6 @@ use thiserror::Error;
 use time::OffsetDateTime;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
-use x509_parser::pem::parse_x509_pem;
 use x509_parser::prelude::FromDer;
 
 use crate::files;
@@ -219,7 +218,7 @@ impl Validity {
 
     /// Reads it from each certificate of a PEM bundle.
     pub fn of_bundle(pem: &[u8]) -> Vec<Validity> {
-        let all = rotation::certificates(pem).map(|block| Validity::of_der(&block.contents));
+        let all = x509::pem::certificates(pem).map(|der| Validity::of_der(&der));
         all.filter_map(Result::ok).collect()
     }
 
@@ -511,10 +510,9 @@ fn with_certificate<T>(
 ) -> Result<T, PkiError> {
     let text = read(path)?;
     let no_certificate = |error: String| content_error(path, error);
-    let (_, pem) = parse_x509_pem(text.as_bytes()).map_err(|e| no_certificate(e.to_string()))?;
-    let certificate = pem
-        .parse_x509()
-        .map_err(|e| no_certificate(e.to_string()))?;
+    let der = x509::pem::certificates(text.as_bytes()).next();
+    let der = der.ok_or_else(|| no_certificate("it has no PEM certificate".into()))?;
+    let certificate = rotation::parse(&der).map_err(|e| no_certificate(e.to_string()))?;
     Ok(look(&certificate))
 }
 

@@ -62,7 +62,7 @@ pub(crate) fn json_parsers(tree: &Tree) -> Vec<String> {
 /// Complains about shipped code that reads a subject or a certificate request without the crate `x509`.
 pub(crate) fn identity_parsers(tree: &Tree) -> Vec<String> {
     let call = Regex::new(
-        r"iter_common_name|iter_organization|X509CertificationRequest|CertificateSigningRequestParams",
+        r"iter_common_name|iter_organization|X509CertificationRequest|x509_parser::pem|CertificateSigningRequestParams",
     )
     .expect("a valid pattern");
     tree.rust_files()
@@ -70,7 +70,7 @@ pub(crate) fn identity_parsers(tree: &Tree) -> Vec<String> {
         .filter_map(|(path, text)| {
             let name = call.find(text)?.as_str();
             Some(format!(
-                "{path} uses {name}: use x509::Subject or x509::Request"
+                "{path} uses {name}: use x509::Subject, x509::Request or x509::pem"
             ))
         })
         .collect()

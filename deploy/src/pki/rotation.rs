@@ -1,7 +1,10 @@
 //! Certificates during a rotation: CA files that are bundles, and certificates that move to another CA.
 
 use rcgen::{Issuer, KeyPair};
-use x509_parser::pem::Pem;
+use x509::pem::certificates;
+use x509_parser::certificate::X509Certificate;
+use x509_parser::error::X509Error;
+use x509_parser::nom;
 
 use super::{Authority, Pair, PkiError, Request, content_error, file_error, new_authority, read};
 use crate::files;
@@ -9,16 +12,13 @@ use crate::files;
 /// Whether the first certificate of `certificate` is signed by a CA of the bundle. Both are PEM.
 pub fn is_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
     let leaf = certificates(certificate).next();
-    leaf.is_some_and(|leaf| is_der_issued_by(&leaf.contents, bundle))
+    leaf.is_some_and(|leaf| is_der_issued_by(&leaf, bundle))
 }
 
 /// [`is_issued_by`] for a certificate in DER.
 pub fn is_der_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
-    let has_signed = |ca: Pem| match (
-        x509_parser::parse_x509_certificate(certificate),
-        ca.parse_x509(),
-    ) {
-        (Ok((_, leaf)), Ok(ca)) => leaf.verify_signature(Some(ca.public_key())).is_ok(),
+    let has_signed = |ca: Vec<u8>| match (parse(certificate), parse(&ca)) {
+        (Ok(leaf), Ok(ca)) => leaf.verify_signature(Some(ca.public_key())).is_ok(),
         _ => false,
     };
     certificates(bundle).any(has_signed)
@@ -26,13 +26,13 @@ pub fn is_der_issued_by(certificate: &[u8], bundle: &[u8]) -> bool {
 
 /// Whether two bundles have a certificate in common.
 pub fn overlap(one: &[u8], other: &[u8]) -> bool {
-    certificates(one).any(|ca| certificates(other).any(|known| known.contents == ca.contents))
+    certificates(one).any(|ca| certificates(other).any(|known| known == ca))
 }
 
 /// Whether a rotation or a retirement leads from the bundle `earlier` to `later`, going by the ages of their CAs.
 pub fn is_rotated(earlier: &[u8], later: &[u8]) -> bool {
     let oldest_and_newest = |bundle| {
-        let start = |ca: Pem| Some(ca.parse_x509().ok()?.validity().not_before.timestamp());
+        let start = |ca: Vec<u8>| Some(parse(&ca).ok()?.validity().not_before.timestamp());
         let starts: Vec<i64> = certificates(bundle).filter_map(start).collect();
         (starts.iter().min().copied(), starts.iter().max().copied())
     };
@@ -101,15 +101,15 @@ pub(crate) fn reissue(
 
 /// The CA of a bundle that has this key.
 pub(super) fn issuer(bundle: &str, key: KeyPair) -> Result<Issuer<'static, KeyPair>, String> {
-    for block in certificates(bundle.as_bytes()) {
-        let certificate = block.parse_x509().map_err(|error| error.to_string())?;
+    for der in certificates(bundle.as_bytes()) {
+        let certificate = parse(&der).map_err(|error| error.to_string())?;
         if *certificate.public_key().subject_public_key.data != *key.public_key_raw() {
             continue;
         }
         if !certificate.is_ca() {
             return Err("it is not a CA certificate".into());
         }
-        let issuer = Issuer::from_ca_cert_der(&block.contents.as_slice().into(), key);
+        let issuer = Issuer::from_ca_cert_der(&der.as_slice().into(), key);
         return issuer.map_err(|error| error.to_string());
     }
     Err("none of its certificates has the CA's key".into())
@@ -117,16 +117,16 @@ pub(super) fn issuer(bundle: &str, key: KeyPair) -> Result<Issuer<'static, KeyPa
 
 /// Whether a certificate of a PEM file has this key.
 pub(super) fn has_key(bundle: &str, key: &KeyPair) -> bool {
-    certificates(bundle.as_bytes()).any(|block| {
-        let parsed = block.parse_x509();
+    certificates(bundle.as_bytes()).any(|der| {
+        let parsed = parse(&der);
         parsed.is_ok_and(|one| *one.public_key().subject_public_key.data == *key.public_key_raw())
     })
 }
 
 /// The key of each CA of a bundle; `None` if one is not among the candidates. All are PEM.
 pub(crate) fn keys_of(bundle: &[u8], candidates: &[&str]) -> Option<Vec<String>> {
-    let key_of = |block: Pem| {
-        let ca = block.parse_x509().ok()?;
+    let key_of = |der: Vec<u8>| {
+        let ca = parse(&der).ok()?;
         let public = &*ca.public_key().subject_public_key.data;
         let is_its =
             |pem: &str| KeyPair::from_pem(pem).is_ok_and(|key| key.public_key_raw() == public);
@@ -139,9 +139,8 @@ pub(crate) fn keys_of(bundle: &[u8], candidates: &[&str]) -> Option<Vec<String>>
     certificates(bundle).map(key_of).collect()
 }
 
-pub(super) fn certificates(pem: &[u8]) -> impl Iterator<Item = Pem> {
-    let blocks = Pem::iter_from_buffer(pem).map_while(Result::ok);
-    blocks.filter(|block| block.label == "CERTIFICATE")
+pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, nom::Err<X509Error>> {
+    x509_parser::parse_x509_certificate(der).map(|(_, certificate)| certificate)
 }
 
 fn failed(subject: &str) -> impl FnOnce(rcgen::Error) -> PkiError {
