@@ -17,9 +17,11 @@ export VM_PACKAGES_DIR := $(abspath $(CARGO_TARGET_DIR)/../vm)
 export SEAWEEDFS ?= $(abspath $(CARGO_TARGET_DIR)/../seaweedfs/bin/weed)
 # Its ingress controller.
 export TRAEFIK ?= $(abspath $(CARGO_TARGET_DIR)/../traefik/bin/traefik)
+# The Go whose parsers the tests compare with ours.
+export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
 
 # rustup puts cargo where only new login shells look.
-export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+export PATH := $(GO_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 
 # Where `make install` puts things: make install PREFIX=$HOME/.local
 PREFIX ?= /usr/local

@@ -183,13 +183,16 @@ if needs_vm; then
     unpack "$VM_PACKAGES_DIR/nfs" nfs_packages >&2
 fi
 
-# Debian has neither an S3 server nor Traefik. Without them, their tests are skipped.
+# Debian has no S3 server, no Traefik and only an old Go. Without them, their tests are skipped.
 from_conda_forge() { # PACKAGE PROGRAM PATH [VERSION]
     local prefix=${3%/bin/"$2"}
     [[ $3 == */"$1/bin/$2" && ! -e $prefix ]] || return 0
     say "installing $1 with micromamba into $prefix"
     micromamba create --yes --quiet --prefix "$prefix" --channel conda-forge "$1${4:+=$4}" >&2 || say "$1 could not be installed"
 }
+if is_testing && has micromamba; then
+    from_conda_forge go-nocgo go "${GO_DIR:-}/go" 1.26
+fi
 if [ "$level" = soak ] && has micromamba; then
     from_conda_forge seaweedfs weed "${SEAWEEDFS:-}"
     from_conda_forge traefik traefik "${TRAEFIK:-}" 3.7
