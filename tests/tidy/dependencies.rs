@@ -243,7 +243,7 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
 }
 
 /// Package names of all dependencies; `true` for those of tests.
-fn dependencies(member: &Member) -> Vec<(String, bool)> {
+pub(crate) fn dependencies(member: &Member) -> Vec<(String, bool)> {
     let mut found = Vec::new();
     collect(&member.manifest, &mut found);
     if let Some(Value::Table(targets)) = member.manifest.get("target") {

@@ -10,6 +10,7 @@
 )]
 
 mod dependencies;
+mod floors;
 mod layers;
 mod lints;
 mod map;
@@ -29,6 +30,11 @@ fn holds(check: impl Fn(&Tree) -> Vec<String>) {
 #[test]
 fn crates_depend_only_on_what_the_table_allows() {
     holds(dependencies::check);
+}
+
+#[test]
+fn imports_between_folders_point_one_way() {
+    holds(floors::check);
 }
 
 #[test]
