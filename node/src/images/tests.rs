@@ -1,6 +1,7 @@
 //! Pull policies, credentials and garbage collection against a runtime in memory.
 
 mod credential_providers;
+mod needs_containerd;
 mod store;
 
 use apiserver::testing::eventually;
