@@ -31,7 +31,8 @@ impl Lines {
                 true => line,
                 false => {
                     self.begun.extend_from_slice(&line);
-                    self.begun.split().freeze()
+                    // With its capacity, which would stay as large as the largest object.
+                    std::mem::take(&mut self.begun).freeze()
                 }
             };
             if !line.is_empty() {
@@ -101,6 +102,15 @@ mod tests {
             }
             assert_eq!(found, ["one", "two", "three"], "{step}");
         }
+    }
+
+    #[test]
+    fn no_buffer_outlives_its_line() {
+        let mut lines = Lines::default();
+        lines.add(vec![b'x'; 1000].into());
+        assert_eq!(lines.next(), None);
+        lines.add(Bytes::from_static(b"x\n"));
+        assert!(lines.next().unwrap().is_unique());
     }
 
     #[test]
