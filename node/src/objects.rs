@@ -2,9 +2,12 @@
 //!
 //! The Node authorizer allows reading them only by name, so each has its own watch, shared by the
 //! pods that use it. Copies in `run_dir` serve a restart of the agent without the API server.
+//! Large objects are not kept in memory: each reader gets its own, and holds on only to the keys that it needs.
 
 mod cache;
+mod pacing;
 mod references;
+mod watched;
 
 use std::sync::Arc;
 
@@ -14,6 +17,7 @@ use k8s_openapi::api::core::v1::{ConfigMap, Pod, Secret};
 use crate::context::Context;
 use cache::{Cache, MAX_POD_OBJECTS};
 use references::References;
+pub(crate) use watched::Data;
 
 /// An object whose state is unknown, or a required one that is absent.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -26,6 +30,9 @@ pub(crate) enum ObjectError {
     SyncTimeout { kind: String },
     #[error("{kind} {name:?} cannot be decoded")]
     Unreadable { kind: String, name: String },
+    /// A large object without a current copy.
+    #[error("{0}")]
+    Fetch(String),
     #[error("{kind} {name:?} not found")]
     NotFound { kind: String, name: String },
 }

@@ -20,7 +20,7 @@ use crate::heartbeat::Health;
 use crate::images::{ImageRequest, Images};
 use crate::machine::Machine;
 use crate::network::PodRange;
-use crate::objects::Objects;
+use crate::objects::{Data, Objects};
 use crate::pod::admit::check_handler;
 use crate::pod::config::{ContainerInputs, SandboxInputs, container_config, sandbox_config};
 use crate::pod::runtime_class::RuntimeClasses;
@@ -101,7 +101,7 @@ impl MachineHost {
         }
     }
 
-    /// A missing Secret is reported, and the pull goes on without it.
+    /// A Secret that is missing or beyond the budget is reported, and the pull goes on without it.
     async fn pull_secrets(&self, pod: &Pod) -> Vec<Arc<Secret>> {
         let (mut secrets, mut missing) = (Vec::new(), Vec::new());
         let names = pod
@@ -110,10 +110,16 @@ impl MachineHost {
             .iter()
             .flatten()
             .map(|one| one.name.as_str());
+        let mut budget = Budget::new(pod, "the image pull Secrets");
         for name in names.filter(|name| !name.is_empty()) {
-            match self.objects.secret(pod.namespace(), name).await {
-                Ok(Some(secret)) => secrets.push(secret),
-                Ok(None) | Err(_) => missing.push(name),
+            let Ok(Some(mut secret)) = self.objects.secret(pod.namespace(), name).await else {
+                missing.push(name);
+                continue;
+            };
+            Arc::make_mut(&mut secret).retain_keys(|key| key.starts_with(".docker"));
+            match budget.spend(secret.bytes()) {
+                Ok(()) => secrets.push(secret),
+                Err(_) => missing.push(name),
             }
         }
         if !missing.is_empty() {

@@ -1,24 +1,29 @@
 //! Reference-counted watches of single objects of one kind, and their copies in `run_dir`.
 //!
-//! Copies are kept per pod, so that a UID is enough to remove them.
+//! Copies are kept per pod, so that a UID is enough to remove them. A large object is read from a copy of its current
+//! version, or else from the API server.
 
 use std::collections::{BTreeSet, HashMap};
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
-use client::{Informer, Key, Queue, Selection, View};
-use k8s_openapi::Resource;
+use client::errors::if_found;
+use client::{Informer, Informers, Key, Queue, Selection, View};
+use kube::api::GetParams;
 use ring::digest::{SHA256, digest};
 use seams::lock;
-use serde::Serialize;
 use tokio::time::Instant;
 use tokio_util::sync::DropGuard;
 
 use super::ObjectError;
+use super::pacing::{MAX_TRANSFERS, paced};
+use super::watched::{Data, Watched, without_labels};
 use crate::context::Context;
 use crate::files;
+use crate::keyed_semaphore::KeyedSemaphore;
 use crate::run_state::{self, Source};
+use crate::volumes::requests;
 
 /// The objects of one kind that are watched for one pod. Each takes a watch, even if it does not exist.
 pub(super) const MAX_POD_OBJECTS: usize = 512;
@@ -29,6 +34,9 @@ type Listener = Box<dyn Fn(&str) + Send + Sync>;
 
 pub(super) struct Cache<K> {
     ctx: Context,
+    informers: Informers,
+    /// The reads of large objects, by namespace.
+    reads: KeyedSemaphore,
     watches: Mutex<HashMap<Key, Watch<K>>>,
     listeners: Mutex<Vec<Listener>>,
     /// The UIDs of pods whose copies are out of date.
@@ -36,17 +44,19 @@ pub(super) struct Cache<K> {
 }
 
 struct Watch<K> {
-    informer: Informer<K>,
+    informer: Informer<Watched<K>>,
     started: Instant,
     /// The UIDs of the pods that reference the object.
     users: BTreeSet<String>,
     _stop: DropGuard,
 }
 
-impl<K: View + Resource + Serialize> Cache<K> {
+impl<K: Data> Cache<K> {
     pub(super) fn start(ctx: &Context) -> Arc<Self> {
         let cache = Arc::new(Self {
             ctx: ctx.clone(),
+            informers: Informers::new(paced(ctx.client.clone()), &ctx.seams, &ctx.tasks),
+            reads: KeyedSemaphore::default(),
             watches: Mutex::default(),
             listeners: Mutex::default(),
             unsaved: Queue::new(K::URL_PATH_SEGMENT, ctx.seams.rng.clone()),
@@ -80,7 +90,7 @@ impl<K: View + Resource + Serialize> Cache<K> {
         lock(&self.watches).retain(|_, watch| {
             watch.users.remove(uid);
             if watch.users.is_empty() {
-                self.ctx.informers.stop(&watch.informer);
+                self.informers.stop(&watch.informer);
             }
             !watch.users.is_empty()
         });
@@ -96,18 +106,16 @@ impl<K: View + Resource + Serialize> Cache<K> {
             return Ok(None);
         }
         let key = Key::new(namespace, name);
-        let found = lock(&self.watches).get(&key).map(|watch| {
-            let users = watch.users.iter();
-            let directories: Vec<_> = users.map(|uid| self.directory(uid)).collect();
-            (watch.informer.clone(), watch.started, directories)
-        });
-        let Some((informer, started, directories)) = found else {
+        let found = lock(&self.watches)
+            .get(&key)
+            .map(|watch| (watch.informer.clone(), watch.started));
+        let Some((informer, started)) = found else {
             let (namespace, name) = (namespace.into(), name.into());
             return Err(ObjectError::Unregistered { namespace, name });
         };
+        let paths = self.copies(&key);
         let load = move || {
-            let paths = directories.iter().map(|one| one.join(file_name(&key)));
-            let mut copies = paths.map(|path| run_state::read::<Option<K>>(&path));
+            let mut copies = paths.iter().map(|path| run_state::read::<Option<K>>(path));
             copies.find_map(Result::transpose).transpose()
         };
         match run_state::choose(&self.ctx, &informer, started, load).await {
@@ -115,7 +123,7 @@ impl<K: View + Resource + Serialize> Cache<K> {
                 let (kind, name) = (K::KIND.to_lowercase(), name.to_string());
                 Err(ObjectError::Unreadable { kind, name })
             }
-            Source::Informer => Ok(informer.get(namespace, name)),
+            Source::Informer => self.read(&key, &informer).await,
             Source::Saved(object) => Ok(object.map(Arc::new)),
             Source::Unavailable => Err(ObjectError::SyncTimeout {
                 kind: K::KIND.to_lowercase(),
@@ -123,8 +131,60 @@ impl<K: View + Resource + Serialize> Cache<K> {
         }
     }
 
+    /// The object that a synced informer has seen last, or a later version.
+    async fn read(
+        &self,
+        key: &Key,
+        informer: &Informer<Watched<K>>,
+    ) -> Result<Option<Arc<K>>, ObjectError> {
+        let Some(watched) = informer.get(&key.namespace, &key.name) else {
+            return Ok(None);
+        };
+        if let Some(object) = &watched.object {
+            return Ok(Some(object.clone()));
+        }
+        let _permit = self.reads.acquire(&key.namespace, MAX_TRANSFERS).await;
+        let paths = self.copies(key);
+        // An older copy could undo an update of a volume. A damaged one is only a cache miss.
+        let find_copy = move || {
+            let read = |path: &PathBuf| run_state::read::<Option<K>>(path).ok()??;
+            let mut copies = paths.iter().filter_map(read);
+            copies.find(|copy| copy.meta().resource_version == watched.meta().resource_version)
+        };
+        let object = match self.ctx.tasks.blocking(find_copy).await {
+            Some(copy) => Some(copy),
+            None => self.fetch(key).await?,
+        };
+        Ok(object.map(without_labels).map(Arc::new))
+    }
+
+    async fn fetch(&self, key: &Key) -> Result<Option<K>, ObjectError> {
+        let path = format!(
+            "/api/v1/namespaces/{}/{}",
+            key.namespace,
+            K::URL_PATH_SEGMENT
+        );
+        let collection = kube::core::Request::new(path);
+        let get = || async {
+            let request = collection.get(&key.name, &GetParams::default());
+            let request = request.map_err(kube::Error::BuildRequest)?;
+            if_found(self.ctx.client.request::<K>(request).await)
+        };
+        let what = format!("{} {key}", K::KIND);
+        let fetched = requests::fetch(&self.ctx, &what, get).await;
+        fetched.map_err(|error| ObjectError::Fetch(error.to_string()))
+    }
+
+    /// The paths of an object's copies, one for each of its pods.
+    fn copies(&self, key: &Key) -> Vec<PathBuf> {
+        let name = file_name(key);
+        let watches = lock(&self.watches);
+        let users = watches.get(key).into_iter().flat_map(|watch| &watch.users);
+        users.map(|uid| self.directory(uid).join(&name)).collect()
+    }
+
     fn watch(self: &Arc<Self>, key: &Key) -> Watch<K> {
-        let informer = self.ctx.informers.selected::<K>(Selection {
+        let informer = self.informers.selected::<Watched<K>>(Selection {
             namespace: Some(key.namespace.to_string()),
             labels: None,
             fields: Some(format!("metadata.name={}", key.name)),
@@ -164,8 +224,7 @@ impl<K: View + Resource + Serialize> Cache<K> {
 
     async fn save_copies(self: Arc<Self>) {
         while let Some(uid) = self.unsaved.next().await {
-            let (cache, pod) = (self.clone(), uid.clone());
-            match self.ctx.tasks.blocking(move || cache.save(&pod)).await {
+            match self.save(&uid).await {
                 Ok(()) => self.unsaved.forget(&uid),
                 Err(error) => {
                     tracing::warn!(uid, kind = K::KIND, %error, "cannot save a pod's objects");
@@ -176,34 +235,54 @@ impl<K: View + Resource + Serialize> Cache<K> {
         }
     }
 
-    /// Writes the copies of a registered pod, as many as fit, and removes those of any other.
-    pub(super) fn save(&self, uid: &str) -> io::Result<()> {
+    /// Writes the copies of a registered pod, as many as fit from the smallest up, and removes those of any other.
+    pub(super) async fn save(&self, uid: &str) -> io::Result<()> {
         let mut used: Vec<_> = lock(&self.watches)
             .iter()
             .filter(|(_, watch)| watch.users.contains(uid))
             .map(|(key, watch)| (key.clone(), watch.informer.clone()))
             .collect();
-        used.sort_by(|(one, _), (other, _)| one.name.cmp(&other.name));
+        used.sort_by_cached_key(|(key, informer)| {
+            let watched = informer.get(&key.namespace, &key.name);
+            (watched.map(|one| one.bytes), key.clone())
+        });
         let directory = self.directory(uid);
         if used.is_empty() {
-            files::if_exists(std::fs::remove_dir_all(&directory))?;
+            let remove = move || files::if_exists(std::fs::remove_dir_all(directory));
+            return self.ctx.tasks.blocking(remove).await.map(drop);
         }
         let mut bytes = 0;
+        let mut result = Ok(());
         for (key, informer) in &used {
-            let path = directory.join(file_name(key));
             let is_known =
                 informer.is_synced() && !informer.is_unreadable(&key.namespace, &key.name);
-            if is_known && bytes <= MAX_POD_COPY_BYTES {
-                let object = informer.get(&key.namespace, &key.name);
-                run_state::write(&path, &object.as_deref())?;
+            let mut current = None;
+            if is_known && bytes <= MAX_POD_COPY_BYTES && result.is_ok() {
+                match self.read(key, informer).await {
+                    Ok(object) => current = Some(object),
+                    Err(error) => result = Err(io::Error::other(error)),
+                }
             }
-            bytes += files::if_exists(path.metadata())?.map_or(0, |copy| copy.len());
-            if bytes > MAX_POD_COPY_BYTES {
-                files::if_exists(std::fs::remove_file(&path))?;
-            }
+            let path = directory.join(file_name(key));
+            let write = move || {
+                if let Some(object) = current {
+                    run_state::write(&path, &object.as_deref())?;
+                }
+                keep_if_it_fits(&path, bytes)
+            };
+            bytes = self.ctx.tasks.blocking(write).await?;
         }
-        Ok(())
+        result
     }
+}
+
+/// Adds the size of a copy to the `bytes` of the earlier ones, and removes it if that is too much.
+fn keep_if_it_fits(path: &Path, bytes: u64) -> io::Result<u64> {
+    let bytes = bytes + files::if_exists(path.metadata())?.map_or(0, |copy| copy.len());
+    if bytes > MAX_POD_COPY_BYTES {
+        files::if_exists(std::fs::remove_file(path))?;
+    }
+    Ok(bytes)
 }
 
 /// Pod validation accepts references to names that no object can have.

@@ -1,5 +1,7 @@
 //! The caches against an API server with the Node authorizer.
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use apiserver::testing::until;
 use serde_json::json;
 
@@ -104,7 +106,71 @@ async fn a_pods_copies_are_bounded() {
         until("the ConfigMap is seen", is_seen).await;
     }
     ctx.tasks.shutdown().await;
-    objects.config_maps.save(pod.uid()).unwrap();
+    objects.config_maps.save(pod.uid()).await.unwrap();
     let copies = names(ctx.config.run_dir.join("configmaps").join(pod.uid()));
     assert_eq!(copies.len() as u64, cache::MAX_POD_COPY_BYTES / 1_000_000);
+}
+
+#[tokio::test]
+async fn a_large_object_is_read_from_a_current_copy_or_the_api_server() {
+    let cluster = Cluster::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let spec = json!({ "imagePullSecrets": [{ "name": "s" }] });
+    let pod = cluster.pod("app", spec, json!({})).await;
+    let mut ctx = cluster.agent(directory.path());
+    // Fails single reads on demand, while the watches go on.
+    let is_down = Arc::new(AtomicBool::new(false));
+    let client = ctx.client.clone();
+    let refuses = is_down.clone();
+    let send = move |request: http::Request<kube::client::Body>| {
+        let is_refused = refuses.load(Ordering::SeqCst) && request.uri().path().ends_with("/s");
+        let client = client.clone();
+        async move {
+            match is_refused {
+                true => Err(kube::Error::Service("down".into())),
+                false => client.send(request).await,
+            }
+        }
+    };
+    ctx.client = kube::Client::new(tower::service_fn(send), "web");
+    let objects = Objects::new(&ctx);
+    objects.register(&pod);
+    let value = async |objects: &Objects| {
+        let secret = objects.secret("web", "s").await?;
+        let value = secret.map(|one| one.data.as_ref().unwrap()["a"].0[0]);
+        Ok::<_, ObjectError>(value)
+    };
+    let set = async |letter: &str, bytes| {
+        let data = json!({ "a": letter.repeat(bytes) });
+        cluster.secret("s", data).await;
+    };
+    let holds = |letter| {
+        let value = value(&objects);
+        async move { value.await == Ok(Some(letter)) }
+    };
+    set("a", 1).await;
+    until("the small Secret is seen", || holds(b'a')).await;
+    set("b", watched::MAX_KEPT_BYTES).await;
+    until("the grown Secret is seen", || holds(b'b')).await;
+    let large = objects.secret("web", "s").await.unwrap().unwrap();
+    assert_eq!(Arc::strong_count(&large), 1, "the cache has kept it");
+
+    let is_saved = || async {
+        is_down.store(true, Ordering::SeqCst);
+        let is_saved = holds(b'b').await;
+        is_down.store(is_saved, Ordering::SeqCst);
+        is_saved
+    };
+    until("the copy serves without the API server", is_saved).await;
+    set("c", watched::MAX_KEPT_BYTES).await;
+    let fails = || async { matches!(value(&objects).await, Err(ObjectError::Fetch(_))) };
+    until("the old copy is no longer used", fails).await;
+    is_down.store(false, Ordering::SeqCst);
+    assert!(holds(b'c').await);
+
+    ctx.tasks.shutdown().await;
+    objects.secrets.save(pod.uid()).await.unwrap();
+    let restarted = Objects::new(&offline(directory.path()));
+    restarted.register(&pod);
+    assert_eq!(value(&restarted).await, Ok(Some(b'c')));
 }

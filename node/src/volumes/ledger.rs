@@ -8,6 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use k8s_openapi::api::core::v1::Pod;
+use nix::sys::statfs::{TMPFS_MAGIC, statfs};
 
 use super::{handles, plan};
 use crate::allowance;
@@ -40,6 +41,10 @@ pub(crate) enum OverLimit {
         "the pod's configMap volumes would take more than {MAX_DISK_BYTES} bytes; mount fewer files"
     )]
     Disk,
+    #[error(
+        "the directories created for the pod's subPaths would take more than {0} bytes of memory; remove some, or recreate the pod"
+    )]
+    SubPaths(u64),
 }
 
 /// The space that a volume's next files may take.
@@ -57,6 +62,8 @@ pub(super) struct Ledger {
     held: BTreeMap<(Pool, PathBuf), u64>,
     /// The pools whose volumes are all in `held`.
     loaded: BTreeSet<Pool>,
+    /// By tmpfs, the most directories that it can still have of those that this process has created for `subPath`s.
+    subpath_directories: BTreeMap<PathBuf, u64>,
 }
 
 impl Pool {
@@ -128,6 +135,29 @@ impl Ledger {
         }
         self.held.insert((pool, volume.into()), cost(usage));
         Ok(cost(usage))
+    }
+
+    /// Counts the directories of a missing `subpath`. A container that renames them gets new ones at each restart.
+    /// On a disk they cost no more than those that the pod creates itself.
+    pub(super) fn charge_subpath(
+        &mut self,
+        pod: &Pod,
+        volume: &Path,
+        subpath: &Path,
+    ) -> io::Result<()> {
+        if statfs(volume)?.filesystem_type() != TMPFS_MAGIC {
+            return Ok(());
+        }
+        let all = &mut self.subpath_directories;
+        let earlier = all.get(volume).copied().unwrap_or(0);
+        let remaining = earlier.min(disk::filesystem(volume)?.used.inodes);
+        let own = remaining + subpath.iter().count() as u64;
+        let allowance = allowance::bytes(pod) as u64;
+        if (all.values().sum::<u64>() - earlier + own) * INODE_BYTES > allowance {
+            return Err(io::Error::other(OverLimit::SubPaths(allowance)));
+        }
+        all.insert(volume.into(), own);
+        Ok(())
     }
 
     fn load(&mut self, pod_dir: &Path, pool: Pool) -> io::Result<()> {

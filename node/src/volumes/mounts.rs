@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use client::View;
 use k8s_openapi::api::core::v1::{Container, Pod, VolumeDevice, VolumeMount};
+use seams::lock;
 
 use super::image::{self, Mounter};
 use super::ledger::INODE_BYTES;
@@ -78,7 +79,7 @@ impl Volumes {
 
     async fn mount(
         &self,
-        state: &PodState,
+        state: &Arc<PodState>,
         request: &Request<'_>,
     ) -> Result<cri::Mount, VolumeError> {
         let Request { pod, mount, .. } = *request;
@@ -126,7 +127,7 @@ impl Volumes {
 
     async fn bind_subpath(
         &self,
-        state: &PodState,
+        state: &Arc<PodState>,
         request: &Request<'_>,
         volume: PathBuf,
         subpath: PathBuf,
@@ -138,7 +139,11 @@ impl Volumes {
             plan::file_name(request.container)?,
             &request.index.to_string(),
         ]);
-        let bind = move || subpath::bind(&volume, &subpath, &target).map(|()| target);
+        let owner = state.clone();
+        let bind = move || {
+            let charge = || lock(&owner.ledger).charge_subpath(&owner.pod(), &volume, &subpath);
+            subpath::bind(&volume, &subpath, &target, charge).map(|()| target)
+        };
         state.on_disk(bind).await
     }
 

@@ -1,7 +1,7 @@
 //! Fills configMap, secret, downwardAPI and projected volumes, and refreshes them when a source
 //! changes or a token is due. A failed refresh keeps the old files.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,22 +9,75 @@ use client::{EventType, View};
 use futures::{StreamExt, stream};
 use k8s_openapi::api::core::v1::{Pod, ServiceAccountTokenProjection};
 use seams::{Backoff, lock};
+use tokio::sync::OwnedMutexGuard;
 use tokio::time::timeout;
 
-use super::ledger::Pool;
+use super::ledger::{OverLimit, Pool};
 use super::payload::{Payload, Source};
 use super::plan::{self, Projection};
 use super::set_up::CONCURRENCY;
 use super::state::{PodState, ReadyVolume};
 use super::{Cause, VolumeError, Volumes, atomic_writer, tokens};
+use crate::allowance;
 use crate::clock::uptime;
 use crate::files;
-use crate::objects::require;
+use crate::objects::{Data, require};
 use crate::spec::PodExt;
 
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_secs(1), Duration::from_secs(60));
 /// Timers stop while the machine is suspended and tokens age on, so long waits are split.
 const MAX_WAIT: Duration = Duration::from_secs(300);
+/// Only one of a pod's volumes at a time collects more than this.
+const LARGE_SOURCES_BYTES: usize = 1 << 20;
+
+/// The sources of one volume.
+#[derive(Default)]
+pub(super) struct Sources {
+    list: Vec<Source>,
+    /// The size of the ConfigMaps and Secrets among them.
+    bytes: usize,
+    turn: Option<OwnedMutexGuard<()>>,
+}
+
+impl Sources {
+    /// Reduces an object to the keys that the volume lists. Fails if the earlier ones have used up the allowance.
+    async fn select<K: Data>(
+        &mut self,
+        state: &PodState,
+        projection: &Projection,
+        object: Option<Arc<K>>,
+    ) -> Result<Option<Arc<K>>, OverLimit> {
+        let Some(mut object) = object else {
+            return Ok(None);
+        };
+        let allowance = allowance::bytes(&state.pod());
+        if self.bytes > allowance {
+            return Err(OverLimit::Memory(allowance as u64));
+        }
+        if let Some(keys) = listed_keys(projection, object.name()) {
+            Arc::make_mut(&mut object).retain_keys(|key| keys.contains(key));
+        }
+        if self.bytes > LARGE_SOURCES_BYTES && self.turn.is_none() {
+            self.turn = Some(state.large_sources.clone().lock_owned().await);
+        }
+        self.bytes += object.bytes();
+        Ok(Some(object))
+    }
+}
+
+/// The keys that a volume takes from the objects of a name; `None` for all.
+fn listed_keys<'a>(projection: &'a Projection, name: &str) -> Option<BTreeSet<&'a str>> {
+    let mut keys = BTreeSet::new();
+    for source in &projection.sources {
+        let config_map = source.config_map.iter().map(|one| (&one.name, &one.items));
+        let secret = source.secret.iter().map(|one| (&one.name, &one.items));
+        for (_, items) in config_map.chain(secret).filter(|(one, _)| *one == name) {
+            let items = items.as_ref().filter(|items| !items.is_empty())?;
+            keys.extend(items.iter().map(|item| item.key.as_str()));
+        }
+    }
+    Some(keys)
+}
 
 impl Volumes {
     /// The current sources of a volume's files.
@@ -33,32 +86,44 @@ impl Volumes {
         state: &Arc<PodState>,
         pod: &Pod,
         projection: &Projection,
-    ) -> Result<Vec<Source>, Cause> {
-        // Without the API server, each lookup would load another copy.
+    ) -> Result<Sources, Cause> {
+        // Each lookup of a large object would load another copy.
         let mut config_maps = BTreeMap::new();
         let mut secrets = BTreeMap::new();
-        let mut sources = Vec::new();
+        let mut sources = Sources::default();
         for source in &projection.sources {
             if let Some(from) = &source.config_map {
                 let found = match config_maps.remove(&from.name) {
                     Some(found) => found,
-                    None => self.objects.config_map(pod.namespace(), &from.name).await?,
+                    None => {
+                        let whole = self.objects.config_map(pod.namespace(), &from.name).await?;
+                        sources.select(state, projection, whole).await?
+                    }
                 };
                 config_maps.insert(&from.name, found.clone());
                 let found = require(found, &from.name, from.optional == Some(true))?;
-                sources.extend(found.map(|one| Source::ConfigMap(one, from.clone())));
+                sources
+                    .list
+                    .extend(found.map(|one| Source::ConfigMap(one, from.clone())));
             } else if let Some(from) = &source.secret {
                 let found = match secrets.remove(&from.name) {
                     Some(found) => found,
-                    None => self.objects.secret(pod.namespace(), &from.name).await?,
+                    None => {
+                        let whole = self.objects.secret(pod.namespace(), &from.name).await?;
+                        sources.select(state, projection, whole).await?
+                    }
                 };
                 secrets.insert(&from.name, found.clone());
                 let found = require(found, &from.name, from.optional == Some(true))?;
-                sources.extend(found.map(|one| Source::Secret(one, from.clone())));
+                sources
+                    .list
+                    .extend(found.map(|one| Source::Secret(one, from.clone())));
             } else if let Some(from) = &source.downward_api {
-                sources.push(Source::Downward(from.items.clone().unwrap_or_default()));
+                sources
+                    .list
+                    .push(Source::Downward(from.items.clone().unwrap_or_default()));
             } else if let Some(from) = &source.service_account_token {
-                sources.push(Source::Token {
+                sources.list.push(Source::Token {
                     path: from.path.clone(),
                     token: self.token(state, pod, from).await?,
                 });
@@ -78,7 +143,7 @@ impl Volumes {
         name: &str,
         volume: &ReadyVolume,
         projection: &Projection,
-        sources: Vec<Source>,
+        sources: Sources,
     ) -> Result<(), Cause> {
         let pod = state.pod();
         let mount_points = plan::nested_mount_points(&pod, name);
@@ -90,10 +155,11 @@ impl Volumes {
         let now = self.ctx.now();
         let owner = state.clone();
         let write = move || -> Result<(), Cause> {
+            let _turn = sources.turn;
             let mut ledger = lock(&owner.ledger);
             let room = ledger.room(&pod, &pod_dir, pool, &path)?;
             let mut payload = Payload::new(default_mode, room.after_creating(&path, &mount_points));
-            payload.add_all(&sources, &pod, &allocatable)?;
+            payload.add_all(&sources.list, &pod, &allocatable)?;
             for mount_point in mount_points {
                 // The container that needs it fails to start; the files must still be refreshed.
                 if let Err(error) = files::create_dirs(&path.join(&mount_point), 0o755) {

@@ -82,6 +82,8 @@ pub(super) struct PodState {
     pub(super) gauges: Mutex<BTreeMap<String, Arc<Gauge>>>,
     pub(super) record: Mutex<Record>,
     pub(super) ledger: Mutex<Ledger>,
+    /// Held by the one volume whose large sources are in memory.
+    pub(super) large_sources: Arc<tokio::sync::Mutex<()>>,
     /// Wakes the task that refreshes projected volumes.
     pub(super) changed: Notify,
     pub(super) is_refreshing: AtomicBool,
@@ -101,6 +103,7 @@ impl PodState {
             gauges: Mutex::default(),
             record: Mutex::default(),
             ledger: Mutex::default(),
+            large_sources: Arc::default(),
             changed: Notify::new(),
             is_refreshing: AtomicBool::new(false),
             closed: ctx.tasks.token().child_token(),

@@ -15,11 +15,20 @@ use crate::files::{self, POD_DIR_MODE};
 /// The directory of the bind mounts in a pod's directory.
 pub(super) const DIRECTORY: &str = "volume-subpaths";
 
-/// Binds `subpath` of `volume` at `target`. Missing directories get the mode of the volume's root.
-pub(super) fn bind(volume: &Path, subpath: &Path, target: &Path) -> io::Result<()> {
+/// Binds `subpath` of `volume` at `target`. Missing directories get the mode of the volume's root, if
+/// `may_create` succeeds.
+pub(super) fn bind(
+    volume: &Path,
+    subpath: &Path,
+    target: &Path,
+    may_create: impl FnOnce() -> io::Result<()>,
+) -> io::Result<()> {
     let root = handles::open(volume)?;
     let source = match resolve(&root, subpath) {
-        Err(error) if error.kind() == ErrorKind::NotFound => create(&root, subpath)?,
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            may_create()?;
+            create(&root, subpath)?
+        }
         result => result?,
     };
     // An earlier bind is unreadable for good once an NFS server has replaced its directory, or a FUSE

@@ -160,3 +160,69 @@ fn the_directories_of_mounts_count() {
         assert!(error.to_string().contains("their directories"), "{error}");
     });
 }
+
+#[test]
+fn renamed_subpaths_count_over_restarts_until_they_are_removed() {
+    in_mount_namespace(async |directory| {
+        let ctx = offline(directory);
+        let volumes = start(&ctx);
+        let mount = |index| {
+            let path = format!("all/{index}/{}", "d/".repeat(98));
+            json!({ "name": "v", "mountPath": format!("/{index}"), "subPath": path })
+        };
+        let pod = Arc::new(pod(json!({
+            "volumes": [{ "name": "v", "emptyDir": { "medium": "Memory" } }],
+            "containers": [{
+                "name": "c",
+                "resources": { "limits": { "memory": "8Mi" } },
+                "volumeMounts": Vec::from_iter((0..30).map(mount)),
+            }],
+        })));
+        let volume = ctx.config.empty_dirs(pod.uid()).join("v");
+        for renamed in ["first", "second"] {
+            mounts(&volumes, &pod).await.unwrap();
+            fs::rename(volume.join("all"), volume.join(renamed)).unwrap();
+        }
+        let error = mounts(&volumes, &pod).await.unwrap_err().to_string();
+        assert!(error.contains("subPaths would take more"), "{error}");
+        fs::remove_dir_all(volume.join("first")).unwrap();
+        mounts(&volumes, &pod).await.unwrap();
+    });
+}
+
+#[test]
+fn only_the_listed_keys_of_large_objects_count() {
+    in_mount_namespace(async |directory| {
+        let cluster = Cluster::start().await;
+        let objects = Vec::from_iter((0..10).map(|index| format!("c{index}")));
+        for name in &objects {
+            let data = json!({ "large": "x".repeat(1_000_000), "small": name });
+            cluster.config_map(name, data).await;
+        }
+        let volume = |key: &str| {
+            let source = |name| json!({ "configMap": { "name": name, "items": [{ "key": key, "path": name }] } });
+            json!({ "name": key, "projected": { "sources": Vec::from_iter(objects.iter().map(source)) } })
+        };
+        let list = json!([volume("small"), volume("large")]);
+        let mut container = mounting(&list);
+        container["resources"] = json!({ "limits": { "memory": "8Mi" } });
+        let pod = cluster
+            .pod("app", json!({ "volumes": list }), container)
+            .await;
+        let volumes = start(&cluster.agent(directory));
+        let is_ready = || async {
+            volumes.set_up(&pod).await.unwrap_err();
+            volumes.local_paths(pod.uid()).contains_key("small")
+        };
+        until("the volume of small keys is ready", is_ready).await;
+        assert_eq!(
+            read(volumes.local_paths(pod.uid())["small"].join("c9")),
+            "c9"
+        );
+
+        let state = volumes.state(pod.uid()).unwrap();
+        let large = Projection::of(&pod.pod_spec().volumes.as_ref().unwrap()[1]).unwrap();
+        let error = volumes.collect(&state, &pod, &large).await.err().unwrap();
+        assert!(error.to_string().contains(OVER_LIMIT), "{error}");
+    });
+}

@@ -80,7 +80,7 @@ fn an_unreadable_subpath_bind_is_replaced() {
         let (volume, target) = (mount_data(directory, "volume"), directory.join("bind"));
         // `ELOOP` stands in for the `ESTALE` of NFS and the `ENOTCONN` of FUSE.
         std::os::unix::fs::symlink(&target, &target).unwrap();
-        subpath::bind(&volume, Path::new("file"), &target).unwrap();
+        subpath::bind(&volume, Path::new("file"), &target, || Ok(())).unwrap();
         assert_eq!(read(target), "kept");
     });
 }
