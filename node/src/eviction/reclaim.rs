@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{EventType, View};
+use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
@@ -13,7 +14,9 @@ use super::{Evictor, GRACE, STEP_TIMEOUT, bounded};
 use crate::node_objects::node_reference;
 use crate::pod_table::PodEntry;
 use crate::resources::amounts::is_critical;
+use crate::resources::thresholds::Signal;
 use crate::spec::{PodExt, is_static};
+use crate::stats::disk::Walker;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The time after the grace period at which the runtime is bypassed.
@@ -22,6 +25,9 @@ const FORCE_DELAY: Duration = Duration::from_secs(4);
 const REMOVAL_WAIT: Duration = Duration::from_secs(10);
 /// The logs of a finished pod are worth more than so little space.
 const KEPT_LOG_BYTES: u64 = 1 << 20;
+/// How long a pod must stay too large to measure before it is evicted for that. The disk may fill up meanwhile.
+const REMEASURE_TIMEOUT: Duration = Duration::from_secs(60);
+const REMEASURE_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Evictor {
     /// Returns whether a pod was evicted. It may be cancelled; an eviction then goes on.
@@ -61,7 +67,7 @@ impl Evictor {
         }
         self.collect_garbage(shortage).await?;
         let (victim, shortage) = self.rank(shortage).await?;
-        if victim.is_leaving() || shortage.is_significant(victim.used()) {
+        if victim.is_leaving() || victim.is_too_large || shortage.is_significant(victim.used()) {
             return Some((victim, shortage));
         }
         // This pod is not the cause, which may have just been removed or restarted.
@@ -72,7 +78,7 @@ impl Evictor {
     /// Measures the pods. Returns the first in rank if the shortage lasts.
     async fn rank(&self, shortage: Shortage) -> Option<(Candidate, Shortage)> {
         let signal = shortage.signal;
-        let (candidates, is_complete): (Vec<_>, _) = if Resource::of(signal).is_disk() {
+        let (mut candidates, is_complete): (Vec<_>, _) = if Resource::of(signal).is_disk() {
             let mut pods = self.pods.list();
             pods.retain(|entry| !is_critical(&entry.pod));
             let (storage, is_complete) = self.stats.measure_for_ranking(pods.clone()).await;
@@ -86,12 +92,38 @@ impl Evictor {
             let candidate = |entry| Candidate::in_cgroup(entry, &sample, signal);
             (pods.into_iter().map(candidate).collect(), true)
         };
+        let first = victim::choose(candidates.clone(), shortage, is_complete);
+        if first.is_some_and(|one| one.is_too_large && !one.is_leaving()) {
+            let remeasured = candidates
+                .into_iter()
+                .map(|one| self.remeasure(one, signal));
+            candidates = join_all(remeasured).await;
+        }
         let shortage = self.recheck(shortage).await?;
         let victim = victim::choose(candidates, shortage, is_complete);
         if victim.is_none() {
             tracing::warn!(?signal, "no pod can be evicted to relieve pressure");
         }
         Some((victim?, shortage))
+    }
+
+    /// One walk can run out of time on a busy machine, or meet a tree that is about to be removed.
+    async fn remeasure(&self, mut candidate: Candidate, signal: Signal) -> Candidate {
+        let walker = Walker {
+            timeout: REMEASURE_TIMEOUT,
+            stop: self.ctx.tasks.token().child_token(),
+        };
+        let _stop = walker.stop.clone().drop_guard();
+        let repeat = async {
+            while candidate.is_too_large {
+                sleep(REMEASURE_INTERVAL).await;
+                let entry = candidate.entry.clone();
+                let storage = self.stats.measure_with(vec![entry.clone()], walker.clone());
+                candidate = Candidate::on_disk(entry, &storage.await, signal);
+            }
+        };
+        let _ = timeout(REMEASURE_TIMEOUT, repeat).await;
+        candidate
     }
 
     /// Just after a restart, the pod that causes the shortage may not be listed yet.

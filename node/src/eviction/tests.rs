@@ -194,6 +194,25 @@ async fn a_limited_pod_is_evicted_if_it_stays_too_deep_to_measure() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn under_disk_pressure_only_a_pod_that_stays_unmeasurable_goes_first() {
+    let mut node = FakeNode::new().await;
+    node.machine.thresholds = [(Signal::NodeFsBytes, Threshold::Absolute(1 << 60))].into();
+    let config = node.ctx.config.clone();
+    for name in ["briefly", "deep"] {
+        node.run(name, spec(0), 1).await;
+        let deep = config.pod_dir(name).join("data").join("d/".repeat(300));
+        std::fs::create_dir_all(deep).unwrap();
+    }
+    node.fill_volume(&*node.run("writer", spec(0), 1).await, 1 << 20);
+    let (recording, _pressure) = Recording::start(node);
+    assert_eq!(recording.calls_after(30).await, ["garbage collection"]);
+    std::fs::remove_dir_all(config.pod_dir("briefly").join("data/d")).unwrap();
+    let calls = recording.calls_after(300).await;
+    let evicted = calls.iter().filter_map(|one| Some(one.split_once(':')?.0));
+    assert_eq!(Vec::from_iter(evicted), ["deep", "writer", "briefly"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_soft_eviction_grants_its_grace_period_until_a_hard_threshold_is_crossed() {
     let mut node = FakeNode::new().await;
     Arc::make_mut(&mut node.ctx.config).eviction_max_pod_grace_seconds = 3600;

@@ -56,7 +56,7 @@ pub(super) struct Candidate {
     /// `None` for a pod that has not started or cannot be measured.
     usage: Option<u64>,
     /// Its files are too many or too deep to measure, so `usage` may be far too low.
-    is_too_large: bool,
+    pub(super) is_too_large: bool,
     /// Bytes by container name.
     containers: Vec<(String, u64)>,
 }
