@@ -11,7 +11,7 @@ use seams::Net;
 use tokio::time::sleep;
 
 use super::http::{Get, HttpError};
-use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output};
+use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output, parallel_execs};
 use crate::spec::PodExt;
 
 const USER_AGENT: &str = "kube-lifecycle/1.36";
@@ -45,6 +45,8 @@ impl Prober {
     }
 
     async fn exec_hook(&self, target: &Target, command: &[String]) -> Result<(), String> {
+        let parallel = parallel_execs(&target.pod);
+        let _permit = self.exec_hooks.acquire(target.pod.uid(), parallel).await;
         let response = self
             .runtime
             .exec_sync(&target.container_id, command, Duration::ZERO);

@@ -352,3 +352,15 @@ async fn exec_probes_wait_only_for_those_of_their_own_pod() {
     drop(own);
     assert_eq!(waiting.await, Outcome::Success);
 }
+
+#[tokio::test]
+async fn exec_hooks_wait_for_those_of_their_pod_and_hold_up_no_probe() {
+    let fixture = Fixture::start().await;
+    let exec = || json!({ "exec": { "command": ["true"] } });
+    let own = fixture.prober.exec_hooks.acquire("u1", 1).await;
+    let mut waiting = Box::pin(fixture.hook(exec()));
+    assert!(futures::poll!(&mut waiting).is_pending());
+    assert_eq!(fixture.check(exec()).await, Outcome::Success);
+    drop(own);
+    assert_eq!(waiting.await, Ok(()));
+}
