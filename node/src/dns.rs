@@ -6,13 +6,14 @@
 //! - `settings`: stub domains, hosts and aliases; `config_map`: their source
 //! - `sync`: keeps the zone current; `copy`: state for a restart without the API
 //! - `address`: the address on `lo` and its rules; `conflict`: when it must not be there
-//! - `server`: UDP and TCP
+//! - `server`: UDP and TCP; `connections`: each client's share of those over TCP
 
 mod address;
 mod answer;
 mod cache;
 mod config_map;
 mod conflict;
+mod connections;
 mod copy;
 mod forward;
 mod message;

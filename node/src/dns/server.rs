@@ -8,13 +8,13 @@ use std::time::Duration;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt, StreamExt};
 use k8s_openapi::api::core::v1::Service;
-use seams::Permits;
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
 
 use super::address::LocalAddresses;
 use super::conflict::{self, Conflict};
+use super::connections::Connections;
 use super::forward::max_in_flight;
 use super::message::{self, MAX_DATAGRAM, Transport};
 use super::resolver::Resolver;
@@ -27,8 +27,6 @@ use crate::network::{self, CHECK_INTERVAL, listener};
 const SETTINGS_TIMEOUT: Duration = Duration::from_secs(2);
 /// For a TCP client to send its next request or accept a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-/// One client gets at most one in this many TCP connections.
-const CONNECTION_SHARES: usize = 8;
 /// Absorbs a burst of queries while the agent is busy; the kernel caps it at `rmem_max`.
 const RECEIVE_BUFFER_BYTES: usize = 1 << 20;
 
@@ -161,7 +159,7 @@ fn bind(address: IpAddr) -> io::Result<(UdpSocket, TcpListener)> {
 }
 
 async fn serve(udp: UdpSocket, tcp: TcpListener, resolver: &Resolver) {
-    let clients = Permits::default();
+    let clients = Connections::new(max_in_flight());
     let connections = listener::serve(&tcp, max_in_flight(), |stream| {
         // A connection always ends with an error: end of file, or the timeout.
         serve_connection(stream, resolver, &clients).map(drop)
@@ -195,17 +193,22 @@ async fn serve_datagrams(socket: &UdpSocket, resolver: &Resolver) {
 }
 
 async fn serve_connection(
-    mut stream: TcpStream,
+    stream: TcpStream,
     resolver: &Resolver,
-    clients: &Permits<IpAddr>,
+    clients: &Connections,
 ) -> io::Result<()> {
     let client = stream.peer_addr()?.ip();
-    let _permit = clients.try_acquire([client], |[open]| {
-        match open < max_in_flight() / CONNECTION_SHARES {
-            true => Ok(()),
-            false => Err(io::ErrorKind::QuotaExceeded),
-        }
-    })?;
+    tokio::select! {
+        result = serve_requests(stream, resolver, client) => result,
+        _ = clients.admit(client) => Err(io::ErrorKind::QuotaExceeded.into()),
+    }
+}
+
+async fn serve_requests(
+    mut stream: TcpStream,
+    resolver: &Resolver,
+    client: IpAddr,
+) -> io::Result<()> {
     stream.set_nodelay(true)?;
     loop {
         let bytes = timeout(IDLE_TIMEOUT, message::read_frame(&mut stream)).await??;
