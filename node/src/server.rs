@@ -4,7 +4,7 @@
 //! - `route`: path to endpoint and authorization attributes; `auth`: authentication and
 //!   authorization; `handler`: dispatch; `response`: responses and errors
 //! - `container_logs`, `node_logs`, `streams`, `pods`, `metrics`, `configz`: the endpoints
-//! - `relay`: upgraded connections to the runtime's streaming server
+//! - `relay`: upgraded connections to the runtime's streaming server; `spdy_streams`: bounds the streams inside them
 //! - `certificate`: keys and certificates; `renewal`: requests and stores the serving certificate
 
 mod auth;
@@ -21,6 +21,7 @@ mod renewal;
 mod response;
 mod route;
 mod slots;
+mod spdy_streams;
 mod stream_limits;
 mod streams;
 #[cfg(test)]

@@ -15,6 +15,7 @@ use tokio::io::AsyncReadExt;
 use self::backend::TestBackend;
 use crate::body::RequestBody;
 use crate::handler;
+use crate::outbound::reservations::Lasting;
 use crate::request::Peer;
 use crate::testing::{Server, until};
 use crate::user::{AUTHENTICATED, MASTERS, User};
@@ -166,6 +167,49 @@ async fn requests_are_proxied_in_the_name_of_the_user() {
         .ok();
     assert_eq!(discovered(&server).await, Value::Null);
     assert_eq!(get(&server, THINGS).await.0, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_users_watches_and_sessions_are_limited_while_they_are_open() {
+    let backend = TestBackend::start().await;
+    let server = serving(&backend).await;
+    let binding = json!({
+        "metadata": {"name": "guests"},
+        "roleRef": {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"},
+        "subjects": [{"apiGroup": "rbac.authorization.k8s.io", "kind": "Group", "name": "guests"}],
+    });
+    let bindings = "/apis/rbac.authorization.k8s.io/v1/clusterrolebindings";
+    server.create(bindings, &binding.to_string()).await.ok();
+    let guest = peer("guests");
+    let status = async |request| send(&server, &guest, request, "").await.0;
+    let is_bound = || async { status(Request::get(THINGS)).await == 200 };
+    until("the binding applies", is_bound).await;
+    let fill = |name: &str, kind| {
+        let reservations = &server.api.reservations;
+        let user = User::new(name, &[]);
+        let acquire = || {
+            reservations
+                .acquire_aggregated(&user, "v1.a.example".into(), kind)
+                .ok()
+        };
+        Vec::from_iter(std::iter::from_fn(acquire))
+    };
+    let mut watches = fill("anna", Lasting::Watch);
+    let sessions = fill("anna", Lasting::Session);
+    assert_eq!([watches.len(), sessions.len()], [3277, 308]);
+    assert_eq!(fill("bert", Lasting::Session).len(), 246);
+    let session = Request::post(THINGS).header("connection", "upgrade");
+    assert_eq!(status(session).await, 429);
+
+    watches.pop();
+    let watch = || Request::get(format!("{THINGS}?watch=true"));
+    let last = watch().body(RequestBody::local(Full::new(Bytes::new())));
+    let last = handler::handle(&server.api, &guest, last.unwrap()).await;
+    assert_eq!(last.status(), 200);
+    assert_eq!(status(watch()).await, 429);
+    assert_eq!(status(Request::get(THINGS)).await, 200);
+    drop(last);
+    assert_eq!(status(watch()).await, 200);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,6 +7,7 @@ use api::status::Status;
 use futures::{StreamExt, stream};
 use http::header::{CONNECTION, CONTENT_LENGTH, HOST, LOCATION, UPGRADE};
 use http::{HeaderValue, Request, Response};
+use seams::Permit;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::proxy::remove_hop_by_hop;
@@ -17,6 +18,7 @@ use crate::error::Outcome;
 use crate::failure;
 use crate::instance::Api;
 use crate::outbound::backend::{Exchange, pieces};
+use crate::outbound::reservations::{Key, Lasting};
 use crate::request::RequestInfo;
 use crate::respond::{Reply, text_reply};
 use crate::user::User;
@@ -58,7 +60,7 @@ pub(crate) async fn route(
 ///
 /// # Errors
 ///
-/// If the backend cannot be reached, redirects, or does not respond in time.
+/// If the user has too many watches or sessions, or the backend cannot be reached, redirects, or does not respond in time.
 pub(crate) async fn answer(
     api: &Arc<Api>,
     backend: &Backend,
@@ -72,6 +74,15 @@ pub(crate) async fn answer(
     }
     let mut headers = passed_on(api, &arrival.parts.headers)?;
     let is_upgrade = upgrade::is_requested(&headers);
+    let lasting = match is_upgrade {
+        true => Some(Lasting::Session),
+        false => info.is_long_running().then_some(Lasting::Watch),
+    };
+    let reserve = |kind| {
+        api.reservations
+            .acquire_aggregated(user, backend.name(), kind)
+    };
+    let permit = lasting.map(reserve).transpose().map_err(Status::from)?;
     let protocols = Vec::from_iter(headers.get_all(UPGRADE).iter().cloned());
     // Before ours are added: `Connection` may name any header for removal.
     remove_hop_by_hop(&mut headers);
@@ -102,7 +113,7 @@ pub(crate) async fn answer(
     let exchange = exchange
         .map_err(|error| Status::unavailable(format!("error trying to reach service: {error}")))?;
     if is_upgrade {
-        return upgrade::splice(api, arrival.upgrade, exchange);
+        return upgrade::splice(api, arrival.upgrade, exchange, permit);
     }
     let response = &exchange.response;
     if response.status().is_redirection() && response.headers().contains_key(LOCATION) {
@@ -110,14 +121,21 @@ pub(crate) async fn answer(
         return Ok(text_reply(502, message));
     }
     let deadline = (!info.is_long_running()).then_some(deadline);
-    Ok(relay(api, exchange, deadline))
+    Ok(relay(api, exchange, deadline, permit))
 }
 
 /// The backend's response. It is aborted at the deadline; one without a deadline ends at shutdown.
-fn relay(api: &Api, exchange: Exchange, deadline: Option<Instant>) -> Reply {
+fn relay(
+    api: &Api,
+    exchange: Exchange,
+    deadline: Option<Instant>,
+    permit: Option<Permit<Key>>,
+) -> Reply {
     let (mut head, body) = exchange.response.into_parts();
     remove_hop_by_hop(&mut head.headers);
-    let body = pieces(body, exchange.driver);
+    let body = pieces(body, exchange.driver).inspect(move |_| {
+        let _held = &permit;
+    });
     let body = match deadline {
         None => Body::pieces(body.take_until(Box::pin(api.tasks.token().cancelled_owned()))),
         Some(deadline) => {

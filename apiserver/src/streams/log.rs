@@ -56,7 +56,8 @@ pub async fn answer(api: &Arc<Api>, call: &Call<'_>, inbound: Inbound<'_>) -> Ou
     let location = Reserved::new(call, location)?;
     let failed = |error: String| unknown(format!("Get {:?}: {error}", location.url()));
     let stream = location.dial(api).await.map_err(failed)?;
-    let request = Request::new(Empty::<Bytes>::new());
+    let mut request = Request::new(Empty::<Bytes>::new());
+    location.mark(request.headers_mut());
     let exchange = send(stream, &location, request).await.map_err(failed)?;
     let Exchange { response, driver } = exchange;
     let (head, body) = response.into_parts();

@@ -4,21 +4,21 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use api::status::Status;
+use http::{HeaderMap, HeaderValue};
 use seams::{BoxedStream, Permit};
 use tokio_util::io::InspectReader;
 
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::Location;
+use crate::outbound::backend::{EXEMPT_HEADER, Location};
 use crate::outbound::reservations::Key;
 use crate::registry::Call;
-
-const RETRY_AFTER_SECONDS: u32 = 1;
 
 /// A location, with the right to one connection to it.
 pub struct Reserved {
     location: Location,
     permit: Arc<Permit<Key>>,
+    is_exempt: bool,
 }
 
 impl Reserved {
@@ -28,16 +28,24 @@ impl Reserved {
             .on_node
             .as_ref()
             .map_or(&location.host, |one| &one.node);
-        let permit = call
+        let reservation = call
             .context
             .reservations
             .acquire(call.user, node, call.info);
-        let permit = permit
-            .map_err(|error| Status::too_many_requests(error.to_string(), RETRY_AFTER_SECONDS))?;
+        let reservation = reservation.map_err(Status::from)?;
         Ok(Self {
             location,
-            permit: Arc::new(permit),
+            permit: Arc::new(reservation.permit),
+            is_exempt: reservation.is_exempt,
         })
+    }
+
+    /// Tells the node whether the request is exempt from its limits, whatever the client has claimed.
+    pub(super) fn mark(&self, headers: &mut HeaderMap) {
+        headers.remove(EXEMPT_HEADER);
+        if self.is_exempt {
+            headers.insert(EXEMPT_HEADER, HeaderValue::from_static("1"));
+        }
     }
 
     /// Connects. The reservation lasts as long as the connection.

@@ -22,7 +22,7 @@ use tokio::time::{Duration, timeout};
 use crate::authentication;
 use crate::handler;
 use crate::instance::Api;
-use crate::outbound::backend::{Backends, KubeletFiles};
+use crate::outbound::backend::{Backends, EXEMPT_HEADER, KubeletFiles};
 use crate::request::Peer;
 use crate::start::Parts;
 use crate::testing;
@@ -268,6 +268,21 @@ async fn a_users_streams_of_one_pod_are_limited_while_they_are_open() {
     followed.pop();
     let is_served = || async { world.get(&log).await.0 == 200 };
     testing::until("the closed log is no longer counted", is_served).await;
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
+async fn only_a_users_first_sessions_are_exempt_at_the_node() {
+    let world = World::new().await;
+    let exec = format!("{PODS}/one/exec?command=x&stdout=true");
+    let mut sessions = Vec::new();
+    for headers in [&[SPDY][..], &[SPDY], &[SPDY, (EXEMPT_HEADER, "1")]] {
+        sessions.push(world.upgrade("POST", &exec, headers).await.unwrap());
+    }
+    let exempt = sessions
+        .iter()
+        .map(|(echoed, _)| echoed.contains_key(EXEMPT_HEADER));
+    assert_eq!(Vec::from_iter(exempt), [true, true, false]);
     world.tasks.shutdown().await;
 }
 

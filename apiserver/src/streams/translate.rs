@@ -201,6 +201,7 @@ async fn connect(api: &Api, location: &Reserved) -> Result<(TokioIo<Upgraded>, S
     for protocol in PROTOCOLS {
         headers.append(PROTOCOL, HeaderValue::from_static(protocol));
     }
+    location.mark(request.headers_mut());
     let exchange = send(stream, location, request).await.map_err(failed)?;
     let Exchange { response, driver } = exchange;
     if response.status().is_redirection() {

@@ -54,6 +54,7 @@ pub async fn answer(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) -
     let mut request = Request::new(Empty::<Bytes>::new());
     *request.method_mut() = Method::POST;
     *request.headers_mut() = headers_for_kubelet(&inbound);
+    location.mark(request.headers_mut());
     let exchange = send(stream, location, request).await.map_err(unknown)?;
     if exchange.response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return upgrade::refused(exchange);

@@ -65,16 +65,23 @@ pub async fn pass_on(api: &Arc<Api>, inbound: Inbound<'_>, location: &Reserved) 
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();
     *request.headers_mut() = headers;
+    location.mark(request.headers_mut());
     let exchange = send(stream, location, request).await.map_err(unknown)?;
-    splice(api, inbound.upgrade, exchange)
+    splice(api, inbound.upgrade, exchange, ())
 }
 
 /// Relays the backend's response to an upgrade request, and joins the two connections if it accepted.
+/// `guard` is dropped when they end.
 ///
 /// # Errors
 ///
 /// If the response is neither an upgrade nor an error.
-pub(super) fn splice(api: &Api, ours: OnUpgrade, exchange: Exchange) -> Outcome<Reply> {
+pub(super) fn splice(
+    api: &Api,
+    ours: OnUpgrade,
+    exchange: Exchange,
+    guard: impl Send + 'static,
+) -> Outcome<Reply> {
     if exchange.response.status() != StatusCode::SWITCHING_PROTOCOLS {
         return refused(exchange);
     }
@@ -85,6 +92,7 @@ pub(super) fn splice(api: &Api, ours: OnUpgrade, exchange: Exchange) -> Outcome<
     let theirs = hyper::upgrade::on(response);
     let owner = api.tasks.clone();
     api.tasks.spawn("upgraded", async move {
+        let _guard = guard;
         let passing = async {
             if let Some((ours, theirs)) = both(ours, theirs, driver).await {
                 pipe::join(ours, theirs).await;

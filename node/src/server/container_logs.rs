@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use client::View;
 use futures::{FutureExt, StreamExt};
-use http::StatusCode;
+use http::{HeaderMap, StatusCode};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::{ContainerState, ContainerStatus, Pod};
 use tokio::time::timeout;
@@ -21,7 +21,12 @@ use crate::spec::{awaits_exit, runtime_id, statuses};
 /// Short, because logs are most needed while the runtime hangs.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub(super) async fn get(server: &Arc<Server>, target: &Target, query: &Query) -> Result<Response> {
+pub(super) async fn get(
+    server: &Arc<Server>,
+    target: &Target,
+    query: &Query,
+    headers: &HeaderMap,
+) -> Result<Response> {
     let options = parse_options(query, server.ctx.now())?;
     let (name, container) = (&target.pod, &target.container);
     let entry = pods::find(&server.pods, target);
@@ -34,7 +39,7 @@ pub(super) async fn get(server: &Arc<Server>, target: &Target, query: &Query) ->
     let run = select_run(&pod, container, query.flag("previous"));
     let run = run.map_err(HttpError::bad_request)?;
 
-    let permit = server.stream_limits.acquire(target)?;
+    let permit = server.stream_limits.acquire(target, headers)?;
     let path = match runtime_status(server, &run.id).await {
         Ok(status) if !status.log_path.is_empty() => PathBuf::from(status.log_path),
         _ => {

@@ -76,11 +76,15 @@ async fn dispatch(
         Route::ProbeMetrics => Ok(full(PROMETHEUS, pages.probe_metrics())),
         Route::SliMetrics => Ok(full(PROMETHEUS, server.health_checks.render())),
         Route::NodeLogs(path) => node_logs::get(&server.ctx, path, request.uri()).await,
-        Route::ContainerLogs(target) => container_logs::get(server, &target, &query).await,
+        Route::ContainerLogs(target) => {
+            container_logs::get(server, &target, &query, request.headers()).await
+        }
         Route::Stream(kind, target) => {
-            let permit = server.stream_limits.acquire(&target)?;
+            let permit = server.stream_limits.acquire(&target, request.headers())?;
             let url = streams::prepare(server, kind, &target, &query, request.headers()).await?;
-            relay::connect(&server.ctx, &url, request, peer.slot.clone(), permit).await
+            let streams = server.stream_limits.spdy_streams(&target);
+            let slot = peer.slot.clone();
+            relay::connect(&server.ctx, &url, request, slot, permit, streams).await
         }
         Route::Unknown => Err(HttpError::no_such_page()),
     }

@@ -2,24 +2,26 @@
 //! Client and runtime negotiate SPDY or WebSocket between themselves.
 
 use std::error::Error;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt;
-use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING};
+use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, TRANSFER_ENCODING, UPGRADE};
 use http::{Request, StatusCode, Uri};
 use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use seams::Stream;
-use tokio::io::{AsyncWriteExt, copy, sink, split};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, copy, sink, split};
 use tokio::time::timeout;
 
 use super::response::{HttpError, Response, Result, TEXT, full};
 use super::slots::Slot;
 use super::spawn;
+use super::spdy_streams::{Frames, SpdyStreams};
 use super::stream_limits::StreamPermit;
 use crate::context::Context;
 
@@ -27,6 +29,7 @@ const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long one direction may go on after the other has ended.
 const LINGER: Duration = Duration::from_secs(30);
 const MAX_ERROR_BYTES: usize = 64 << 10;
+const BUFFER_BYTES: usize = 8 << 10;
 
 type BoxError = Box<dyn Error + Send + Sync>;
 
@@ -37,6 +40,7 @@ pub(super) async fn connect(
     mut request: Request<Incoming>,
     slot: Arc<Slot>,
     permit: StreamPermit,
+    streams: SpdyStreams,
 ) -> Result<Response> {
     let client = hyper::upgrade::on(&mut request);
     let result = timeout(HANDSHAKE_TIMEOUT, handshake(ctx, url, request)).await;
@@ -47,9 +51,19 @@ pub(super) async fn connect(
         ))
     })?;
     if let Some(runtime) = runtime {
+        // The runtime's choice: a request can offer both. A WebSocket has its ports from the start.
+        let protocol = response.headers().get(UPGRADE);
+        let is_websocket =
+            protocol.is_some_and(|one| one.as_bytes().eq_ignore_ascii_case(b"websocket"));
+        let streams = (!is_websocket).then_some(streams);
         let relay = async move {
             if let Ok(client) = client.await {
-                relay(TokioIo::new(client), TokioIo::new(runtime)).await;
+                relay(
+                    TokioIo::new(client),
+                    TokioIo::new(runtime),
+                    streams.as_ref(),
+                )
+                .await;
             }
         };
         spawn(&ctx.tasks, "kubelet-api-stream", async move {
@@ -119,17 +133,29 @@ async fn read_response(
 }
 
 /// Copies until one side has closed and the other has had [`LINGER`] to finish.
-async fn relay(client: impl Stream, runtime: impl Stream) {
+async fn relay(client: impl Stream, runtime: impl Stream, streams: Option<&SpdyStreams>) {
     let (mut from_client, mut to_client) = split(client);
     let (mut from_runtime, mut to_runtime) = split(runtime);
     let input = async {
-        let _ = copy(&mut from_client, &mut to_runtime).await;
+        let _ = pass(
+            &mut from_client,
+            &mut to_runtime,
+            streams,
+            Frames::of_client(),
+        )
+        .await;
         let _ = to_runtime.shutdown().await;
         // Closing a socket with unread input resets it, which would discard the end of the output.
         let _ = copy(&mut from_client, &mut sink()).await;
     };
     let output = async {
-        let _ = copy(&mut from_runtime, &mut to_client).await;
+        let _ = pass(
+            &mut from_runtime,
+            &mut to_client,
+            streams,
+            Frames::default(),
+        )
+        .await;
         let _ = to_client.shutdown().await;
     };
     tokio::pin!(input, output);
@@ -139,9 +165,29 @@ async fn relay(client: impl Stream, runtime: impl Stream) {
     };
 }
 
+/// Copies one direction until it ends or `streams` rejects it.
+async fn pass(
+    from: &mut (impl AsyncRead + Unpin),
+    to: &mut (impl AsyncWrite + Unpin),
+    streams: Option<&SpdyStreams>,
+    mut frames: Frames,
+) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    while let length @ 1.. = from.read(&mut buffer).await? {
+        let bytes = &buffer[..length];
+        if let Some(Err(error)) = streams.map(|all| all.inspect(&mut frames, bytes)) {
+            tracing::warn!(%error, "closing a session");
+            break;
+        }
+        to.write_all(bytes).await?;
+        to.flush().await?;
+    }
+    Ok(())
+}
+
 #[cfg(test)]
 mod tests {
-    use tokio::io::{AsyncReadExt, duplex};
+    use tokio::io::duplex;
 
     use super::*;
 
@@ -157,7 +203,7 @@ mod tests {
             client.read_to_end(&mut output).await.unwrap();
             output
         };
-        let (output, ()) = tokio::join!(exchange, relay(client_end, runtime_end));
+        let (output, ()) = tokio::join!(exchange, relay(client_end, runtime_end, None));
         assert_eq!(output.len(), 100_000);
     }
 }

@@ -11,6 +11,9 @@ use super::{Server, pods};
 use crate::pod_table::PodEntry;
 use crate::runtime::{RuntimeError, cri};
 
+/// The runtime connects to all ports of a WebSocket at once.
+const MAX_PORTS: usize = 128;
+
 /// Returns the URL.
 pub(super) async fn prepare(
     server: &Server,
@@ -155,7 +158,13 @@ fn ports(query: &Query) -> Result<Vec<i32>> {
         Err(error) => Err(format!("unable to parse {text:?} as a port: {error}")),
     };
     let ports = query.all("port").flat_map(|list| list.split(','));
+    let ports = Vec::from_iter(ports);
+    if ports.len() > MAX_PORTS {
+        let message = format!("a WebSocket can forward at most {MAX_PORTS} ports");
+        return Err(HttpError::bad_request(message));
+    }
     ports
+        .into_iter()
         .map(|text| parse(text).map_err(HttpError::bad_request))
         .collect()
 }
@@ -185,7 +194,8 @@ mod tests {
     #[test]
     fn ports_are_listed_by_commas_or_repetition() {
         assert_eq!(ports(&query("port=80%2C81&port=82")), Ok(vec![80, 81, 82]));
-        for text in ["", "port=", "port=0", "port=65536", "port=80,x"] {
+        let many = "port=80&".repeat(MAX_PORTS + 1);
+        for text in ["", "port=", "port=0", "port=65536", "port=80,x", &many] {
             assert_eq!(ports(&query(text)).unwrap_err().status, 400, "{text}");
         }
     }

@@ -280,7 +280,22 @@ async fn a_pods_logs_and_sessions_are_limited_while_they_are_open() {
     assert_eq!(node.get(LOGS).await, (429, message.into()));
     assert_eq!(node.upgrade(exec, "SPDY/3.1").await.status(), 429);
     assert_eq!(node.get("/metrics/resource").await.0, 200);
+    let exempt = Request::get(LOGS).header(apiserver::outbound::backend::EXEMPT_HEADER, 1);
+    assert_eq!(text(node.send(&ADMIN, exempt).await.unwrap()).await.0, 200);
     followed.pop();
     let is_served = || async { node.get(LOGS).await.0 == 200 };
     apiserver::testing::until("the closed log is no longer counted", is_served).await;
+}
+
+#[tokio::test]
+async fn a_port_forward_ends_when_it_opens_too_many_connections() {
+    let node = Fixture::start().await;
+    let response = node.upgrade("/portForward/default/web", "SPDY/3.1").await;
+    let session = TokioIo::new(hyper::upgrade::on(response).await.unwrap());
+    let (mut from, mut to) = tokio::io::split(session);
+    let frames = Vec::from_iter((0..4000).flat_map(super::spdy_streams::tests::syn_stream));
+    let mut echoed = Vec::new();
+    let exchange = async { tokio::join!(to.write_all(&frames), from.read_to_end(&mut echoed)) };
+    let (_, received) = timeout(PATIENCE, exchange).await.unwrap();
+    assert!(received.unwrap() < frames.len());
 }

@@ -30,6 +30,7 @@ use tokio_rustls::TlsAcceptor;
 
 use super::spdy;
 use crate::body::{Body, Pieces};
+use crate::outbound::backend::EXEMPT_HEADER;
 
 /// Where the node says that it is.
 pub(super) const ADDRESS: &str = "10.0.0.9";
@@ -231,6 +232,9 @@ fn upgrade(
     let mut reply = Response::new(Body::empty());
     *reply.status_mut() = http::StatusCode::SWITCHING_PROTOCOLS;
     let out = reply.headers_mut();
+    if let Some(value) = headers.get(EXEMPT_HEADER) {
+        out.insert(EXEMPT_HEADER, value.clone());
+    }
     out.insert("connection", "Upgrade".parse().unwrap());
     out.insert("upgrade", headers["upgrade"].clone());
     for name in ["x-stream-protocol-version", "sec-websocket-protocol"] {
