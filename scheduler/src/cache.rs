@@ -98,6 +98,11 @@ impl Cache {
         self.pods.get(uid).map(|entry| &*entry.node)
     }
 
+    /// The pods that are counted on a node, in no particular order.
+    pub(crate) fn pods(&self) -> impl Iterator<Item = &Pod> {
+        self.pods.values().map(|entry| &*entry.placed.pod)
+    }
+
     /// How many nodes, pods and assumed pods there are.
     pub fn sizes(&self) -> (usize, usize, usize) {
         (self.nodes.len(), self.pods.len(), self.assumed)

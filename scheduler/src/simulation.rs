@@ -42,6 +42,11 @@ impl Simulation {
         &self.pending
     }
 
+    /// The pods that are on a node, in no particular order.
+    pub fn placed(&self) -> impl Iterator<Item = &Pod> {
+        self.cache.pods()
+    }
+
     /// A node by its name.
     pub fn node(&self, name: &str) -> Option<Arc<Node>> {
         let info = self.cache.snapshot().node_named(name)?;

@@ -9,6 +9,9 @@ use controllers::Again;
 use controllers::node::Node;
 use controllers::note::Note;
 use controllers::pod::{ConditionType, Phase as PodPhase, Pod};
+use k8s_openapi::api::core::v1::ResourceQuota;
+use kube::api::ListParams;
+use scheduler::explain::list_in_pages;
 use scheduler::simulation::Simulation;
 use seams::lock;
 use tokio::time::Instant;
@@ -55,15 +58,12 @@ impl Pools {
         let pools = self.candidates(&self.records.list().await?);
         let simulation =
             Simulation::load(&self.context.client, self.config.scheduler.clone()).await?;
+        let quotas = list_in_pages(&self.api::<ResourceQuota>(), ListParams::default()).await?;
+        let with_quota = BTreeSet::from_iter(quotas.iter().map(View::namespace));
         let input = Input {
             pools,
             pending: simulation.pending().to_vec(),
-            daemons: self
-                .daemon_sets
-                .list()
-                .iter()
-                .filter_map(|set| fit::daemon_pod(set))
-                .collect(),
+            daemons: fit::daemon_pods(&self.daemon_sets.list(), &with_quota, &simulation),
             seed: self.context.seams.rng.next_u64() as usize,
         };
         let advice = self

@@ -56,7 +56,31 @@ pub(super) struct Input {
     pub seed: usize,
 }
 
-pub(super) fn daemon_pod(set: &DaemonSet) -> Option<Pod> {
+/// A pod of each DaemonSet. A quota limits pods but not templates, so a DaemonSet in a namespace of `with_quota` gets
+/// the requests of its newest placed pod, and is left out if it has none.
+pub(super) fn daemon_pods(
+    sets: &[Arc<DaemonSet>],
+    with_quota: &BTreeSet<&str>,
+    simulation: &Simulation,
+) -> Vec<Pod> {
+    let mut admitted = Vec::from_iter(simulation.placed().filter(|pod| belongs_to_node(*pod)));
+    admitted.sort_by_key(|pod| (&pod.metadata.creation_timestamp, pod.uid()));
+    let by_owner = admitted
+        .into_iter()
+        .filter_map(|pod| Some(((pod.namespace(), pod.controller()?.uid.as_str()), pod)));
+    let mut newest = BTreeMap::new();
+    newest.extend(by_owner);
+    let pods = sets.iter().filter_map(|set| {
+        let mut pod = daemon_pod(set)?;
+        if with_quota.contains(set.namespace()) {
+            pod.requests = newest.get(&(set.namespace(), set.uid()))?.requests.clone();
+        }
+        Some(pod)
+    });
+    pods.collect()
+}
+
+fn daemon_pod(set: &DaemonSet) -> Option<Pod> {
     let mut pod = set.spec.template.value();
     // Limits become requests when a pod is created, not in its template.
     for path in ["/spec/containers", "/spec/initContainers"] {

@@ -296,6 +296,32 @@ async fn a_pool_grows_from_zero_and_shrinks_back() {
 }
 
 #[tokio::test]
+async fn a_daemon_set_beyond_its_quota_does_not_stop_growth() {
+    let test = Harness::start().await;
+    test.cluster.server.namespace("tenant").await;
+    let hard = json!({"requests.cpu": "100m"});
+    test.create(
+        "/api/v1/namespaces/tenant/resourcequotas",
+        json!({"metadata": {"name": "q"}, "spec": {"hard": hard}}),
+    )
+    .await;
+    let labels = json!({"app": "d"});
+    let container = json!({"name": "c", "image": "i", "resources": {"requests": {"cpu": "2"}}});
+    let template = json!({"metadata": {"labels": labels}, "spec": {"containers": [container]}});
+    let spec = json!({"selector": {"matchLabels": labels}, "template": template});
+    test.create(
+        "/apis/apps/v1/namespaces/tenant/daemonsets",
+        json!({"metadata": {"name": "d"}, "spec": spec}),
+    )
+    .await;
+    let names = test.ready_pool(json!({"size": 1, "maxSize": 5})).await;
+    test.pod("running", &names[0], json!({})).await;
+    let unschedulable = json!({"conditions": [{"type": "PodScheduled", "status": "False", "reason": "Unschedulable"}]});
+    test.pod("pending", "", unschedulable).await;
+    test.until_machines(2).await;
+}
+
+#[tokio::test]
 async fn a_pool_from_an_exported_manifest_can_orphan_its_machines() {
     let test = Harness::start().await;
     let metadata = json!({"name": "web", "finalizers": [super::finalizer::FINALIZER]});

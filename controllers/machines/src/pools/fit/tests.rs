@@ -76,6 +76,31 @@ fn growth_counts_daemon_sets_and_upcoming_machines() {
 }
 
 #[test]
+fn under_a_quota_a_daemon_set_counts_as_its_newest_pod() {
+    let spec = |cpu: &str| json!({"containers": [{"resources": {"requests": {"cpu": cpu}}}]});
+    let set = json!({"metadata": {"namespace": "a", "uid": "d"}, "spec": {"template": {"spec": spec("3")}}});
+    let sets = [Arc::new(serde_json::from_str(&set.to_string()).unwrap())];
+    let owner = json!({"apiVersion": "apps/v1", "kind": "DaemonSet", "name": "d", "uid": "d", "controller": true});
+    for (with_quota, placed, expected) in [
+        ("b", vec![], vec![3000]),
+        ("a", vec![], vec![]),
+        ("a", vec![("a", "2"), ("a", "1")], vec![1000]),
+        ("a", vec![("b", "2")], vec![]),
+    ] {
+        let mut simulation = Simulation::default();
+        for (second, (namespace, cpu)) in placed.iter().enumerate() {
+            let created = format!("2030-01-01T00:00:0{second}Z");
+            let metadata = json!({"namespace": namespace, "uid": cpu, "creationTimestamp": created, "ownerReferences": [owner]});
+            let pod = from_value(json!({"metadata": metadata, "spec": spec(cpu)})).unwrap();
+            simulation.bind(&pod, "x");
+        }
+        let pods = daemon_pods(&sets, &BTreeSet::from([with_quota]), &simulation);
+        let cpus = Vec::from_iter(pods.iter().map(|pod| pod.requests.cpu));
+        assert_eq!(cpus, expected, "{with_quota} {placed:?}");
+    }
+}
+
+#[test]
 fn only_a_pool_that_passes_the_filters_grows() {
     let mut tainted = pool("b", "4");
     tainted.template =
