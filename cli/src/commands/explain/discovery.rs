@@ -1,5 +1,6 @@
 //! The resources that a cluster serves, from aggregated discovery, and their lookup by kubectl's names.
 
+use client::path::segment;
 use serde_json::Value;
 
 use super::facts::{items, text};
@@ -61,6 +62,13 @@ impl Resource {
             ),
             None => format!("{root}/{version}/{plural}"),
         }
+    }
+
+    /// The path of one object; `None` if none can have these names. References accept any text as a name.
+    pub(super) fn object_path(&self, namespace: Option<&str>, name: &str) -> Option<String> {
+        let namespace = namespace.filter(|_| self.is_namespaced);
+        namespace.map(segment).transpose().ok()?;
+        Some(format!("{}/{}", self.path(namespace), segment(name).ok()?))
     }
 
     /// `name` with the group, as kubectl takes it.
@@ -138,5 +146,27 @@ fn resource(group: &str, version: &str, listed: &Value) -> Resource {
             .collect(),
         is_namespaced: listed["scope"] == "Namespaced",
         is_collected: allows("list") && allows("delete"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_name_leads_to_a_subresource() {
+        let services = Resource {
+            version: "v1".into(),
+            plural: "services".into(),
+            is_namespaced: true,
+            ..Resource::default()
+        };
+        let path = |namespace, name| services.object_path(Some(namespace), name);
+        assert_eq!(
+            path("shop", "a?b").unwrap(),
+            "/api/v1/namespaces/shop/services/a%3Fb"
+        );
+        assert_eq!(path("shop", "web/proxy/x"), None);
+        assert_eq!(path("shop/services/web/proxy", "x"), None);
     }
 }

@@ -249,12 +249,10 @@ pub(super) async fn get(
     namespace: Option<&str>,
     name: &str,
 ) -> Result<Option<Object>> {
-    let value = request(
-        client,
-        &format!("{}/{}", resource.path(namespace), escape(name)),
-        JSON,
-    )
-    .await?;
+    let Some(path) = resource.object_path(namespace, name) else {
+        return Ok(None);
+    };
+    let value = request(client, &path, JSON).await?;
     Ok(value.map(|value| Object {
         resource: Arc::new(resource.clone()),
         value,

@@ -5,6 +5,7 @@ use client::bootstrap_token::{
     KUBECONFIG_KEY, SECRET_NAMESPACE, SECRET_PREFIX, SIGNATURE_PREFIX, Token, TokenSecret,
 };
 use client::errors;
+use client::path::segment;
 use deploy::join::objects::{self, JOINING_MASTERS, Object};
 use deploy::join::secret::Registration;
 use deploy::kubeconfig::{Credentials, Entry};
@@ -22,7 +23,7 @@ pub async fn apply(client: &Client, object: &Object) -> Result<Value> {
     let path = format!(
         "{}/{}?fieldManager={FIELD_MANAGER}&force=true",
         object.collection,
-        object.name().replace(':', "%3A"),
+        segment(object.name())?,
     );
     let applied = patch(client, &path, "apply-patch+yaml", &object.object).await;
     applied.with_context(|| format!("cannot apply {} {}", object.object["kind"], object.name()))
@@ -98,7 +99,8 @@ pub async fn register(
 
 /// Deletes a token, even one with finalizers. Returns whether it existed.
 pub async fn revoke(client: &Client, id: &str) -> Result<bool, kube::Error> {
-    let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{SECRET_PREFIX}{id}");
+    let name = segment(&format!("{SECRET_PREFIX}{id}"))?;
+    let path = format!("/api/v1/namespaces/{SECRET_NAMESPACE}/secrets/{name}");
     delete(client, &path).await
 }
 
