@@ -5,6 +5,7 @@ use seams::error_chain;
 use upgrader::{Action, Machine, Order, Report, Rollout, Signature, SignatureError, State};
 
 /// Whether this member lets an open rollout proceed: on its machine, and on those that it gives orders and packages.
+#[derive(Default)]
 pub(super) struct Admission {
     rejection: Option<String>,
 }

@@ -44,9 +44,19 @@ pub struct Board {
     pub states: BTreeMap<Machine, State>,
 }
 
-/// A member's copy of the record. It names every node, so it is decoded only when it changes.
+/// A member's copy of the record. It is decoded and verified only when it changes: it names every node, and each of
+/// them polls it.
+pub(super) struct Cache {
+    keys: PublicKeys,
+    last: Mutex<Arc<Checked>>,
+}
+
+/// A record with a member's verdict.
 #[derive(Default)]
-pub(super) struct Cache(Mutex<Arc<Record>>);
+pub(super) struct Checked {
+    pub(super) record: Record,
+    pub(super) admission: Admission,
+}
 
 impl Record {
     /// Reads it linearizably.
@@ -87,9 +97,8 @@ impl Record {
         self.rollout.as_ref().filter(|rollout| rollout.is_open())
     }
 
-    /// The rollout, and whether a member with these keys lets it proceed.
-    pub(super) fn admit(&self, keys: &PublicKeys) -> Option<(&Rollout, Admission)> {
-        let rollout = self.rollout.as_ref()?;
+    /// Whether a member with these keys lets the rollout proceed.
+    pub(super) fn admit(&self, keys: &PublicKeys) -> Admission {
         let signature = || {
             let pair = self.signature.as_ref().ok_or(SignatureError::Missing)?;
             let stored = Stored::<Signature>::decode(pair, FORMAT);
@@ -97,7 +106,8 @@ impl Record {
                 .map(|stored| stored.value)
                 .map_err(|_| SignatureError::Damaged)
         };
-        Some((rollout, Admission::of(rollout, keys, signature)))
+        let admit = |rollout| Admission::of(rollout, keys, signature);
+        self.rollout.as_ref().map(admit).unwrap_or_default()
     }
 
     /// Replaces the record unless it has changed, and returns whether it did.
@@ -187,23 +197,34 @@ impl Board {
 }
 
 impl Cache {
+    pub(super) fn new(keys: PublicKeys) -> Cache {
+        Cache {
+            keys,
+            last: Mutex::default(),
+        }
+    }
+
     /// The record as this member has applied it, which may be stale.
-    pub(super) fn get(&self, member: &Member) -> Result<Arc<Record>> {
+    pub(super) fn get(&self, member: &Member) -> Result<Arc<Checked>> {
         let head = member.mvcc().range(&RangeRequest {
             keys_only: true,
             ..local_read(RECORD)
         })?;
-        let mut cached = lock(&self.0);
-        if cached.revision != head.kvs.first().map_or(0, |pair| pair.mod_revision) {
+        self.at(head.kvs.first().map_or(0, |pair| pair.mod_revision), || {
             let range = member.mvcc().range(&local_read(RECORD))?;
             let signature = member.mvcc().range(&local_read(SIGNATURE))?.kvs.pop();
-            *cached = Arc::new(Record::decode(
-                range.kvs.first(),
-                signature,
-                member.cluster_id(),
-            )?);
+            Record::decode(range.kvs.first(), signature, member.cluster_id())
+        })
+    }
+
+    fn at(&self, revision: i64, read: impl FnOnce() -> Result<Record>) -> Result<Arc<Checked>> {
+        let mut last = lock(&self.last);
+        if last.record.revision != revision {
+            let record = read()?;
+            let admission = record.admit(&self.keys);
+            *last = Arc::new(Checked { record, admission });
         }
-        Ok(cached.clone())
+        Ok(last.clone())
     }
 }
 
@@ -238,5 +259,34 @@ fn report_key(machine: &Machine) -> String {
     match machine {
         Machine::Member(name) => format!("{REPORTS}members/{name}"),
         Machine::Node(name) => format!("{REPORTS}nodes/{name}"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const KEY: &str = "RWSrUONxJgp9r1jc9WH8xcuosIZYmOgDMb7woEO0N+tiFBOozHxB7Pvw";
+    const UNSIGNED: &str = r#"{"id": 7, "servers": [], "authority": "", "machines": [], "skipped": [], "batch": [],
+        "package": {"kind": "deb", "bytes": 9, "sha256": "aa", "programSha256": "bb", "architecture": "x86_64",
+            "description": {"release": "0.2.0", "formatLevel": 3, "rolloutFormats": [1]}},
+        "skipUnavailable": false, "batchSize": 1, "readyTimeoutSeconds": 120, "phase": "preparing"}"#;
+
+    #[test]
+    fn a_verdict_lasts_exactly_as_long_as_its_record() {
+        let cache = Cache::new(KEY.parse().unwrap());
+        let is_admitted = |revision, rollout: Option<&str>| {
+            let record = Record {
+                rollout: rollout.map(|text| serde_json::from_str(text).unwrap()),
+                revision,
+                ..Record::default()
+            };
+            let checked = cache.at(revision, || Ok(record)).unwrap();
+            checked.admission.is_admitted()
+        };
+        assert!(is_admitted(1, None));
+        assert!(!is_admitted(2, Some(UNSIGNED)));
+        assert!(!is_admitted(2, None), "it was checked again");
+        assert!(is_admitted(3, None));
     }
 }

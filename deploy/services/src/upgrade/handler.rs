@@ -8,11 +8,10 @@ use apiserver::error::Outcome;
 use apiserver::instance::UpgradeHandler;
 use apiserver::user::User;
 use async_trait::async_trait;
-use deploy::config::PublicKeys;
 use raft_store::member::Member;
 use upgrader::{Machine, Report, Workspace};
 
-use super::board::{self, Cache};
+use super::board::{self, Cache, Checked};
 use super::protocol::{BUSY_INTERVAL, IDLE_INTERVAL, PACKAGE, POLL, Reply};
 
 const MAX_REPORT_BYTES: usize = 4096;
@@ -22,7 +21,6 @@ const WAIT_PER_MACHINE: Duration = Duration::from_millis(2);
 pub(super) struct Handler {
     pub(super) member: Member,
     pub(super) cache: Cache,
-    pub(super) keys: PublicKeys,
 }
 
 #[async_trait]
@@ -44,14 +42,13 @@ impl UpgradeHandler for Handler {
 impl Handler {
     async fn poll(&self, node: &Machine, report: Option<Report>) -> Result<Vec<u8>> {
         // A master without a quorum must not repeat an order that was cancelled.
-        if self.cache.get(&self.member)?.open().is_some() {
+        if self.cache.get(&self.member)?.record.open().is_some() {
             self.member.read_barrier().await?;
         }
-        let record = self.cache.get(&self.member)?;
+        let checked = self.cache.get(&self.member)?;
+        let Checked { record, admission } = &*checked;
         let mut wait = IDLE_INTERVAL;
-        let admitted = record.admit(&self.keys);
-        if let Some((rollout, admission)) = &admitted
-            && rollout.is_open()
+        if let Some(rollout) = record.open()
             && rollout.machines.contains(node)
         {
             if let Some(report) = report.filter(|report| report.rollout == rollout.id) {
@@ -64,8 +61,9 @@ impl Handler {
             };
             wait = 2 * BUSY_INTERVAL + WAIT_PER_MACHINE * u32::try_from(polling.len())?;
         }
+        let rollout = record.rollout.as_ref();
         Ok(serde_json::to_vec(&Reply {
-            order: admitted.map(|(rollout, admission)| admission.order(rollout, node)),
+            order: rollout.map(|rollout| admission.order(rollout, node)),
             wait_millis: u64::try_from(wait.as_millis())?,
         })?)
     }
@@ -73,9 +71,9 @@ impl Handler {
     async fn chunk(&self, path: &str) -> Outcome<Vec<u8>> {
         let requested = || {
             let (id, offset) = path.strip_prefix(PACKAGE)?.split_once('/')?;
-            let record = self.cache.get(&self.member).ok()?;
-            let open = record.open()?.id;
-            let is_served = id.parse() == Ok(open) && record.admit(&self.keys)?.1.is_admitted();
+            let checked = self.cache.get(&self.member).ok()?;
+            let open = checked.record.open()?.id;
+            let is_served = id.parse() == Ok(open) && checked.admission.is_admitted();
             is_served.then_some((open, offset.parse::<u64>().ok()?))
         };
         let (id, offset) = requested().ok_or_else(Status::no_such_resource)?;

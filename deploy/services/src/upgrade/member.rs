@@ -29,8 +29,7 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(2);
 pub fn follow_as_master(config: &ServerConfig, api: &Api, member: &Member) {
     let handler = Handler {
         member: member.clone(),
-        cache: Cache::default(),
-        keys: config.store.upgrade_public_keys.clone(),
+        cache: Cache::new(config.store.upgrade_public_keys.clone()),
     };
     api.upgrade.get_or_init(|| Box::new(handler));
     let pki = managed_pki(&config.api).map(PathBuf::from);
@@ -52,7 +51,7 @@ fn follow(role: Role, pki: Option<PathBuf>, config: &StoreConfig, member: &Membe
             pki: pki.clone(),
             keys: keys.clone(),
             agent: Agent::new(role),
-            cache: Cache::default(),
+            cache: Cache::new(keys.clone()),
             download: None,
             seen: (0, Instant::now()),
             tasks: tasks.clone(),
@@ -99,7 +98,7 @@ impl Follower {
     /// Returns the time until the next turn.
     async fn turn(&mut self) -> Result<Duration> {
         let local = self.cache.get(&self.member)?;
-        match &local.rollout {
+        match &local.record.rollout {
             Some(rollout) if rollout.is_open() => {
                 return self.take_part().await.map(|()| BUSY_INTERVAL);
             }
@@ -111,10 +110,7 @@ impl Follower {
 
     async fn take_part(&mut self) -> Result<()> {
         let Board { record, states } = Board::read(&self.member).await?;
-        let Some((rollout, admission)) = record
-            .admit(&self.keys)
-            .filter(|(rollout, _)| rollout.is_open())
-        else {
+        let Some(rollout) = record.open() else {
             return Ok(());
         };
         if self.seen.0 != record.revision {
@@ -134,6 +130,7 @@ impl Follower {
             }
             return Ok(());
         }
+        let admission = record.admit(&self.keys);
         let mut order = admission.order(rollout, &self.machine);
         // Another member may have failed since this one got its turn.
         if order.action == Action::Install && restart_blocker(&self.machine, &peers).is_some() {
