@@ -3,7 +3,7 @@
 pub mod tree;
 
 use std::fs::{self, DirBuilder, OpenOptions};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
@@ -39,6 +39,22 @@ pub(crate) fn create(path: &Path, contents: &[u8], mode: u32) -> io::Result<()> 
     let _ = fs::remove_file(&temporary);
     linked?;
     sync_parent(path)
+}
+
+/// Reads a regular file of bounded size, so that a wrong path neither blocks nor fills the memory.
+///
+/// # Errors
+/// If it is unreadable, larger, or of another type.
+pub fn read_bounded(path: &Path, max_bytes: u64) -> io::Result<Vec<u8>> {
+    let metadata = fs::metadata(path)?;
+    if !metadata.is_file() || metadata.len() > max_bytes {
+        let message = format!("it is not a regular file of at most {max_bytes} bytes");
+        return Err(io::Error::other(message));
+    }
+    let mut bytes = Vec::new();
+    let file = fs::File::open(path)?;
+    file.take(max_bytes).read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 /// A directory that only its owner may enter. One that exists stays as it is: it may be somebody's home, or `/tmp`.
@@ -118,6 +134,15 @@ mod tests {
         assert_eq!(mode(&new), 0o700);
         fs::write(new.join("c"), "").unwrap();
         assert!(private_dir(&new.join("c")).is_err());
+    }
+
+    #[test]
+    fn a_large_file_and_a_device_are_not_read() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "abc").unwrap();
+        assert_eq!(read_bounded(file.path(), 3).unwrap(), b"abc");
+        assert!(read_bounded(file.path(), 2).is_err());
+        assert!(read_bounded(Path::new("/dev/null"), 3).is_err());
     }
 
     #[test]

@@ -310,12 +310,7 @@ pub(super) fn manifests(dir: &Path) -> Result<Vec<PathBuf>, MasterError> {
 }
 
 pub(super) fn read_bounded(path: &Path) -> Result<Vec<u8>, MasterError> {
-    let metadata = fs::metadata(path).map_err(failed("read", path))?;
-    if !metadata.is_file() || metadata.len() > FILE_MAX_BYTES {
-        let error = std::io::Error::other("it is not a regular file of at most 16 MiB");
-        return Err(failed("read", path)(error));
-    }
-    fs::read(path).map_err(failed("read", path))
+    files::read_bounded(path, FILE_MAX_BYTES).map_err(failed("read", path))
 }
 
 /// The key in [`Shared::files`] of a normalized path.

@@ -8,9 +8,8 @@ use std::path::{Path, PathBuf};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use deploy::config::PublicKeys;
+use deploy::files::read_bounded;
 use serde::{Deserialize, Serialize};
-use tokio::fs::{self, File};
-use tokio::io::AsyncReadExt;
 
 use crate::checksums;
 
@@ -48,16 +47,15 @@ pub enum SignatureError {
 }
 
 impl Signature {
-    /// Reads the files beside a package.
-    pub async fn beside(package: &Path) -> Result<Signature, SignatureError> {
-        let read = async |name| {
+    /// Reads the files beside a package. It blocks.
+    pub fn beside(package: &Path) -> Result<Signature, SignatureError> {
+        let read = |name| {
             let path = package.with_file_name(name);
-            let bytes = read_bounded(&path).await;
-            bytes.map_err(|error| SignatureError::File(path, error))
+            read_bounded(&path, MAX_FILE_BYTES).map_err(|error| SignatureError::File(path, error))
         };
         Ok(Signature::new(
-            &read("SHA256SUMS").await?,
-            &read("SHA256SUMS.minisig").await?,
+            &read("SHA256SUMS")?,
+            &read("SHA256SUMS.minisig")?,
         ))
     }
 
@@ -114,22 +112,6 @@ impl Signature {
 fn lines(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.split(checksums::LINE_BREAKS).map(str::trim_start);
     lines.filter(|line| !line.is_empty())
-}
-
-async fn read_bounded(path: &Path) -> io::Result<Vec<u8>> {
-    let metadata = fs::metadata(path).await?;
-    if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
-        return Err(io::Error::other(
-            "it is not a regular file of at most 64 KiB",
-        ));
-    }
-    let mut bytes = Vec::new();
-    File::open(path)
-        .await?
-        .take(MAX_FILE_BYTES)
-        .read_to_end(&mut bytes)
-        .await?;
-    Ok(bytes)
 }
 
 #[cfg(test)]

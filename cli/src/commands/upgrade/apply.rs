@@ -38,7 +38,7 @@ pub(super) async fn run(arguments: &Arguments) -> Result<()> {
     let sha256 = Package::checksum(&arguments.package, arguments.sha256.as_deref()).await;
     let sha256 = sha256.with_context(|| unusable(arguments))?;
     let master = ThisMaster::open(&arguments.dir)?;
-    let signature = signature(arguments, &master, &sha256).await;
+    let signature = signature(arguments, &master, &sha256);
     let signature = signature.with_context(|| unusable(arguments))?;
     ensure!(
         systemctl::is_booted(),
@@ -102,13 +102,13 @@ pub(super) async fn abort(client: &Client) -> Result<()> {
 }
 
 /// The package's signature, verified if this master has keys. Otherwise it is only passed on to members that may have some.
-async fn signature(
+fn signature(
     arguments: &Arguments,
     master: &ThisMaster,
     sha256: &str,
 ) -> Result<Option<Signature>, SignatureError> {
     let keys = &master.config.store.upgrade_public_keys;
-    let found = Signature::beside(&arguments.package).await;
+    let found = Signature::beside(&arguments.package);
     if keys.is_empty() {
         return Ok(found.ok());
     }
