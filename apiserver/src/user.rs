@@ -15,6 +15,8 @@ pub const AUTHENTICATED: &str = "system:authenticated";
 pub const UNAUTHENTICATED: &str = "system:unauthenticated";
 /// Name of whoever shows no credentials.
 pub const ANONYMOUS: &str = "system:anonymous";
+/// Name as which masters rotate and retire the authorities. Webhooks and policies do not see those writes.
+pub const KEY_ROTATION: &str = "trireme-keys";
 /// Group of all nodes.
 pub const NODES: &str = "system:nodes";
 /// Group of all service accounts; those of a namespace have it appended after a colon.

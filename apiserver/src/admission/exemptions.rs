@@ -5,12 +5,10 @@ use api::bootstrap_token::SECRET_PREFIX;
 use super::Request;
 use super::configuration::GROUP;
 use crate::authorization::rbac;
-use crate::user::MASTERS;
+use crate::user::{KEY_ROTATION, MASTERS};
 
 /// The API server's own user.
 const API_SERVER: &str = "system:apiserver";
-/// The user as which masters rotate and retire the authorities.
-const KEY_ROTATION: &str = "trireme-keys";
 /// The components that hold a Lease in `kube-system`.
 const LEASE_HOLDERS: [&str; 5] = [
     API_SERVER,

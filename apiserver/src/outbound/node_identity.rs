@@ -51,7 +51,7 @@ impl NodeIdentity {
         roots.add_parsable_certificates(authorities.flatten());
         if roots.is_empty() {
             return Err(format!(
-                "ConfigMap kube-system/{AUTHORITIES} holds no certificate authority"
+                "this master cannot read its keys, or ConfigMap kube-system/{AUTHORITIES} holds no certificate authority"
             ));
         }
         let (leaf, intermediates) = chain.split_first().ok_or("the node sent no certificate")?;

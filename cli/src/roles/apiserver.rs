@@ -70,7 +70,15 @@ async fn alone(config: &ApiServerConfig) -> Result<()> {
     let seams = Seams::real();
     let tasks = seams.tasks();
     let store = Arc::new(remote(config, &seams, &tasks)?);
-    let serving = start(&config.api, &config.name, store.clone(), &seams, &tasks).await?;
+    let serving = start(
+        &config.api,
+        &config.name,
+        store.clone(),
+        None,
+        &seams,
+        &tasks,
+    )
+    .await?;
     notify::ready();
     let signal = tokio::select! {
         signal = signals.next() => signal,
@@ -165,11 +173,12 @@ impl Serving {
     }
 }
 
-/// Starts an API server over a store.
+/// Starts an API server over a store. `node_authorities` are those of [`Backends::set_node_authorities`].
 pub(crate) async fn start(
     config: &ApiConfig,
     name: &str,
     store: Arc<dyn Store>,
+    node_authorities: Option<String>,
     seams: &Seams,
     tasks: &Tasks,
 ) -> Result<Serving> {
@@ -183,6 +192,7 @@ pub(crate) async fn start(
     let mut parts = parts(config, name, seams, &tasks)?;
     let encryption = encryption(config, seams, &tasks)?;
     parts.encryption.clone_from(&encryption);
+    parts.backends.set_node_authorities(node_authorities);
     let api = Api::start(store, parts, seams, &tasks);
     let socket = listener.socket().map(|socket| socket.try_clone_to_owned());
     let socket = socket.transpose()?;

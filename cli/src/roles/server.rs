@@ -173,10 +173,15 @@ async fn serve(
     };
     certificates::publish_expiry(config);
     certificates::renew(config.api.tls_cert_file.as_deref(), &seams, &tasks);
+    let node_authorities = match &keys {
+        Some(keys) => keys.node_authorities().await,
+        None => None,
+    };
     let serving = apiserver::start(
         &config.api,
         &config.store.name,
         Arc::new(member.clone()),
+        node_authorities,
         &majority_clock::correct(&seams, &member),
         &tasks,
     )

@@ -11,7 +11,7 @@ use apiserver::encryption::Encryption;
 use apiserver::in_process::InProcess;
 use apiserver::instance::Api;
 use apiserver::service_account_tokens::SigningKey;
-use apiserver::user::{MASTERS, User};
+use apiserver::user::{KEY_ROTATION, MASTERS, User};
 use client::errors::chain;
 use client::transport::transport;
 use deploy::config::ApiConfig;
@@ -40,8 +40,6 @@ const RELOAD_DELAY: Duration = RELOAD_INTERVAL.saturating_mul(2);
 const BUSY_INTERVAL: Duration = Duration::from_secs(1);
 const OVERLAP_INTERVAL: Duration = Duration::from_secs(10);
 const IDLE_INTERVAL: Duration = Duration::from_secs(300);
-/// Admission webhooks and policies do not see the writes of this user.
-const USER: &str = "trireme-keys";
 
 /// A master that manages its keys.
 #[derive(Clone)]
@@ -106,7 +104,7 @@ pub fn pending_encryption(
 impl Live {
     /// A client of this server, with all rights.
     pub(super) fn client(&self) -> Client {
-        let own = InProcess::new(self.api.clone(), User::new(USER, &[MASTERS]));
+        let own = InProcess::new(self.api.clone(), User::new(KEY_ROTATION, &[MASTERS]));
         Client::new(transport(own), "default")
     }
 }
@@ -130,6 +128,20 @@ impl Master {
         while let Err(error) = agent.catch_up().await {
             retry.after(&error, &self.seams).await;
         }
+    }
+
+    /// The authorities that verify nodes, as PEM, with which the API server must start; `None` if it has to rely on
+    /// ConfigMaps. While the keys are unreadable there are none, and [`Master::follow`] logs why.
+    pub async fn node_authorities(&self) -> Option<String> {
+        let read = self.read_node_authorities().await;
+        read.unwrap_or(Some(String::new()))
+    }
+
+    async fn read_node_authorities(&self) -> Result<Option<String>> {
+        let keys = self.files(Local::api_ca_keys).await?;
+        keys.as_deref()
+            .map(publish::node_serving_bundle)
+            .transpose()
     }
 
     /// Follows the rings until the tasks end.
@@ -350,9 +362,8 @@ impl Agent {
     /// Tells the API server which authorities verify nodes, so that it need not trust a ConfigMap.
     async fn load_node_authorities(&self) -> Result<()> {
         if let Some(live) = &self.live {
-            let keys = self.master.files(Local::api_ca_keys).await?;
-            let bundle = keys.as_deref().map(publish::node_serving_bundle);
-            live.api.backends.set_node_authorities(bundle.transpose()?);
+            let bundle = self.master.read_node_authorities().await?;
+            live.api.backends.set_node_authorities(bundle);
         }
         Ok(())
     }
