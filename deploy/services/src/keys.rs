@@ -18,6 +18,7 @@ mod tokens;
 pub use agent::{Live, Master, TokenKeys, pending_encryption};
 pub use board::Board;
 pub(crate) use board::{PREFIX, last_rotation};
+pub use publish::is_published;
 
 /// The time in Unix seconds.
 pub fn now(seams: &seams::Seams) -> i64 {

@@ -8,7 +8,7 @@ use deploy::keys::keyring::Keyring;
 use deploy::keys::ring::{Kind, Phase, Ring};
 use serde_json::json;
 use services::keys::lockout::{self, Lockouts};
-use services::keys::now;
+use services::keys::{is_published, now};
 use tokio::time::timeout;
 
 use super::backups;
@@ -94,15 +94,10 @@ async fn retire(session: &mut Session, force: bool, timeout: Duration) -> Result
     }
     session.drive(session.ring().retiring(), timeout).await?;
     say("The previous authorities and service account keys are no longer trusted.");
-    match stale_secrets(session).await {
-        Ok(secrets) => {
-            for secret in secrets {
-                complain(&format!(
-                    "warning: the token in Secret {secret} no longer works and was not replaced: recreate the Secret"
-                ));
-            }
-        }
-        Err(error) => complain(&format!("warning: {}", chain(&error))),
+    let reported = tokio::time::timeout(REPORT_TIMEOUT, warn_of_leftovers(session)).await;
+    if let Err(error) = reported.context("the API did not respond").flatten() {
+        let error = error.context("cannot check the nodes' authorities and the tokens in Secrets");
+        complain(&format!("warning: {}", chain(&error)));
     }
     session.print_warnings();
     backups::wait_for_backup(session).await;
@@ -159,15 +154,25 @@ async fn lockouts(session: &Session, limit: Duration) -> Result<Option<Lockouts>
         .map(Some)
 }
 
-async fn stale_secrets(session: &Session) -> Result<Vec<String>> {
+/// Names what the masters could not write to the API during a retirement.
+async fn warn_of_leftovers(session: &Session) -> Result<()> {
     let held = Keyring::load(session.local.pki(), Kind::Authorities)?;
-    let active = session.ring().active.context("no authority is active")?;
+    let ring = session.ring();
+    let active = ring.active.as_ref().context("no authority is active")?;
     let cluster = session.master.cluster().await?;
     let api = cluster.client()?;
-    let found = lockout::stale_secrets(&api, held.get(&active)?);
-    let found = timeout(REPORT_TIMEOUT, found).await;
-    let found = found.context("the API did not respond").flatten();
-    found.context("cannot check that the tokens in Secrets were replaced")
+    if !is_published(&api, &ring, &held).await? {
+        complain(
+            "warning: nodes still trust the previous authorities, until the masters can restore the ConfigMap, Role and \
+             RoleBinding kube-system/trireme-authorities: see the leader's log",
+        );
+    }
+    for secret in lockout::stale_secrets(&api, held.get(active)?).await? {
+        complain(&format!(
+            "warning: the token in Secret {secret} no longer works and was not replaced: recreate the Secret"
+        ));
+    }
+    Ok(())
 }
 
 fn print(lockouts: &Lockouts) {

@@ -2,6 +2,7 @@
 //! follows the file by itself.
 
 use anyhow::{Context, Result, anyhow};
+use apiserver::user::{KEY_ROTATION, NODES};
 use client::bootstrap_token::KUBECONFIG_KEY;
 use client::errors::{self, chain};
 use deploy::join::objects::cluster_info_path;
@@ -14,11 +15,11 @@ use deploy::kubeconfig;
 use deploy::pki::rotation::append;
 use kube::Client;
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::agent::Live;
 use super::tokens;
-use crate::objects::{get, is_locked, patch, set_data};
+use crate::objects::{delete, get, is_locked, patch, set_data};
 
 /// The store's key of [`AUTHORITIES`].
 pub(super) const STORE_KEY: &str = "/registry/configmaps/kube-system/trireme-authorities";
@@ -45,8 +46,38 @@ pub(super) async fn publish(live: &Live, ring: &Ring, held: &Held) -> Result<()>
     Ok(())
 }
 
-/// Lets nodes read the bundle that they follow, and writes it unless it is intact.
+/// Writes the bundle that nodes follow unless it is intact, and lets them read it. One failure does not stop the other
+/// write.
 pub(super) async fn for_nodes(api: &Client, ring: &Ring, held: &Held) -> Result<()> {
+    let granted = grant_to_nodes(api).await;
+    let map = get(api, AUTHORITIES).await?;
+    if !is_current(&map, ring, held) || is_locked(&map) {
+        let data = serde_json::to_value(SignedBundle::of(ring, held)?)?;
+        set_data(api, AUTHORITIES, &map, data).await?;
+        tracing::info!(phase = ?ring.phase, "published the signed authorities for nodes");
+    }
+    granted
+}
+
+/// Whether nodes can read the bundle of this ring.
+pub async fn is_published(api: &Client, ring: &Ring, held: &Held) -> Result<bool> {
+    for (path, object) in grant() {
+        let found = get(api, &path).await?;
+        let is_equal = |field: &str| found[field] == object[field];
+        if !["rules", "roleRef", "subjects"].into_iter().all(is_equal) {
+            return Ok(false);
+        }
+    }
+    Ok(is_current(&get(api, AUTHORITIES).await?, ring, held))
+}
+
+fn is_current(map: &Value, ring: &Ring, held: &Held) -> bool {
+    SignedBundle::deserialize(&map["data"]).is_ok_and(|found| found.is_of(ring, held))
+}
+
+/// The paths and contents of the Role and the RoleBinding by which nodes read the bundle.
+fn grant() -> [(String, Value); 2] {
+    let path = |resource| format!("/apis/{RBAC}/v1/namespaces/kube-system/{resource}/{NAME}");
     let metadata = json!({"name": NAME});
     let role = json!({
         "apiVersion": format!("{RBAC}/v1"), "kind": "Role", "metadata": metadata,
@@ -55,22 +86,22 @@ pub(super) async fn for_nodes(api: &Client, ring: &Ring, held: &Held) -> Result<
     let binding = json!({
         "apiVersion": format!("{RBAC}/v1"), "kind": "RoleBinding", "metadata": metadata,
         "roleRef": {"apiGroup": RBAC, "kind": "Role", "name": NAME},
-        "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": "system:nodes"}],
+        "subjects": [{"apiGroup": RBAC, "kind": "Group", "name": NODES}],
     });
-    for (resource, object) in [("roles", role), ("rolebindings", binding)] {
-        let url = format!(
-            "/apis/{RBAC}/v1/namespaces/kube-system/{resource}/{NAME}?fieldManager=trireme-keys&force=true"
-        );
+    [(path("roles"), role), (path("rolebindings"), binding)]
+}
+
+async fn grant_to_nodes(api: &Client) -> Result<()> {
+    for (path, object) in grant() {
+        // `roleRef` is immutable.
+        let found = get(api, &path).await?;
+        if !found.is_null() && found["roleRef"] != object["roleRef"] {
+            delete(api, &path).await?;
+            tracing::warn!(path, "deleted a RoleBinding that named another role");
+        }
+        let url = format!("{path}?fieldManager={KEY_ROTATION}&force=true");
         patch(api, &url, "apply-patch+yaml", &object).await?;
     }
-    let map = get(api, AUTHORITIES).await?;
-    let found = SignedBundle::deserialize(&map["data"]).unwrap_or_default();
-    if found.is_of(ring, held) && !is_locked(&map) {
-        return Ok(());
-    }
-    let data = serde_json::to_value(SignedBundle::of(ring, held)?)?;
-    set_data(api, AUTHORITIES, &map, data).await?;
-    tracing::info!(phase = ?ring.phase, "published the signed authorities for nodes");
     Ok(())
 }
 

@@ -14,6 +14,11 @@ const BUNDLE: [&str; 3] = [
     "configmap",
     "trireme-authorities",
 ];
+const BINDING: [&str; 3] = [
+    "--namespace=kube-system",
+    "rolebinding",
+    "trireme-authorities",
+];
 const INFO: [&str; 3] = ["--namespace=kube-public", "configmap", "cluster-info"];
 const TOKEN_SECRETS: &str = "
 apiVersion: v1
@@ -56,6 +61,45 @@ fn lock(api: &Kubectl, object: &[&str]) {
     patch(api, object, &locked);
 }
 
+/// Replaces the binding by which nodes read the bundle with one that names another role.
+fn rebind(api: &Kubectl) {
+    let rest = ["--clusterrole=system:discovery", "--group=system:nodes"];
+    until(
+        "the binding is replaced before the masters restore it",
+        || {
+            api.must(&[&["delete", "--ignore-not-found"], &BINDING[..]].concat());
+            api.succeeds(&[&["create"], &BINDING[..], &rest].concat())
+        },
+    );
+}
+
+/// Restarts the master with a damaged keyring, which keeps it from repairing anything.
+fn assert_unreadable_keys_give_no_trust_to_config_maps(master: &Host) {
+    master.sh("cd /etc/trireme/pki; cp keyring.json keyring.good; echo damaged >keyring.json");
+    master.restart();
+    let node = json!({
+        "apiVersion": "v1", "kind": "Node",
+        "metadata": {"name": "posing", "annotations": {"trireme.io/verified-serving-certificate": "true"}},
+        "status": {
+            "addresses": [{"type": "InternalIP", "address": master.address}],
+            "daemonEndpoints": {"kubeletEndpoint": {"Port": 6443}},
+        },
+    });
+    let api = at(master);
+    api.feed(&["create", "-f", "-"], &node.to_string());
+    let published = [
+        "--namespace=kube-system",
+        "configmap",
+        "trireme-node-serving-ca",
+    ];
+    assert!(data(&api, &published)["ca.crt"].is_string());
+    let error = master.fails(
+        "kubectl --kubeconfig /etc/trireme/admin.kubeconfig get --raw /api/v1/nodes/posing/proxy/healthz",
+    );
+    assert!(error.contains("cannot read its keys"), "{error}");
+    api.must(&["delete", "node", "posing"]);
+}
+
 fn pki(master: &Host, name: &str) -> String {
     fs::read_to_string(master.path(&format!("/etc/trireme/pki/{name}"))).unwrap()
 }
@@ -90,20 +134,7 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
         api.must(&[&["delete"], &BUNDLE[..]].concat());
         until("the deletion is undone", is_repaired);
 
-        // The repair fails while the binding names another role, so the node gets to see the change.
-        let binding = [
-            "--namespace=kube-system",
-            "rolebinding",
-            "trireme-authorities",
-        ];
-        let rebind = "--namespace=kube-system create rolebinding trireme-authorities --clusterrole=view --group=system:nodes";
-        until(
-            "the binding is replaced before the masters restore it",
-            || {
-                api.must(&[&["delete"], &binding[..]].concat());
-                api.succeeds(&Vec::from_iter(rebind.split(' ')))
-            },
-        );
+        assert_unreadable_keys_give_no_trust_to_config_maps(master);
         patch(&api, &BUNDLE, &changed);
         lock(&api, &BUNDLE);
         node.start();
@@ -113,7 +144,13 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
         });
         assert_eq!(trusted(&node), first);
 
-        api.must(&[&["delete"], &binding[..]].concat());
+        rebind(&api);
+        patch(
+            &api,
+            &BINDING,
+            &json!({"metadata": {"finalizers": ["example.com/kept"]}}),
+        );
+        master.sh("cd /etc/trireme/pki; mv keyring.good keyring.json");
         until("the immutable bundle is replaced", is_repaired);
         node.stop();
         node.start();
@@ -123,10 +160,26 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
         });
         assert_eq!(trusted(&node), pki(master, "api-ca.crt"));
 
-        api.must(&[&["delete"], &binding[..]].concat());
+        api.must(&[&["delete"], &BINDING[..]].concat());
         until("the binding of an intact bundle is restored", || {
-            api.succeeds(&[&["get"], &binding[..]].concat())
+            api.succeeds(&[&["get"], &BINDING[..]].concat())
         });
+
+        let quota = "--namespace=kube-system create quota none --hard=count/rolebindings.rbac.authorization.k8s.io=0";
+        api.must(&Vec::from_iter(quota.split(' ')));
+        until("a quota keeps the binding from being restored", || {
+            api.must(&[&["delete", "--ignore-not-found"], &BINDING[..]].concat());
+            !api.succeeds(
+                &[
+                    &["create", "--clusterrole=view", "--dry-run=server"],
+                    &BINDING[..],
+                ]
+                .concat(),
+            ) && !api.succeeds(&[&["get"], &BINDING[..]].concat())
+        });
+        let output = master.sh("trireme certs retire --force 2>&1");
+        assert!(output.contains("nodes still trust"), "{output}");
+        assert_eq!(data(&api, &BUNDLE)["ca.crt"], pki(master, "api-ca.crt"));
     });
 }
 
@@ -192,8 +245,11 @@ fn no_object_and_no_webhook_blocks_a_rotation_or_a_revocation() {
         });
         assert!(creates("configmap one"));
 
+        let error = master.fails(&format!("trireme token delete '{}?a'", ids[1]));
+        assert!(error.contains("there is no token"), "{error}");
         master.sh(&format!("trireme token delete {}", ids[1]));
         master.sh("trireme certs rotate --timeout 50s");
+        rebind(&api);
         let output = master.sh("trireme certs retire --force --timeout 50s 2>&1");
         assert!(
             output.contains("Secret default/locked no longer works"),
@@ -203,6 +259,8 @@ fn no_object_and_no_webhook_blocks_a_rotation_or_a_revocation() {
             !output.contains("Secret default/plain no longer works"),
             "{output}"
         );
+        assert_eq!(api.path(&BINDING, "{.roleRef.name}"), BINDING[2]);
+        assert!(!output.contains("nodes still trust"), "{output}");
         assert_eq!(tokens(), Vec::<String>::new());
         let active = pki(master, "api-ca.crt");
         assert_eq!(data(&api, &BUNDLE)["ca.crt"], active);
