@@ -306,9 +306,36 @@ pub(crate) fn describe(member: &Member) -> String {
     }
 }
 
+/// Whether the store has failed in a way that may pass, unlike a rejection of the caller or of the request.
+pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
+    use raft_store::Error::{InvalidArgument, NotSupportedForLearner, Remote};
+    /// gRPC's InvalidArgument, PermissionDenied and Unauthenticated.
+    const REJECTIONS: [i32; 3] = [3, 7, 16];
+    match error.downcast_ref() {
+        None | Some(InvalidArgument(_) | NotSupportedForLearner) => false,
+        Some(Remote { code, .. }) => !REJECTIONS.contains(code),
+        Some(_) => true,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_rejected_caller_is_no_outage() {
+        for (code, message, expected) in [
+            (14, "connection refused", true),
+            (14, "etcdserver: no leader", true),
+            (7, "etcdserver: permission denied", false),
+            (3, "etcdserver: user name is empty", false),
+            (16, "etcdserver: invalid auth token", false),
+        ] {
+            let error = raft_store::server::status::parse(code.into(), message);
+            let error = anyhow::Error::new(error).context("cannot read");
+            assert_eq!(is_outage(&error), expected, "{message}");
+        }
+    }
 
     fn environment(pairs: &[(&str, &str)]) -> Vec<(String, String)> {
         pairs

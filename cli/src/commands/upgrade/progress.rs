@@ -10,7 +10,7 @@ use services::upgrade::Board;
 use tokio::time::{Instant, sleep};
 use upgrader::{Machine, Phase, Rollout, State};
 
-use crate::base::client::Client;
+use crate::base::client::{Client, is_outage};
 use crate::base::output::{chain, complain, say, table};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -129,11 +129,6 @@ pub(crate) async fn warning(client: &Client) -> Option<String> {
 pub(super) fn is_halfway(board: &Board) -> bool {
     let phase = board.record.rollout.as_ref().map(|rollout| rollout.phase);
     phase == Some(Phase::Stopped) && count(board, &State::Upgraded) > 0
-}
-
-fn is_outage(error: &anyhow::Error) -> bool {
-    let error = error.downcast_ref::<raft_store::Error>();
-    error.is_some_and(|error| !matches!(error, raft_store::Error::NotSupportedForLearner))
 }
 
 fn machines<'a>(
