@@ -97,8 +97,14 @@ fn next_batch(rollout: &mut Rollout, view: View<'_>) {
             .collect(),
         _ => Vec::from_iter(first.cloned()),
     };
-    if rollout.batch.is_empty() {
+    if !rollout.batch.is_empty() {
+        return;
+    }
+    if rollout.machines.iter().any(|one| view.is_upgraded(one)) {
         rollout.phase = Phase::Done;
+    } else {
+        let skipped = list(&rollout.skipped);
+        rollout.stop(format!("no machine can take part:{skipped}"));
     }
 }
 

@@ -113,6 +113,16 @@ fn unavailable_machines_are_named_before_any_installs() {
 }
 
 #[test]
+fn an_upgrade_that_skips_every_machine_fails() {
+    let mut cluster = Cluster::prepared();
+    cluster.rollout.skip_unavailable = true;
+    cluster.report("m1 m2 m3 n2 n3 n4 n5", State::Unable("unsigned".into()));
+    cluster.report("n1", State::WithMember);
+    cluster.expect(0, Phase::Stopped, "");
+    assert!(cluster.reason().contains("member m1: unsigned"));
+}
+
+#[test]
 fn no_restart_costs_the_quorum() {
     let mut cluster = Cluster::prepared();
     cluster.peers[2].is_up = false;
