@@ -24,7 +24,7 @@ use crate::config::ConfigError;
 
 pub(super) use directory::APPLIED_FILE;
 pub use directory::{Applied, Directory, Edits, Update};
-pub use payload::Payload;
+pub use payload::{Payload, Slot};
 pub use snapshot::{Setting, Snapshot};
 
 /// Why a setting cannot be changed.
@@ -45,6 +45,9 @@ pub enum ChangeError {
          another master"
     )]
     UnknownSecret(String),
+    /// A value in the store was put there by somebody else than the command.
+    #[error("the stored value was not sealed for this change of the setting: set it again")]
+    Replayed,
     /// A change of `server.yaml` would have no effect.
     #[error(
         "{0} is set by a flag or a variable, which overrides server.yaml: remove it from server.env or the unit"

@@ -6,6 +6,7 @@ use anyhow::{Context, Result, bail, ensure};
 use client::pod_encryption::Mode;
 use deploy::backup::Secret;
 use deploy::config::{self, ServerConfig, Sources, StoreConfig};
+use deploy::master::change::rollout::Version;
 use deploy::master::change::{Directory, Edits, Payload, Setting, rules};
 use services::settings::Board;
 
@@ -25,9 +26,8 @@ const JOIN_BYTES_MAX: usize = 750_000;
 pub(super) struct Proposal {
     /// The settings that it names, as masters will report them.
     pub(super) settings: BTreeMap<String, Setting>,
-    /// Their values for the store.
-    pub(super) sealed: Vec<(String, Vec<u8>)>,
-    pub(super) secret_id: String,
+    payloads: Vec<(String, Payload)>,
+    pub(super) secret: Secret,
     warnings: Vec<String>,
 }
 
@@ -67,7 +67,8 @@ fn encryption_warning(old: Option<Mode>, new: Option<Mode>) -> Option<String> {
 impl Proposal {
     pub(super) fn new(directory: &Directory, edits: &Edits) -> Result<Proposal> {
         let secret = Secret::ensure(directory.path())?;
-        let (mut sealed, mut bytes) = (Vec::new(), 0);
+        let mut payloads = Vec::new();
+        let mut bytes = 0;
         for (key, value) in edits {
             if let Some(why) = rules::refusal(key) {
                 bail!("{key} cannot be changed with this command: {why}");
@@ -79,7 +80,7 @@ impl Proposal {
                 bytes <= FILES_BYTES_MAX,
                 "{key}: the files have {bytes} bytes, and a change takes at most {FILES_BYTES_MAX}"
             );
-            sealed.push((key.clone(), payload.seal(&secret)?));
+            payloads.push((key.clone(), payload));
         }
         let scratch = tempfile::NamedTempFile::new().context("cannot create a temporary file")?;
         let (config, snapshot) = directory.preview(edits, scratch.path())?;
@@ -108,10 +109,23 @@ impl Proposal {
         settings.retain(|key, _| edits.contains_key(key));
         Ok(Proposal {
             settings,
-            sealed,
-            secret_id: secret.id(),
+            payloads,
+            secret,
             warnings,
         })
+    }
+
+    /// The values for the store, as this change.
+    pub(super) fn sealed(
+        &self,
+        board: &Board,
+        version: Version,
+    ) -> Result<Vec<(String, Version, Vec<u8>)>> {
+        let seal = |(key, payload): &(String, Payload)| {
+            let payload = payload.bound_to(&board.slot(key, version));
+            Ok((key.clone(), version, payload.seal(&self.secret)?))
+        };
+        self.payloads.iter().map(seal).collect()
     }
 
     pub(super) fn print_warnings(&self) {

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::proposal::Proposal;
 use super::{connect, read};
-use crate::base::client::Client;
+use crate::base::client::{Client, is_outage};
 use crate::base::output::{chain, complain, say};
 use crate::base::this_master::ThisMaster;
 use crate::cli::RolloutArguments;
@@ -158,7 +158,7 @@ impl Session {
             };
             // Without an ID it has a problem, which it reports when it validates the change.
             ensure!(
-                report.secret_id.is_empty() || report.secret_id == proposal.secret_id,
+                report.secret_id.is_empty() || report.secret_id == proposal.secret.id(),
                 "{name} has another backup secret than this master: make pki/backup.secret equal"
             );
             if let Some(why) = restart_blocker(&peers, master.id, &BTreeSet::new()) {
@@ -199,13 +199,10 @@ impl Session {
             keys: proposal.settings.keys().cloned().collect(),
             ..Change::default()
         });
-        let values = proposal
-            .sealed
-            .iter()
-            .map(|(key, sealed)| (key.clone(), version, sealed.clone()));
+        let values = proposal.sealed(&self.board, version)?;
         let is_stored = self
             .board
-            .replace(&self.client.store, &record, values.collect())
+            .replace(&self.client.store, &record, values)
             .await?;
         Ok(is_stored.then_some(version))
     }
@@ -306,7 +303,7 @@ impl Session {
                     return Ok(());
                 }
                 (Err(error), true) => bail!("timed out: {}", chain(&error)),
-                (Err(error), false) if error.is::<raft_store::Error>() => {}
+                (Err(error), false) if is_outage(&error) => {}
                 (Err(error), false) => return Err(error),
             }
         }

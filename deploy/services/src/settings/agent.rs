@@ -10,7 +10,7 @@ use client::errors::chain;
 use deploy::backup::Secret;
 use deploy::config::ServerConfig;
 use deploy::master::change::rollout::{Position, Step, Version, View, plan};
-use deploy::master::change::{Directory, Payload, Snapshot, Update};
+use deploy::master::change::{Directory, Payload, Slot, Snapshot, Update};
 use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::WatchCreateRequest;
@@ -337,10 +337,11 @@ impl Agent {
             .await?;
         for (key, version) in board.record.values() {
             let sealed = board.value(&self.member, &key, version).await?;
+            let slot = board.slot(&key, version);
             // A value that does not open is reported by the master that needs it.
             let resealed = self.blocking(move |process| {
                 let dir = process.directory().path();
-                let (payload, used) = Payload::open(dir, sealed?).ok()?;
+                let (payload, used) = Payload::open(dir, &slot, sealed?).ok()?;
                 let current = Secret::ensure(dir)
                     .ok()
                     .filter(|current| *current != used)?;
@@ -364,7 +365,7 @@ impl Agent {
         let mut values = Vec::new();
         for (key, version) in board.record.between(self.files.report.applied, to) {
             let sealed = board.value(&self.member, &key, version).await?;
-            values.push((key, version, sealed));
+            values.push((board.slot(&key, version), sealed));
         }
         Ok(values)
     }
@@ -378,17 +379,19 @@ impl Agent {
     }
 }
 
-type Sealed = Vec<(String, Version, Option<Vec<u8>>)>;
+type Sealed = Vec<(Slot, Option<Vec<u8>>)>;
 
 fn open(directory: &Directory, values: Sealed) -> Result<Vec<Update>> {
     let mut updates = Vec::new();
-    for (key, version, sealed) in values {
+    for (slot, sealed) in values {
+        let key = slot.key.clone();
         let sealed =
             sealed.with_context(|| format!("the store lacks the value of {key}: set it again"))?;
-        let (payload, _) = Payload::open(directory.path(), sealed).with_context(|| key.clone())?;
+        let (payload, _) =
+            Payload::open(directory.path(), &slot, sealed).with_context(|| key.clone())?;
         updates.push(Update {
             key,
-            version,
+            version: slot.version,
             payload,
         });
     }

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
-use deploy::master::change::Setting;
 use deploy::master::change::rollout::{FORMAT, Peer, Record, Version};
+use deploy::master::change::{Setting, Slot};
 use raft_store::Store;
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::{
@@ -129,6 +129,15 @@ impl Board {
         let used = applied.chain(failed).chain([self.record.target()]);
         used.fold(self.store_revision.unsigned_abs(), Version::max)
             .saturating_add(1)
+    }
+
+    /// The place of a value in this cluster.
+    pub fn slot(&self, key: &str, version: Version) -> Slot {
+        Slot {
+            cluster: self.cluster,
+            key: key.into(),
+            version,
+        }
     }
 
     /// Replaces the record unless it has changed, and returns whether it did. The same transaction writes `values`

@@ -3,11 +3,21 @@
 use std::fs;
 use std::path::Path;
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+
 use super::*;
-use crate::backup::Secret;
+use crate::backup::{SealedKeys, Secret};
 use crate::master::{Master, Ports, Shared, Start};
 
 const WEBHOOK: &str = "authentication-token-webhook-config-file";
+const KEYS: &str = "upgrade-public-keys";
+const TTL: &str = "event-ttl";
+/// What release 0.2.0 stored for `config set event-ttl=2h` and `config unset event-ttl`, with the backup secret 1.
+const SET_BY_0_2_0: &str = "VFJJUktFWTF+COlwDqL3skTrQhQdT2wiXO7figwJd+QWNZLsu9gKP51Fdq7k89NcZSvhngfuesYMlqh+2XBy\
+    V9uiE1sAC+DFwANIpO0B+hozLIp7rv4vHKGwoy5SF76lxmQ7kkJnPPVtV7CMQ54MjMo7CDizf7/rxNhnbVt4Svj6DfN4/8Y=";
+const UNSET_BY_0_2_0: &str = "VFJJUktFWTF+COlwDqL3svoC0ForMh0supYMEfA/hKe+z8ErfXFHj1mEcwNfaNzxaxwZVtXtrBfxa/LHKro8\
+    ADpDGKPnoq/MHvrNhe4mxqa6odE+QwJUq/XsTAur7b9GUgY0bPOvX46B7vfJko3MY7iMDoG8Eg==";
 
 fn master(root: &Path, name: &str, shared: &Shared) -> Directory {
     let master = Master {
@@ -37,6 +47,82 @@ fn setting(of: &Directory, key: &str) -> Setting {
     let (_, snapshot) = of.current().unwrap();
     assert_eq!(snapshot.problem, None);
     snapshot.published(&Secret::parse(&[b'0'; 64]).unwrap())[key].clone()
+}
+
+fn slot(cluster: u64, key: &str, version: u64) -> Slot {
+    Slot {
+        cluster,
+        key: key.into(),
+        version,
+    }
+}
+
+fn commit_sealed(on: &Directory, slot: Slot, sealed: &[u8]) -> Result<(), ChangeError> {
+    let (payload, _) = Payload::open(on.path(), &slot, sealed.into())?;
+    let update = Update {
+        key: slot.key,
+        version: slot.version,
+        payload,
+    };
+    on.commit(&[update], slot.cluster, slot.version)
+}
+
+#[track_caller]
+fn assert_replayed(on: &Directory, slot: Slot, sealed: &[u8]) {
+    let result = commit_sealed(on, slot, sealed);
+    assert!(matches!(result, Err(ChangeError::Replayed)), "{result:?}");
+}
+
+#[test]
+fn a_value_opens_only_for_its_cluster_setting_and_version() {
+    let root = tempfile::tempdir().unwrap();
+    let a = master(root.path(), "a", &Shared::default());
+    let secret = Secret::ensure(a.path()).unwrap();
+    let seal = |value: Option<&str>, version| {
+        let payload = Payload::read(a.path(), KEYS, value.map(Into::into)).unwrap();
+        let payload = payload.bound_to(&slot(9, KEYS, version));
+        payload.seal(&secret).unwrap()
+    };
+    let key = "RWSrUONxJgp9r1jc9WH8xcuosIZYmOgDMb7woEO0N+tiFBOozHxB7Pvw";
+    commit_sealed(&a, slot(9, KEYS, 4), &seal(Some(key), 4)).unwrap();
+    let removal = seal(None, 5);
+    for other in [slot(8, KEYS, 5), slot(9, TTL, 5), slot(9, KEYS, 6)] {
+        assert_replayed(&a, other, &removal);
+    }
+    let of_backup = SealedKeys::of_master(a.path()).unwrap();
+    assert_replayed(&a, slot(9, TTL, 5), of_backup.as_bytes());
+    assert!(setting(&a, KEYS).is_set);
+
+    // 0.2.0 opens a value as the keys of a backup, and reseals what it has read.
+    let read = SealedKeys::from_bytes(removal)
+        .unwrap()
+        .open(&secret)
+        .unwrap();
+    assert_eq!(
+        read.settings["sealed-for"],
+        "0000000000000009/upgrade-public-keys/5"
+    );
+    let resealed = SealedKeys::seal(&read, &secret).unwrap();
+    commit_sealed(&a, slot(9, KEYS, 5), resealed.as_bytes()).unwrap();
+    assert!(!setting(&a, KEYS).is_set);
+}
+
+#[test]
+fn values_of_0_2_0_open_but_never_for_the_upgrade_keys() {
+    let root = tempfile::tempdir().unwrap();
+    let a = master(root.path(), "a", &Shared::default());
+    fs::write(Secret::path(a.path()), format!("{:064}", 1)).unwrap();
+    let set = STANDARD.decode(SET_BY_0_2_0).unwrap();
+    let unset = STANDARD.decode(UNSET_BY_0_2_0).unwrap();
+    commit_sealed(&a, slot(9, TTL, 1), &set).unwrap();
+    assert_eq!(setting(&a, TTL).value, "2h0m0s");
+    commit_sealed(&a, slot(9, TTL, 2), &unset).unwrap();
+    assert!(!setting(&a, TTL).is_set);
+
+    assert_replayed(&a, slot(9, WEBHOOK, 3), &set);
+    for sealed in [set, unset] {
+        assert_replayed(&a, slot(9, KEYS, 3), &sealed);
+    }
 }
 
 #[test]
