@@ -9,7 +9,7 @@ use anyhow::{Context, Result, bail};
 
 use crate::base::progress;
 use crate::base::text::indented;
-pub(crate) use crate::base::text::{escaped, printable};
+pub(crate) use crate::base::text::{escaped, escaped_yaml, printable};
 
 /// [`escaped`] text or JSON on stdout, at once. Nobody may be reading any more (`trireme … | head`).
 pub(crate) fn say(line: &str) {

@@ -1,5 +1,14 @@
 //! Makes text from nodes and tenants safe for a terminal.
 
+use api::codec::{json, yaml};
+use serde_json::Value;
+
+/// Unicode's `Bidi_Control` characters.
+const BIDI_CONTROLS: [char; 12] = [
+    '\u{61c}', '\u{200e}', '\u{200f}', '\u{202a}', '\u{202b}', '\u{202c}', '\u{202d}', '\u{202e}',
+    '\u{2066}', '\u{2067}', '\u{2068}', '\u{2069}',
+];
+
 /// The text as one line, with a space for each character that could control the terminal.
 pub(crate) fn printable(text: &str) -> String {
     text.replace(is_terminal_control, " ")
@@ -19,6 +28,22 @@ pub(crate) fn escaped(text: &str) -> String {
     out
 }
 
+/// YAML of the same value, with every such character escaped.
+///
+/// Like Go's, the writer passes bidi controls through, and only double quotes allow escapes. A byte order mark before
+/// each control makes the writer choose them, and is removed afterwards.
+pub(crate) fn escaped_yaml(value: &Value) -> anyhow::Result<String> {
+    let mut text = value.to_string();
+    for control in BIDI_CONTROLS {
+        text = text.replace(control, &format!("\u{feff}{control}"));
+    }
+    text = yaml::write(json::parse(text.into_bytes())?.root());
+    for control in BIDI_CONTROLS {
+        text = text.replace(&format!("\\uFEFF{control}"), &control.to_string());
+    }
+    Ok(escaped(&text))
+}
+
 /// Indents the lines after the first, so that none can pass for a message of its own.
 pub(super) fn indented(message: &str) -> String {
     let mut lines = message.split('\n');
@@ -30,15 +55,16 @@ pub(super) fn indented(message: &str) -> String {
     out
 }
 
-/// C0 and C1 controls, Unicode's line and paragraph separators, and its `Bidi_Control` characters.
+/// C0 and C1 controls, Unicode's line and paragraph separators, and bidi controls.
 fn is_terminal_control(letter: char) -> bool {
     letter.is_control()
-        || matches!(letter, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+        || matches!(letter, '\u{2028}' | '\u{2029}')
+        || BIDI_CONTROLS.contains(&letter)
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::{Value, json};
+    use serde_json::json;
 
     use super::*;
 
@@ -62,6 +88,26 @@ mod tests {
                 value
             );
         }
+    }
+
+    #[test]
+    fn yaml_keeps_its_value() {
+        let long = "word \u{202e}".repeat(40);
+        let value = json!({
+            HOSTILE: [HOSTILE, "a\u{202e}", "a\n\u{2066}\n", "\\uFEFF\u{200f}\u{feff}\u{61c}", long],
+            "\u{2069}": "plain",
+        });
+        let text = escaped_yaml(&value).unwrap();
+        assert!(
+            !text.replace('\n', "").contains(is_terminal_control),
+            "{text}"
+        );
+        assert!(text.contains(": plain\n"), "{text}");
+        let (read, _) = yaml::parse(text.as_bytes()).unwrap();
+        assert_eq!(
+            serde_json::from_str::<Value>(&read.root().to_string()).unwrap(),
+            value
+        );
     }
 
     #[test]

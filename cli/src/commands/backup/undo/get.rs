@@ -3,7 +3,7 @@
 use std::time::SystemTime;
 
 use anyhow::{Context, Result, anyhow, bail, ensure};
-use api::codec::{json, yaml};
+use api::codec::json;
 use api::doc::Doc;
 use api::selector::LabelSelector;
 use apiserver::table::{Cell, Table};
@@ -13,7 +13,7 @@ use super::kinds::{DEFINITION, Id, Kind, Kinds};
 use super::manifest::remove;
 use super::source::Reader;
 use super::{history, text};
-use crate::base::output::{chain, complain, escaped, print_data, table};
+use crate::base::output::{chain, complain, escaped, escaped_yaml, print_data, table};
 use crate::cli::{GetArguments, ObjectFormat};
 use crate::commands::backup::input::Selection;
 
@@ -208,7 +208,7 @@ impl Printer<'_> {
                         print_data("apiVersion: v1\nkind: List\nitems:")?;
                     }
                 }
-                let lines = yaml::write(document(&object)?.root());
+                let lines = escaped_yaml(&object)?;
                 print_data(lines.strip_suffix('\n').unwrap_or(&lines))?;
             }
         }
