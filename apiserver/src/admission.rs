@@ -24,6 +24,7 @@ mod evaluation;
 mod exemptions;
 mod extended_resource_toleration;
 mod external_ips;
+mod kubernetes_service;
 mod lazy;
 mod limit_ranger;
 mod lookups;

@@ -27,7 +27,9 @@ const NODE_SIGNERS: [&str; 2] = [
     "kubernetes.io/kube-apiserver-client-kubelet",
 ];
 
-pub(super) struct NodeRestriction;
+pub(super) struct NodeRestriction {
+    pub(super) allocates_pod_ranges: bool,
+}
 
 /// A write of a node.
 struct Write<'a, 'c> {
@@ -68,6 +70,9 @@ impl Plugin for NodeRestriction {
             (("", "pods"), part) => write.refuse(format!(
                 "unexpected pod subresource {part:?}, only 'status' and 'eviction' are allowed"
             )),
+            (("", "nodes"), "") if self.allocates_pod_ranges => {
+                write.node().and(write.pod_ranges())
+            }
             (("", "nodes"), _) => write.node(),
             (("", "persistentvolumeclaims"), "status") => write.claim_status(),
             (("", "persistentvolumeclaims"), _) => write.refuse("may only update PVC status"),
@@ -302,6 +307,23 @@ impl Write<'_, '_> {
             )),
             (_, false) => self.refuse(format!("is not allowed to modify labels: {bad}")),
         }
+    }
+
+    /// Every machine routes a podCIDR to its node, so a node that chose one could take the traffic for any address.
+    /// Upstream allows it.
+    fn pod_ranges(&self) -> Outcome<()> {
+        let has_range = |node: &Doc| {
+            let spec = At::root(node).get("spec");
+            !spec.get("podCIDR").str().is_empty() || !spec.get("podCIDRs").is_empty()
+        };
+        // Validation rejects any later change.
+        if self.new.is_some_and(has_range) && !self.old.is_some_and(has_range) {
+            return self.refuse(format!(
+                "node {:?} is not allowed to set its podCIDRs while allocate-node-cidrs is true",
+                self.node
+            ));
+        }
+        Ok(())
     }
 
     fn lease(&self) -> Outcome<()> {

@@ -8,6 +8,7 @@ use super::{
     certificates, claim_resize, claim_status_access, default_ingress_class, default_storage_class,
     limit_ranger,
 };
+use super::{kubernetes_service, taint_nodes, tolerations, webhook};
 use super::{
     namespace_lifecycle, network_policy_warning, node_declared_features, node_restriction,
 };
@@ -17,7 +18,6 @@ use super::{
 use super::{
     priority, privileged, resource_quota, runtime_class, service_account, storage_protection,
 };
-use super::{taint_nodes, tolerations, webhook};
 
 /// Changes to the default set of admission plugins. Names without a plugin have no effect.
 #[derive(Debug, Clone, Default)]
@@ -28,6 +28,8 @@ pub struct Selection {
     pub disabled: Vec<String>,
     /// Reject privileged containers (`allow-privileged=false`).
     pub rejects_privileged: bool,
+    /// The masters give nodes their podCIDRs, so NodeRestriction lets no node choose its own.
+    pub allocates_pod_ranges: bool,
     /// The defaults and exemptions of PodSecurity.
     pub pod_security: pod_security::PodSecurityConfig,
 }
@@ -48,11 +50,14 @@ impl Selection {
         let plugins = [
             self.rejects_privileged.then_some(privileged),
             Some(Box::new(claim_status_access::ClaimStatusAccess)),
+            Some(Box::new(kubernetes_service::KubernetesServiceAccess)),
             on(Box::new(namespace_lifecycle::NamespaceLifecycle)),
             off(Box::new(anti_affinity::LimitPodHardAntiAffinityTopology)),
             on(Box::<limit_ranger::LimitRanger>::default()),
             on(Box::new(service_account::ServiceAccount)),
-            on(Box::new(node_restriction::NodeRestriction)),
+            on(Box::new(node_restriction::NodeRestriction {
+                allocates_pod_ranges: self.allocates_pod_ranges,
+            })),
             on(Box::new(taint_nodes::TaintNodesByCondition)),
             off(Box::new(always_pull_images::AlwaysPullImages)),
             on(Box::new(pod_security::PodSecurity(

@@ -134,6 +134,9 @@ pub struct ApiConfig {
     /// How nodes treat NetworkPolicies. Default: `audit`; new clusters are created with `enforce`.
     #[serde(with = "text")]
     pub network_policy: network_policy::Mode,
+    /// Not a setting: a master's `allocate-node-cidrs`, which admission needs.
+    #[serde(skip)]
+    pub allocates_pod_ranges: bool,
     /// How long the server goes on, not ready any more, when it is told to stop. Default: 0.
     #[serde(with = "text")]
     pub shutdown_delay_duration: Span,
@@ -237,6 +240,7 @@ impl Default for ApiConfig {
             etcd_compaction_interval: Span::from_millis(300_000),
             max_staleness: MaxStaleness::default(),
             network_policy: network_policy::Mode::default(),
+            allocates_pod_ranges: false,
             shutdown_delay_duration: Span::from_millis(0),
             max_requests_inflight: 400,
             max_mutating_requests_inflight: 200,
@@ -393,6 +397,7 @@ impl Settings for ServerConfig {
         if !is_given("allocate-node-cidrs") {
             controllers.allocate_node_cidrs = true;
         }
+        api.allocates_pod_ranges = controllers.allocate_node_cidrs;
         if !is_given("cluster-cidr") {
             let families = api.service_cluster_ip_range.split(',');
             let of_family = |range: &str| match range.contains(':') {

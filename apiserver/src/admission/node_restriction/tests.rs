@@ -152,3 +152,40 @@ async fn nodes_get_tokens_for_the_driver_that_took_over_a_pod_s_volume() {
     );
     ask("vault").await.ok();
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_chooses_its_pod_range_only_if_the_masters_allocate_none() {
+    const NODES_PATH: &str = "/api/v1/nodes";
+    let lenient = Server::start().await;
+    let server = lenient
+        .another_with("two", |parts| {
+            parts.options.admission.allocates_pod_ranges = true
+        })
+        .await;
+    let node = User::new("system:node:n", &[NODES]);
+    let ask = async |method, path, body| server.ask_as(&node, method, path, body).await;
+    let why = r#"node "n" is not allowed to set its podCIDRs while allocate-node-cidrs is true"#;
+    let ranged = [
+        r#"{"metadata":{"name":"n"},"spec":{"podCIDR":"198.51.100.0/24"}}"#,
+        r#"{"metadata":{"name":"n"},"spec":{"podCIDRs":["198.51.100.0/24"]}}"#,
+    ];
+    for body in ranged {
+        refused(&ask("POST", NODES_PATH, body).await, why);
+    }
+    ask("POST", NODES_PATH, r#"{"metadata":{"name":"n"}}"#)
+        .await
+        .ok();
+    let own = "/api/v1/nodes/n";
+    for body in ranged {
+        refused(&ask("PATCH", own, body).await, why);
+        let written = ask("PATCH", "/api/v1/nodes/n/status", body).await.ok();
+        assert!(!written.to_string().contains("198.51.100.0"));
+    }
+    lenient.ask_as(&node, "PATCH", own, ranged[0]).await.ok();
+    // A node that has a range keeps working, and gets no second one.
+    ask("PATCH", own, r#"{"metadata":{"labels":{"x":"y"}}}"#)
+        .await
+        .ok();
+    let second = r#"{"spec":{"podCIDRs":["198.51.100.0/24","fd51::/64"]}}"#;
+    assert_eq!(ask("PATCH", own, second).await.code, 422);
+}

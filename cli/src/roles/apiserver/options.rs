@@ -25,6 +25,7 @@ pub(super) fn api(config: &ApiConfig, pod_security: PodSecurityConfig) -> Option
             enabled: options.enable_admission_plugins.clone(),
             disabled: options.disabled_admission_plugins(),
             rejects_privileged: !options.allow_privileged,
+            allocates_pod_ranges: config.allocates_pod_ranges,
             pod_security,
         },
         disabled_resources: options.disabled_resources(),
