@@ -11,6 +11,8 @@ mod frames;
 mod held;
 mod link;
 mod segment;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -32,7 +34,8 @@ use self::frames::Heard;
 use self::held::Held;
 use self::link::{Interface, Link};
 pub use self::segment::Segment;
-use crate::network;
+use crate::network::views::NodeView;
+use crate::network::{self, Family};
 use crate::protected::{self, Protected, Protection};
 
 /// Between claims of the same address, and between looks at the machine's interfaces.
@@ -45,7 +48,10 @@ const DEADLINE: Duration = Duration::from_secs(5);
 pub struct Announcer {
     node: String,
     client: kube::Client,
+    informers: Informers,
     services: Informer<Service>,
+    /// Watched from the first address on, since most nodes never get one.
+    nodes: Option<(Informer<NodeView>, Subscription)>,
     changed: Arc<Notify>,
     _subscription: Subscription,
     recorder: Recorder,
@@ -71,7 +77,8 @@ impl Announcer {
         seams: &Seams,
         tasks: &Tasks,
     ) -> Announcer {
-        let services = Informers::new(client.clone(), seams, tasks).of::<Service>();
+        let informers = Informers::new(client.clone(), seams, tasks);
+        let services = informers.of::<Service>();
         let changed = Arc::new(Notify::new());
         let (wake, name) = (changed.clone(), node.clone());
         let is_ours = move |service: &&Arc<Service>| announcer(service) == Some(&name);
@@ -84,7 +91,9 @@ impl Announcer {
             }),
             node,
             client,
+            informers,
             services,
+            nodes: None,
             changed,
             protected: protection.current.subscribe(),
             gateways: Vec::new(),
@@ -128,6 +137,9 @@ impl Announcer {
 
     /// Takes up the addresses that are this node's now.
     async fn look(&mut self) {
+        if self.nodes.is_none() && !self.given().is_empty() {
+            self.watch_nodes().await;
+        }
         let mut given = self.given();
         if !given.is_empty() {
             match network::default_gateways().await {
@@ -144,19 +156,49 @@ impl Announcer {
         }
     }
 
+    /// Upstream's API server lets no node list the others, so the wait is bounded.
+    async fn watch_nodes(&mut self) {
+        let nodes = self.informers.of::<NodeView>();
+        let wake = self.changed.clone();
+        let subscription = nodes.on_change(move |old, new| {
+            if old.map(|it| &it.network.addresses) != new.map(|it| &it.network.addresses) {
+                wake.notify_one();
+            }
+        });
+        if timeout(DEADLINE, nodes.synced()).await.is_err() {
+            tracing::warn!(
+                "cannot list the Nodes; announcing without a check against their addresses meanwhile"
+            );
+        }
+        self.nodes = Some((nodes, subscription));
+    }
+
+    /// The first address of each family. Nodes write their own, and one must not be able to block a whole pool.
+    fn node_addresses(&self) -> BTreeSet<IpAddr> {
+        let nodes = self.nodes.iter().flat_map(|(nodes, _)| nodes.list());
+        let first = |node: Arc<NodeView>| {
+            let addresses = &node.network.addresses;
+            Family::ALL.map(|family| addresses.iter().copied().find(|it| family.has(*it)))
+        };
+        nodes.flat_map(first).flatten().collect()
+    }
+
     /// An announcement takes all ports of an address from its owner.
     fn withhold(&mut self, given: &mut BTreeMap<IpAddr, Key>) {
         let protected = self.protected.borrow().clone();
         let mut withheld = given.clone();
-        withheld.retain(|it, _| protected.is_master(*it) || self.gateways.contains(it));
+        let nodes = self.node_addresses();
+        withheld.retain(|it, _| {
+            protected.is_master(*it) || self.gateways.contains(it) || nodes.contains(it)
+        });
         for (address, key) in &withheld {
             given.remove(address);
             if self.withheld.get(address) != Some(key)
                 && let Some(service) = self.services.get(&key.namespace, &key.name)
             {
-                tracing::warn!(%address, service = %key, "not announcing the address of a master or gateway");
+                tracing::warn!(%address, service = %key, "not announcing the address of a master, node or gateway");
                 let message = format!(
-                    "node {} does not answer for {address}, which belongs to the masters or a gateway",
+                    "node {} does not answer for {address}, which belongs to the masters, a node or a gateway",
                     self.node
                 );
                 let subject = service.object_ref(&());

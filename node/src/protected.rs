@@ -18,10 +18,10 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join;
+use futures::future::{OptionFuture, join};
 use ipnet::IpNet;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, sleep_until};
 
 pub use self::follower::{Protection, ReadLocalMaster};
 use crate::context::Context;
@@ -38,8 +38,10 @@ pub struct LocalMaster {
     pub listeners: Vec<SocketAddr>,
     /// The addresses that it advertises, and the virtual IP.
     pub addresses: Vec<IpAddr>,
-    /// The ports of the store's peer protocol.
+    /// The ports on which it may dial members that are not known yet.
     pub peer_ports: Vec<u16>,
+    /// The peer and client URLs of the store's other members, witnesses included. `None` if they cannot be read.
+    pub members: Option<Vec<String>>,
     /// Its `cluster-cidr`.
     pub pod_ranges: Vec<String>,
 }
@@ -48,8 +50,9 @@ pub struct LocalMaster {
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Protected {
     /// The API servers, and whatever the node dials in their place: a load balancer, the virtual IP or a proxy.
+    /// Also `protected-urls`, and on a master the store's other members.
     pub(crate) servers: BTreeSet<SocketAddr>,
-    /// Empty unless the node dials a name.
+    /// Empty unless one of those has a name.
     pub(crate) name_servers: BTreeSet<IpAddr>,
     /// Since when each round of lookups has failed for such a name.
     pub(crate) unresolved_since: Option<Instant>,
@@ -63,14 +66,15 @@ pub(crate) struct Protected {
     pub(crate) own_addresses: BTreeSet<IpAddr>,
 }
 
-/// The default ports. They apply while a master's settings are unknown.
+/// The default ports. They apply while a master's settings are unknown, so its store may be elsewhere.
 impl Default for LocalMaster {
     fn default() -> Self {
         let everywhere = |port| SocketAddr::new(Ipv4Addr::UNSPECIFIED.into(), port);
         Self {
             listeners: [6443, 2379, 2380].map(everywhere).into(),
             addresses: Vec::new(),
-            peer_ports: vec![2380],
+            peer_ports: vec![2379, 2380],
+            members: Some(Vec::new()),
             pod_ranges: Vec::new(),
         }
     }
@@ -109,8 +113,8 @@ impl Protected {
                 || listeners.any(is_on_any_master))
     }
 
-    /// Whether the local master dials this port on machines that the node cannot list: on witnesses and other peers,
-    /// and on nodes without a tunnel.
+    /// Whether the local master dials this port on machines that the node cannot list: on members that have just
+    /// joined, and on nodes without a tunnel.
     pub(crate) fn has_remote_port(&self, protocol: Protocol, port: u16) -> bool {
         let is_kubelets = self.kubelet.is_some_and(|it| it.port() == port);
         let is_dialled = |master: &LocalMaster| is_kubelets || master.peer_ports.contains(&port);
@@ -132,24 +136,26 @@ impl Protected {
         })
     }
 
-    /// The paths for which existing rules are removed. A name server that works may be one of them.
-    pub(crate) fn without_working_name_servers(&self) -> Self {
+    /// The paths for which existing rules are removed. A name server may be a Service, so its rules stay unless lookups
+    /// keep failing.
+    pub(crate) fn without_working_name_servers(&self, now: Instant) -> Self {
         let mut protected = self.clone();
-        if self.unresolved_since.is_none() {
+        if self.lookup_deadline().is_none_or(|deadline| now < deadline) {
             protected.name_servers.clear();
         }
         protected
     }
 
-    /// The paths for which running pods are evicted. That is final, so assumed ports and short failures do not count.
+    /// The paths for which running pods are evicted. That is final, so assumed ports do not count either.
     pub(crate) fn confirmed(&self, now: Instant) -> Self {
-        let mut protected = self.clone();
+        let mut protected = self.without_working_name_servers(now);
         protected.local_master.take_if(|_| self.is_master_assumed);
-        let is_recent = |since| now.duration_since(since) < LOOKUP_FAILURE_TOLERANCE;
-        if self.unresolved_since.is_none_or(is_recent) {
-            protected.name_servers.clear();
-        }
         protected
+    }
+
+    /// When the failure of lookups counts as lasting.
+    fn lookup_deadline(&self) -> Option<Instant> {
+        Some(self.unresolved_since? + LOOKUP_FAILURE_TOLERANCE)
     }
 
     fn intersect(&self, a: IpAddr, b: IpAddr) -> bool {
@@ -181,6 +187,7 @@ pub(crate) async fn release_until<F>(
     let mut backoff = network::backoff();
     loop {
         let current = protected.borrow_and_update().clone();
+        let deadline = current.lookup_deadline().filter(|it| *it > Instant::now());
         let result = release(current).await;
         if let Err(error) = &result {
             tracing::warn!(%error, "cannot check whether earlier rules or routes hide the masters");
@@ -189,6 +196,7 @@ pub(crate) async fn release_until<F>(
         tokio::select! {
             _ = &mut synced => return,
             Ok(()) = protected.changed() => {}
+            Some(()) = OptionFuture::from(deadline.map(sleep_until)) => {}
             () = sleep(pause), if result.is_err() => {}
         }
     }

@@ -79,6 +79,7 @@ pub use identity::Identity;
 pub use majority_clock::ClockStatus;
 pub use options::Options;
 pub use placement::{Placement, Topology, TopologyMember};
+pub use record::recorded_urls;
 
 use crate::auth::Caller;
 use crate::consensus::raft::Consensus;

@@ -51,6 +51,10 @@ struct NodeFlags {
     /// none [default: the node's name]
     #[arg(long, value_name = "NAME", help_heading = "Node")]
     announce_as: Option<String>,
+    /// Further servers that no Service, host port or pod range may hide from this machine, such as
+    /// the etcd-servers of an API server on it
+    #[arg(long, value_name = "URL,...", help_heading = "Node")]
+    protected_urls: Vec<String>,
     /// Additional labels of the Node
     #[arg(long, value_name = "KEY=VALUE,...", help_heading = "Node")]
     node_labels: Vec<String>,

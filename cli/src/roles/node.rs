@@ -43,7 +43,7 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
-        let protection = protection::of(&config.process, process)?;
+        let protection = protection::of(&config, process)?;
         if let Some(node) = config.announce_as.clone() {
             if real.is_none() {
                 protection.start(client.clone(), seams, tasks).await;

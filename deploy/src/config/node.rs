@@ -7,7 +7,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use super::values::{Span, text, texts};
+use super::values::{Span, Url, text, texts};
 use super::{Problem, ProcessConfig, Settings, placement};
 pub use agent::{AgentConfig, runtime_socket};
 
@@ -67,6 +67,9 @@ pub struct NodeConfig {
     /// The node for which the addresses of load balancers are announced; empty for none. Default:
     /// `hostname-override`.
     pub announce_as: Option<String>,
+    /// Further servers that nothing in the cluster may hide from this machine. Default: none.
+    #[serde(with = "texts")]
+    pub protected_urls: Vec<Url>,
     /// Whether requests of nodes impersonate them, over connections that all share; otherwise the
     /// kubeconfig is the only node's own. Default: true.
     #[serde(with = "text")]
@@ -131,6 +134,7 @@ impl Default for NodeConfig {
             first_node: 1,
             hostname_override: None,
             announce_as: None,
+            protected_urls: Vec::new(),
             impersonate: true,
             node_labels: Vec::new(),
             region: String::new(),

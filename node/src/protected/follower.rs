@@ -1,5 +1,5 @@
 //! Keeps [`Protected`] current. Its sources are the URLs that the node dials and what their names resolve to, the
-//! machine's own settings and addresses, and the endpoints that the API servers publish for themselves.
+//! machine's own settings, member record and addresses, and the endpoints that the API servers publish for themselves.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -7,10 +7,10 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use api::url::Url;
 use client::remote::masters::{self, ENDPOINTS};
 use client::{Informer, Selection, errors};
 use futures::future::{OptionFuture, join_all};
-use http::Uri;
 use seams::{Seams, Tasks};
 use serde_json::Value;
 use tokio::sync::{Notify, watch};
@@ -36,7 +36,7 @@ pub type ReadLocalMaster = Arc<dyn Fn() -> Result<Option<LocalMaster>, BoxError>
 #[derive(Clone)]
 pub struct Protection {
     urls: watch::Receiver<Vec<String>>,
-    proxy_url: Option<String>,
+    other_urls: Vec<String>,
     read_local_master: ReadLocalMaster,
     pub(crate) current: watch::Sender<Arc<Protected>>,
 }
@@ -65,15 +65,15 @@ struct Agent {
 }
 
 impl Protection {
-    /// `urls` are those that the node dials, through `proxy_url` if its kubeconfig has one.
+    /// `urls` are those of the API servers that the node dials. `other_urls` are its proxy's and `protected-urls`.
     pub fn new(
         urls: watch::Receiver<Vec<String>>,
-        proxy_url: Option<String>,
+        other_urls: Vec<String>,
         read_local_master: ReadLocalMaster,
     ) -> Self {
         Self {
             urls,
-            proxy_url,
+            other_urls,
             read_local_master,
             current: watch::Sender::default(),
         }
@@ -140,9 +140,11 @@ impl Follower {
         let _subscription = (slice.as_ref()).map(|it| it.on_change(move |_, _| wake.notify_one()));
         let mut backoff = network::backoff();
         let mut is_request_due = true;
+        let mut has_paused = false;
         loop {
             let is_synced = slice.as_ref().is_none_or(Informer::is_synced);
-            let is_asking = is_synced && is_request_due;
+            // All nodes see a change at once, so they ask only after their random pause.
+            let is_asking = is_synced && is_request_due && (has_paused || !self.state.is_listed);
             self.update(Vec::new()).await;
             if is_asking {
                 // An agent asks again only when the slice changes.
@@ -160,23 +162,31 @@ impl Follower {
                 }
             };
             let syncing = slice.as_ref().filter(|_| !is_synced);
+            has_paused = false;
             tokio::select! {
                 () = changed.notified() => is_request_due = true,
                 Some(()) = OptionFuture::from(syncing.map(Informer::synced)) => {}
                 Ok(()) = self.protection.urls.changed() => {}
-                () = sleep(pause) => {}
+                () = sleep(pause) => has_paused = true,
             }
             self.read_machine().await;
         }
     }
 
-    /// The hosts and ports that lead to an API server.
+    /// The hosts and ports to protect.
     fn targets(&self) -> Vec<(String, u16)> {
         let own = self.protection.urls.borrow().clone();
-        let proxy = &self.protection.proxy_url;
-        let urls = proxy.iter().chain(&own).chain(&self.published);
-        let targets = urls.filter_map(|url| host_and_port(url));
-        targets.take(MAX_SERVERS).collect()
+        let urls = own.iter().chain(&self.protection.other_urls);
+        let urls = urls.chain(&self.published).chain(self.members());
+        urls.filter_map(|url| target(url))
+            .take(MAX_SERVERS)
+            .collect()
+    }
+
+    fn members(&self) -> impl Iterator<Item = &String> {
+        self.settings
+            .iter()
+            .flat_map(|it| it.members.iter().flatten())
     }
 
     fn names(&self) -> Vec<(String, u16)> {
@@ -262,21 +272,30 @@ impl Follower {
                 current.extend(endpoints.map(|it| SocketAddr::new(it.address, port.number)));
             }
         }
-        // A master that was set up by hand keeps its settings elsewhere.
-        let is_own = |server: &SocketAddr| self.state.own_addresses.contains(&server.ip());
-        let is_master = current
-            .iter()
-            .any(|it| is_own(it) && !it.ip().is_loopback());
+        current.extend(self.members().filter_map(|url| literal(target(url)?)));
+        current.extend(resolved);
+        // Nothing expires while the members are unknown.
+        if self.are_settings_unreadable
+            || self
+                .settings
+                .as_ref()
+                .is_some_and(|it| it.members.is_none())
+        {
+            current.extend(self.seen.servers());
+        }
+        let before = self.seen.clone();
+        let now = client::clock::now(&*self.seams.clock);
+        self.seen.update(current.into_iter(), now);
+
+        // A master that was set up by hand keeps its settings elsewhere. It leaves the slice while it restarts.
+        let is_own = |ip: IpAddr| self.state.own_addresses.contains(&ip) && !ip.is_loopback();
+        let is_master = self.seen.servers().any(|it| is_own(it.ip()));
         self.state.is_master_assumed =
             self.settings.is_none() && (is_master || self.are_settings_unreadable);
         let assumed = self.state.is_master_assumed.then(LocalMaster::default);
         self.state.local_master = self.settings.clone().or(assumed);
 
-        let before = self.seen.clone();
-        let now = client::clock::now(&*self.seams.clock);
-        self.seen.update(current.into_iter().chain(resolved), now);
         let targets = self.targets().into_iter();
-        let literal = |(host, port): (String, u16)| Some(SocketAddr::new(host.parse().ok()?, port));
         let servers = targets.filter_map(literal).chain(self.seen.servers());
         self.state.servers = servers.map(canonical).collect();
         publish(&self.protection.current, Arc::new(self.state.clone()));
@@ -288,15 +307,21 @@ impl Follower {
     }
 }
 
-pub(super) fn host_and_port(url: &str) -> Option<(String, u16)> {
-    let uri: Uri = url.parse().ok()?;
-    let default_port = match uri.scheme_str()? {
-        "http" => 80,
-        "socks5" => 1080,
-        _ => 443,
+/// Where a client of this URL connects.
+pub(super) fn target(url: &str) -> Option<(String, u16)> {
+    let url = Url::parse(url).ok()?;
+    let (host, port) = url.host_and_port();
+    let port = match (port, &*url.scheme) {
+        ("", "http") => 80,
+        ("", "socks5") => 1080,
+        ("", _) => 443,
+        _ => port.parse().ok()?,
     };
-    let host = uri.host()?.trim_matches(['[', ']']);
-    Some((host.into(), uri.port_u16().unwrap_or(default_port)))
+    (!host.is_empty()).then(|| (host.into(), port))
+}
+
+fn literal((host, port): (String, u16)) -> Option<SocketAddr> {
+    Some(SocketAddr::new(host.parse().ok()?, port))
 }
 
 /// A connection to an IPv4-mapped address leaves as IPv4.

@@ -1,4 +1,4 @@
-//! The API servers that the node has known lately.
+//! The API servers and store members that the node has known lately.
 //!
 //! A master leaves the endpoints of `kubernetes` while it restarts. If its address were free at once, a waiting Service
 //! or pod range would capture it, and the master could never return.

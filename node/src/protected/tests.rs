@@ -4,7 +4,7 @@ use apiserver::instance::Placement;
 use apiserver::testing::until;
 use jiff::Timestamp;
 
-use super::follower::host_and_port;
+use super::follower::target;
 use super::seen::{MAX_SERVERS, Seen};
 use super::*;
 use crate::test_node::TestNode;
@@ -51,7 +51,7 @@ fn only_the_ports_in_use_are_protected() {
         assert_eq!(found, [on_node, on_master], "{target}");
         assert!(!master.has_socket(Protocol::Udp, socket(target)));
     }
-    for (port, is_dialled) in [(2380, true), (10250, true), (2379, false)] {
+    for (port, is_dialled) in [(2380, true), (10250, true), (2379, true), (6443, false)] {
         assert_eq!(master.has_remote_port(Protocol::Tcp, port), is_dialled);
         assert!(!node.has_remote_port(Protocol::Tcp, port));
     }
@@ -79,6 +79,30 @@ fn only_a_lasting_lookup_failure_confirms_the_name_servers() {
     }
 }
 
+#[tokio::test]
+async fn the_rules_of_a_name_server_are_released_once_lookups_have_kept_failing() {
+    let ctx = &TestNode::start().await.ctx;
+    let deadline = Instant::now() + Duration::from_millis(300);
+    ctx.protected.send_replace(Arc::new(Protected {
+        unresolved_since: Some(deadline - LOOKUP_FAILURE_TOLERANCE),
+        is_listed: true,
+        ..node()
+    }));
+    let released = tokio::sync::Notify::new();
+    let release = |paths: Arc<Protected>| {
+        let paths = paths.without_working_name_servers(Instant::now());
+        if !paths.name_servers.is_empty() {
+            released.notify_one();
+        }
+        std::future::ready(Ok(()))
+    };
+    let releasing = release_until(ctx, released.notified(), release);
+    tokio::time::timeout(Duration::from_secs(60), releasing)
+        .await
+        .unwrap();
+    assert!(Instant::now() >= deadline);
+}
+
 #[test]
 fn a_master_without_settings_takes_the_clusters_ranges_as_allocated() {
     let master = Protected {
@@ -98,7 +122,7 @@ fn urls_have_default_ports() {
         ("https://[fd00::1]:6443/", "fd00::1", 6443),
         ("socks5://user:secret@10.0.0.9", "10.0.0.9", 1080),
     ] {
-        assert_eq!(host_and_port(url), Some((host.into(), port)));
+        assert_eq!(target(url), Some((host.into(), port)));
     }
 }
 
@@ -141,7 +165,7 @@ async fn names_endpoints_the_virtual_ip_and_saved_masters_are_followed() {
     std::fs::write(&file, format!(r#"{{"192.0.2.9:6443":{today}}}"#)).unwrap();
 
     let urls = watch::channel(vec!["https://localhost:8443".to_string()]).1;
-    let proxy = Some("http://192.0.2.50:3128".into());
+    let proxy = vec!["http://192.0.2.50:3128".into()];
     let protection = Protection::new(urls, proxy, Arc::new(|| Err("damaged".into())));
     protection.start_for_agent(&mut node.ctx).await;
     let has = |text| protection.current.borrow().servers.contains(&socket(text));
@@ -156,4 +180,63 @@ async fn names_endpoints_the_virtual_ip_and_saved_masters_are_followed() {
         all.into_iter().all(has) && saved.contains("192.0.2.1:6443")
     })
     .await;
+}
+
+/// Starts the follower of a node that saw `server` so many days ago. The sender makes it read the machine again.
+async fn follow(
+    node: &mut TestNode,
+    (server, days): (&str, i64),
+    read: ReadLocalMaster,
+) -> (watch::Sender<Vec<String>>, watch::Receiver<Arc<Protected>>) {
+    let directory = node.ctx.config.checkpoints_dir();
+    let day = node.ctx.now().as_second() / 86_400 - days;
+    std::fs::create_dir_all(&directory).unwrap();
+    std::fs::write(
+        directory.join("masters.json"),
+        format!(r#"{{"{server}":{day}}}"#),
+    )
+    .unwrap();
+    let urls = watch::Sender::default();
+    let protection = Protection::new(urls.subscribe(), Vec::new(), read);
+    protection.start_for_agent(&mut node.ctx).await;
+    (urls, protection.current.subscribe())
+}
+
+#[tokio::test]
+async fn members_are_followed_and_kept_while_their_record_is_unreadable() {
+    let mut node = TestNode::start().await;
+    let (members, record) = watch::channel(None);
+    let read: ReadLocalMaster = Arc::new(move || {
+        Ok(Some(LocalMaster {
+            members: record.borrow().clone(),
+            ..LocalMaster::default()
+        }))
+    });
+    let (urls, current) = follow(&mut node, ("198.51.100.2:2390", 30), read).await;
+    let has = |text| current.borrow().has_socket(Protocol::Tcp, socket(text));
+    assert!(has("198.51.100.2:2390"));
+
+    let joined = ["https://203.0.113.3:2391", "https://localhost:2392"];
+    members.send_replace(Some(joined.map(String::from).into()));
+    urls.send_replace(Vec::new());
+    until("the new members are protected", || async {
+        has("203.0.113.3:2391") && has("127.0.0.1:2392")
+    })
+    .await;
+    assert!(!has("203.0.113.3:443"));
+    assert!(
+        current
+            .borrow()
+            .is_covered_by(&"203.0.113.0/24".parse().unwrap())
+    );
+}
+
+#[tokio::test]
+async fn an_api_server_without_settings_keeps_its_store_while_it_restarts() {
+    let mut node = TestNode::start().await;
+    node.ctx
+        .addresses
+        .send_replace(vec![[198, 51, 100, 1].into()]);
+    let (_urls, current) = follow(&mut node, ("198.51.100.1:6443", 0), Arc::new(|| Ok(None))).await;
+    assert!(current.borrow().has_remote_port(Protocol::Tcp, 2379));
 }

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::IpAddr;
 
+use tokio::time::Instant;
+
 use super::captures::is_capture;
 use super::layout;
 use super::service::{Frontend, Kind};
@@ -25,7 +27,7 @@ const MAPS: [(&str, bool); 5] = [
 
 /// It blocks.
 pub(super) fn release(protected: &Protected) -> io::Result<()> {
-    let protected = &protected.without_working_name_servers();
+    let protected = &protected.without_working_name_servers(Instant::now());
     let results = Family::ALL.map(|family| release_family(protected, family));
     results.into_iter().collect()
 }

@@ -3,6 +3,7 @@
 //! An empty data directory looks the same before a cluster is founded and after a disk was lost. The peers can tell
 //! the two apart only if they are up and `initial-cluster` names them; the record can in every case.
 
+use std::io;
 use std::path::{Path, PathBuf};
 
 use seams::Disk;
@@ -20,6 +21,9 @@ pub(super) struct Record {
     member_id: u64,
     /// Those of the other members.
     peer_urls: Vec<String>,
+    /// The same. Releases up to 0.2.0 neither write nor read them.
+    #[serde(default)]
+    client_urls: Vec<String>,
 }
 
 /// Whether a member without data may found a cluster.
@@ -78,6 +82,22 @@ pub(super) fn peer_urls(disk: &dyn Disk, kept: &RecordConfig, cluster: u64) -> O
     Some(record.peer_urls)
 }
 
+/// The peer and client URLs of the other members, for a program beside this member. It needs no running store.
+///
+/// # Errors
+/// If a record exists and cannot be read.
+pub fn recorded_urls(disk: &dyn Disk, kept: &RecordConfig) -> io::Result<Vec<String>> {
+    let mut urls = Vec::new();
+    for path in &kept.files {
+        let record: Record = match disk.read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+            bytes => serde_json::from_slice(&bytes?)?,
+        };
+        urls.extend(record.peer_urls.into_iter().chain(record.client_urls));
+    }
+    Ok(urls)
+}
+
 fn read(disk: &dyn Disk, path: &Path) -> Option<Record> {
     serde_json::from_slice(&disk.read(path).ok()?).ok()
 }
@@ -103,13 +123,14 @@ pub(super) async fn keep(member: &Member) {
 
 /// Writes the record if it differs from the one that was `written` last, and returns it.
 pub(super) async fn update(member: &Member, written: Option<Record>) -> Record {
-    let others = member.members_now().into_iter();
-    let others = others.filter(|other| other.id != member.id());
+    let mut others = member.members_now();
+    others.retain(|other| other.id != member.id());
     let record = Record {
         format: FORMAT,
         cluster_id: member.cluster_id(),
         member_id: member.id(),
-        peer_urls: others.flat_map(|other| other.peer_ur_ls).collect(),
+        peer_urls: others.iter().flat_map(|it| it.peer_ur_ls.clone()).collect(),
+        client_urls: others.into_iter().flat_map(|it| it.client_ur_ls).collect(),
     };
     if written.as_ref() != Some(&record) && !member.0.record.files.is_empty() {
         let (member, record) = (member.clone(), record.clone());

@@ -1,4 +1,4 @@
-//! Tells the node where its masters are, from its kubeconfig and from the settings of a master beside it.
+//! Tells the node where its masters are, from its kubeconfig and from the settings and member record of a master beside it.
 
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -7,31 +7,49 @@ use std::sync::Arc;
 use anyhow::{Context, Result};
 use client::remote;
 use deploy::config::values::Url;
-use deploy::config::{ConfigError, ProcessConfig, ServerConfig};
+use deploy::config::{ConfigError, NodeConfig, ServerConfig};
 use deploy::master;
 use node::{LocalMaster, Protection};
+use raft_store::member::recorded_urls;
+use seams::Disk;
 
 use crate::roles::process::Process;
+use crate::roles::store;
 
-pub(super) fn of(config: &ProcessConfig, process: &Process) -> Result<Protection> {
-    let kubeconfig = (config.kubeconfig.as_deref()).context("kubeconfig is not set")?;
-    let remote = remote::Config::kubeconfig(kubeconfig, None, &*process.seams.disk)?;
+pub(super) fn of(config: &NodeConfig, process: &Process) -> Result<Protection> {
+    let kubeconfig = (config.process.kubeconfig.as_deref()).context("kubeconfig is not set")?;
+    let disk = process.seams.disk.clone();
+    let remote = remote::Config::kubeconfig(kubeconfig, None, &*disk)?;
     let dir = seams::disk::parent(kubeconfig);
+    let listed = config.protected_urls.iter().map(Url::to_string);
     Ok(Protection::new(
         process.masters.clone(),
-        remote.proxy_url,
-        Arc::new(move || Ok(read_master(&dir)?)),
+        remote.proxy_url.into_iter().chain(listed).collect(),
+        Arc::new(move || Ok(read_master(&*disk, &dir)?)),
     ))
 }
 
-fn read_master(dir: &Path) -> Result<Option<LocalMaster>, ConfigError> {
-    match dir.join(master::CONFIG_FILE).try_exists() {
-        Ok(false) => Ok(None),
-        _ => master::settings(dir).map(|settings| Some(local_master(&settings))),
+fn read_master(disk: &dyn Disk, dir: &Path) -> Result<Option<LocalMaster>, ConfigError> {
+    let file = dir.join(master::CONFIG_FILE);
+    if matches!(file.try_exists(), Ok(false)) {
+        return Ok(None);
     }
+    let settings = master::settings(dir)?;
+    let members = match recorded_urls(disk, &store::record(&settings.store, Some(&file))) {
+        // It has yet to join.
+        Ok(urls) if urls.is_empty() => {
+            Some(settings.store.join.iter().map(Url::to_string).collect())
+        }
+        Ok(urls) => Some(urls),
+        Err(error) => {
+            tracing::warn!(%error, "cannot read the member record of the master on this machine; restart that master");
+            None
+        }
+    };
+    Ok(Some(local_master(&settings, members)))
 }
 
-fn local_master(settings: &ServerConfig) -> LocalMaster {
+fn local_master(settings: &ServerConfig, members: Option<Vec<String>>) -> LocalMaster {
     let ServerConfig { api, store, .. } = settings;
     let listeners = (store.listen_client_urls.iter())
         .chain(&store.listen_peer_urls)
@@ -49,6 +67,7 @@ fn local_master(settings: &ServerConfig) -> LocalMaster {
         listeners: listeners.map(listener).collect(),
         addresses: (advertised.filter_map(Url::ip).chain(settings.vip.vip)).collect(),
         peer_ports: peers.map(|url| url.port).collect(),
+        members,
         pod_ranges: settings.control_plane.controllers.cluster_cidr.clone(),
     }
 }
@@ -60,10 +79,11 @@ mod tests {
     #[test]
     fn a_masters_settings_are_read_and_damage_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
-        assert_eq!(read_master(dir.path()).unwrap(), None);
+        let disk = seams::Seams::real().disk;
+        assert_eq!(read_master(&*disk, dir.path()).unwrap(), None);
         let file = dir.path().join(master::CONFIG_FILE);
         std::fs::write(&file, "{").unwrap();
-        read_master(dir.path()).unwrap_err();
+        read_master(&*disk, dir.path()).unwrap_err();
 
         let mut settings = ServerConfig::default();
         let url = |text: &str| text.parse::<Url>().unwrap();
@@ -71,11 +91,31 @@ mod tests {
         settings.store.listen_peer_urls = vec![url("https://10.1.0.1:7380")];
         settings.store.initial_advertise_peer_urls = vec![url("https://10.2.0.1:8380")];
         settings.vip.vip = "10.0.0.100".parse().ok();
-        let master = local_master(&settings);
+        let master = local_master(&settings, None);
         assert_eq!(
             format!("{:?} {:?}", master.listeners, master.addresses),
             "[10.1.0.1:7380, 0.0.0.0:7443] [10.2.0.1, 10.0.0.100]"
         );
         assert_eq!(master.peer_ports, [7380, 8380]);
+    }
+
+    #[test]
+    fn member_records_of_all_releases_are_read_and_damage_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("m1.member");
+        let record = raft_store::member::config::RecordConfig {
+            files: vec![dir.path().join("absent.member"), file.clone()],
+            ..Default::default()
+        };
+        let disk = seams::Seams::real().disk;
+        let read = |text: &str| {
+            std::fs::write(&file, text).unwrap();
+            recorded_urls(&*disk, &record)
+        };
+        let old = r#"{"format":1,"cluster_id":1,"member_id":2,"peer_urls":["https://m2:2390"]}"#;
+        assert_eq!(read(old).unwrap(), ["https://m2:2390"]);
+        let new = old.replace('}', r#","client_urls":["https://m2:2389"]}"#);
+        assert_eq!(read(&new).unwrap(), ["https://m2:2390", "https://m2:2389"]);
+        read("{").unwrap_err();
     }
 }

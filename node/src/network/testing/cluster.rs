@@ -183,7 +183,7 @@ impl Node {
         };
         let config = self.config.clone();
         let urls = watch::channel(self.urls.clone()).1;
-        let protection = Protection::new(urls, None, self.read_local_master.clone());
+        let protection = Protection::new(urls, Vec::new(), self.read_local_master.clone());
         let start = async move {
             let (client, seams) = (kube::Client::new(user, "default"), Seams::real());
             let mut ctx = Context::new(config, client, &seams, &seams.tasks());

@@ -1,5 +1,7 @@
 //! Masters that run pods (`--node`), and `--start`.
 
+use serde_json::json;
+
 use crate::drills::{Host, bed};
 use crate::support::hogs::Hogs;
 use crate::support::{Kubectl, until};
@@ -81,10 +83,41 @@ fn a_failed_start_says_why_and_can_be_repeated() {
         m1.kubectl()
             .shows(&MASTERS, "{.items[*].metadata.name}", "m1");
 
-        witness.join_master(&m1, "--witness --start");
+        witness.join_master(&m1, "--witness --start --peer-port 2390");
         witness.sh("systemctl is-active trireme-store; systemctl is-enabled trireme-store");
         m1.wait_voters(2);
+        assert_peer_is_protected(&m1, &witness, 2390);
     });
+}
+
+/// Neither a Service nor a Node's pod range comes between a master that runs pods and its peer.
+fn assert_peer_is_protected(master: &Host, peer: &Host, port: u16) {
+    let kubectl = master.kubectl();
+    let address = &peer.address;
+    let service = json!({
+        "apiVersion": "v1",
+        "kind": "Service",
+        "metadata": { "name": "greedy" },
+        "spec": { "externalIPs": [address], "ports": [{ "port": port }] },
+    });
+    kubectl.apply(&service.to_string());
+    // A running agent would read the member record only within a minute.
+    master.sh("systemctl restart trireme-node");
+    let warning = format!("Not proxying {address}:{port}");
+    kubectl.prints(&["describe", "service", "greedy"], &warning);
+    // Only new connections would be captured.
+    master.sh("systemctl restart trireme-server");
+    kubectl.prints(&["create", "configmap", "with-quorum"], "created");
+
+    let node = json!({
+        "apiVersion": "v1",
+        "kind": "Node",
+        "metadata": { "name": "greedy" },
+        "spec": { "podCIDR": format!("{address}/32") },
+    });
+    let as_node = kubectl.with(&["--as=system:node:greedy", "--as-group=system:nodes"]);
+    let error = as_node.feed_refused(&["create", "-f", "-"], &node.to_string());
+    assert!(error.contains("not allowed to set its podCIDRs"), "{error}");
 }
 
 /// Runs a new pod on a machine, and a command in it.
