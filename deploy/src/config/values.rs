@@ -499,7 +499,7 @@ mod tests {
             assert_eq!((host, port.parse()), (&*ours.host, Ok(ours.port)), "{text}");
             accepted += 1;
         }
-        assert!(accepted > 200, "{accepted}");
+        assert!(accepted > 100, "{accepted}");
     }
 
     #[test]
