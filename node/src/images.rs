@@ -36,9 +36,11 @@ use providers::Providers;
 pub use providers::{CredentialProviders, CredentialProvidersError};
 use usage::Usage;
 
-const MAX_PARALLEL_PULLS: u32 = 8;
+const MAX_PARALLEL_PULLS: u32 = 12;
 /// A slow registry holds a slot for up to an hour. Even two namespaces leave slots for others.
-const MAX_NAMESPACE_PULLS: usize = 3;
+const MAX_NAMESPACE_PULLS: usize = 5;
+/// Of one namespace, so that a hung registry leaves it slots for the others.
+const MAX_REGISTRY_PULLS: usize = 3;
 /// The delay after errors that have no back-off: a retry costs one local call at most.
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 
@@ -94,6 +96,8 @@ struct State {
     providers: Providers,
     slots: Semaphore,
     namespace_slots: KeyedSemaphore,
+    /// By namespace and registry.
+    registry_slots: KeyedSemaphore,
     /// By namespace and image.
     replica_locks: KeyedSemaphore,
     image_locks: KeyedSemaphore,
@@ -115,6 +119,7 @@ impl State {
             providers: Providers::new(ctx, providers),
             slots: Semaphore::new(MAX_PARALLEL_PULLS as usize),
             namespace_slots: KeyedSemaphore::default(),
+            registry_slots: KeyedSemaphore::default(),
             replica_locks: KeyedSemaphore::default(),
             image_locks: KeyedSemaphore::default(),
             backoff: Mutex::default(),

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use tracing::warn;
 
 use super::credentials::{Credential, Keyring, Owner};
-use super::{ImageError, ImageRequest, Images, MAX_NAMESPACE_PULLS};
+use super::{ImageError, ImageRequest, Images, MAX_NAMESPACE_PULLS, MAX_REGISTRY_PULLS};
 use crate::runtime::cri;
 
 /// Frees the slot of a stalled pull; containerd 1.6 has no progress timeout of its own.
@@ -108,12 +108,18 @@ impl Images {
         &self,
         namespace: &str,
         reference: &Reference,
-    ) -> [OwnedSemaphorePermit; 3] {
+    ) -> [OwnedSemaphorePermit; 4] {
         let state = &self.state;
         let image = reference.normalized();
         let replicas = format!("{namespace}/{image}");
+        let host = reference.repository.split('/').next().unwrap_or_default();
+        let registry = format!("{namespace}/{host}");
         [
             state.replica_locks.acquire(&replicas, 1).await,
+            state
+                .registry_slots
+                .acquire(&registry, MAX_REGISTRY_PULLS)
+                .await,
             state
                 .namespace_slots
                 .acquire(namespace, MAX_NAMESPACE_PULLS)

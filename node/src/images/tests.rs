@@ -214,7 +214,7 @@ async fn replicas_of_a_stalled_image_do_not_block_other_pulls() {
 async fn stalled_pulls_of_one_namespace_do_not_block_another() {
     let fixture = Fixture::start().await;
     let images = Vec::from_iter(
-        (0..2 * MAX_PARALLEL_PULLS).map(|index| format!("stalled.example/app:{index}")),
+        (0..2 * MAX_PARALLEL_PULLS).map(|index| format!("r{index}.example/stalled")),
     );
     let stalled = images
         .iter()
@@ -232,6 +232,26 @@ async fn stalled_pulls_of_one_namespace_do_not_block_another() {
         result = tokio::time::timeout(apiserver::testing::PATIENCE, other) => result.unwrap().unwrap(),
     }
     assert_eq!(fixture.pulls().len(), MAX_NAMESPACE_PULLS + 1);
+}
+
+#[tokio::test]
+async fn a_stalled_registry_does_not_block_the_other_pulls_of_a_namespace() {
+    let fixture = Fixture::start().await;
+    let images = (0..MAX_PARALLEL_PULLS).map(|index| format!("stalled.example/app:{index}"));
+    let images = Vec::from_iter(images);
+    let stalled = images
+        .iter()
+        .map(|image| fixture.ensure("a", image, "Always", &[]));
+    let other = async {
+        let are_stalled = || async { fixture.pulls().len() >= MAX_REGISTRY_PULLS };
+        apiserver::testing::until("the pulls have begun", are_stalled).await;
+        fixture.ensure("b", "nginx", "Always", &[]).await
+    };
+    tokio::select! {
+        _ = join_all(stalled) => panic!("the pulls ended"),
+        result = tokio::time::timeout(apiserver::testing::PATIENCE, other) => result.unwrap().unwrap(),
+    }
+    assert_eq!(fixture.pulls().len(), MAX_REGISTRY_PULLS + 1);
 }
 
 #[tokio::test]
