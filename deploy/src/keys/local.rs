@@ -91,18 +91,23 @@ impl Local {
     /// whose key it does not hold.
     ///
     /// # Errors
-    /// If a file cannot be read.
+    /// If a file cannot be read. The keyring is needed only if there are other CAs than the active one.
     pub fn api_ca_keys(&self) -> Result<Option<Vec<String>>, KeyError> {
         if self.authorities_refusal.is_some() {
             return Ok(None);
         }
         let active = read(&self.pki.join(API_KEY))?.unwrap_or_default();
         let active = String::from_utf8_lossy(&active);
+        let Some(bundle) = read(&self.pki.join(API_CERTIFICATE))? else {
+            return Ok(None);
+        };
+        if let Some(keys) = keys_of(&bundle, &[&active]) {
+            return Ok(Some(keys));
+        }
         let held = Keyring::load(&self.pki, Kind::Authorities)?;
         let held = held.keys.values().filter_map(|one| one.part(API_KEY));
         let candidates: Vec<&str> = [&*active].into_iter().chain(held).collect();
-        let bundle = read(&self.pki.join(API_CERTIFICATE))?;
-        Ok(bundle.and_then(|bundle| keys_of(&bundle, &candidates)))
+        Ok(keys_of(&bundle, &candidates))
     }
 
     /// Examines the master, and takes the keys that the ring needs from its files into the keyring.

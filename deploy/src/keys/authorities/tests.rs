@@ -1,6 +1,7 @@
 //! A master's files through the phases of a rotation.
 
 use super::*;
+use crate::keys::keyring;
 use crate::keys::local::Local;
 use crate::keys::ring::{Kind, Plan, Report};
 use crate::master::{Master, Ports};
@@ -84,6 +85,9 @@ fn administrators_switch_first_and_servers_when_the_previous_keys_are_retired() 
     let all = "admin api api-admin front-proxy-client kubelet-client peer store";
     let retire = next(&switch).retiring();
     assert_eq!(installed(&retire), (2, all.into()));
+    std::fs::write(pki.join(keyring::FILE), "damaged").unwrap();
+    assert!(local.api_ca_keys().is_err(), "it holds the previous key");
     assert_eq!(installed(&next(&retire)), (1, all.into()));
     assert_eq!(text("peer.key"), peer_key);
+    assert_eq!(local.api_ca_keys().unwrap(), Some(vec![text(API_KEY)]));
 }
