@@ -3,20 +3,25 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use deploy::files::read_bounded;
+
 use crate::{Error, Result};
+
+/// Room for the checksums of a whole mirror. A signed file has a lower limit.
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// A byte order mark counts as one, since files get concatenated.
 pub(crate) const LINE_BREAKS: [char; 3] = ['\n', '\r', '\u{feff}'];
 
-/// The checksum that the file beside a package has for it, in lower case.
-pub(crate) async fn of(package: &Path) -> Result<String> {
+/// The checksum that the file beside a package has for it, in lower case. It blocks.
+pub(crate) fn of(package: &Path) -> Result<String> {
     let file = package.with_file_name("SHA256SUMS");
     let name = package
         .file_name()
         .unwrap_or_default()
         .to_string_lossy()
         .into_owned();
-    let mut sums = match tokio::fs::read(&file).await {
+    let mut sums = match read_bounded(&file, MAX_FILE_BYTES) {
         Ok(bytes) => find(&bytes, &name),
         Err(error) => return Err(Error::NoChecksums(file, error)),
     };

@@ -66,7 +66,7 @@ impl Package {
         }
         let expected = match expected {
             Some(sum) => sum.to_lowercase(),
-            None => checksums::of(file).await?,
+            None => checksums::of(file)?,
         };
         require_checksum(file, &expected).await.map(|()| expected)
     }
@@ -237,6 +237,17 @@ mod tests {
         assert!(matches!(wrong, Err(Error::Checksum { .. })));
         let sum = Package::checksum(&file, None).await?;
         Package::import(&file, &sum, &Workspace::below(dir.path(), 1)).await
+    }
+
+    #[tokio::test]
+    async fn an_oversized_list_of_checksums_is_not_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = dir.path().join("a.deb");
+        std::fs::write(&file, "").unwrap();
+        let sums = std::fs::File::create(dir.path().join("SHA256SUMS")).unwrap();
+        sums.set_len(17 << 20).unwrap();
+        let result = Package::checksum(&file, None).await;
+        assert!(matches!(result, Err(Error::NoChecksums(..))), "{result:?}");
     }
 
     #[tokio::test]
