@@ -97,7 +97,19 @@ fn a_region_is_tainted_only_once_its_machines_are_off() {
         until("fencing is on", || m1.succeeds(&record));
         let _waiting = m1.spawn(fence);
         until("the provider is called", || m1.succeeds("test -e called"));
-        m1.sh("trireme region unfence a");
+        m1.sh(&format!(
+            "{kubectl} create clusterrole nodes --verb=list,patch --resource=nodes
+             {kubectl} create clusterrolebinding nodes --clusterrole=nodes --user=ops
+             trireme kubeconfig --user ops --output ops.yaml"
+        ));
+        let as_ops = "trireme region unfence a --kubeconfig ops.yaml 2>&1";
+        until("the role is in effect", || m1.succeeds(as_ops));
+        let output = m1.sh(as_ops);
+        assert!(output.contains("power off stay open"), "{output}");
+        assert!(m1.sh(&record).contains("n2"));
+
+        let output = m1.sh("trireme region unfence a 2>&1");
+        assert!(!output.contains("warning"), "{output}");
         assert!(!m1.sh(&record).contains("n2") && !is_tainted());
 
         m1.sh("echo off >power");

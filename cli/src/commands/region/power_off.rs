@@ -87,7 +87,13 @@ pub(super) async fn withdraw(client: &kube::Client, nodes: &[Value]) -> Result<(
     };
     let off = match Records::new(client.clone()).update(withdraw).await {
         // The right to change Nodes suffices for `unfence`, and an unreadable record powers nothing off.
-        Err(Error::Api(error)) if errors::is_forbidden(&error) => 0,
+        Err(Error::Api(error)) if errors::is_forbidden(&error) => {
+            complain(
+                "warning: requests to power off stay open, if there are any: withdrawing them needs the \
+                 right to update the ConfigMap kube-system/trireme-fencing",
+            );
+            0
+        }
         Err(Error::Unreadable) => 0,
         done => done.context("cannot withdraw requests to power off")?,
     };
