@@ -28,6 +28,8 @@ use crate::network::{self, netlink};
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
 /// For a lookup or a request.
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// In [`Seen`], this port marks an address at which this machine was an endpoint of `kubernetes`.
+const OWN_ENDPOINT: u16 = 0;
 
 /// Reads the settings of the master on this machine, if there is one. It may block.
 pub type ReadLocalMaster = Arc<dyn Fn() -> Result<Option<LocalMaster>, BoxError> + Send + Sync>;
@@ -248,15 +250,20 @@ impl Follower {
 
     async fn resolve(&mut self) -> Vec<SocketAddr> {
         let net = self.seams.net.clone();
+        let was_resolving = self.state.unresolved_since.is_none();
         let lookups = self.names().into_iter().map(|(host, port)| {
             let net = net.clone();
             async move {
-                let found = timeout(TIMEOUT, net.resolve(&host)).await.ok()?.ok()?;
-                Some(found.into_iter().map(move |ip| SocketAddr::new(ip, port)))
+                let found = timeout(TIMEOUT, net.resolve(&host)).await;
+                let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
+                if was_resolving && let Err(error) = &found {
+                    tracing::warn!(host, %error, "cannot resolve the name of a protected server");
+                }
+                let addresses = found.ok()?.into_iter();
+                Some(addresses.map(move |ip| SocketAddr::new(ip, port)))
             }
         });
         let results = join_all(Vec::from_iter(lookups)).await;
-        // The client logs the cause.
         let has_failed = results.iter().any(Option::is_none);
         let since = self.state.unresolved_since.unwrap_or_else(Instant::now);
         self.state.unresolved_since = has_failed.then_some(since);
@@ -272,6 +279,9 @@ impl Follower {
                 current.extend(endpoints.map(|it| SocketAddr::new(it.address, port.number)));
             }
         }
+        let is_own = |ip: IpAddr| self.state.own_addresses.contains(&ip) && !ip.is_loopback();
+        let own = current.iter().map(SocketAddr::ip).find(|ip| is_own(*ip));
+        current.extend(own.map(|ip| SocketAddr::new(ip, OWN_ENDPOINT)));
         current.extend(self.members().filter_map(|url| literal(target(url)?)));
         current.extend(resolved);
         // Nothing expires while the members are unknown.
@@ -288,8 +298,8 @@ impl Follower {
         self.seen.update(current.into_iter(), now);
 
         // A master that was set up by hand keeps its settings elsewhere. It leaves the slice while it restarts.
-        let is_own = |ip: IpAddr| self.state.own_addresses.contains(&ip) && !ip.is_loopback();
-        let is_master = self.seen.servers().any(|it| is_own(it.ip()));
+        let is_own_endpoint = |it: SocketAddr| it.port() == OWN_ENDPOINT && is_own(it.ip());
+        let is_master = self.seen.servers().any(is_own_endpoint);
         self.state.is_master_assumed =
             self.settings.is_none() && (is_master || self.are_settings_unreadable);
         let assumed = self.state.is_master_assumed.then(LocalMaster::default);

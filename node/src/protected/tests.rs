@@ -233,10 +233,24 @@ async fn members_are_followed_and_kept_while_their_record_is_unreadable() {
 
 #[tokio::test]
 async fn an_api_server_without_settings_keeps_its_store_while_it_restarts() {
+    let read: ReadLocalMaster = Arc::new(|| Ok(None));
+    // The name of a proxy may resolve to this machine too.
+    for (server, is_master) in [("198.51.100.1:0", true), ("198.51.100.1:3128", false)] {
+        let mut node = TestNode::start().await;
+        let addresses = &node.ctx.addresses;
+        addresses.send_replace(vec![[198, 51, 100, 1].into()]);
+        let (_urls, current) = follow(&mut node, (server, 0), read.clone()).await;
+        let has_store = current.borrow().has_remote_port(Protocol::Tcp, 2379);
+        assert_eq!(has_store, is_master, "{server}");
+    }
+
     let mut node = TestNode::start().await;
-    node.ctx
-        .addresses
-        .send_replace(vec![[198, 51, 100, 1].into()]);
-    let (_urls, current) = follow(&mut node, ("198.51.100.1:6443", 0), Arc::new(|| Ok(None))).await;
-    assert!(current.borrow().has_remote_port(Protocol::Tcp, 2379));
+    node.ctx.addresses.send_replace(vec![[192, 0, 2, 1].into()]);
+    let _following = follow(&mut node, ("192.0.2.9:6443", 0), read).await;
+    let file = node.ctx.config.checkpoints_dir().join("masters.json");
+    until("its own endpoint is saved", || async {
+        let saved = std::fs::read_to_string(&file).unwrap();
+        saved.contains("192.0.2.1:0")
+    })
+    .await;
 }

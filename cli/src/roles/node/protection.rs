@@ -21,12 +21,16 @@ pub(super) fn of(config: &NodeConfig, process: &Process) -> Result<Protection> {
     let disk = process.seams.disk.clone();
     let remote = remote::Config::kubeconfig(kubeconfig, None, &*disk)?;
     let dir = seams::disk::parent(kubeconfig);
-    let listed = config.protected_urls.iter().map(Url::to_string);
     Ok(Protection::new(
         process.masters.clone(),
-        remote.proxy_url.into_iter().chain(listed).collect(),
+        other_urls(config, remote.proxy_url),
         Arc::new(move || Ok(read_master(&*disk, &dir)?)),
     ))
+}
+
+fn other_urls(config: &NodeConfig, proxy_url: Option<String>) -> Vec<String> {
+    let listed = config.protected_urls.iter().map(Url::to_string);
+    proxy_url.into_iter().chain(listed).collect()
 }
 
 fn read_master(disk: &dyn Disk, dir: &Path) -> Result<Option<LocalMaster>, ConfigError> {
@@ -74,7 +78,27 @@ fn local_master(settings: &ServerConfig, members: Option<Vec<String>>) -> LocalM
 
 #[cfg(test)]
 mod tests {
+    use clap::Parser;
+    use deploy::config::{Sources, load};
+
     use super::*;
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn the_flag_protected_urls_reaches_the_node() {
+        let line = "trireme node --kubeconfig k --hollow 1 --protected-urls https://a:1/,http://[fd00::1]:2";
+        let Command::Node(arguments) = Cli::parse_from(line.split(' ')).command else {
+            panic!("another command");
+        };
+        let sources = Sources {
+            flags: arguments.flags(),
+            ..Sources::default()
+        };
+        assert_eq!(
+            other_urls(&load(&sources).unwrap(), Some("socks5://proxy".into())),
+            ["socks5://proxy", "https://a:1", "http://[fd00::1]:2"]
+        );
+    }
 
     #[test]
     fn a_masters_settings_are_read_and_damage_is_an_error() {
