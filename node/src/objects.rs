@@ -2,7 +2,7 @@
 //!
 //! The Node authorizer allows reading them only by name, so each has its own watch, shared by the
 //! pods that use it. Copies in `run_dir` serve a restart of the agent without the API server.
-//! Large objects are not kept in memory: each reader gets its own, and holds on only to the keys that it needs.
+//! Large objects are not kept in memory: they are read when needed, once for all concurrent readers.
 
 mod cache;
 mod pacing;
@@ -108,4 +108,4 @@ impl Objects {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

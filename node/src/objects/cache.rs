@@ -143,6 +143,16 @@ impl<K: Data> Cache<K> {
         if let Some(object) = &watched.object {
             return Ok(Some(object.clone()));
         }
+        let read = watched.join_read();
+        let result = read.get_or_init(|| self.read_large(key, watched)).await;
+        result.clone()
+    }
+
+    async fn read_large(
+        &self,
+        key: &Key,
+        watched: Arc<Watched<K>>,
+    ) -> Result<Option<Arc<K>>, ObjectError> {
         let _permit = self.reads.acquire(&key.namespace, MAX_TRANSFERS).await;
         let paths = self.copies(key);
         // An older copy could undo an update of a volume. A damaged one is only a cache miss.

@@ -1,12 +1,34 @@
 //! The caches against an API server with the Node authorizer.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use apiserver::testing::until;
+use futures::future::join_all;
+use kube::client::Body;
 use serde_json::json;
 
 use super::*;
 use crate::volumes::tests::{Cluster, names, offline};
+
+/// Creates the large ConfigMap `c`. Each read of it finds another value in its keys `a` and `b`, and no copy is current.
+pub(crate) async fn ever_changing(cluster: &Cluster, ctx: &mut Context) {
+    let data = json!({ "a": "x".repeat(watched::MAX_KEPT_BYTES) });
+    cluster.config_map("c", data).await;
+    let client = ctx.client.clone();
+    let reads = AtomicUsize::new(0);
+    let send = move |request: http::Request<Body>| {
+        let client = client.clone();
+        let value = reads.fetch_add(1, Ordering::SeqCst).to_string();
+        async move {
+            if !request.uri().path().ends_with("/c") {
+                return client.send(request).await;
+            }
+            let object = json!({ "metadata": { "name": "c" }, "data": { "a": value, "b": value } });
+            Ok(http::Response::new(object.to_string().into_bytes().into()))
+        }
+    };
+    ctx.client = kube::Client::new(tower::service_fn(send), "web");
+}
 
 #[tokio::test]
 async fn a_watch_lasts_until_its_last_pod_is_unregistered() {
@@ -122,7 +144,7 @@ async fn a_large_object_is_read_from_a_current_copy_or_the_api_server() {
     let is_down = Arc::new(AtomicBool::new(false));
     let client = ctx.client.clone();
     let refuses = is_down.clone();
-    let send = move |request: http::Request<kube::client::Body>| {
+    let send = move |request: http::Request<Body>| {
         let is_refused = refuses.load(Ordering::SeqCst) && request.uri().path().ends_with("/s");
         let client = client.clone();
         async move {
@@ -152,8 +174,8 @@ async fn a_large_object_is_read_from_a_current_copy_or_the_api_server() {
     until("the small Secret is seen", || holds(b'a')).await;
     set("b", watched::MAX_KEPT_BYTES).await;
     until("the grown Secret is seen", || holds(b'b')).await;
-    let large = objects.secret("web", "s").await.unwrap().unwrap();
-    assert_eq!(Arc::strong_count(&large), 1, "the cache has kept it");
+    let large = Arc::downgrade(&objects.secret("web", "s").await.unwrap().unwrap());
+    until("it is freed", || async { large.strong_count() == 0 }).await;
 
     let is_saved = || async {
         is_down.store(true, Ordering::SeqCst);
@@ -166,11 +188,28 @@ async fn a_large_object_is_read_from_a_current_copy_or_the_api_server() {
     let fails = || async { matches!(value(&objects).await, Err(ObjectError::Fetch(_))) };
     until("the old copy is no longer used", fails).await;
     is_down.store(false, Ordering::SeqCst);
-    assert!(holds(b'c').await);
+    until("the new version is read", || holds(b'c')).await;
 
     ctx.tasks.shutdown().await;
     objects.secrets.save(pod.uid()).await.unwrap();
     let restarted = Objects::new(&offline(directory.path()));
     restarted.register(&pod);
     assert_eq!(value(&restarted).await, Ok(Some(b'c')));
+}
+
+#[tokio::test]
+async fn concurrent_readers_of_a_large_object_share_one_read() {
+    let cluster = Cluster::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut ctx = cluster.agent(directory.path());
+    ever_changing(&cluster, &mut ctx).await;
+    let container = json!({ "envFrom": [{ "configMapRef": { "name": "c" } }] });
+    let objects = Objects::new(&ctx);
+    objects.register(&*cluster.pod("app", json!({}), container).await);
+    let read = || objects.config_map("web", "c");
+    until("the watch has synced", || async { read().await.is_ok() }).await;
+
+    let all = join_all((0..8).map(|_| read())).await;
+    assert_eq!(all, vec![all[0].clone(); 8]);
+    assert_ne!(read().await, all[0]);
 }

@@ -2,13 +2,17 @@
 //!
 //! The rule looks at one version of one object, so it holds however objects grow and whichever pods share them.
 
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, Weak};
 
 use client::View;
 use k8s_openapi::api::core::v1::{ConfigMap, Secret};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use k8s_openapi::{Metadata, Resource};
+use seams::lock;
 use serde::{Deserialize, Deserializer, Serialize};
+use tokio::sync::OnceCell;
+
+use super::ObjectError;
 
 /// The most objects that a pod can watch then fit in the smallest allowance.
 pub(super) const MAX_KEPT_BYTES: usize = 8 << 10;
@@ -23,12 +27,27 @@ pub(crate) trait Data: View + Resource + Serialize {
     fn retain_keys(&mut self, is_wanted: impl Fn(&str) -> bool);
 }
 
+/// One read of a large object.
+type Read<K> = OnceCell<Result<Option<Arc<K>>, ObjectError>>;
+
 #[derive(Clone)]
 pub(super) struct Watched<K> {
     metadata: ObjectMeta,
     pub(super) bytes: usize,
     /// `None` for a large one.
     pub(super) object: Option<Arc<K>>,
+    read: Arc<Mutex<Weak<Read<K>>>>,
+}
+
+impl<K> Watched<K> {
+    /// The read in progress, or a new one. A change wakes all of an object's pods at once, and they share its result.
+    pub(super) fn join_read(&self) -> Arc<Read<K>> {
+        let mut current = lock(&self.read);
+        let running = current.upgrade().filter(|read| !read.initialized());
+        let read = running.unwrap_or_default();
+        *current = Arc::downgrade(&read);
+        read
+    }
 }
 
 /// Drops all metadata but the identity and version. Labels and annotations can be larger than the data.
@@ -85,6 +104,7 @@ impl<'de, K: Data> Deserialize<'de> for Watched<K> {
             metadata: object.meta().clone(),
             bytes,
             object: (bytes <= MAX_KEPT_BYTES).then(|| Arc::new(object)),
+            read: Arc::default(),
         })
     }
 }
