@@ -18,7 +18,7 @@ use k8s_openapi::api::core::v1::{
 
 use crate::context::{Amounts, Context};
 use crate::downward::{self, DownwardError};
-use crate::objects::{ObjectError, Objects, require};
+use crate::objects::{Data, ObjectError, Objects, require};
 use crate::volumes::Volumes;
 pub(crate) use conceal::{conceal, conceal_start};
 pub(crate) use expansion::{Budget, TooLarge, by_name};
@@ -58,6 +58,40 @@ pub(crate) enum EnvError {
 struct Variables {
     values: BTreeMap<String, String>,
     budget: Budget,
+    config_maps: Snapshots<ConfigMap>,
+    secrets: Snapshots<Secret>,
+}
+
+/// The objects of one kind that were read for a container, so that a user name and its password are of one version.
+/// Those beyond the budget are read again for each reference.
+struct Snapshots<K> {
+    by_name: BTreeMap<String, Option<Arc<K>>>,
+    budget: Budget,
+}
+
+impl<K: Data> Snapshots<K> {
+    fn new(pod: &Pod) -> Self {
+        Self {
+            by_name: BTreeMap::new(),
+            budget: Budget::new(pod, K::KIND),
+        }
+    }
+
+    async fn get(
+        &mut self,
+        name: &str,
+        read: impl Future<Output = Result<Option<Arc<K>>, ObjectError>>,
+    ) -> Result<Option<Arc<K>>, ObjectError> {
+        if let Some(found) = self.by_name.get(name) {
+            return Ok(found.clone());
+        }
+        let found = read.await?;
+        let bytes = found.as_deref().map_or(0, K::bytes);
+        if self.budget.spend(bytes).is_ok() {
+            self.by_name.insert(name.into(), found.clone());
+        }
+        Ok(found)
+    }
 }
 
 impl Variables {
@@ -112,6 +146,8 @@ impl Environment {
         let mut variables = Variables {
             values: BTreeMap::new(),
             budget: Budget::new(pod, "the environment"),
+            config_maps: Snapshots::new(pod),
+            secrets: Snapshots::new(pod),
         };
         for source in container.env_from.iter().flatten() {
             self.import(pod, source, &mut variables).await?;
@@ -120,7 +156,8 @@ impl Environment {
             let literal = variable.value.as_deref().unwrap_or_default();
             match &variable.value_from {
                 Some(source) if literal.is_empty() => {
-                    if let Some(value) = self.resolve(pod, container, pod_ips, source).await? {
+                    let value = self.resolve(pod, container, pod_ips, source, &mut variables);
+                    if let Some(value) = value.await? {
                         variables.set(variable.name.clone(), value)?;
                     }
                 }
@@ -150,14 +187,18 @@ impl Environment {
     ) -> Result<(), EnvError> {
         let prefix = source.prefix.as_deref().unwrap_or_default();
         if let Some(from) = &source.config_map_ref
-            && let Some(config_map) = self.config_map(pod, &from.name, from.optional).await?
+            && let Some(config_map) = self
+                .config_map(pod, &from.name, from.optional, variables)
+                .await?
         {
             for (key, value) in config_map.data.iter().flatten() {
                 variables.set(format!("{prefix}{key}"), value.clone())?;
             }
         }
         if let Some(from) = &source.secret_ref
-            && let Some(secret) = self.secret(pod, &from.name, from.optional).await?
+            && let Some(secret) = self
+                .secret(pod, &from.name, from.optional, variables)
+                .await?
         {
             for (key, value) in secret.data.iter().flatten() {
                 variables.set(format!("{prefix}{key}"), text(&secret, key, &value.0)?)?;
@@ -173,6 +214,7 @@ impl Environment {
         container: &Container,
         pod_ips: &[IpAddr],
         source: &EnvVarSource,
+        variables: &mut Variables,
     ) -> Result<Option<String>, EnvError> {
         let missing = |kind, name: &str, key: &str, optional| match optional {
             Some(true) => Ok(None),
@@ -189,13 +231,17 @@ impl Environment {
             let value = downward::resource(pod, Some(container), from, &self.allocatable)?;
             Ok(Some(value))
         } else if let Some(from) = &source.config_map_key_ref {
-            let config_map = self.config_map(pod, &from.name, from.optional).await?;
+            let config_map = self
+                .config_map(pod, &from.name, from.optional, variables)
+                .await?;
             match config_map.and_then(|one| one.data.as_ref()?.get(&from.key).cloned()) {
                 Some(value) => Ok(Some(value)),
                 None => missing("ConfigMap", &from.name, &from.key, from.optional),
             }
         } else if let Some(from) = &source.secret_key_ref {
-            let secret = self.secret(pod, &from.name, from.optional).await?;
+            let secret = self
+                .secret(pod, &from.name, from.optional, variables)
+                .await?;
             let value = secret.and_then(|secret| {
                 let value = secret.data.as_ref()?.get(&from.key)?;
                 Some(text(&secret, &from.key, &value.0))
@@ -242,8 +288,10 @@ impl Environment {
         pod: &Pod,
         name: &str,
         optional: Option<bool>,
+        variables: &mut Variables,
     ) -> Result<Option<Arc<ConfigMap>>, ObjectError> {
-        let found = self.objects.config_map(pod.namespace(), name).await?;
+        let read = self.objects.config_map(pod.namespace(), name);
+        let found = variables.config_maps.get(name, read).await?;
         require(found, name, optional == Some(true))
     }
 
@@ -252,8 +300,10 @@ impl Environment {
         pod: &Pod,
         name: &str,
         optional: Option<bool>,
+        variables: &mut Variables,
     ) -> Result<Option<Arc<Secret>>, ObjectError> {
-        let found = self.objects.secret(pod.namespace(), name).await?;
+        let read = self.objects.secret(pod.namespace(), name);
+        let found = variables.secrets.get(name, read).await?;
         require(found, name, optional == Some(true))
     }
 }

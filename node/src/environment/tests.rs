@@ -4,6 +4,7 @@ use apiserver::testing::until;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::objects::tests::ever_changing;
 use crate::plugins::CsiDrivers;
 use crate::spec::PodExt;
 use crate::volumes::tests::{Cluster, names, offline};
@@ -75,6 +76,24 @@ async fn sources_apply_in_order_with_and_without_the_api_server() {
         variables(&offline(directory.path()), &pod).await,
         Ok(online)
     );
+}
+
+#[tokio::test]
+async fn a_containers_variables_come_from_one_version_of_an_object() {
+    let cluster = Cluster::start().await;
+    let directory = tempfile::tempdir().unwrap();
+    let mut ctx = cluster.agent(directory.path());
+    ever_changing(&cluster, &mut ctx).await;
+    let container = json!({
+        "envFrom": [{ "configMapRef": { "name": "c" } }],
+        "env": [
+            key_ref("USER", "configMapKeyRef", "c", "a", false),
+            key_ref("PASSWORD", "configMapKeyRef", "c", "b", false),
+        ],
+    });
+    let pod = cluster.pod("app", json!({}), container).await;
+    let all = variables(&ctx, &pod).await.unwrap();
+    assert_eq!([&all["USER"], &all["PASSWORD"]], [&all["a"]; 2]);
 }
 
 #[tokio::test]
