@@ -75,6 +75,30 @@ fn mount_error(error: VolumeError) -> HostError {
     }
 }
 
+/// The pod's pull Secrets that fit its budget, and the names of the others.
+async fn read_pull_secrets<'a>(
+    objects: &Objects,
+    pod: &'a Pod,
+) -> (Vec<Arc<Secret>>, Vec<&'a str>) {
+    let mut secrets = Vec::new();
+    let mut missing = Vec::new();
+    let references = pod.pod_spec().image_pull_secrets.iter().flatten();
+    let names = references.map(|one| one.name.as_str());
+    let mut budget = Budget::new(pod, "the image pull Secrets");
+    for name in names.filter(|name| !name.is_empty()) {
+        let Ok(Some(mut secret)) = objects.secret(pod.namespace(), name).await else {
+            missing.push(name);
+            continue;
+        };
+        Arc::make_mut(&mut secret).retain_keys(|key| key.starts_with(".docker"));
+        match budget.spend(secret.bytes()) {
+            Ok(()) => secrets.push(secret),
+            Err(_) => missing.push(name),
+        }
+    }
+    (secrets, missing)
+}
+
 impl MachineHost {
     fn warn(&self, pod: &Pod, reason: &str, message: String) {
         self.ctx
@@ -103,25 +127,7 @@ impl MachineHost {
 
     /// A Secret that is missing or beyond the budget is reported, and the pull goes on without it.
     async fn pull_secrets(&self, pod: &Pod) -> Vec<Arc<Secret>> {
-        let (mut secrets, mut missing) = (Vec::new(), Vec::new());
-        let names = pod
-            .pod_spec()
-            .image_pull_secrets
-            .iter()
-            .flatten()
-            .map(|one| one.name.as_str());
-        let mut budget = Budget::new(pod, "the image pull Secrets");
-        for name in names.filter(|name| !name.is_empty()) {
-            let Ok(Some(mut secret)) = self.objects.secret(pod.namespace(), name).await else {
-                missing.push(name);
-                continue;
-            };
-            Arc::make_mut(&mut secret).retain_keys(|key| key.starts_with(".docker"));
-            match budget.spend(secret.bytes()) {
-                Ok(()) => secrets.push(secret),
-                Err(_) => missing.push(name),
-            }
-        }
+        let (secrets, missing) = read_pull_secrets(&self.objects, pod).await;
         if !missing.is_empty() {
             let names = missing.join(", ");
             let message = format!(
@@ -447,5 +453,28 @@ impl Host for MachineHost {
 
     fn has_recursive_read_only(&self, pod: &Pod) -> bool {
         self.volumes.supports_recursive_read_only(pod)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::volumes::tests::Cluster;
+
+    #[tokio::test]
+    async fn only_the_credentials_in_pull_secrets_count_against_their_budget() {
+        let cluster = Cluster::start().await;
+        let directory = tempfile::tempdir().unwrap();
+        let half = "x".repeat(500_000);
+        let data = json!({ ".dockerconfigjson": half, "other": half });
+        cluster.secret("s", data).await;
+        let spec = json!({ "imagePullSecrets": vec![json!({ "name": "s" }); 14] });
+        let pod = cluster.pod("app", spec, json!({})).await;
+        let objects = Objects::new(&cluster.agent(directory.path()));
+        objects.register(&pod);
+        let (secrets, missing) = read_pull_secrets(&objects, &pod).await;
+        assert_eq!((secrets.len(), missing), (12, vec!["s", "s"]));
     }
 }
