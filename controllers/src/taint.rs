@@ -1,7 +1,7 @@
 //! Taints of nodes and the tolerations of pods: who bears what, and how taints are changed.
 
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::{Taint, Toleration};
+use k8s_openapi::api::core::v1::Taint;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::Api;
 use kube::api::{Patch, PatchParams};
@@ -9,6 +9,7 @@ use serde_json::json;
 
 use crate::node::Node;
 use client::errors;
+pub use client::taint::tolerates;
 
 /// Evicts pods that do not tolerate it.
 pub const NO_EXECUTE: &str = "NoExecute";
@@ -53,24 +54,6 @@ pub fn taint_since(key: &str, effect: &str, since: Timestamp) -> Taint {
     Taint {
         time_added: Some(Time(since)),
         ..taint(key, effect)
-    }
-}
-
-/// Whether a toleration bears a taint.
-pub fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    let text = |text: &Option<String>| text.as_deref().unwrap_or_default().to_owned();
-    let (effect, key) = (text(&toleration.effect), text(&toleration.key));
-    if !(effect.is_empty() || effect == taint.effect) || !(key.is_empty() || key == taint.key) {
-        return false;
-    }
-    let (value, tainted) = (text(&toleration.value), text(&taint.value));
-    let numbers = || value.parse::<i64>().ok().zip(tainted.parse::<i64>().ok());
-    match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => value == tainted,
-        "Exists" => true,
-        "Gt" => numbers().is_some_and(|(value, tainted)| tainted > value),
-        "Lt" => numbers().is_some_and(|(value, tainted)| tainted < value),
-        _ => false,
     }
 }
 
@@ -134,40 +117,6 @@ pub async fn change(
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    fn toleration(key: &str, operator: &str, value: &str, effect: &str) -> Toleration {
-        let text = |text: &str| (!text.is_empty()).then(|| text.to_owned());
-        Toleration {
-            key: text(key),
-            operator: text(operator),
-            value: text(value),
-            effect: text(effect),
-            toleration_seconds: None,
-        }
-    }
-
-    #[test]
-    fn tolerations_bear_taints() {
-        let tainted = Taint {
-            value: Some("7".to_owned()),
-            ..taint("k", NO_EXECUTE)
-        };
-        for (key, operator, value, effect, bears) in [
-            ("k", "Equal", "7", NO_EXECUTE, true),
-            ("k", "", "7", "", true),
-            ("k", "Equal", "8", "", false),
-            ("k", "Exists", "", "", true),
-            ("", "Exists", "", "", true),
-            ("j", "Exists", "", "", false),
-            ("k", "Exists", "", NO_SCHEDULE, false),
-            ("k", "Gt", "6", "", true),
-            ("k", "Lt", "7", "", false),
-            ("k", "Odd", "7", "", false),
-        ] {
-            let toleration = toleration(key, operator, value, effect);
-            assert_eq!(tolerates(&toleration, &tainted), bears, "{toleration:?}");
-        }
-    }
 
     #[test]
     fn only_a_difference_is_a_change() {

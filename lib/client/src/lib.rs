@@ -11,7 +11,7 @@
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
 //! - [`mod@recorder`]: events that it writes
-//! - [`conditions`]: changes of some conditions among others
+//! - [`conditions`]: changes of some conditions among others; [`taint`]: which tolerations cover a taint
 //! - [`in_tree`]: volumes of old plugins in the words of CSI drivers, for all who look at volumes
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
 //! - [`bootstrap_token`]: the secrets with which machines join, for all who make or check them
@@ -42,6 +42,7 @@ pub mod recorder;
 mod reflector;
 pub mod remote;
 mod store;
+pub mod taint;
 #[cfg(test)]
 pub(crate) mod testing;
 mod tolerations;

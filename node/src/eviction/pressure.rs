@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use k8s_openapi::api::core::v1::{Pod, Toleration};
+use k8s_openapi::api::core::v1::{Pod, Taint, Toleration};
 use tokio::time::Instant;
 
 use super::victim::Resource;
@@ -39,15 +39,12 @@ impl Pressure {
 }
 
 fn tolerates_memory_pressure(toleration: &Toleration) -> bool {
-    let is = |field: &Option<String>, value| {
-        let field = field.as_deref().unwrap_or_default();
-        field.is_empty() || field == value
+    let taint = Taint {
+        key: MEMORY_PRESSURE_TAINT.into(),
+        effect: "NoSchedule".into(),
+        ..Taint::default()
     };
-    let matches_value = toleration.operator.as_deref() == Some("Exists")
-        || (is(&toleration.operator, "Equal") && is(&toleration.value, ""));
-    matches_value
-        && is(&toleration.key, MEMORY_PRESSURE_TAINT)
-        && is(&toleration.effect, "NoSchedule")
+    client::taint::tolerates(toleration, &taint)
 }
 
 /// A signal that is below its threshold.

@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use client::taint::tolerates_device;
 use k8s_openapi::api::resource::v1::{
-    AllocationResult, DeviceAttribute, DeviceConstraint, DeviceTaint, DeviceToleration,
-    ResourceClaim,
+    AllocationResult, DeviceAttribute, DeviceConstraint, ResourceClaim,
 };
 
 use crate::views::Node;
@@ -148,7 +148,11 @@ fn is_tolerated(candidate: &Candidate<'_>, want: &Want<'_>) -> bool {
     let taints = candidate.device.taints.iter().flatten();
     // Effects that nobody knows yet have none.
     let mut repelling = taints.filter(|taint| matches!(&*taint.effect, "NoSchedule" | "NoExecute"));
-    repelling.all(|taint| want.tolerations.iter().any(|one| tolerates(one, taint)))
+    repelling.all(|taint| {
+        want.tolerations
+            .iter()
+            .any(|one| tolerates_device(one, taint))
+    })
 }
 
 struct Search<'s, 'c> {
@@ -371,20 +375,4 @@ fn attribute<'s>(candidate: &Candidate<'s>, key: &str) -> Option<&'s DeviceAttri
     let local = key.strip_prefix(&*candidate.slice.spec.driver);
     let local = local.and_then(|rest| rest.strip_prefix('/'));
     attributes.get(key).or_else(|| attributes.get(local?))
-}
-
-fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
-    let value = toleration.value.as_deref().unwrap_or_default();
-    toleration
-        .effect
-        .as_deref()
-        .is_none_or(|one| one.is_empty() || one == taint.effect)
-        && toleration
-            .key
-            .as_deref()
-            .is_none_or(|one| one.is_empty() || one == taint.key)
-        && match toleration.operator.as_deref().unwrap_or("Equal") {
-            "Exists" => true,
-            _ => value == taint.value.as_deref().unwrap_or_default(),
-        }
 }

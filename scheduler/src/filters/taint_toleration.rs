@@ -11,17 +11,9 @@ const UNTOLERATED: &str = "node(s) had untolerated taint(s)";
 
 /// Whether one of the tolerations covers a taint.
 pub(crate) fn tolerates(tolerations: &[Toleration], taint: &Taint) -> bool {
-    tolerations.iter().any(|one| {
-        let (effect, key) = (one.effect.as_deref(), one.key.as_deref());
-        let value = one.value.as_deref().unwrap_or_default();
-        effect.is_none_or(|effect| effect.is_empty() || effect == taint.effect)
-            && key.is_none_or(|key| key.is_empty() || key == taint.key)
-            && match one.operator.as_deref().unwrap_or_default() {
-                "" | "Equal" => value == taint.value.as_deref().unwrap_or_default(),
-                "Exists" => true,
-                _ => false,
-            }
-    })
+    tolerations
+        .iter()
+        .any(|one| client::taint::tolerates(one, taint))
 }
 
 /// Whether all taints of a node that keep pods off are covered.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use api::selector::Requirement;
 use client::View;
+use client::taint::tolerates;
 use k8s_openapi::api::core::v1::{NodeSelectorRequirement, Taint, Toleration};
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -112,7 +113,7 @@ impl Placement {
     fn bears(&self, taint: &Taint) -> bool {
         self.tolerations
             .iter()
-            .any(|toleration| bears(toleration, taint))
+            .any(|toleration| tolerates(toleration, taint))
     }
 }
 
@@ -155,25 +156,6 @@ impl Term {
         };
         labels.iter().all(|one| one.matches(label(&one.key))) && fields.iter().all(is_named)
     }
-}
-
-/// Whether a toleration bears a taint.
-pub(crate) fn bears(toleration: &Toleration, taint: &Taint) -> bool {
-    let says = |field: &Option<String>, value: &str| {
-        field
-            .as_deref()
-            .is_none_or(|text| text.is_empty() || text == value)
-    };
-    says(&toleration.effect, &taint.effect)
-        && says(&toleration.key, &taint.key)
-        && match toleration.operator.as_deref().unwrap_or_default() {
-            "" | "Equal" => {
-                toleration.value.as_deref().unwrap_or_default()
-                    == taint.value.as_deref().unwrap_or_default()
-            }
-            "Exists" => true,
-            _ => false,
-        }
 }
 
 fn borne(host_network: bool) -> impl Iterator<Item = Toleration> {

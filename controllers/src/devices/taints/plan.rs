@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use client::View;
+use client::taint::tolerates_device;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::resource::v1::{DeviceTaint, DeviceToleration};
 
@@ -82,7 +83,7 @@ fn taint_eviction(tolerations: &[DeviceToleration], taint: &DeviceTaint) -> Opti
     let mut seconds: Option<i64> = None;
     for toleration in tolerations {
         let is_for_eviction = toleration.effect.as_deref() == Some(NO_EXECUTE);
-        if is_for_eviction && tolerates(toleration, taint) {
+        if is_for_eviction && tolerates_device(toleration, taint) {
             let bearable = toleration.toleration_seconds?.max(0);
             seconds = Some(seconds.map_or(bearable, |other| other.min(bearable)));
         }
@@ -91,23 +92,6 @@ fn taint_eviction(tolerations: &[DeviceToleration], taint: &DeviceTaint) -> Opti
         added,
         SignedDuration::from_secs(seconds.unwrap_or(0)),
     ))
-}
-
-fn tolerates(toleration: &DeviceToleration, taint: &DeviceTaint) -> bool {
-    let is_other = |asked: Option<&str>, found: &str| {
-        asked.is_some_and(|asked| !asked.is_empty() && asked != found)
-    };
-    if is_other(toleration.effect.as_deref(), &taint.effect)
-        || is_other(toleration.key.as_deref(), &taint.key)
-    {
-        return false;
-    }
-    let value = |value: &Option<String>| value.clone().unwrap_or_default();
-    match toleration.operator.as_deref().unwrap_or_default() {
-        "" | "Equal" => value(&toleration.value) == value(&taint.value),
-        "Exists" => true,
-        _ => false,
-    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The scheduler's filters that a node repeats, for pods that were bound without a scheduler or
 //! before the node changed: node affinity, node name, host ports and `NoExecute` taints.
 
-use k8s_openapi::api::core::v1::{Node, Pod, Taint, Toleration};
+use client::taint::tolerates;
+use k8s_openapi::api::core::v1::{Node, Pod};
 
 use super::{NodeFacts, Rejection, is_static};
 use crate::node_selector::{label, matches_term};
@@ -81,18 +82,4 @@ fn tolerates_node(pod: &Pod, node: &Node) -> bool {
     taints
         .filter(|taint| taint.effect == "NoExecute")
         .all(|taint| tolerations.iter().any(|one| tolerates(one, taint)))
-}
-
-fn tolerates(toleration: &Toleration, taint: &Taint) -> bool {
-    fn text(field: &Option<String>) -> &str {
-        field.as_deref().unwrap_or_default()
-    }
-    let covers = |field, value: &str| ["", value].contains(&text(field));
-    let matches_value = match text(&toleration.operator) {
-        "" | "Equal" => text(&toleration.value) == text(&taint.value),
-        operator => operator == "Exists",
-    };
-    covers(&toleration.effect, &taint.effect)
-        && covers(&toleration.key, &taint.key)
-        && matches_value
 }
