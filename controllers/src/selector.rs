@@ -65,12 +65,7 @@ impl Selector {
                 }
                 continue;
             }
-            let operator = match one.operator {
-                Operator::In => "In",
-                Operator::NotIn => "NotIn",
-                Operator::Exists => "Exists",
-                _ => "DoesNotExist",
-            };
+            let operator = one.operator.in_label_selector();
             expressions.push(match one.values.is_empty() {
                 true => json!({"key": one.key, "operator": operator}),
                 false => json!({"key": one.key, "operator": operator, "values": one.values}),
@@ -124,15 +119,8 @@ fn parse(selector: &meta::LabelSelector) -> Result<LabelSelector, String> {
 
 /// A condition on a label as objects spell it; a node selector's `Gt` and `Lt` too.
 pub fn requirement(key: &str, operator: &str, values: &[String]) -> Result<Requirement, String> {
-    let operator = match operator {
-        "In" => Operator::In,
-        "NotIn" => Operator::NotIn,
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        "Gt" => Operator::GreaterThan,
-        "Lt" => Operator::LessThan,
-        other => return Err(format!("{other:?} is not a valid selector operator")),
-    };
+    let operator = Operator::of_node_selector(operator)
+        .ok_or_else(|| format!("{operator:?} is not a valid selector operator"))?;
     Requirement::new(key, operator, values.to_vec())
 }
 

@@ -19,14 +19,8 @@ pub(crate) fn matches_term(term: &NodeSelectorTerm, node: &Node) -> bool {
 }
 
 fn matches(requirement: &NodeSelectorRequirement, value: Option<&str>) -> bool {
-    let operator = match requirement.operator.as_str() {
-        "In" => Operator::In,
-        "NotIn" => Operator::NotIn,
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        "Gt" => Operator::GreaterThan,
-        "Lt" => Operator::LessThan,
-        _ => return false,
+    let Some(operator) = Operator::of_node_selector(&requirement.operator) else {
+        return false;
     };
     let mut values = requirement.values.clone().unwrap_or_default();
     values.sort();

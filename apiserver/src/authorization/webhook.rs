@@ -8,7 +8,6 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use api::doc::{Doc, Id, New, Node};
-use api::selector::Operator;
 use seams::{Clock, Seams, lock};
 use sha2::{Digest as _, Sha256};
 use tokio::time::Instant;
@@ -211,12 +210,8 @@ fn write_selectors(doc: &mut Doc, part: Id, attributes: &Attributes<'_>) {
         .iter()
         .flat_map(|labels| &labels.requirements)
     {
-        let operator = match term.operator {
-            Operator::Equals | Operator::DoubleEquals | Operator::In => "In",
-            Operator::NotEquals | Operator::NotIn => "NotIn",
-            Operator::Exists => "Exists",
-            Operator::DoesNotExist => "DoesNotExist",
-            Operator::GreaterThan | Operator::LessThan => continue,
+        let Some(operator) = term.operator.in_label_selector() else {
+            continue;
         };
         terms.push(("labelSelector", &term.key, operator, term.values.clone()));
     }

@@ -116,13 +116,7 @@ fn field_term(node: Node<'_>) -> Option<FieldTerm> {
 }
 
 fn requirement(node: Node<'_>) -> Option<Requirement> {
-    let operator = match node.text(&["operator"]) {
-        "In" => Operator::In,
-        "NotIn" => Operator::NotIn,
-        "Exists" => Operator::Exists,
-        "DoesNotExist" => Operator::DoesNotExist,
-        _ => return None,
-    };
+    let operator = Operator::of_label_selector(node.text(&["operator"]))?;
     let values = node.get("values").map(texts).unwrap_or_default();
     Requirement::new(node.text(&["key"]), operator, values).ok()
 }

@@ -4,15 +4,6 @@ use api::field::FieldError;
 use api::selector::{Operator, Requirement};
 use k8s_openapi::api::core::v1::{NodeAffinity, NodeSelectorTerm};
 
-const OPERATORS: [(&str, Operator); 6] = [
-    ("In", Operator::In),
-    ("NotIn", Operator::NotIn),
-    ("Exists", Operator::Exists),
-    ("DoesNotExist", Operator::DoesNotExist),
-    ("Gt", Operator::GreaterThan),
-    ("Lt", Operator::LessThan),
-];
-
 pub(super) fn validate(path: &str, affinity: &NodeAffinity, errors: &mut Vec<FieldError>) {
     let required = affinity
         .required_during_scheduling_ignored_during_execution
@@ -48,8 +39,8 @@ pub(super) fn validate(path: &str, affinity: &NodeAffinity, errors: &mut Vec<Fie
 fn term(path: &str, term: &NodeSelectorTerm, errors: &mut Vec<FieldError>) {
     for (at, one) in term.match_expressions.iter().flatten().enumerate() {
         let path = format!("{path}.matchExpressions[{at}]");
-        let Some((_, operator)) = OPERATORS.iter().find(|(name, _)| *name == one.operator) else {
-            let known = OPERATORS.map(|(name, _)| name);
+        let Some(operator) = Operator::of_node_selector(&one.operator) else {
+            let known = Operator::NAMED.map(|(name, _)| name);
             errors.push(FieldError::not_supported(
                 format!("{path}.operator"),
                 &*one.operator,
@@ -58,7 +49,7 @@ fn term(path: &str, term: &NodeSelectorTerm, errors: &mut Vec<FieldError>) {
             continue;
         };
         if let Err(why) =
-            Requirement::new(&one.key, *operator, one.values.clone().unwrap_or_default())
+            Requirement::new(&one.key, operator, one.values.clone().unwrap_or_default())
         {
             errors.push(FieldError::invalid(path, &*one.key, why));
         }

@@ -29,6 +29,40 @@ pub enum Operator {
     LessThan,
 }
 
+impl Operator {
+    /// The operators of node selectors, by their names in objects.
+    pub const NAMED: [(&str, Self); 6] = [
+        ("In", Self::In),
+        ("NotIn", Self::NotIn),
+        ("Exists", Self::Exists),
+        ("DoesNotExist", Self::DoesNotExist),
+        ("Gt", Self::GreaterThan),
+        ("Lt", Self::LessThan),
+    ];
+
+    /// The operator of this name in a node selector.
+    pub fn of_node_selector(name: &str) -> Option<Self> {
+        let found = Self::NAMED.iter().find(|(known, _)| *known == name);
+        found.map(|(_, operator)| *operator)
+    }
+
+    /// The operator of this name in a label selector, which cannot compare numbers.
+    pub fn of_label_selector(name: &str) -> Option<Self> {
+        Self::of_node_selector(name).filter(|one| one.in_label_selector().is_some())
+    }
+
+    /// Its name in a label selector, if it can be written there.
+    pub fn in_label_selector(self) -> Option<&'static str> {
+        match self {
+            Self::Equals | Self::DoubleEquals | Self::In => Some("In"),
+            Self::NotEquals | Self::NotIn => Some("NotIn"),
+            Self::Exists => Some("Exists"),
+            Self::DoesNotExist => Some("DoesNotExist"),
+            Self::GreaterThan | Self::LessThan => None,
+        }
+    }
+}
+
 /// One condition on one label.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Requirement {
@@ -160,13 +194,9 @@ impl LabelSelector {
             .into_iter()
             .flat_map(Node::children)
         {
-            let operator = match expression.text(&["operator"]) {
-                "In" => Operator::In,
-                "NotIn" => Operator::NotIn,
-                "Exists" => Operator::Exists,
-                "DoesNotExist" => Operator::DoesNotExist,
-                other => return Err(format!("{other:?} is not a valid label selector operator")),
-            };
+            let name = expression.text(&["operator"]);
+            let operator = Operator::of_label_selector(name)
+                .ok_or_else(|| format!("{name:?} is not a valid label selector operator"))?;
             let values = expression
                 .get("values")
                 .into_iter()
