@@ -175,6 +175,14 @@ impl Requests {
         plain.into_iter().chain(scalars)
     }
 
+    fn set(&mut self, name: &str, amount: i64) {
+        if let Some(slot) = self.slot(name) {
+            *slot = amount;
+        }
+    }
+}
+
+impl api::quota::Amount for Requests {
     fn add(&mut self, other: &Requests) {
         for (name, amount) in other.each() {
             if let Some(slot) = self.slot(name) {
@@ -183,17 +191,11 @@ impl Requests {
         }
     }
 
-    fn max(&mut self, other: &Requests) {
+    fn raise(&mut self, other: &Requests) {
         for (name, amount) in other.each() {
             if let Some(slot) = self.slot(name) {
                 *slot = (*slot).max(amount);
             }
-        }
-    }
-
-    fn set(&mut self, name: &str, amount: i64) {
-        if let Some(slot) = self.slot(name) {
-            *slot = amount;
         }
     }
 }

@@ -10,8 +10,10 @@ mod tests;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use crate::at::At;
 use crate::doc::{Doc, Entries, Id, Kind, Node};
 use crate::image::Reference;
+use crate::quota::amounts;
 use crate::schema::rule::{Condition, Key, Keys, Literal, Place, Rule, Setter, Value};
 use crate::schema::{Shape, Type};
 use crate::values::Quantity;
@@ -170,7 +172,9 @@ impl Pass<'_> {
                 let spec = self.doc.node(bound[0].0).get("spec");
                 let total = spec
                     .filter(|spec| spec.get("resources").is_some())
-                    .map_or(BTreeMap::new(), |spec| resources::aggregate(spec, kind));
+                    .map_or(BTreeMap::new(), |spec| {
+                        amounts::of_containers(At::of(spec), kind).0
+                    });
                 total
                     .into_iter()
                     .map(|(key, sum)| (key, Some(sum)))
@@ -262,7 +266,7 @@ impl Pass<'_> {
                 !fields.any(|field| field.key() != "name")
             }
             Condition::Key(Key::HugePage) => resources::is_huge_page(key),
-            Condition::Key(Key::PodLevel) => resources::is_pod_level(key),
+            Condition::Key(Key::PodLevel) => amounts::is_of_pods(key),
             Condition::Key(Key::Overcommitted) => resources::is_overcommitted(key),
         }
     }

@@ -5,15 +5,17 @@
 //!
 //! - [`usage`]: what objects use; [`scopes`]: which objects a quota counts
 //! - [`extended`]: the extended resources that ResourceClaims use
-//! - [`amounts`]: sums and bounds of resources; [`qos`]: a pod's class; [`walk`]: ways through a pod
+//! - [`amounts`]: sums and bounds of resources; [`peak`]: a pod's total; [`qos`]: a pod's class; [`walk`]: ways through a pod
 
 pub mod amounts;
 pub mod extended;
 pub mod qos;
 mod scopes;
+mod total;
 pub mod usage;
 pub mod walk;
 
 pub use amounts::Amounts;
 pub use extended::ExtendedUsage;
+pub use total::{Amount, peak};
 pub use usage::Kind;

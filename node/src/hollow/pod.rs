@@ -278,12 +278,6 @@ impl Pod {
         })
     }
 
-    /// Whether a container ends before the main ones start.
-    pub(super) fn is_brief(&self, container: &Container) -> bool {
-        let mut init = self.spec.init_containers.iter();
-        !container.is_sidecar() && init.any(|one| one.name == container.name)
-    }
-
     /// Whether it may be that it asks for something else than it was given.
     pub(super) fn may_be_resized(&self) -> bool {
         self.is_behind() || self.condition(RESIZE_PENDING).is_some()

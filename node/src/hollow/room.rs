@@ -1,5 +1,6 @@
 //! What pods take of a node, as far as a pod that is resized must fit beside the others.
 
+use api::quota::peak;
 use serde_json::Value;
 
 use super::node::Identity;
@@ -25,24 +26,24 @@ fn taken(pod: &Pod, is_given: bool) -> Amounts {
         let given = status.filter(|_| is_given);
         requests(given.or(spec)).map(Option::unwrap_or_default)
     };
-    let (mut lasting, mut brief) = ([0; 2], [0; 2]);
-    for (spec, status) in pod.containers() {
-        let more = of_container(
-            spec.resources.as_ref(),
-            status.and_then(|one| one.resources.as_ref()),
-        );
-        let is_brief = pod.is_brief(spec);
-        for at in 0..RESOURCES.len() {
-            match is_brief {
-                true => brief[at] = more[at].max(brief[at]),
-                false => lasting[at] = more[at].saturating_add(lasting[at]),
-            }
-        }
-    }
+    let needs = Vec::from_iter(pod.containers().map(|(spec, status)| {
+        let status = status.and_then(|one| one.resources.as_ref());
+        (
+            of_container(spec.resources.as_ref(), status),
+            spec.is_sidecar(),
+        )
+    }));
+    let (init, regular) = needs.split_at(pod.spec.init_containers.len());
+    let of_containers = |at: usize| {
+        let init = init
+            .iter()
+            .map(|(needs, is_sidecar)| (needs[at], *is_sidecar));
+        peak(regular.iter().map(|(needs, _)| needs[at]), init)
+    };
     let given = pod.status.resources.as_ref().filter(|_| is_given);
     let wanted = pod.spec.resources.as_ref();
     let whole = requests(wanted.map(|wanted| given.unwrap_or(wanted)));
-    [0, 1].map(|at| whole[at].unwrap_or(lasting[at].max(brief[at])))
+    [0, 1].map(|at| whole[at].unwrap_or_else(|| of_containers(at)))
 }
 
 /// Why a node cannot give a pod what it asks for now, beside others, in upstream's words.
@@ -75,6 +76,18 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn an_init_container_runs_beside_earlier_sidecars() {
+        let cpu = |cpu| json!({ "requests": { "cpu": cpu } });
+        let init = json!([
+            { "name": "a", "resources": cpu("1"), "restartPolicy": "Always" },
+            { "name": "b", "resources": cpu("2") },
+        ]);
+        let main = json!([{ "name": "c", "resources": cpu("500m") }]);
+        let pod = json!({ "spec": { "initContainers": init, "containers": main } });
+        assert_eq!(taken(&from_value(pod).unwrap(), false), [3000, 0]);
+    }
 
     #[test]
     fn a_pod_grows_only_into_what_is_left() {

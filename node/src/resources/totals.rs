@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
+use api::quota::{Amounts, peak};
 use api::values::quantity::Quantity as Exact;
-use k8s_openapi::api::core::v1::{Pod, ResourceRequirements};
+use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 
 use crate::spec::{PodExt, is_sidecar};
@@ -22,20 +23,10 @@ pub(crate) enum Side {
 impl Side {
     /// The peak over a pod's life for the containers that run together.
     pub(crate) fn of_containers(self, pod: &Pod) -> Totals {
-        let (mut running, mut peak) = (Totals::new(), Totals::new());
-        for container in pod.init_containers() {
-            let mut step = self.of(container.resources.as_ref());
-            merge(&mut step, &running, sum);
-            merge(&mut peak, &step, larger);
-            if is_sidecar(container) {
-                running = step;
-            }
-        }
-        for container in &pod.pod_spec().containers {
-            merge(&mut running, &self.of(container.resources.as_ref()), sum);
-        }
-        merge(&mut running, &peak, larger);
-        running
+        let of = |container: &Container| Amounts(self.of(container.resources.as_ref()));
+        let init = pod.init_containers().iter();
+        let init = init.map(|one| (of(one), is_sidecar(one)));
+        peak(pod.pod_spec().containers.iter().map(of), init).0
     }
 
     /// [`Self::of_containers`], overridden by pod-level resources.
@@ -47,13 +38,13 @@ impl Side {
 
     /// [`Self::of_pod`] plus the overhead. An unlimited resource stays unlimited.
     pub(crate) fn with_overhead(self, pod: &Pod) -> Totals {
-        let mut total = self.of_pod(pod);
+        let mut total = Amounts(self.of_pod(pod));
         let mut overhead = parse(pod.pod_spec().overhead.as_ref());
         if self == Self::Limits {
             overhead.retain(|name, _| total.get(name).is_some_and(|limit| !limit.is_zero()));
         }
-        merge(&mut total, &overhead, sum);
-        total
+        total.add(&Amounts(overhead));
+        total.0
     }
 
     fn of(self, resources: Option<&ResourceRequirements>) -> Totals {
@@ -73,19 +64,4 @@ fn parse(list: Option<&BTreeMap<String, Quantity>>) -> Totals {
         (name.clone(), exact.unwrap_or(Exact::from_units(0)))
     };
     list.into_iter().flatten().map(entry).collect()
-}
-
-fn merge(total: &mut Totals, other: &Totals, combine: fn(Exact, &Exact) -> Exact) {
-    for (name, quantity) in other {
-        let held = total.remove(name).unwrap_or(Exact::from_units(0));
-        total.insert(name.clone(), combine(held, quantity));
-    }
-}
-
-fn sum(held: Exact, other: &Exact) -> Exact {
-    held + other
-}
-
-fn larger(held: Exact, other: &Exact) -> Exact {
-    other.clone().max(held)
 }

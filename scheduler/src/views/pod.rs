@@ -5,6 +5,7 @@ mod extended;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use api::quota::{Amount, peak};
 use client::in_tree::{Plugin, Source, Sources};
 use k8s_openapi::api::core::v1 as core;
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -585,25 +586,10 @@ fn requests(raw: &Raw, with_defaults: bool) -> Requests {
         }
         requests
     };
-    let mut total = Requests::default();
-    for container in &raw.spec.containers {
-        total.add(&of(container, true));
-    }
-    // An init container runs beside the sidecars started before it, and the pod needs as much as
-    // the hungriest moment does.
-    let (mut sidecars, mut starting) = (Requests::default(), Requests::default());
-    for container in &raw.spec.init_containers {
-        let mut requests = of(container, container.is_sidecar());
-        if container.is_sidecar() {
-            total.add(&requests);
-            sidecars.add(&requests);
-            starting.max(&sidecars);
-        } else {
-            requests.add(&sidecars);
-            starting.max(&requests);
-        }
-    }
-    total.max(&starting);
+    let regular = raw.spec.containers.iter().map(|one| of(one, true));
+    let init = raw.spec.init_containers.iter();
+    let init = init.map(|one| (of(one, one.is_sidecar()), one.is_sidecar()));
+    let mut total = peak(regular, init);
     pod_level(raw, &mut total);
     total.add(&Requests::of(&raw.spec.overhead));
     total
@@ -633,8 +619,8 @@ fn resized(raw: &Raw, container: &RawContainer, requests: &mut Requests) {
     if is_infeasible(raw) {
         *requests = Requests::default();
     }
-    requests.max(&Requests::of(&resources.requests));
-    requests.max(&Requests::of(&status.allocated_resources));
+    requests.raise(&Requests::of(&resources.requests));
+    requests.raise(&Requests::of(&status.allocated_resources));
 }
 
 /// Pod-level requests stand for the sum of the containers', resource by resource.
@@ -648,8 +634,8 @@ fn pod_level(raw: &Raw, total: &mut Requests) {
         if is_infeasible(raw) {
             effective = Requests::default();
         }
-        effective.max(&Requests::of(&actual.requests));
-        effective.max(&Requests::of(&raw.status.allocated_resources));
+        effective.raise(&Requests::of(&actual.requests));
+        effective.raise(&Requests::of(&raw.status.allocated_resources));
     }
     for name in resources.requests.keys() {
         if name == "cpu" || name == "memory" || name.starts_with("hugepages-") {

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 
 use api::field::{FieldError, FieldErrorKind};
 use api::name;
+use api::quota::amounts::of_containers;
 use api::values::quantity::Quantity;
 
 use super::annotations::MIRROR;
@@ -325,7 +326,8 @@ pub(crate) fn of_pod(errors: &mut Errors, place: &Place<'_, '_>) {
 
 fn contains_containers(errors: &mut Errors, spec: At<'_>) {
     let at = spec.get("resources");
-    let (requests, limits) = (aggregate(spec, "requests"), aggregate(spec, "limits"));
+    let requests = of_containers(spec, "requests");
+    let limits = of_containers(spec, "limits");
     for request in at.get("requests").items() {
         if let Some(sum) = requests.get(request.key())
             && *sum > quantity(request)
@@ -357,51 +359,6 @@ fn contains_containers(errors: &mut Errors, spec: At<'_>) {
                 let detail = format!("must be less than or equal to pod limits of {}", most.str());
                 let below = format!(".containers[{index}][{}].limits", limit.key());
                 errors.invalid_below(at, &below, limit.str(), detail);
-            }
-        }
-    }
-}
-
-/// What a pod's containers need together at any time: those that run on and sidecars, or the init
-/// container that needs most with the sidecars before it.
-pub(crate) fn aggregate<'d>(spec: At<'d>, list: &'static str) -> BTreeMap<&'d str, Quantity> {
-    let of = |container: At<'d>| container.path(&["resources", list]);
-    let (mut running, mut sidecars) = (BTreeMap::new(), BTreeMap::new());
-    let mut most: BTreeMap<&str, Quantity> = BTreeMap::new();
-    for container in spec.get("containers").items() {
-        add(&mut running, of(container));
-    }
-    for container in spec.get("initContainers").items() {
-        // Only the resources that it names: for the others, the sidecars need no more than they do later.
-        let names = of(container).items().map(At::key);
-        let of_sidecars = |name| Some((name, Quantity::clone(sidecars.get(name)?)));
-        let mut now: BTreeMap<&str, Quantity> = names.filter_map(of_sidecars).collect();
-        add(&mut now, of(container));
-        raise(&mut most, now);
-        if walk::is_sidecar(container) {
-            add(&mut running, of(container));
-            add(&mut sidecars, of(container));
-        }
-    }
-    raise(&mut running, most);
-    running
-}
-
-fn add<'d>(sums: &mut BTreeMap<&'d str, Quantity>, list: At<'d>) {
-    for at in list.items() {
-        let sum = sums
-            .remove(at.key())
-            .unwrap_or_else(|| Quantity::from_units(0));
-        sums.insert(at.key(), sum + &quantity(at));
-    }
-}
-
-fn raise<'d>(most: &mut BTreeMap<&'d str, Quantity>, other: BTreeMap<&'d str, Quantity>) {
-    for (name, amount) in other {
-        match most.get(name) {
-            Some(known) if *known >= amount => {}
-            _ => {
-                most.insert(name, amount);
             }
         }
     }

@@ -1,18 +1,7 @@
-//! What a pod's containers need of each resource, for the defaults of the pod as a whole.
-
-use std::collections::BTreeMap;
-
-use crate::doc::Node;
-use crate::values::Quantity;
-
-type Amounts = BTreeMap<String, Quantity>;
+//! The classes of resources that the defaults of a pod as a whole distinguish.
 
 pub(super) fn is_huge_page(name: &str) -> bool {
     name.starts_with("hugepages-")
-}
-
-pub(super) fn is_pod_level(name: &str) -> bool {
-    matches!(name, "cpu" | "memory") || is_huge_page(name)
 }
 
 pub(super) fn is_overcommitted(name: &str) -> bool {
@@ -20,62 +9,12 @@ pub(super) fn is_overcommitted(name: &str) -> bool {
     is_native && !is_huge_page(name)
 }
 
-/// The sum over the containers, or what the init containers need at most if that is more: each
-/// together with the restartable ones before it, which also add to the sum.
-pub(super) fn aggregate(spec: Node<'_>, kind: &str) -> Amounts {
-    let of = |container: Node<'_>| amounts(container, kind);
-    let containers = |name| spec.get(name).into_iter().flat_map(Node::children);
-    let mut total = Amounts::new();
-    for container in containers("containers") {
-        add(&mut total, &of(container));
-    }
-    let (mut restartable, mut most) = (Amounts::new(), Amounts::new());
-    for container in containers("initContainers") {
-        let mut needed = of(container);
-        if container.text(&["restartPolicy"]) == "Always" {
-            add(&mut total, &needed);
-            add(&mut restartable, &needed);
-            needed.clone_from(&restartable);
-        } else {
-            add(&mut needed, &restartable);
-        }
-        raise(&mut most, &needed);
-    }
-    raise(&mut total, &most);
-    total
-}
-
-fn amounts(container: Node<'_>, kind: &str) -> Amounts {
-    let all = container.path(&["resources", kind]);
-    let all = all.into_iter().flat_map(Node::children);
-    let amount = |entry: Node<'_>| {
-        let quantity = Quantity::parse(entry.as_str()?).ok()?;
-        Some((entry.key().to_string(), quantity))
-    };
-    all.filter_map(amount).collect()
-}
-
-fn add(to: &mut Amounts, more: &Amounts) {
-    for (name, quantity) in more {
-        match to.get_mut(name) {
-            Some(sum) => *sum = sum.clone() + quantity,
-            None => drop(to.insert(name.clone(), quantity.clone())),
-        }
-    }
-}
-
-fn raise(to: &mut Amounts, least: &Amounts) {
-    for (name, quantity) in least {
-        if to.get(name).is_none_or(|known| known < quantity) {
-            to.insert(name.clone(), quantity.clone());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::at::At;
     use crate::doc::Doc;
+    use crate::quota::amounts::{is_of_pods, of_containers};
 
     #[test]
     fn restartable_init_containers_run_along() {
@@ -100,7 +39,7 @@ mod tests {
             (&[("2", "Always"), ("3", "")], "5"),
             (&[("3", ""), ("2", "Always")], "3500m"),
         ] {
-            let total = aggregate(spec(init).root(), "requests");
+            let total = of_containers(At::root(&spec(init)), "requests").0;
             assert_eq!(total["cpu"].to_string(), want, "{init:?}");
         }
     }
@@ -115,7 +54,7 @@ mod tests {
             ("example.com/gpu", false, false),
             ("requests.kubernetes.io/x", false, true),
         ] {
-            assert_eq!(is_pod_level(name), pod_level, "{name}");
+            assert_eq!(is_of_pods(name), pod_level, "{name}");
             assert_eq!(is_overcommitted(name), overcommitted, "{name}");
         }
     }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use crate::values::quantity::Quantity;
 
+use super::total::{Amount, peak};
 use super::walk::{CPU_AND_MEMORY, is_sidecar, quantity};
 use crate::at::At;
 
@@ -90,12 +91,35 @@ impl Amounts {
     }
 }
 
+impl Amount for Amounts {
+    fn add(&mut self, other: &Self) {
+        Amounts::add(self, other);
+    }
+
+    fn raise(&mut self, other: &Self) {
+        Amounts::raise(self, other);
+    }
+
+    fn add_shared(&mut self, other: &Self) {
+        for (name, amount) in &mut self.0 {
+            if let Some(more) = other.get(name) {
+                *amount = amount.clone() + more;
+            }
+        }
+    }
+}
+
+/// The [`peak`] of the containers' `requests` or `limits`.
+pub fn of_containers(spec: At<'_>, which: &'static str) -> Amounts {
+    peak_of(spec, |container, _| {
+        Amounts::read(container.path(&["resources", which]))
+    })
+}
+
 /// What a pod's containers need at once: `requests` or `limits` of all of them, and of those that run
 /// before. What the pod says of itself counts instead.
 pub fn of_pod(spec: At<'_>, which: &'static str) -> Amounts {
-    sum(spec, which, |container, _| {
-        Amounts::read(container.path(&["resources", which]))
-    })
+    with_pod_level(of_containers(spec, which), spec, which)
 }
 
 /// As [`of_pod`], for a whole pod that may be in a resize: a container counts with the larger of its spec and its
@@ -106,7 +130,7 @@ pub(super) fn held_by_pod(pod: At<'_>, which: &'static str) -> Amounts {
     let is_infeasible = pending.is_some_and(|one| one.get("reason").str() == "Infeasible");
     let statuses =
         ["containerStatuses", "initContainerStatuses"].map(|key| status.get(key).by_field("name"));
-    sum(pod.get("spec"), which, |container, keeps_running| {
+    let total = peak_of(pod.get("spec"), |container, keeps_running| {
         let desired = Amounts::read(container.path(&["resources", which]));
         let status = statuses
             .iter()
@@ -124,32 +148,21 @@ pub(super) fn held_by_pod(pod: At<'_>, which: &'static str) -> Amounts {
             held.raise(&Amounts::read(status.get("allocatedResources")));
         }
         held
-    })
+    });
+    with_pod_level(total, pod.get("spec"), which)
 }
 
 /// `of` gets each container, and whether it keeps running after the pod's initialization.
-fn sum(spec: At<'_>, which: &'static str, of: impl Fn(At<'_>, bool) -> Amounts) -> Amounts {
-    let mut total = Amounts::default();
-    for container in spec.get("containers").items() {
-        total.add(&of(container, true));
-    }
-    let (mut sidecars, mut start) = (Amounts::default(), Amounts::default());
-    for container in spec.get("initContainers").items() {
-        let mut needs = of(container, is_sidecar(container));
-        if is_sidecar(container) {
-            total.add(&needs);
-            sidecars.add(&needs);
-            continue;
-        }
-        // Only the resources that it names: for the others, the sidecars need no more than they do later.
-        for (name, amount) in &mut needs.0 {
-            if let Some(running) = sidecars.get(name) {
-                *amount = amount.clone() + running;
-            }
-        }
-        start.raise(&needs);
-    }
-    total.raise(&start);
+fn peak_of(spec: At<'_>, of: impl Fn(At<'_>, bool) -> Amounts) -> Amounts {
+    let regular = spec.get("containers").items().map(|one| of(one, true));
+    let init = spec.get("initContainers").items();
+    peak(
+        regular,
+        init.map(|one| (of(one, is_sidecar(one)), is_sidecar(one))),
+    )
+}
+
+fn with_pod_level(mut total: Amounts, spec: At<'_>, which: &'static str) -> Amounts {
     for (name, amount) in Amounts::read(spec.path(&["resources", which])).0 {
         if is_of_pods(&name) {
             total.set(name, amount);
