@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 
+pub(crate) use api::quota::qos::Qos;
 use api::values::quantity::{Format, Quantity as Exact};
 use k8s_openapi::api::core::v1::{Container, Pod, ResourceRequirements};
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
@@ -19,26 +20,6 @@ pub(crate) const EPHEMERAL_STORAGE: &str = "ephemeral-storage";
 pub(crate) const PODS: &str = "pods";
 /// The prefix of huge page resources; the page size follows.
 pub(crate) const HUGEPAGES: &str = "hugepages-";
-
-/// A quality of service class.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Qos {
-    BestEffort,
-    Burstable,
-    Guaranteed,
-}
-
-impl Qos {
-    pub(crate) const ALL: [Self; 3] = [Self::BestEffort, Self::Burstable, Self::Guaranteed];
-
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::BestEffort => "BestEffort",
-            Self::Burstable => "Burstable",
-            Self::Guaranteed => "Guaranteed",
-        }
-    }
-}
 
 /// A quantity in millicores for CPU and in units otherwise, rounded up. Malformed and negative
 /// quantities, which validation rejects, are 0.
@@ -140,15 +121,7 @@ fn computed_qos_class(pod: &Pod) -> Qos {
         let (requests, limits) = (requests(resources), limits(resources));
         [CPU, MEMORY].map(|name| (amount_of(&requests, name), amount_of(&limits, name)))
     });
-    let pairs: Vec<(i64, i64)> = pairs.collect();
-    let is_fixed = |&(request, limit): &(i64, i64)| limit > 0 && request == limit;
-    if pairs.iter().all(|pair| *pair == (0, 0)) {
-        Qos::BestEffort
-    } else if pairs.iter().all(is_fixed) {
-        Qos::Guaranteed
-    } else {
-        Qos::Burstable
-    }
+    Qos::of(pairs, &0)
 }
 
 /// Whether a pod is exempt from eviction: static pods and system priorities.

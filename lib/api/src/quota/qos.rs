@@ -1,67 +1,65 @@
 //! The class of a pod by what it requests: whom the node evicts first.
 
-use std::collections::BTreeMap;
-
 use crate::values::quantity::Quantity;
 
 use super::walk::{CPU_AND_MEMORY, plain_containers, quantity};
 use crate::at::At;
 
+/// A quality of service class, in the order of eviction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Qos {
+    /// No request and no limit.
+    BestEffort,
+    /// Anything between.
+    Burstable,
+    /// Every request equals its limit.
+    Guaranteed,
+}
+
+impl Qos {
+    /// All classes.
+    pub const ALL: [Self; 3] = [Self::BestEffort, Self::Burstable, Self::Guaranteed];
+
+    /// The class of these requests and limits: of CPU and of memory, for the pod or else for each container.
+    pub fn of<T: Ord>(pairs: impl IntoIterator<Item = (T, T)>, zero: &T) -> Self {
+        let mut classes = pairs.into_iter().map(|(request, limit)| {
+            if request <= *zero && limit <= *zero {
+                Self::BestEffort
+            } else if request == limit {
+                Self::Guaranteed
+            } else {
+                Self::Burstable
+            }
+        });
+        let first = classes.next().unwrap_or(Self::BestEffort);
+        match classes.all(|class| class == first) {
+            true => first,
+            false => Self::Burstable,
+        }
+    }
+
+    /// Its name in a pod's status.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::BestEffort => "BestEffort",
+            Self::Burstable => "Burstable",
+            Self::Guaranteed => "Guaranteed",
+        }
+    }
+}
+
 /// `Guaranteed`, `Burstable` or `BestEffort`.
 pub fn qos_class(pod: At<'_>) -> &'static str {
     let spec = pod.get("spec");
-    let mut sums = Sums::default();
-    if spec.has("resources") {
-        sums.add(spec.get("resources"), true);
-    } else {
-        for container in plain_containers(spec) {
-            sums.add(container.get("resources"), false);
-        }
-    }
-    sums.class()
-}
-
-#[derive(Default)]
-struct Sums {
-    requests: BTreeMap<&'static str, Quantity>,
-    limits: BTreeMap<&'static str, Quantity>,
-    /// Somebody has no limits.
-    unlimited: bool,
-}
-
-impl Sums {
-    fn add(&mut self, resources: At<'_>, of_pod: bool) {
-        add_positive(&mut self.requests, resources.get("requests"));
-        let found = add_positive(&mut self.limits, resources.get("limits"));
-        // A pod's own resources say nothing of limits unless it has some.
-        if found < CPU_AND_MEMORY.len() && !(of_pod && resources.get("limits").is_empty()) {
-            self.unlimited = true;
-        }
-    }
-
-    fn class(&self) -> &'static str {
-        if self.requests.is_empty() && self.limits.is_empty() {
-            return "BestEffort";
-        }
-        if !self.unlimited && self.requests == self.limits {
-            return "Guaranteed";
-        }
-        "Burstable"
-    }
-}
-
-fn add_positive(sums: &mut BTreeMap<&'static str, Quantity>, list: At<'_>) -> usize {
-    let mut found = 0;
-    for name in CPU_AND_MEMORY {
-        let amount = quantity(list.get(name));
-        if amount.signum() <= 0 {
-            continue;
-        }
-        found += 1;
-        let sum = sums.remove(name).unwrap_or_else(|| Quantity::from_units(0));
-        sums.insert(name, sum + &amount);
-    }
-    found
+    let owners = match spec.has("resources") {
+        true => vec![spec],
+        false => plain_containers(spec).collect(),
+    };
+    let pairs = owners.into_iter().flat_map(|owner| {
+        let amount = |list, name| quantity(owner.path(&["resources", list, name]));
+        CPU_AND_MEMORY.map(|name| (amount("requests", name), amount("limits", name)))
+    });
+    Qos::of(pairs, &Quantity::from_units(0)).as_str()
 }
 
 #[cfg(test)]
