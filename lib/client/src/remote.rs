@@ -342,7 +342,7 @@ impl Service<Request<Body>> for Remote {
 fn authority(server: &str) -> Result<Authority, ConfigError> {
     let wrong = || ConfigError::new(format!("{server:?} is not https://HOST:PORT"));
     let url = Url::parse(server).map_err(|_| wrong())?;
-    if url.scheme != "https" || url.user.is_some() || !matches!(&*url.path, "" | "/") {
+    if url.scheme != "https" || !matches!(&*url.path, "" | "/") {
         return Err(wrong());
     }
     url.host.parse().map_err(|_| wrong())

@@ -414,6 +414,7 @@ async fn only_clients_with_slack_wait_for_a_starting_server() {
 #[test]
 fn only_https_is_spoken() {
     assert_eq!(authority("https://a:6443").unwrap().as_str(), "a:6443");
+    assert_eq!(authority("https://u:p@a:1").unwrap().as_str(), "a:1");
     assert_eq!(
         authority("https://[::1]:6443/").unwrap().as_str(),
         "[::1]:6443"
