@@ -54,7 +54,7 @@ pub(crate) struct Protected {
     pub(crate) servers: BTreeSet<SocketAddr>,
     /// Empty unless one of those has a name.
     pub(crate) name_servers: BTreeSet<IpAddr>,
-    /// Since when each round of lookups has failed for such a name.
+    /// Since when each round of lookups has failed for a name by which the node reaches the API.
     pub(crate) unresolved_since: Option<Instant>,
     /// Whether the cluster has been asked for its masters.
     pub(crate) is_listed: bool,

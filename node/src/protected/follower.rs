@@ -55,6 +55,8 @@ struct Follower {
     are_settings_unreadable: bool,
     /// The URLs from the Endpoints of `kubernetes`.
     published: Vec<String>,
+    /// The names whose last lookup failed.
+    unresolved: BTreeSet<String>,
     seen: Seen,
 }
 
@@ -121,6 +123,7 @@ impl Follower {
             settings: None,
             are_settings_unreadable: false,
             published: Vec::new(),
+            unresolved: BTreeSet::new(),
             seen: Seen::default(),
         }
     }
@@ -156,7 +159,7 @@ impl Follower {
             self.update(Vec::new()).await;
             let resolved = self.resolve().await;
             self.update(resolved).await;
-            let pause = match self.state.unresolved_since.is_some() {
+            let pause = match !self.unresolved.is_empty() {
                 true => backoff.next(&*self.seams.rng),
                 false => {
                     backoff.reset();
@@ -249,25 +252,32 @@ impl Follower {
     }
 
     async fn resolve(&mut self) -> Vec<SocketAddr> {
-        let net = self.seams.net.clone();
-        let was_resolving = self.state.unresolved_since.is_none();
-        let lookups = self.names().into_iter().map(|(host, port)| {
-            let net = net.clone();
-            async move {
-                let found = timeout(TIMEOUT, net.resolve(&host)).await;
-                let found = found.unwrap_or_else(|elapsed| Err(elapsed.into()));
-                if was_resolving && let Err(error) = &found {
-                    tracing::warn!(host, %error, "cannot resolve the name of a protected server");
-                }
-                let addresses = found.ok()?.into_iter();
-                Some(addresses.map(move |ip| SocketAddr::new(ip, port)))
-            }
-        });
+        let names = self.names();
+        let net = &self.seams.net;
+        let lookups = names
+            .iter()
+            .map(|(host, _)| timeout(TIMEOUT, net.resolve(host)));
         let results = join_all(Vec::from_iter(lookups)).await;
-        let has_failed = results.iter().any(Option::is_none);
+        let known = std::mem::take(&mut self.unresolved);
+        let mut resolved = Vec::new();
+        for ((host, port), found) in names.into_iter().zip(results) {
+            match found.unwrap_or_else(|elapsed| Err(elapsed.into())) {
+                Ok(ips) => resolved.extend(ips.into_iter().map(|ip| SocketAddr::new(ip, port))),
+                Err(error) => {
+                    if !known.contains(&host) {
+                        tracing::warn!(host, %error, "cannot resolve the name of a protected server");
+                    }
+                    self.unresolved.insert(host);
+                }
+            }
+        }
+        // A mistyped `protected-urls` or a dead member's name does not cut the node off.
+        let own = self.protection.urls.borrow().clone();
+        let mut own = own.iter().filter_map(|url| target(url));
+        let has_failed = own.any(|(host, _)| self.unresolved.contains(&host));
         let since = self.state.unresolved_since.unwrap_or_else(Instant::now);
         self.state.unresolved_since = has_failed.then_some(since);
-        results.into_iter().flatten().flatten().collect()
+        resolved
     }
 
     async fn update(&mut self, resolved: Vec<SocketAddr>) {

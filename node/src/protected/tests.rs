@@ -165,7 +165,8 @@ async fn names_endpoints_the_virtual_ip_and_saved_masters_are_followed() {
     std::fs::write(&file, format!(r#"{{"192.0.2.9:6443":{today}}}"#)).unwrap();
 
     let urls = watch::channel(vec!["https://localhost:8443".to_string()]).1;
-    let proxy = vec!["http://192.0.2.50:3128".into()];
+    // The resolver rejects an empty label without a query.
+    let proxy = vec!["http://192.0.2.50:3128".into(), "https://a..b:1".into()];
     let protection = Protection::new(urls, proxy, Arc::new(|| Err("damaged".into())));
     protection.start_for_agent(&mut node.ctx).await;
     let has = |text| protection.current.borrow().servers.contains(&socket(text));
@@ -180,6 +181,7 @@ async fn names_endpoints_the_virtual_ip_and_saved_masters_are_followed() {
         all.into_iter().all(has) && saved.contains("192.0.2.1:6443")
     })
     .await;
+    assert_eq!(protection.current.borrow().unresolved_since, None);
 }
 
 /// Starts the follower of a node that saw `server` so many days ago. The sender makes it read the machine again.
