@@ -163,8 +163,8 @@ async fn warn_of_leftovers(session: &Session) -> Result<()> {
     let api = cluster.client()?;
     if !is_published(&api, &ring, &held).await? {
         complain(
-            "warning: nodes still trust the previous authorities, until the masters can restore the ConfigMap, Role and \
-             RoleBinding kube-system/trireme-authorities: see the leader's log",
+            "warning: nodes may still trust the previous authorities, until the masters can restore the ConfigMap, Role and \
+             RoleBinding kube-system/trireme-authorities: see the leader's log, or upgrade a leader of release 0.2.0",
         );
     }
     for secret in lockout::stale_secrets(&api, held.get(active)?).await? {

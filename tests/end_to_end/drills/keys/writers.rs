@@ -178,7 +178,7 @@ fn a_node_rejects_a_changed_bundle_and_the_masters_repair_it() {
             ) && !api.succeeds(&[&["get"], &BINDING[..]].concat())
         });
         let output = master.sh("trireme certs retire --force 2>&1");
-        assert!(output.contains("nodes still trust"), "{output}");
+        assert!(output.contains("may still trust"), "{output}");
         assert_eq!(data(&api, &BUNDLE)["ca.crt"], pki(master, "api-ca.crt"));
     });
 }
@@ -260,7 +260,7 @@ fn no_object_and_no_webhook_blocks_a_rotation_or_a_revocation() {
             "{output}"
         );
         assert_eq!(api.path(&BINDING, "{.roleRef.name}"), BINDING[2]);
-        assert!(!output.contains("nodes still trust"), "{output}");
+        assert!(!output.contains("may still trust"), "{output}");
         assert_eq!(tokens(), Vec::<String>::new());
         let active = pki(master, "api-ca.crt");
         assert_eq!(data(&api, &BUNDLE)["ca.crt"], active);
