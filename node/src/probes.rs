@@ -199,7 +199,7 @@ impl Prober {
     }
 }
 
-/// How many exec probes, or exec hooks, a pod runs at a time. The runtime returns each output in one message.
+/// How many exec probes a pod runs at a time. The runtime returns each output in one message.
 fn parallel_execs(pod: &Pod) -> usize {
     (allowance::bytes(pod) / MAX_MESSAGE_BYTES).max(MIN_PARALLEL_EXECS)
 }

@@ -11,10 +11,12 @@ use seams::Net;
 use tokio::time::sleep;
 
 use super::http::{Get, HttpError};
-use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output, parallel_execs};
+use super::{MAX_OUTPUT_BYTES, Prober, Target, exec_output};
 use crate::spec::PodExt;
 
 const USER_AGENT: &str = "kube-lifecycle/1.36";
+/// The exec hooks that a pod runs at a time, whatever its size: a `preStop` hook that waits uses up the grace period.
+pub(super) const MAX_PARALLEL_HOOKS: usize = 8;
 
 impl Prober {
     /// Runs a hook to its end. The caller sets the deadline.
@@ -45,8 +47,8 @@ impl Prober {
     }
 
     async fn exec_hook(&self, target: &Target, command: &[String]) -> Result<(), String> {
-        let parallel = parallel_execs(&target.pod);
-        let _permit = self.exec_hooks.acquire(target.pod.uid(), parallel).await;
+        let uid = target.pod.uid();
+        let _permit = self.exec_hooks.acquire(uid, MAX_PARALLEL_HOOKS).await;
         let response = self
             .runtime
             .exec_sync(&target.container_id, command, Duration::ZERO);

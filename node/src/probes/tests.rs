@@ -357,7 +357,12 @@ async fn exec_probes_wait_only_for_those_of_their_own_pod() {
 async fn exec_hooks_wait_for_those_of_their_pod_and_hold_up_no_probe() {
     let fixture = Fixture::start().await;
     let exec = || json!({ "exec": { "command": ["true"] } });
-    let own = fixture.prober.exec_hooks.acquire("u1", 1).await;
+    let hooks = &fixture.prober.exec_hooks;
+    let mut own = Vec::new();
+    for _ in 0..hooks::MAX_PARALLEL_HOOKS {
+        assert_eq!(fixture.hook(exec()).await, Ok(()));
+        own.push(hooks.acquire("u1", hooks::MAX_PARALLEL_HOOKS).await);
+    }
     let mut waiting = Box::pin(fixture.hook(exec()));
     assert!(futures::poll!(&mut waiting).is_pending());
     assert_eq!(fixture.check(exec()).await, Outcome::Success);
