@@ -14,6 +14,7 @@ pub use masters::{Server, master_entry};
 
 use crate::codec::yaml;
 use crate::config::{self, Base64, ConfigError};
+use crate::url::Url;
 use crate::values::base64;
 
 /// Bytes that stand in the configuration, or in a file that it names.
@@ -28,7 +29,7 @@ pub enum Source {
 /// How to reach the cluster of one context.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Connection {
-    /// The server's URL.
+    /// The server's URL, without a user or password: it is shown and logged.
     pub server: String,
     /// The context's namespace.
     pub namespace: Option<String>,
@@ -123,6 +124,12 @@ impl Kubeconfig {
             connection
                 .server
                 .insert_str(0, if is_tls { "https://" } else { "http://" });
+        }
+        if let Ok(Url {
+            user: Some(user), ..
+        }) = Url::parse(&connection.server)
+        {
+            connection.server = connection.server.replacen(&format!("//{user}@"), "//", 1);
         }
         Ok(connection)
     }

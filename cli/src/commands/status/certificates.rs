@@ -29,13 +29,11 @@ pub(super) struct Certificate {
 
 /// When the certificate is valid that a server shows.
 pub(super) async fn shown(url: &str, net: &dyn Net) -> Result<Validity, String> {
-    let address = url
-        .strip_prefix("https://")
-        .ok_or("it has no certificate")?;
-    let address = address.trim_end_matches('/');
-    let address = match address.rsplit_once(':') {
-        Some((_, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => address.to_string(),
-        _ => format!("{address}:443"),
+    let url = api::url::Url::parse(url).map_err(|error| error.problem.to_string())?;
+    let address = match (&*url.scheme, url.host_and_port()) {
+        ("https", (_, "")) => format!("{}:443", url.host),
+        ("https", _) => url.host.clone(),
+        _ => return Err("it has no certificate".into()),
     };
     match timeout(PATIENCE, shown::certificate(&address, net)).await {
         Err(_) => Err(late(PATIENCE)),

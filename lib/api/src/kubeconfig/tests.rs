@@ -52,6 +52,14 @@ fn every_field_reaches_the_connection() {
 }
 
 #[test]
+fn a_password_is_dropped_from_the_server() {
+    let text = "current-context: a\ncontexts: [{name: a, context: {cluster: a}}]\n\
+                clusters: [{name: a, cluster: {server: 'https://u:p@ss@h:1'}}]";
+    let file = Kubeconfig::parse(text.as_bytes(), Path::new("")).unwrap();
+    assert_eq!(file.connection(None).unwrap().server, "https://h:1");
+}
+
+#[test]
 fn a_plugin_runs_only_without_other_credentials() {
     let exec = "exec: {apiVersion: client.authentication.k8s.io/v1beta1, command: bin/login}";
     let plugin = connection("", exec).unwrap().exec.unwrap();
