@@ -24,10 +24,9 @@ use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
 use seams::lock;
 use tokio::time::{sleep, sleep_until};
 
-use crate::allowance;
 use crate::context::Context;
 use crate::keyed_semaphore::KeyedSemaphore;
-use crate::runtime::{MAX_MESSAGE_BYTES, Runtime, cri};
+use crate::runtime::{Runtime, cri};
 use crate::spec::PodExt;
 use checks::Outcome;
 use metrics::{Metrics, ProbeResult};
@@ -35,8 +34,6 @@ use schedule::Schedule;
 
 /// The bound on the response body or command output that is kept.
 const MAX_OUTPUT_BYTES: usize = 10 << 10;
-/// So that the smallest pod can run a readiness and a liveness probe together.
-const MIN_PARALLEL_EXECS: usize = 2;
 
 /// A running container.
 #[derive(Debug, Clone)]
@@ -197,11 +194,6 @@ impl Prober {
             .recorder
             .event(&subject, EventType::Warning, reason, message);
     }
-}
-
-/// How many exec probes a pod runs at a time. The runtime returns each output in one message.
-fn parallel_execs(pod: &Pod) -> usize {
-    (allowance::bytes(pod) / MAX_MESSAGE_BYTES).max(MIN_PARALLEL_EXECS)
 }
 
 /// The beginning of a command's output.

@@ -18,12 +18,16 @@ use tonic_health::pb::health_check_response::ServingStatus;
 use tonic_health::pb::health_client::HealthClient;
 
 use super::http::{Get, dial};
-use super::{Prober, Target, exec_output, parallel_execs};
+use super::{Prober, Target, exec_output};
+use crate::allowance;
 use crate::environment::{Budget, TooLarge, conceal};
+use crate::runtime::MAX_MESSAGE_BYTES;
 
 const USER_AGENT: &str = "kube-probe/1.36";
 /// How often an HTTP probe is made while its body cannot be read, as upstream.
 const HTTP_ATTEMPTS: usize = 3;
+/// So that the smallest pod can run a readiness and a liveness probe together.
+const MIN_PARALLEL_EXECS: usize = 2;
 
 /// The result of a probe that could be made.
 #[derive(Debug, PartialEq, Eq)]
@@ -64,8 +68,8 @@ impl Prober {
         command: &[String],
         limit: Duration,
     ) -> Result<Outcome, String> {
-        // The wait does not count against the timeout.
-        let parallel = parallel_execs(&target.pod);
+        // The runtime returns the whole output in one message. The wait does not count against the timeout.
+        let parallel = (allowance::bytes(&target.pod) / MAX_MESSAGE_BYTES).max(MIN_PARALLEL_EXECS);
         let _permit = self.execs.acquire(target.pod.uid(), parallel).await;
         let expanded = expand_static(command, target).map_err(|error| error.to_string())?;
         match self

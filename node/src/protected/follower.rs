@@ -159,12 +159,11 @@ impl Follower {
             self.update(Vec::new()).await;
             let resolved = self.resolve().await;
             self.update(resolved).await;
-            let pause = match !self.unresolved.is_empty() {
-                true => backoff.next(&*self.seams.rng),
-                false => {
-                    backoff.reset();
-                    self.seams.rng.jitter(REFRESH_INTERVAL)
-                }
+            let pause = if self.unresolved.is_empty() {
+                backoff.reset();
+                self.seams.rng.jitter(REFRESH_INTERVAL)
+            } else {
+                backoff.next(&*self.seams.rng)
             };
             let syncing = slice.as_ref().filter(|_| !is_synced);
             has_paused = false;
