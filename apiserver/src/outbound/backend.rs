@@ -35,8 +35,6 @@ use crate::outbound::{self, Identity, Servers, decode};
 
 /// The idle timeout of streams, as upstream.
 pub const IDLE: Duration = Duration::from_hours(4);
-/// Exempts a log or session from the limits that Trireme's node agent sets per pod and namespace.
-pub const EXEMPT_HEADER: &str = "x-trireme-exempt-stream";
 /// How long a connection may take to come about, TLS included.
 const DIAL: Duration = Duration::from_secs(30);
 /// How often the files are compared with what was loaded.

@@ -7,10 +7,11 @@ use api::status::Status;
 use http::{HeaderMap, HeaderValue};
 use seams::{BoxedStream, Permit};
 use tokio_util::io::InspectReader;
+use tunnel::EXEMPT_HEADER;
 
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::{EXEMPT_HEADER, Location};
+use crate::outbound::backend::Location;
 use crate::outbound::reservations::Key;
 use crate::registry::Call;
 

@@ -6,6 +6,7 @@ mod store;
 
 use std::sync::Arc;
 
+use ::tunnel::EXEMPT_HEADER;
 use bytes::Bytes;
 use http::{HeaderMap, Request, Response};
 use http_body_util::{BodyExt, Full};
@@ -22,7 +23,7 @@ use tokio::time::{Duration, timeout};
 use crate::authentication;
 use crate::handler;
 use crate::instance::Api;
-use crate::outbound::backend::{Backends, EXEMPT_HEADER, KubeletFiles};
+use crate::outbound::backend::{Backends, KubeletFiles};
 use crate::request::Peer;
 use crate::start::Parts;
 use crate::testing;

@@ -32,3 +32,7 @@ pub use wire::{Class, DialError, TunnelError};
 
 /// `true` on a Node whose agent opens tunnels. Masters wait for the tunnels of such nodes only.
 pub const NODE_ANNOTATION: &str = "trireme.io/tunnel";
+
+/// Exempts a log or session from the limits that a node sets per pod and namespace. Masters replace any that a client
+/// has sent. Whoever else can send it has `nodes/proxy`, and so controls the node.
+pub const EXEMPT_HEADER: &str = "x-trireme-exempt-stream";

@@ -5,6 +5,7 @@
 
 use http::{HeaderMap, StatusCode};
 use seams::{Permit, Permits};
+use tunnel::EXEMPT_HEADER;
 
 use super::response::HttpError;
 use super::route::Target;
@@ -15,8 +16,6 @@ use super::spdy_streams::{PodKey, SpdyStreams};
 const MAX_WITH_EXEMPT: usize = MAX_ADMITTED - 128;
 const MAX_STREAMS: usize = MAX_WITH_EXEMPT - 128;
 pub(super) const MAX_POD_STREAMS: usize = 400;
-/// Masters replace any that a client has sent. Whoever else can send it has `nodes/proxy`, and so controls the node.
-const EXEMPT_HEADER: &str = "x-trireme-exempt-stream";
 
 /// The open streams.
 #[derive(Default)]

@@ -280,7 +280,7 @@ async fn a_pods_logs_and_sessions_are_limited_while_they_are_open() {
     assert_eq!(node.get(LOGS).await, (429, message.into()));
     assert_eq!(node.upgrade(exec, "SPDY/3.1").await.status(), 429);
     assert_eq!(node.get("/metrics/resource").await.0, 200);
-    let exempt = Request::get(LOGS).header(apiserver::outbound::backend::EXEMPT_HEADER, 1);
+    let exempt = Request::get(LOGS).header(::tunnel::EXEMPT_HEADER, 1);
     assert_eq!(text(node.send(&ADMIN, exempt).await.unwrap()).await.0, 200);
     followed.pop();
     let is_served = || async { node.get(LOGS).await.0 == 200 };

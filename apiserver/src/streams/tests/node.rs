@@ -6,6 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use ::tunnel::EXEMPT_HEADER;
 use async_trait::async_trait;
 use bytes::Bytes;
 use futures::StreamExt;
@@ -30,7 +31,6 @@ use tokio_rustls::TlsAcceptor;
 
 use super::spdy;
 use crate::body::{Body, Pieces};
-use crate::outbound::backend::EXEMPT_HEADER;
 
 /// Where the node says that it is.
 pub(super) const ADDRESS: &str = "10.0.0.9";
