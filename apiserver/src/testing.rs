@@ -30,9 +30,10 @@ use raft_store::member::config::{Config, Start};
 use raft_store::pb::etcdserverpb::PutRequest;
 use seams::{RealDisk, Seams, Tasks};
 use tempfile::TempDir;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 pub use lossy::{Lie, Lossy};
+pub use seams::wait::{eventually, until};
 
 use crate::aggregation::ProxyCertificate;
 use crate::authentication;
@@ -347,26 +348,6 @@ impl OneMember {
 impl Drop for OneMember {
     fn drop(&mut self) {
         self.member.tasks().cancel();
-    }
-}
-
-/// Waits for a state.
-pub async fn until<F: Future<Output = bool>>(what: &str, is_so: impl Fn() -> F) {
-    eventually(what, || async { is_so().await.then_some(()) }).await;
-}
-
-/// Waits for something to come about, and yields it.
-pub async fn eventually<T, F>(what: &str, mut look: impl FnMut() -> F) -> T
-where
-    F: Future<Output = Option<T>>,
-{
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited too long until {what}");
-        sleep(Duration::from_millis(10)).await;
     }
 }
 

@@ -7,7 +7,6 @@ use std::process::{Child, Command, ExitStatus, Output, Stdio};
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{LazyLock, Mutex};
 use std::thread;
-use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -18,8 +17,7 @@ pub(crate) mod monitoring;
 pub(crate) mod sandbox;
 pub(crate) mod stories;
 
-/// How long a test waits for a state before it fails.
-pub(crate) const BOUND: Duration = Duration::from_secs(60);
+pub(crate) use seams::wait::blocking::{TIMEOUT as BOUND, eventually, until};
 
 /// The path of the binary under test: the one in `RELEASE_DIR`, which `make soak` sets, or else that of this build.
 pub(crate) fn binary() -> &'static str {
@@ -92,25 +90,6 @@ pub(crate) fn alive(pid: u32) -> bool {
 /// The first of the ports that six masters take.
 pub(crate) fn port_base() -> u16 {
     seams::reserve_ports(70).unwrap()
-}
-
-/// Waits until a condition holds.
-#[track_caller]
-pub(crate) fn until(what: &str, mut condition: impl FnMut() -> bool) {
-    eventually(what, || condition().then_some(()));
-}
-
-/// Asks until there is an answer.
-#[track_caller]
-pub(crate) fn eventually<T>(what: &str, mut ask: impl FnMut() -> Option<T>) -> T {
-    let started = Instant::now();
-    loop {
-        if let Some(answer) = ask() {
-            return answer;
-        }
-        assert!(started.elapsed() < BOUND, "waited {BOUND:?} until {what}");
-        thread::sleep(Duration::from_millis(50));
-    }
 }
 
 /// A child process whose output is read line by line; dropping it kills it.

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::{Duration, SystemTime};
 
 use chaos::checkers::{Report, Verdict};
 use nix::sys::signal::{Signal, kill};
@@ -73,11 +73,7 @@ fn release_dir() -> Option<PathBuf> {
 /// Waits until the condition holds.
 #[track_caller]
 pub(crate) fn until(what: &str, mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out waiting until {what}");
-        std::thread::sleep(Duration::from_millis(100));
-    }
+    seams::wait::blocking::within(DEADLINE, || holds().then_some(()).ok_or(what));
 }
 
 impl Running {

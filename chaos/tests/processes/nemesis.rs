@@ -443,11 +443,8 @@ fn soak_needs_containerd_a_fenced_node_loses_its_containers() {
             let running = listed.lines().filter(|line| line.contains("RUNNING"));
             running.map(String::from).collect::<BTreeSet<_>>()
         };
-        let deadline = Instant::now() + DEADLINE;
-        while tasks().await.len() < 2 {
-            assert!(Instant::now() < deadline, "the pod does not start");
-            sleep(Duration::from_millis(200)).await;
-        }
+        let runs = || async { tasks().await.into_iter().nth(1).ok_or("the pod starts") };
+        seams::wait::within(DEADLINE, runs).await;
         let before = tasks().await;
         inject(cluster, &[strike(Fault::NodeKill, Target::Node, 0, 1)]).await;
         assert_eq!(tasks().await, before);

@@ -24,11 +24,12 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use seams::wait::until;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
 
@@ -209,14 +210,6 @@ fn master(n: u16) -> Vec<String> {
 
 fn exists(pid: i32) -> bool {
     kill(Pid::from_raw(pid), None).is_ok()
-}
-
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let started = Instant::now();
-    while !condition() {
-        assert!(started.elapsed() < BOUND, "{what}");
-        sleep(Duration::from_millis(10)).await;
-    }
 }
 
 // ---- What it must do.
@@ -444,7 +437,7 @@ async fn members_end_with_their_supervisor_and_the_next_one_takes_over() {
     })
     .unwrap();
     let marker = options.data.join("is-ready");
-    until("the cluster serves", || marker.exists()).await;
+    until("the cluster serves", || async { marker.exists() }).await;
     let pids: Vec<i32> = (1..=3)
         .map(|n| fs::read_to_string(options.data.join(format!("master-{n}/pid"))).unwrap())
         .map(|text| text.trim().parse().unwrap())
@@ -453,7 +446,10 @@ async fn members_end_with_their_supervisor_and_the_next_one_takes_over() {
     supervisor.signal(Signal::SIGKILL);
     // It keeps its lock until the last of its threads is gone.
     supervisor.ended().await;
-    until("the members end", || !pids.iter().any(|pid| runs(*pid))).await;
+    until("the members end", || async {
+        !pids.iter().any(|pid| runs(*pid))
+    })
+    .await;
 
     let mut cluster = Cluster::start(&options).await;
     cluster.ready().await;

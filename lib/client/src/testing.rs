@@ -4,16 +4,14 @@ use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll};
-use std::time::Duration;
 
-use apiserver::testing::{PATIENCE, Server};
+use apiserver::testing::Server;
 use apiserver::user::{MASTERS, User};
 use futures::future::BoxFuture;
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use kube::client::Body;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
 use tower::{BoxError, Service};
 
 use crate::transport::{Access, ResponseBody, Transport, transport};
@@ -155,17 +153,5 @@ impl Service<Request<Body>> for Switch {
                 StreamBody::new(pieces).boxed_unsync()
             }))
         })
-    }
-}
-
-/// Waits for something to come about, and yields it.
-pub(crate) async fn eventually<T>(what: &str, mut look: impl FnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + PATIENCE;
-    loop {
-        if let Some(found) = look() {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited too long until {what}");
-        sleep(Duration::from_millis(5)).await;
     }
 }

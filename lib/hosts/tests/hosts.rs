@@ -5,14 +5,15 @@
     reason = "tests on a real machine"
 )]
 
+use std::fs;
 use std::io::{self, ErrorKind};
 use std::net::UdpSocket;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use std::{fs, thread};
 
 use hosts::{Balancer, Bridge, Containerd, Host, Mounts, Relay, images};
 use nix::sys::signal::Signal;
+use seams::wait::blocking::until;
 use seams::{Tasks, Threads};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -20,15 +21,6 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 
 const DEADLINE: Duration = Duration::from_secs(60);
-
-#[track_caller]
-fn until(mut holds: impl FnMut() -> bool) {
-    let deadline = Instant::now() + DEADLINE;
-    while !holds() {
-        assert!(Instant::now() < deadline, "timed out");
-        thread::sleep(Duration::from_millis(10));
-    }
-}
 
 fn socket(host: &Host) -> UdpSocket {
     let socket = host.within(|| UdpSocket::bind("0.0.0.0:7")).unwrap();
@@ -65,7 +57,9 @@ fn needs_netns_a_bridge_connects_hosts_until_they_are_cut_off_or_dropped() -> io
     assert_eq!(receive(&to), 3);
 
     drop((a, b, from, to));
-    until(|| !site.run("ip", &["link"]).unwrap().contains("master site"));
+    until("the link is gone", || {
+        !site.run("ip", &["link"]).unwrap().contains("master site")
+    });
     Ok(())
 }
 

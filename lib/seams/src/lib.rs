@@ -11,7 +11,7 @@
 //! - `backoff`: delays between retries; `errors`: an error with its causes; `permits`: limits by key.
 //! - [`metrics`]: the glue around `prometheus-client`.
 //! - [`ports`]: ports for the servers of tests and benchmarks; `wan`: the distances between their regions.
-//! - `mutants`: planted bugs, for tests of the checkers.
+//! - `mutants`: planted bugs, for tests of the checkers; [`wait`]: polling for a state in tests.
 //! - `sim` (feature `sim`): the simulated world on turmoil; `fault_disk`: an in-memory disk that
 //!   crashes, tears and fails on demand, for tests of storage code.
 
@@ -34,6 +34,7 @@ pub mod rng;
 #[cfg(feature = "sim")]
 pub mod sim;
 pub mod spawn;
+pub mod wait;
 mod wan;
 
 use std::sync::Arc;

@@ -6,11 +6,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use seams::wait::until;
 use seams::{BoxedStream, Listener, Net, RealNet, Seams, Tasks};
 use tokio::io::{AsyncReadExt, AsyncWriteExt, copy_bidirectional, duplex};
 use tokio::sync::{Notify, oneshot};
 use tokio::task::JoinHandle;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::wire::{CLASS_STREAMS_MAX, Command, STREAM_WINDOW_BYTES};
 use crate::{Class, DialError, Handler, Tunnel, TunnelError, run, serve};
@@ -66,15 +67,6 @@ async fn listen() -> (Box<dyn Listener>, SocketAddr) {
 
 async fn bounded<T>(work: impl Future<Output = T>) -> T {
     timeout(TIMEOUT, work).await.unwrap()
-}
-
-async fn until(is_reached: impl Fn() -> bool) {
-    bounded(async {
-        while !is_reached() {
-            sleep(Duration::from_millis(5)).await;
-        }
-    })
-    .await;
 }
 
 async fn read_all(stream: &mut BoxedStream) -> (Vec<u8>, Option<ErrorKind>) {
@@ -146,7 +138,7 @@ async fn either_side_can_half_close_first() {
         transfer(&mut first, &mut second).await;
         transfer(&mut second, &mut first).await;
     }
-    until(|| pair.tunnel.is_idle()).await;
+    until("it is idle", || async { pair.tunnel.is_idle() }).await;
 }
 
 #[tokio::test]
@@ -203,7 +195,7 @@ async fn stalled_readers_at_the_stream_limit_do_not_block_a_webhook() {
     transfer(&mut theirs, &mut ours).await;
 
     drop((stalled, ours));
-    until(|| pair.tunnel.is_idle()).await;
+    until("it is idle", || async { pair.tunnel.is_idle() }).await;
     pair.dial(EMPTY, Class::General).await.unwrap();
 }
 
@@ -215,7 +207,7 @@ async fn a_replaced_tunnel_finishes_its_streams_and_closes() {
         pair.tunnel.request_replacement().await;
         bounded(pair.node.replaced.notified()).await;
         pair.node.drain.notify_one();
-        until(|| !pair.tunnel.is_usable()).await;
+        until("it drains", || async { !pair.tunnel.is_usable() }).await;
         assert_eq!(
             pair.dial(EMPTY, Class::General).await.err(),
             Some(DialError::Lost)
@@ -225,7 +217,10 @@ async fn a_replaced_tunnel_finishes_its_streams_and_closes() {
         }
         transfer(&mut theirs, &mut ours).await;
         transfer(&mut ours, &mut theirs).await;
-        until(|| pair.client.is_finished() && pair.server.is_finished()).await;
+        until("it closes", || async {
+            pair.client.is_finished() && pair.server.is_finished()
+        })
+        .await;
     }
 }
 

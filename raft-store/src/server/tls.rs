@@ -424,6 +424,8 @@ mod tests {
     use tempfile::TempDir;
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
+    use seams::wait::until;
+
     use super::*;
 
     /// A CA and the directory in which it leaves certificates.
@@ -550,11 +552,11 @@ mod tests {
                 .get()
         };
         server.watch(seams.disk.clone(), metrics.clone(), &tasks);
-        until(|| reloads("loaded") == 1).await;
+        until("it reloads", || async { reloads("loaded") == 1 }).await;
 
         let old = server.current.load_full();
         pki.put("server.pem", "no certificate");
-        until(|| reloads("failed") == 1).await;
+        until("it reloads", || async { reloads("failed") == 1 }).await;
         assert!(
             Arc::ptr_eq(&old, &server.current.load_full()),
             "the old one stays in use"
@@ -562,7 +564,7 @@ mod tests {
 
         pki.issue("server");
         // Key and certificate are two writes: a look between them fails and is repeated.
-        until(|| reloads("loaded") == 2).await;
+        until("it reloads", || async { reloads("loaded") == 2 }).await;
         assert!(!Arc::ptr_eq(&old, &server.current.load_full()));
         tasks.shutdown().await;
     }
@@ -583,16 +585,16 @@ mod tests {
                 metrics.tls_reloads.get_or_create(&labels).get()
             })
         };
-        until(|| loads() == [1, 1]).await;
+        until("it reloads", || async { loads() == [1, 1] }).await;
 
         // In two steps: each must be noticed by itself.
         own.put("ca.pem", &new.ca.pem());
-        until(|| loads() == [2, 2]).await;
+        until("it reloads", || async { loads() == [2, 2] }).await;
         for name in ["server.pem", "server.key", "client.pem", "client.key"] {
             let content = RealDisk.read(&new.path(name)).unwrap();
             RealDisk.write_atomic(&own.path(name), &content).unwrap();
         }
-        until(|| loads() == [3, 3]).await;
+        until("it reloads", || async { loads() == [3, 3] }).await;
 
         // A paused clock would jump to the handshake's timeout while a socket is waited for.
         tokio::time::resume();
@@ -623,16 +625,5 @@ mod tests {
             error.to_string().contains("server.pem and its key"),
             "{error}"
         );
-    }
-
-    async fn until(condition: impl Fn() -> bool) {
-        let wait = async {
-            while !condition() {
-                tokio::time::sleep(Duration::from_millis(100)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(3600), wait)
-            .await
-            .unwrap();
     }
 }

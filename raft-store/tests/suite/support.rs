@@ -14,6 +14,7 @@ use raft_store::member::{Member, StartError};
 use raft_store::pb::etcdserverpb::{PutRequest, RangeRequest};
 use raft_store::{Result, Store};
 use seams::Seams;
+pub use seams::wait::eventually;
 use tempfile::TempDir;
 
 /// How long a test waits for a state before it fails.
@@ -203,25 +204,6 @@ impl Cluster {
                 .then_some(())
         })
         .await;
-    }
-}
-
-/// Asks again until there is an answer; fails after [`PATIENCE`].
-pub async fn eventually<T, F>(what: &str, mut ask: impl FnMut() -> F) -> T
-where
-    F: Future<Output = Option<T>>,
-{
-    let asking = async {
-        loop {
-            if let Some(answer) = ask().await {
-                return answer;
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-    };
-    match tokio::time::timeout(PATIENCE, asking).await {
-        Ok(answer) => answer,
-        Err(_) => panic!("waited {PATIENCE:?} for {what}"),
     }
 }
 

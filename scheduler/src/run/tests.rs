@@ -119,18 +119,15 @@ impl Cluster {
     }
 
     async fn eventually(&self, what: &str, path: &str, holds: impl Fn(&Value) -> bool) -> Value {
-        let deadline = Instant::now() + PATIENCE;
-        loop {
+        seams::wait::within(PATIENCE, || async {
             let found = self.get(path).await;
             if holds(&found) {
-                return found;
+                Ok(found)
+            } else {
+                Err(format!("{what}: {found}"))
             }
-            assert!(
-                Instant::now() < deadline,
-                "waited too long until {what}: {found}"
-            );
-            sleep(Duration::from_millis(20)).await;
-        }
+        })
+        .await
     }
 }
 

@@ -9,9 +9,10 @@ use std::net::TcpStream;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use nix::sys::signal::Signal;
+use seams::wait::blocking::within;
 
 use crate::support::{BOUND, Etcdctl, eventually, must, signal, text, trireme, until};
 
@@ -55,15 +56,10 @@ impl Member {
 
     #[track_caller]
     fn wait_for_log(&self, wanted: &str) {
-        let started = Instant::now();
-        while !self.log().contains(wanted) {
-            assert!(
-                started.elapsed() < BOUND,
-                "no `{wanted}` in\n{}",
-                self.log()
-            );
-            std::thread::sleep(Duration::from_millis(50));
-        }
+        within(BOUND, || match self.log() {
+            log if log.contains(wanted) => Ok(()),
+            log => Err(format!("`{wanted}` is in\n{log}")),
+        });
     }
 
     /// Waits until it ends by itself; yields its code and its log.

@@ -1,8 +1,8 @@
 //! The leaders of the store, the controllers and the scheduler move to the preferred region.
 
-use std::thread::sleep;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use seams::wait::blocking::within;
 use serde_json::Value;
 
 use crate::support::{Dev, must, port_base, trireme};
@@ -35,15 +35,10 @@ fn leaders(dev: &Dev) -> [String; 3] {
 
 #[track_caller]
 fn wait_until_all_are_at(dev: &Dev, master: &str) {
-    let started = Instant::now();
-    loop {
-        let found = leaders(dev);
-        if found == [master; 3] {
-            return println!("all leaders are at {master} after {:?}", started.elapsed());
-        }
-        assert!(started.elapsed() < BOUND, "the leaders are {found:?}");
-        sleep(Duration::from_secs(1));
-    }
+    within(BOUND, || match leaders(dev) {
+        found if found == [master; 3] => Ok(()),
+        found => Err(format!("all leaders are at {master}: {found:?}")),
+    });
 }
 
 #[test]

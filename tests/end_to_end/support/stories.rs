@@ -8,6 +8,8 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use seams::wait::blocking::within;
+
 use super::{Kubectl, eventually, text};
 
 /// A story: its name, which is also its namespace, and what happens.
@@ -15,9 +17,6 @@ pub(crate) type Story = (&'static str, fn(&Kubectl));
 
 /// Stories mostly wait for the cluster.
 const AT_ONCE: usize = 6;
-
-/// Between two looks by kubectl, whose start costs as much as many requests.
-const LOOK: Duration = Duration::from_millis(200);
 
 /// How long a story waits for what the cluster shall do.
 const PATIENCE: Duration = Duration::from_secs(90);
@@ -147,20 +146,17 @@ impl Kubectl {
         is_it: impl Fn(&str) -> bool,
         wanted: &str,
     ) -> String {
-        let started = Instant::now();
-        loop {
+        within(bound, || {
             let output = self.command(command).output().unwrap();
             let shown = text(&output.stdout);
             if output.status.success() && is_it(&shown) {
-                return shown;
+                return Ok(shown);
             }
-            assert!(
-                started.elapsed() < bound,
-                "kubectl {command:?} shows for {bound:?} not {wanted:?} but {shown:?} {}",
+            Err(format!(
+                "kubectl {command:?} shows {wanted:?}, not {shown:?} {}",
                 text(&output.stderr)
-            );
-            thread::sleep(LOOK);
-        }
+            ))
+        })
     }
 
     /// How many objects of a kind a selector finds.

@@ -25,16 +25,11 @@ fn node(name: &str) -> User {
 
 /// Retries while a loaded server is too slow to catch up.
 async fn open(server: &Server, user: User) -> Response<Tracked> {
-    let attempts = async {
-        loop {
-            let response = get(server, user.clone(), &format!("{PATH}?node=n1")).await;
-            if response.status() != 503 {
-                return response;
-            }
-            tokio::time::sleep(PATIENCE / 300).await;
-        }
-    };
-    timeout(PATIENCE, attempts).await.unwrap()
+    seams::wait::eventually("the stream is served", || async {
+        let response = get(server, user.clone(), &format!("{PATH}?node=n1")).await;
+        (response.status() != 503).then_some(response)
+    })
+    .await
 }
 
 struct Stream {

@@ -6,10 +6,11 @@ use apiserver::testing::{Server, until};
 use k8s_openapi::api::coordination::v1::LeaseSpec;
 use k8s_openapi::api::core::v1::ConfigMap;
 use seams::Seams;
+use seams::wait::eventually;
 use tokio::sync::watch;
 
 use super::*;
-use crate::testing::{Switch, admin, eventually};
+use crate::testing::{Switch, admin};
 use crate::transport::Identity;
 
 fn lease(holder: &str) -> Lease {
@@ -136,7 +137,10 @@ impl Process {
     }
 
     async fn leads(&self, terms: usize) {
-        eventually("it leads", || (self.terms() >= terms).then_some(())).await;
+        eventually("it leads", || async {
+            (self.terms() >= terms).then_some(())
+        })
+        .await;
     }
 }
 
@@ -182,7 +186,10 @@ async fn a_leader_whose_elector_stands_still_is_deposed_and_writes_no_more() {
     assert_eq!(spec.lease_transitions, Some(1));
     assert!(spec.holder_identity.unwrap().starts_with("two_"));
     // It learns of it by its clock at last; once it comes back, it waits like everybody.
-    eventually("the term ends", || scope.is_cancelled().then_some(())).await;
+    eventually("the term ends", || async {
+        scope.is_cancelled().then_some(())
+    })
+    .await;
     one.switch.stall(false);
     tokio::time::sleep(Duration::from_millis(SHORT[0])).await;
     assert_eq!((one.terms(), two.terms()), (1, 1));
@@ -244,7 +251,10 @@ async fn the_lease_of_a_dead_process_is_taken_early() {
     assert!(errors::is_stale_fence(&late), "{late}");
     one.switch.stall(false);
     let (scope, _) = one.term();
-    eventually("the term ends", || scope.is_cancelled().then_some(())).await;
+    eventually("the term ends", || async {
+        scope.is_cancelled().then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

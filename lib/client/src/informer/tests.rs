@@ -6,11 +6,12 @@ use apiserver::testing::Server;
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::Api;
 use kube::api::{DeleteParams, Patch, PatchParams, PostParams};
+use seams::wait::eventually;
 use serde_json::json;
 
 use super::*;
 use crate::key::Partial;
-use crate::testing::{Switch, admin, client, eventually};
+use crate::testing::{Switch, admin, client};
 
 struct Told(
     Arc<Mutex<Vec<String>>>,
@@ -41,7 +42,7 @@ impl Told {
     }
 
     async fn until(&self, what: &str) -> Vec<String> {
-        eventually(what, || {
+        eventually(what, || async {
             let mut told = self.0.lock().unwrap();
             let is_there = told.iter().any(|one| one == what);
             is_there.then(|| std::mem::take(&mut *told))
@@ -342,10 +343,10 @@ async fn an_unreadable_object_costs_itself_alone_and_is_not_deleted() {
     });
     let x = |name: &str| informer.get("default", name).map(|object| object.x);
     change(&client, "a", "2").await;
-    eventually("a is read", || (x("a") == Some(2)).then_some(())).await;
+    eventually("a is read", || async { (x("a") == Some(2)).then_some(()) }).await;
     change(&client, "a", "13").await;
     create(&client, "b", "1").await;
-    eventually("the watch goes on", || x("b")).await;
+    eventually("the watch goes on", || async { x("b") }).await;
     // A relist by pages keeps the last readable version too.
     switch.refuse_each(&[410, 500]);
     let lists = || {
@@ -354,9 +355,9 @@ async fn an_unreadable_object_costs_itself_alone_and_is_not_deleted() {
             .into_iter()
             .find(|one| one.contains("limit=500"))
     };
-    eventually("it lists", lists).await;
+    eventually("it lists", || async { lists() }).await;
     create(&client, "c", "1").await;
-    eventually("the list is read", || x("c")).await;
+    eventually("the list is read", || async { x("c") }).await;
     assert_eq!((x("a"), x("never")), (Some(2), None));
     assert!(informer.is_unreadable("default", "a") && informer.is_unreadable("default", "never"));
     assert_eq!(informers.unreadable().len(), 2);
@@ -364,7 +365,7 @@ async fn an_unreadable_object_costs_itself_alone_and_is_not_deleted() {
     change(&client, "never", "3").await;
     delete(&client, "a").await;
     let is_deleted = || (*deleted.lock().unwrap() == [2]).then_some(());
-    eventually("a is deleted", is_deleted).await;
+    eventually("a is deleted", || async { is_deleted() }).await;
     assert_eq!((x("never"), informer.unreadable().len()), (Some(3), 0));
     assert_eq!(tasks.panics().check(), Ok(()));
     tasks.shutdown().await;
@@ -425,12 +426,12 @@ async fn a_resource_is_failing_until_the_server_can_list_it() {
     let informers = Informers::new(switch.client(), &seams, &tasks);
     let informer = informers.of::<ConfigMap>();
     assert_eq!(
-        eventually("it fails", || informers.failing_resource()).await,
+        eventually("it fails", || async { informers.failing_resource() }).await,
         "configmaps"
     );
     switch.refuse_each(&[]);
     informer.synced().await;
-    eventually("it has recovered", || {
+    eventually("it has recovered", || async {
         informers.failing_resource().is_none().then_some(())
     })
     .await;

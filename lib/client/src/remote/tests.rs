@@ -15,6 +15,7 @@ use async_trait::async_trait;
 use k8s_openapi::api::core::v1::{ConfigMap, Namespace};
 use kube::Api;
 use kube::api::{ListParams, Patch, PatchParams};
+use seams::wait::eventually;
 use seams::{BoxedStream, Listener, Net, RealNet};
 use serde_json::json;
 use tempfile::TempDir;
@@ -24,7 +25,7 @@ use tokio::time::{Instant, timeout};
 use super::*;
 use crate::errors;
 use crate::informer::Informers;
-use crate::testing::{client, eventually};
+use crate::testing::client;
 
 /// Where the servers say that they are. Loopback addresses cannot be advertised.
 const ADVERTISED: [&str; 2] = ["192.0.2.1:6443", "192.0.2.2:6443"];
@@ -239,14 +240,14 @@ async fn a_server_that_vanishes_is_left_within_two_seconds() {
         let lost = world.current(&remote);
         let other = client(&world.servers[1 - lost]);
         put(&other, "m", round).await;
-        eventually("it is seen", || (x("m")? == round).then_some(())).await;
+        eventually("it is seen", || async { (x("m")? == round).then_some(()) }).await;
         world.lose(lost, true);
         let start = Instant::now();
         put(&other, "after", round).await;
         // One asks, one watches.
         maps(&client_of_both).get("after").await.unwrap();
         let asked = start.elapsed();
-        eventually("it is seen elsewhere", || {
+        eventually("it is seen elsewhere", || async {
             (x("after")? == round).then_some(())
         })
         .await;
@@ -287,7 +288,7 @@ async fn a_server_that_is_cut_off_from_its_store_is_left() {
     assert_eq!(map.data.unwrap()["x"], "0");
     assert!(took < Duration::from_secs(6), "{took:?}");
     assert_ne!(world.current(&remote), 0);
-    eventually("the watch goes on elsewhere", || {
+    eventually("the watch goes on elsewhere", || async {
         informer.get("default", "n")
     })
     .await;

@@ -1,10 +1,11 @@
 //! A cluster whose two nodes run the scripted CSI driver.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, thread};
 
 use hosts::Host;
 use scripted::csi::{self, Attacher, Call, Driver, Event, SUB_PATH, Storage, objects};
+use seams::wait::blocking::within;
 use serde_json::{Value, json};
 
 use crate::needs_containerd::cluster::{Cluster, IDLE, isolated, pod};
@@ -13,7 +14,6 @@ use crate::support::{Kubectl, until};
 pub(super) const NODES: [&str; 2] = ["node-1", "node-2"];
 /// One wait may cover eight moves on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(150);
-const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(super) struct Csi {
     /// In the order of [`NODES`].
@@ -109,23 +109,15 @@ impl Csi {
     /// Waits for a condition, and fails at once if the journal breaks a rule.
     #[track_caller]
     pub(super) fn until(&self, what: &str, condition: impl Fn() -> bool) {
-        let started = Instant::now();
-        loop {
+        within(TIMEOUT, || {
             let holds = condition();
             assert_eq!(
                 self.findings().violations,
                 Vec::new(),
                 "waiting until {what}"
             );
-            if holds {
-                return;
-            }
-            assert!(
-                started.elapsed() < TIMEOUT,
-                "waited {TIMEOUT:?} until {what}"
-            );
-            thread::sleep(POLL_INTERVAL);
-        }
+            holds.then_some(()).ok_or(what)
+        });
     }
 
     /// The calls that changed a volume.

@@ -6,7 +6,9 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+
+use seams::wait::blocking::within;
 
 use crate::support::Talk;
 use crate::support::sandbox::system;
@@ -18,7 +20,6 @@ const SHELL_PORT: u16 = 2222;
 
 /// The deadline of anything that the guest does. Emulation is slow, more so on a busy machine.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(300);
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 const BOOT: &str = concat!(
     env!("CARGO_MANIFEST_DIR"),
@@ -73,18 +74,10 @@ impl Vm {
     /// Waits until a script succeeds with exactly this output.
     #[track_caller]
     pub(super) fn prints(&self, script: &str, expected: &str) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
-            let output = self.try_run(script);
-            if output.as_ref().is_ok_and(|output| output == expected) {
-                return;
-            }
-            assert!(
-                Instant::now() < deadline,
-                "`{script}` gives {output:?}, not {expected:?}"
-            );
-            thread::sleep(POLL_INTERVAL);
-        }
+        within(TIMEOUT, || match self.try_run(script) {
+            Ok(output) if output == expected => Ok(()),
+            output => Err(format!("`{script}` gives {expected:?}, not {output:?}")),
+        });
     }
 }
 

@@ -1,7 +1,8 @@
 //! `trireme explain` on objects that are really stuck. Its advice is followed, and must help.
 
 use std::process::{Command, Output};
-use std::time::{Duration, Instant};
+
+use seams::wait::blocking::within;
 
 use crate::support::{BOUND, Kubectl, succeeded, text, trireme};
 
@@ -18,20 +19,15 @@ pub(super) fn explain(kubectl: &Kubectl, line: &str) -> Output {
 /// Waits until the explanation has all parts, and returns it.
 #[track_caller]
 pub(super) fn says(kubectl: &Kubectl, line: &str, parts: &[&str]) -> String {
-    let started = Instant::now();
-    loop {
+    within(BOUND, || {
         let output = explain(kubectl, line);
         let said = text(&output.stdout);
         if output.status.success() && parts.iter().all(|part| said.contains(part)) {
-            return said;
+            return Ok(said);
         }
-        assert!(
-            started.elapsed() < BOUND,
-            "explain {line} lacks one of {parts:?}:\n{said}{}",
-            text(&output.stderr)
-        );
-        std::thread::sleep(Duration::from_millis(200));
-    }
+        let errors = text(&output.stderr);
+        Err(format!("explain {line} says {parts:?}:\n{said}{errors}"))
+    })
 }
 
 /// Runs the first kubectl command of an explanation in a shell.

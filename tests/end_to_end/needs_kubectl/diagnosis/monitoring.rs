@@ -1,9 +1,9 @@
 //! The queries of `deploy/monitoring`, compared with the metrics that masters serve to the identity of `rbac.yaml`.
 
 use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
 
 use regex::Regex;
+use seams::wait::blocking::within;
 
 use crate::support::monitoring::{Query, queries};
 use crate::support::sandbox::system;
@@ -52,8 +52,9 @@ pub(super) fn every_metric_and_label_is_served(kubectl: &Kubectl) {
     assert!(scrapers[0].refused(&["get", "pods"]).contains("Forbidden"));
 
     let alarms = alarms_of_a_full_store();
-    let (queries, syntax, started) = (queries(), Syntax::new(), Instant::now());
-    loop {
+    let queries = queries();
+    let syntax = Syntax::new();
+    within(BOUND, || {
         let mut served = Served::from([("up".to_string(), Vec::new())]);
         syntax.add_page(&mut served, &alarms);
         for scraper in &scrapers {
@@ -64,11 +65,10 @@ pub(super) fn every_metric_and_label_is_served(kubectl: &Kubectl) {
             .flat_map(|query| syntax.missing(query, &served))
             .collect();
         if missing.is_empty() {
-            return;
+            return Ok(());
         }
-        assert!(started.elapsed() < BOUND, "{missing:#?}");
-        std::thread::sleep(Duration::from_secs(1));
-    }
+        Err(format!("these are served: {missing:#?}"))
+    });
 }
 
 /// The metric of alarms exists only while one is raised.

@@ -1,0 +1,37 @@
+//! The waits of tests that drive other processes from a plain thread. They cannot interrupt an attempt that hangs.
+#![allow(clippy::disallowed_methods, reason = "no simulation runs these tests")]
+
+use std::fmt::Display;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+/// The timeout of [`until`] and [`eventually`]: enough to start a cluster on a busy machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Most attempts start a process.
+const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Waits until a condition holds.
+#[track_caller]
+pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
+    eventually(what, || holds().then_some(()));
+}
+
+/// Waits until there is a value, and returns it.
+#[track_caller]
+pub fn eventually<T>(what: &str, mut observe: impl FnMut() -> Option<T>) -> T {
+    within(TIMEOUT, || observe().ok_or(what))
+}
+
+/// Repeats an attempt until it succeeds. Its error completes the sentence "waited 60s until …".
+#[track_caller]
+pub fn within<T, E: Display>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+    let started = Instant::now();
+    loop {
+        match attempt() {
+            Ok(value) => return value,
+            Err(missed) => assert!(started.elapsed() < limit, "waited {limit:?} until {missed}"),
+        }
+        sleep(super::interval(FIRST_INTERVAL, started.elapsed()));
+    }
+}
