@@ -1,5 +1,6 @@
 //! A histogram of atomics. The library's takes a mutex for every observation.
 
+use std::borrow::Cow;
 use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -13,17 +14,18 @@ pub struct Histogram(Arc<Buckets>);
 
 #[derive(Debug)]
 struct Buckets {
-    bounds: &'static [f64],
+    bounds: Cow<'static, [f64]>,
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
 
 impl Histogram {
     /// One bucket for each of these ascending upper bounds, and one above them.
-    pub fn new(bounds: &'static [f64]) -> Self {
+    pub fn new(bounds: impl Into<Cow<'static, [f64]>>) -> Self {
+        let bounds = bounds.into();
         Self(Arc::new(Buckets {
-            bounds,
             counts: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(),
+            bounds,
             sum: AtomicU64::new(0),
         }))
     }
@@ -36,16 +38,25 @@ impl Histogram {
         // The closure always yields a value.
         let _ = self.0.sum.fetch_update(Relaxed, Relaxed, add);
     }
+
+    /// The upper bound and count of each bucket. Counts are not cumulative, and the last bound is infinite.
+    pub fn buckets(&self) -> impl Iterator<Item = (f64, u64)> {
+        let bounds = self.0.bounds.iter().copied().chain([f64::INFINITY]);
+        bounds.zip(self.0.counts.iter().map(|count| count.load(Relaxed)))
+    }
+
+    /// The sum of all observations.
+    pub fn sum(&self) -> f64 {
+        f64::from_bits(self.0.sum.load(Relaxed))
+    }
 }
 
 impl EncodeMetric for Histogram {
     fn encode(&self, mut encoder: MetricEncoder<'_>) -> fmt::Result {
-        let bounds = self.0.bounds.iter().copied().chain([f64::INFINITY]);
-        let counts = self.0.counts.iter().map(|count| count.load(Relaxed));
-        let buckets: Vec<(f64, u64)> = bounds.zip(counts).collect();
+        let buckets: Vec<(f64, u64)> = self.buckets().collect();
+        // Counted from the same reads, so that the page never contradicts itself.
         let count = buckets.iter().map(|(_, count)| count).sum();
-        let sum = f64::from_bits(self.0.sum.load(Relaxed));
-        encoder.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)
+        encoder.encode_histogram::<NoLabelSet>(self.sum(), count, &buckets, None)
     }
 
     fn metric_type(&self) -> MetricType {
