@@ -29,19 +29,10 @@ pub(crate) fn escaped(text: &str) -> String {
 }
 
 /// YAML of the same value, with every such character escaped.
-///
-/// Like Go's, the writer passes bidi controls through, and only double quotes allow escapes. A byte order mark before
-/// each control makes the writer choose them, and is removed afterwards.
 pub(crate) fn escaped_yaml(value: &Value) -> anyhow::Result<String> {
-    let mut text = value.to_string();
-    for control in BIDI_CONTROLS {
-        text = text.replace(control, &format!("\u{feff}{control}"));
-    }
-    text = yaml::write(json::parse(text.into_bytes())?.root());
-    for control in BIDI_CONTROLS {
-        text = text.replace(&format!("\\uFEFF{control}"), &control.to_string());
-    }
-    Ok(escaped(&text))
+    let doc = json::parse(value.to_string().into_bytes())?;
+    // Like Go's, the writer escapes all of them but the bidi controls.
+    Ok(escaped(&yaml::write_quoting(doc.root(), &BIDI_CONTROLS)))
 }
 
 /// Indents the lines after the first, so that none can pass for a message of its own.

@@ -10,7 +10,7 @@ mod write;
 use std::fmt;
 
 use build::{Document, Documents};
-pub use write::write;
+pub use write::{write, write_quoting};
 
 use crate::conform::Strict;
 use crate::doc::{Doc, New};

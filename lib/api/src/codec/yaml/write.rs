@@ -12,7 +12,13 @@ const SIMPLE_KEY_MAX: usize = 128;
 
 /// A document as YAML.
 pub fn write(node: Node<'_>) -> String {
-    let mut writer = Writer { out: String::new() };
+    write_quoting(node, &[])
+}
+
+/// Like [`write()`], but strings with any of these characters get double quotes, the only style that allows escapes.
+pub fn write_quoting(node: Node<'_>, quote: &'static [char]) -> String {
+    let out = String::new();
+    let mut writer = Writer { out, quote };
     writer.value(node, 0, Position::Start);
     writer.out.push('\n');
     writer.out
@@ -31,6 +37,7 @@ enum Position {
 
 struct Writer {
     out: String,
+    quote: &'static [char],
 }
 
 /// How a string is written.
@@ -159,6 +166,7 @@ impl Writer {
 
     fn string(&mut self, text: &str, indent: usize, may_fold: bool) {
         match style(text, may_fold) {
+            _ if text.contains(self.quote) => self.double(text, indent, may_fold),
             Style::Plain => self.folded(text, indent, may_fold, |c, out| out.push(c)),
             Style::Single => {
                 self.out.push('\'');
