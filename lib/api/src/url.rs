@@ -101,6 +101,16 @@ impl Url {
         (bare.unwrap_or(name), port)
     }
 
+    /// The port to dial: the one given, or else the scheme's, which is 443 if unknown. `None` if it is out of range.
+    pub fn port_or_default(&self) -> Option<u16> {
+        match (self.host_and_port().1, &*self.scheme) {
+            ("", "http") => Some(80),
+            ("", "socks5") => Some(1080),
+            ("", _) => Some(443),
+            (port, _) => port.parse().ok(),
+        }
+    }
+
     /// Whether there is anything after a question mark.
     pub fn has_query(&self) -> bool {
         self.query.as_ref().is_some_and(|query| !query.is_empty())

@@ -111,16 +111,12 @@ impl Url {
             Problem::Port(_) => UrlError::Port,
             _ => UrlError::Syntax,
         })?;
-        let (is_tls, default_port) = match &*parsed.scheme {
-            "http" => (false, 80),
-            "https" => (true, 443),
-            _ => return Err(UrlError::Scheme),
-        };
+        let is_tls = parsed.scheme == "https";
+        if !is_tls && parsed.scheme != "http" {
+            return Err(UrlError::Scheme);
+        }
         let (host, port) = parsed.host_and_port();
-        let number = match port {
-            "" => default_port,
-            port => port.parse().map_err(|_| UrlError::Port)?,
-        };
+        let number = parsed.port_or_default().ok_or(UrlError::Port)?;
         Ok(Self {
             has_port: !port.is_empty(),
             basic_auth: basic_auth(parsed.user.as_deref().unwrap_or_default()),

@@ -329,13 +329,8 @@ impl Follower {
 /// Where a client of this URL connects.
 pub(super) fn target(url: &str) -> Option<(String, u16)> {
     let url = Url::parse(url).ok()?;
-    let (host, port) = url.host_and_port();
-    let port = match (port, &*url.scheme) {
-        ("", "http") => 80,
-        ("", "socks5") => 1080,
-        ("", _) => 443,
-        _ => port.parse().ok()?,
-    };
+    let (host, _) = url.host_and_port();
+    let port = url.port_or_default()?;
     (!host.is_empty()).then(|| (host.into(), port))
 }
 

@@ -30,9 +30,9 @@ pub(super) struct Certificate {
 /// When the certificate is valid that a server shows.
 pub(super) async fn shown(url: &str, net: &dyn Net) -> Result<Validity, String> {
     let url = api::url::Url::parse(url).map_err(|error| error.problem.to_string())?;
-    let address = match (&*url.scheme, url.host_and_port()) {
-        ("https", (_, "")) => format!("{}:443", url.host),
-        ("https", _) => url.host.clone(),
+    let address = match (&*url.scheme, url.host_and_port(), url.port_or_default()) {
+        ("https", (_, ""), Some(port)) => format!("{}:{port}", url.host),
+        ("https", ..) => url.host.clone(),
         _ => return Err("it has no certificate".into()),
     };
     match timeout(PATIENCE, shown::certificate(&address, net)).await {

@@ -32,11 +32,11 @@ impl Proxy {
     pub(super) fn parse(url: &str) -> Result<Self, ConfigError> {
         let unsupported = || ConfigError::new("proxy-url must be an http:// or socks5:// URL");
         let url = Url::parse(url).map_err(|_| unsupported())?;
-        let (is_socks, default_port) = match &*url.scheme {
-            "http" => (false, 80),
-            "socks5" => (true, 1080),
-            _ => return Err(unsupported()),
-        };
+        let is_socks = url.scheme == "socks5";
+        if !is_socks && url.scheme != "http" {
+            return Err(unsupported());
+        }
+        let port = url.port_or_default().ok_or_else(unsupported)?;
         let uri = format!("{}://{}", url.scheme, url.host).parse::<Uri>();
         let uri = uri.map_err(|_| unsupported())?;
         let authority = uri.authority().ok_or_else(unsupported)?;
@@ -45,7 +45,6 @@ impl Proxy {
             let (user, password) = login.split_once(':').unwrap_or((&login, ""));
             (decode(user), decode(password))
         });
-        let port = authority.port_u16().unwrap_or(default_port);
         Ok(Self {
             address: format!("{}:{port}", authority.host()),
             uri,
