@@ -92,7 +92,7 @@ impl Reservations {
         info: &RequestInfo,
     ) -> Result<Reservation, LimitError> {
         let is_proxied = info.subresource == "proxy";
-        let mut is_exempt = !is_proxied;
+        let mut is_exempt = true;
         if user.is_in(MASTERS) {
             let permit = self.0.try_acquire([], |[]| Ok(()));
             return permit.map(|permit| Reservation { permit, is_exempt });

@@ -170,6 +170,7 @@ async fn forward(
     let mut request = Request::new(inbound.body);
     *request.method_mut() = inbound.parts.method.clone();
     *request.headers_mut() = headers;
+    location.mark(request.headers_mut());
     let exchange = send(stream, location, request).await.map_err(failed)?;
     Ok(translate(exchange, links))
 }

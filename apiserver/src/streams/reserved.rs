@@ -11,7 +11,7 @@ use tunnel::EXEMPT_HEADER;
 
 use crate::error::Outcome;
 use crate::instance::Api;
-use crate::outbound::backend::Location;
+use crate::outbound::backend::{Location, Peer};
 use crate::outbound::reservations::Key;
 use crate::registry::Call;
 
@@ -44,7 +44,8 @@ impl Reserved {
     /// Tells the node whether the request is exempt from its limits, whatever the client has claimed.
     pub(super) fn mark(&self, headers: &mut HeaderMap) {
         headers.remove(EXEMPT_HEADER);
-        if self.is_exempt {
+        let is_kubelet = !matches!(self.location.tls, None | Some(Peer::Anybody));
+        if self.is_exempt && is_kubelet {
             headers.insert(EXEMPT_HEADER, HeaderValue::from_static("1"));
         }
     }

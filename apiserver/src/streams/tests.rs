@@ -288,6 +288,27 @@ async fn only_a_users_first_sessions_are_exempt_at_the_node() {
 }
 
 #[tokio::test]
+async fn the_proxy_replaces_a_clients_claim_to_be_exempt() {
+    let world = World::new().await;
+    let pod = format!("{PODS}/one");
+    let mut followed = Vec::new();
+    for (target, claim, expected) in [
+        (&*pod, "forged", None),
+        ("/api/v1/nodes/m", "forged", Some("1")),
+        ("/api/v1/nodes/m", "1", None),
+    ] {
+        let request = Request::get(format!("{target}/proxy/containerLogs/n/one/c?follow=true"));
+        let request = request.header(EXEMPT_HEADER, claim).body(Full::default());
+        let response = world.send(request.unwrap()).await;
+        assert_eq!(response.status(), 200);
+        let echoed = response.headers().get(EXEMPT_HEADER);
+        assert_eq!(echoed.map(|value| value.to_str().unwrap()), expected);
+        followed.push(response);
+    }
+    world.tasks.shutdown().await;
+}
+
+#[tokio::test]
 async fn followed_logs_arrive_as_they_come_and_end_with_the_server() {
     let world = World::new().await;
     let request = Request::get(format!("{PODS}/one/log?follow=true")).body(Full::default());

@@ -171,6 +171,9 @@ async fn answer(
         return Ok(upgrade(&mut request, &headers, &path, &query, &tasks));
     }
     let mut reply = Response::new(Body::empty());
+    if let Some(value) = headers.get(EXEMPT_HEADER) {
+        reply.headers_mut().insert(EXEMPT_HEADER, value.clone());
+    }
     let set = |reply: &mut Response<Body>, name: &'static str, value: &str| {
         reply.headers_mut().insert(name, value.parse().unwrap());
     };
