@@ -23,8 +23,7 @@ fn assert_installed(host: &Host, prefix: &str) {
     let program = format!("{prefix}/bin/trireme");
     assert_eq!(host.sh("command -v trireme").trim(), program);
     assert!(
-        !host
-            .sh(&format!("readelf --sections {program}"))
+        host.sh(&format!("readelf --sections {program}"))
             .contains(".symtab")
     );
     host.sh(&format!(
