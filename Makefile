@@ -19,6 +19,10 @@ export SEAWEEDFS ?= $(abspath $(CARGO_TARGET_DIR)/../seaweedfs/bin/weed)
 export TRAEFIK ?= $(abspath $(CARGO_TARGET_DIR)/../traefik/bin/traefik)
 # The Go whose parsers the tests compare with ours.
 export GO_DIR := $(abspath $(CARGO_TARGET_DIR)/../go-nocgo/bin)
+# The compiler of test builds: a copy of tests/rustc-or-clippy, because Cargo keeps separate results for each path.
+export LINTING_RUSTC := $(abspath $(CARGO_TARGET_DIR)/../rustc-or-clippy)
+unexport RUSTC_WORKSPACE_WRAPPER
+LINTED := RUSTC_WORKSPACE_WRAPPER="$(LINTING_RUSTC)"
 
 # rustup puts cargo where only new login shells look.
 export PATH := $(GO_DIR):$(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
@@ -78,18 +82,26 @@ package: setup-package ## a .deb and a tarball with checksums, in DIST; signed w
 	cargo build --release --locked $(SHIPPED)
 	deploy/package.sh "$$CARGO_TARGET_DIR/release/trireme" "$(DIST)"
 
+.PHONY: check
+check: setup-test ## lints and tests the crates that differ from HEAD or BASE=COMMIT, or CRATE="node api"
+	@$(LINTED) tests/run.sh changed $(ARGS)
+
+.PHONY: test-fast
+test-fast: setup-test ## lints all crates, and runs all tests but simulations and those that start the binary
+	@$(LINTED) tests/run.sh fast $(ARGS)
+
 .PHONY: test
 test: setup-test ## everything that must hold before a change is merged
-	tests/run.sh $(ARGS)
+	@$(LINTED) tests/run.sh all $(ARGS)
 
 # The checks that tests/run.sh runs beside the tests.
 .PHONY: test-lint
 test-lint: test-console-lint
-	cargo clippy --workspace --all-targets --locked -- -D warnings
 	find tests -name '*.sh' -exec shellcheck --shell=bash {} +
-	shellcheck deploy/install.sh deploy/package.sh deploy/hosts/bed.sh deploy/hosts/test-package.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
+	shellcheck tests/rustc-or-clippy deploy/install.sh deploy/package.sh deploy/hosts/bed.sh deploy/hosts/test-package.sh deploy/hosts/bed/*.sh chaos/src/kubernetes/bed/provider.sh
+	tests/features/check.sh
 	@# Tests are built with the planted bugs: the binaries are built without.
-	cargo check --locked $(SHIPPED)
+	cargo clippy --locked $(SHIPPED) -- -D warnings
 	tree="$$(cargo tree --locked --edges normal,features --package trireme --package chaos --invert raft-store --invert seams)"; \
 	! grep mutants <<<"$$tree"
 
@@ -101,7 +113,7 @@ run chaos install package test: console
 .PHONY: test-console
 test-console: setup-test console test-console-lint ## the web console's linters, unit tests and browser tests
 	npm --prefix console test
-	cargo nextest run --workspace --locked --no-run
+	$(LINTED) cargo nextest run --workspace --locked --no-run
 	TRIREME="$$CARGO_TARGET_DIR/debug/trireme" console/e2e/run.sh $(ARGS)
 
 .PHONY: test-console-lint
@@ -175,7 +187,7 @@ soak: setup-soak console ## the long runs that `make test` leaves out, on a rele
 	OLD_TRIREME="$${OLD_TRIREME-$$(deploy/old-release.sh 56325f7)}"; \
 	PREVIOUS_TRIREME="$${PREVIOUS_TRIREME-$$(deploy/old-release.sh a367790)}"; \
 	export OLD_TRIREME PREVIOUS_TRIREME RELEASE_DIR="$$CARGO_TARGET_DIR/release"; \
-	filter="$$(deploy/skips.sh)"; cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
+	filter="$$(deploy/skips.sh)"; $(LINTED) cargo nextest run --workspace --locked --profile soak --run-ignored only -E "$$filter" $(ARGS)
 ifeq ($(ARGS),)
 	$(MAKE) bench-store ARGS="--only kill-leader,stop-leader --rounds 1 --failovers 100"
 endif
@@ -183,6 +195,7 @@ endif
 .PHONY: env
 env: setup-build ## settings for cargo by itself: eval "$$(make env)"
 	@for name in CARGO_TARGET_DIR ROCKSDB_STATIC ROCKSDB_LIB_DIR VM_PACKAGES_DIR SEAWEEDFS TRAEFIK; do echo "export $$name=$${!name}"; done
+	@echo 'export $(LINTED)'
 
 .PHONY: fmt
 fmt: ## formats the source

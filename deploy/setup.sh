@@ -214,6 +214,8 @@ fi
 # Who builds without make may have cargo compile it.
 [ -z "${ROCKSDB_LIB_DIR:-}" ] || deploy/rocksdb.sh
 
+[ -z "${LINTING_RUSTC:-}" ] || install --compare -D -m 755 tests/rustc-or-clippy "$LINTING_RUSTC"
+
 # Clones share the build cache, and Cargo goes by the files' times: it would take another clone's newer build for this one's.
 clone=$(realpath "$(dirname "$0")/..")
 if [ -n "${CARGO_TARGET_DIR:-}" ] && [ "$(cat "$CARGO_TARGET_DIR/last-clone" 2>/dev/null)" != "$clone" ]; then

@@ -1,4 +1,4 @@
-//! The binary `trireme`: the allocator, the version and the web console. The rest is the library in `program/`.
+//! The binary `trireme`: the allocator, the version and the web console. The rest is the library in `cli/`.
 
 /// The store allocates and frees from many threads; jemalloc keeps its memory from fragmenting.
 #[global_allocator]
@@ -16,16 +16,4 @@ fn main() {
         version: env!("LONG_VERSION"),
         console: include!(concat!(env!("OUT_DIR"), "/console.rs")),
     })
-}
-
-#[cfg(test)]
-mod tests {
-    #[test]
-    fn the_version_names_the_commit() {
-        let version = env!("LONG_VERSION");
-        assert!(
-            version.starts_with(env!("CARGO_PKG_VERSION")) && version.contains('('),
-            "{version}"
-        );
-    }
 }

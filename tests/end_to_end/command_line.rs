@@ -19,7 +19,8 @@ use crate::support::{Talk, eventually, must, port_base, refused, signal, text, t
 fn the_version_names_the_commit() {
     let version = must(&["--version"]);
     assert!(
-        version.starts_with("trireme ") && version.contains('('),
+        version.starts_with(concat!("trireme ", env!("CARGO_PKG_VERSION")))
+            && version.contains('('),
         "{version}"
     );
     assert_eq!(version.lines().count(), 1);

@@ -205,6 +205,16 @@ const TABLE: &[Row] = &[
         may: &["program"],
         tests_may: ALL,
     },
+    Row {
+        name: "test-features",
+        may: &[],
+        tests_may: &["apiserver", "chaos", "program", "raft-store"],
+    },
+    Row {
+        name: "tidy",
+        may: &[],
+        tests_may: &[],
+    },
 ];
 
 /// Free for every crate.

@@ -4,7 +4,8 @@ use crate::dependencies::dependencies;
 use crate::tree::{Member, Tree};
 
 /// The folders from top to bottom, and from left to right within a floor. The root package comes first.
-const FOLDERS: &str = "bench chaos cli deploy apiserver controllers scheduler node raft-store lib";
+const FOLDERS: &str =
+    "tests bench chaos cli deploy apiserver controllers scheduler node raft-store lib";
 
 /// Complains about crates outside these folders, and about dependencies on an earlier folder.
 pub(crate) fn check(tree: &Tree) -> Vec<String> {

@@ -31,7 +31,8 @@ pub(crate) struct Member {
 impl Tree {
     pub(crate) fn of_this_repository() -> Tree {
         let mut files = BTreeMap::new();
-        read_into(&mut files, Path::new(env!("CARGO_MANIFEST_DIR")), "");
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        read_into(&mut files, &root, "");
         assert!(
             files.contains_key("Cargo.toml"),
             "this is not the repository"
