@@ -2,7 +2,7 @@
 # Installs the program with its units, completions, manual pages, examples and monitoring files:
 # `install.sh PROGRAM /usr/local`. With DESTDIR set, they go below that directory, to be packaged. A prefix that
 # does not belong to the user is written with sudo. The trireme-chaos beside PROGRAM is installed too.
-# Programs keep their symbols, for profilers and backtraces, unless STRIP_SYMBOLS is set.
+# Programs keep their symbols, for profilers and backtraces.
 set -euo pipefail
 
 if [ $# != 2 ]; then
@@ -25,7 +25,7 @@ put() { # FILE, from standard input
     "${owner[@]}" install -D -m 644 "$work/file" "$target/$1"
 }
 put_program() { # FILE NAME
-    "${owner[@]}" install -D -m 755 ${STRIP_SYMBOLS:+--strip} "$1" "$target/bin/$2"
+    "${owner[@]}" install -D -m 755 "$1" "$target/bin/$2"
     "$1" completion bash | put "share/bash-completion/completions/$2"
     "$1" completion zsh | put "share/zsh/site-functions/_$2"
     "$1" completion fish | put "share/fish/vendor_completions.d/$2.fish"

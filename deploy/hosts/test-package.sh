@@ -29,7 +29,7 @@ rename="s/$version ($commit/$version (${padded:0:${#commit}}/g"
 if [ "$2" = newer ]; then
     LC_ALL=C sed "$rename" "$1" >"$work/trireme"
     chmod 755 "$work/trireme"
-    STRIP_SYMBOLS=1 COMPRESSION=${COMPRESSION:-0} PACKAGE_DEPENDS=libc6 "$(dirname "$0")/../package.sh" "$work/trireme" "$out" | grep '\.deb$'
+    COMPRESSION=${COMPRESSION:-0} PACKAGE_DEPENDS=libc6 "$(dirname "$0")/../package.sh" "$work/trireme" "$out" | grep '\.deb$'
     exit
 fi
 

@@ -29,8 +29,7 @@ prepare() { # PROGRAM
     create_image
     case $1 in
     *.deb) cp "$1" "$shared/trireme_given.deb" ;;
-    # Symbols are much of a debug build, and each host gets a copy.
-    *) STRIP_SYMBOLS=1 COMPRESSION=0 PACKAGE_DEPENDS=libc6 "$here/../../package.sh" "$1" "$shared" >/dev/null ;;
+    *) COMPRESSION=0 PACKAGE_DEPENDS=libc6 "$here/../../package.sh" "$1" "$shared" >/dev/null ;;
     esac
 }
 
