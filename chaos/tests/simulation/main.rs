@@ -65,6 +65,16 @@ fn run_plans(
     seeds: Range<u64>,
     missing: impl Fn(&Situations) -> Vec<String>,
 ) {
+    run_at_least(plan, seeds, u64::MAX, missing);
+}
+
+/// Like [`run_plans`], but after `minimum` seeds it stops as soon as no situation is missing.
+fn run_at_least(
+    plan: impl Fn(u64) -> Plan,
+    seeds: Range<u64>,
+    minimum: u64,
+    missing: impl Fn(&Situations) -> Vec<String>,
+) {
     let named = named_seeds();
     let alone = named
         .as_ref()
@@ -78,7 +88,7 @@ fn run_plans(
     };
     let mut failures = String::new();
     let mut situations = Situations::default();
-    for seed in named.clone().unwrap_or(seeds) {
+    for (seed, count) in named.clone().unwrap_or(seeds).zip(1..) {
         let found = world::run(&plan(seed), detail);
         let members = found.plan.members;
         if verbose || !found.problems.is_empty() {
@@ -88,6 +98,9 @@ fn run_plans(
             failures.push_str(&format!("\nSIM_SEED={seed} ({members} members): {problem}"));
         }
         situations.merge(&found.situations);
+        if named.is_none() && count >= minimum && missing(&situations).is_empty() {
+            break;
+        }
     }
     println!("situations:\n{situations}");
     assert!(failures.is_empty(), "seeds that failed:{failures}");
@@ -100,14 +113,19 @@ fn run_plans(
 
 const PER_TEST: u64 = 60;
 
+/// Runs as many seeds as it takes to meet every situation. The soak tests run the whole range.
+fn sample(members: usize, seeds: Range<u64>) {
+    run_at_least(|seed| Plan::new(seed, members), seeds, 12, missing_of_all);
+}
+
 #[test]
 fn simulation_of_three_members_a() {
-    run(3, 0..PER_TEST);
+    sample(3, 0..PER_TEST);
 }
 
 #[test]
 fn simulation_of_five_members_a() {
-    run(5, 5000..5000 + PER_TEST);
+    sample(5, 5000..5000 + PER_TEST);
 }
 
 /// Three members, or five as 2 + 2 + 1, with each profile in turn.
@@ -127,12 +145,14 @@ fn simulation_of_three_regions() {
 #[test]
 #[ignore = "many seeds"]
 fn simulation_soak_of_three_members() {
+    run(3, 0..PER_TEST);
     run(3, 1000..1300);
 }
 
 #[test]
 #[ignore = "many seeds"]
 fn simulation_soak_of_five_members() {
+    run(5, 5000..5000 + PER_TEST);
     run(5, 6000..6200);
 }
 
