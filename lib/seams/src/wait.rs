@@ -12,7 +12,8 @@ use tokio::time::{Instant, sleep, timeout};
 /// The timeout of [`until`] and [`eventually`]: enough for servers in the test's own process, on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(30);
 
-const FIRST_INTERVAL: Duration = Duration::from_millis(10);
+/// Short, because some tests check an invariant in each attempt, or time a wait.
+const INTERVAL: Duration = Duration::from_millis(10);
 
 /// Waits until a condition holds.
 pub async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
@@ -48,14 +49,9 @@ where
             Ok(Err(state)) => missed = state.to_string(),
             Err(_) => break,
         }
-        sleep(interval(FIRST_INTERVAL, started.elapsed())).await;
+        sleep(INTERVAL).await;
     }
     panic!("waited {limit:?} until {missed}");
-}
-
-/// A long wait polls less often, which leaves the CPU to the servers that it waits for.
-fn interval(first: Duration, waited: Duration) -> Duration {
-    (waited / 4).clamp(first, first * 10)
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Most attempts start a process.
-const FIRST_INTERVAL: Duration = Duration::from_millis(50);
+const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Waits until a condition holds.
 #[track_caller]
@@ -20,18 +20,29 @@ pub fn until(what: &str, mut holds: impl FnMut() -> bool) {
 /// Waits until there is a value, and returns it.
 #[track_caller]
 pub fn eventually<T>(what: &str, mut observe: impl FnMut() -> Option<T>) -> T {
-    within(TIMEOUT, || observe().ok_or(what))
+    poll(TIMEOUT, INTERVAL, || observe().ok_or(what))
 }
 
 /// Repeats an attempt until it succeeds. Its error completes the sentence "waited 60s until …".
+///
+/// A long wait polls only twice a second, which leaves the CPU to the cluster. Use [`until`] for a state that passes.
 #[track_caller]
-pub fn within<T, E: Display>(limit: Duration, mut attempt: impl FnMut() -> Result<T, E>) -> T {
+pub fn within<T, E: Display>(limit: Duration, attempt: impl FnMut() -> Result<T, E>) -> T {
+    poll(limit, 10 * INTERVAL, attempt)
+}
+
+#[track_caller]
+fn poll<T, E: Display>(
+    limit: Duration,
+    max_interval: Duration,
+    mut attempt: impl FnMut() -> Result<T, E>,
+) -> T {
     let started = Instant::now();
     loop {
         match attempt() {
             Ok(value) => return value,
             Err(missed) => assert!(started.elapsed() < limit, "waited {limit:?} until {missed}"),
         }
-        sleep(super::interval(FIRST_INTERVAL, started.elapsed()));
+        sleep((started.elapsed() / 4).clamp(INTERVAL, max_interval));
     }
 }
