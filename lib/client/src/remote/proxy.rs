@@ -36,7 +36,8 @@ impl Proxy {
         if !is_socks && url.scheme != "http" {
             return Err(unsupported());
         }
-        let port = url.port_or_default().ok_or_else(unsupported)?;
+        let bad_port = || ConfigError::new("the port of proxy-url must be at most 65535");
+        let port = url.port_or_default().ok_or_else(bad_port)?;
         let uri = format!("{}://{}", url.scheme, url.host).parse::<Uri>();
         let uri = uri.map_err(|_| unsupported())?;
         let authority = uri.authority().ok_or_else(unsupported)?;
@@ -108,5 +109,17 @@ impl Service<Uri> for Dialer {
     fn call(&mut self, _: Uri) -> Self::Future {
         let (net, address) = (self.net.clone(), self.address.clone());
         Box::pin(async move { net.connect(&address).await.map(TokioIo::new) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_out_of_range_is_not_replaced_by_the_default() {
+        assert_eq!(Proxy::parse("socks5://p").unwrap().address, "p:1080");
+        let error = Proxy::parse("http://p:70000").err().unwrap();
+        assert!(error.to_string().contains("at most 65535"), "{error}");
     }
 }
