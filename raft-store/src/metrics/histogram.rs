@@ -22,7 +22,8 @@ impl Histogram {
 
     /// Records an observation in seconds.
     pub fn observe(&self, seconds: f64) {
-        self.inner.observe(seconds);
+        // NaN would stay in the sum forever.
+        self.inner.observe(seconds.max(0.0));
     }
 
     /// Records a duration.
