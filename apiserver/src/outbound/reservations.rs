@@ -29,7 +29,7 @@ pub(crate) struct Reservations(Permits<Key>);
 pub(crate) enum Key {
     Node(String),
     UserOnNode(Tenant, String),
-    /// With the pod's namespace and name. Proxied requests have none, since they bypass the kubelet.
+    /// With the pod's namespace and name. Proxied requests are not counted per pod.
     UserOnPod(Tenant, Option<(String, String)>),
     /// By the APIService's name.
     Api(String, Lasting),
