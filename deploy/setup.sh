@@ -30,6 +30,8 @@ if ! has cargo && [ -x "$HOME/.cargo/bin/cargo" ]; then
     export PATH="$HOME/.cargo/bin:$PATH"
 fi
 [ "$level" = nodes ] || has cargo || fail "no Rust toolchain: install one (https://rustup.rs), then run this again"
+# The version in rust-toolchain.toml, where rustup does not install it by itself.
+[ "$level" = nodes ] || cargo --version >/dev/null 2>&1 || rustup toolchain install >&2
 
 # bindgen loads libclang at build time; a compiler alone is not enough.
 has_libclang() {

@@ -42,7 +42,7 @@ deny_warnings() {
 }
 
 packages=(--workspace)
-targets=(--tests --examples --bench '*')
+targets=(--tests --bins --examples --bench '*')
 formatted=(--all)
 filter=$(deploy/skips.sh)
 processes='(package(trireme) | binary(processes))'
