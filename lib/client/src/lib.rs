@@ -10,7 +10,7 @@
 //! - `json`, `precompiled`: one parser per type; `object`: views with their type erased; `tolerations`: shared among views
 //! - [`queue`]: what is to be done, each key by one worker at a time
 //! - [`election`]: who leads, with the fence of a term
-//! - [`mod@recorder`]: events that it writes
+//! - [`mod@recorder`]: events that it writes; [`review`]: delegated authentication and authorization
 //! - [`conditions`]: changes of some conditions among others; [`taint`]: which tolerations cover a taint
 //! - [`in_tree`]: volumes of old plugins in the words of CSI drivers, for all who look at volumes
 //! - [`announcement`]: which node answers for a load balancer's addresses, for the cloud's part and nodes
@@ -41,6 +41,7 @@ pub mod queue;
 pub mod recorder;
 mod reflector;
 pub mod remote;
+pub mod review;
 mod store;
 pub mod taint;
 #[cfg(test)]

@@ -5,14 +5,11 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use client::lru::Lru;
+use client::review;
 use http::header::AUTHORIZATION;
 use http::{HeaderMap, StatusCode};
-use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
-use k8s_openapi::api::authorization::v1::{
-    ResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
-};
-use kube::Api;
-use kube::api::PostParams;
+use k8s_openapi::api::authentication::v1::UserInfo;
+use k8s_openapi::api::authorization::v1::{ResourceAttributes, SubjectAccessReviewSpec};
 use ring::digest::{SHA256, digest};
 use rustls_pki_types::CertificateDer;
 use seams::{Backoff, lock};
@@ -90,27 +87,13 @@ impl Auth {
         let unauthorized = || HttpError::new(StatusCode::UNAUTHORIZED, "Unauthorized");
         let header = headers.get(AUTHORIZATION).ok_or_else(unauthorized)?;
         let token = api::bearer_token::parse(header.as_bytes()).ok_or_else(unauthorized)?;
-        let user = self.tokens.get(&token, self.review_token(&token)).await;
+        let review = retry(|| review::authenticate(&self.ctx.client, &token));
+        let user = self.tokens.get(&token, review).await;
         let user = user.map_err(|error| {
             tracing::warn!(error, "TokenReview failed");
             HttpError::new(StatusCode::SERVICE_UNAVAILABLE, "Authentication error")
         })?;
         user.ok_or_else(unauthorized)
-    }
-
-    async fn review_token(&self, token: &str) -> kube::Result<Option<UserInfo>> {
-        let review = TokenReview {
-            spec: TokenReviewSpec {
-                token: token.into(),
-                audiences: None,
-            },
-            ..Default::default()
-        };
-        let reviews: Api<TokenReview> = Api::all(self.ctx.client.clone());
-        let params = PostParams::default();
-        let status = retry(|| reviews.create(&params, &review)).await?.status;
-        let status = status.filter(|status| status.authenticated == Some(true));
-        Ok(status.and_then(|status| status.user))
     }
 
     pub(super) async fn authorize(&self, user: &UserInfo, route: &Route) -> Result<()> {
@@ -138,14 +121,8 @@ impl Auth {
     }
 
     async fn review_access(&self, spec: SubjectAccessReviewSpec) -> kube::Result<Option<()>> {
-        let review = SubjectAccessReview {
-            spec,
-            ..Default::default()
-        };
-        let reviews: Api<SubjectAccessReview> = Api::all(self.ctx.client.clone());
-        let params = PostParams::default();
-        let status = retry(|| reviews.create(&params, &review)).await?.status;
-        Ok(status.is_some_and(|status| status.allowed).then_some(()))
+        let is_allowed = retry(|| review::is_allowed(&self.ctx.client, spec.clone())).await?;
+        Ok(is_allowed.then_some(()))
     }
 }
 
@@ -171,10 +148,6 @@ fn access_spec(
     subresource: &str,
 ) -> SubjectAccessReviewSpec {
     SubjectAccessReviewSpec {
-        user: user.username.clone(),
-        uid: user.uid.clone(),
-        groups: user.groups.clone(),
-        extra: user.extra.clone(),
         resource_attributes: Some(ResourceAttributes {
             verb: Some(verb.into()),
             version: Some("v1".into()),
@@ -183,7 +156,7 @@ fn access_spec(
             name: Some(node.into()),
             ..Default::default()
         }),
-        non_resource_attributes: None,
+        ..review::subject(user.clone())
     }
 }
 

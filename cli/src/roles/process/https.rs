@@ -16,20 +16,17 @@ use axum::extract::{Request, State};
 use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Extension, Router};
-use client::Identity;
 use client::remote::{self, Remote};
+use client::{Identity, review};
 use deploy::config::ComponentOptions;
 use http::StatusCode;
 use http::header::AUTHORIZATION;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use hyper_util::service::TowerToHyperService;
-use k8s_openapi::api::authentication::v1::{TokenReview, TokenReviewSpec, UserInfo};
-use k8s_openapi::api::authorization::v1::{
-    NonResourceAttributes, SubjectAccessReview, SubjectAccessReviewSpec,
-};
-use kube::Api;
-use kube::api::PostParams;
+use k8s_openapi::api::authentication::v1::UserInfo;
+use k8s_openapi::api::authorization::v1::NonResourceAttributes;
+use kube::Client;
 use seams::Seams;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
@@ -54,8 +51,8 @@ struct Chain(Arc<[CertificateDer<'static>]>);
 /// Authentication and authorization, delegated to the API server.
 struct Guard {
     client_ca: Option<Arc<Trust>>,
-    tokens: Option<Api<TokenReview>>,
-    access: Option<Api<SubjectAccessReview>>,
+    tokens: Option<Client>,
+    access: Option<Client>,
     seams: Seams,
 }
 
@@ -201,14 +198,12 @@ impl Guard {
                 .authentication_kubeconfig
                 .as_deref()
                 .map(client)
-                .transpose()?
-                .map(Api::all),
+                .transpose()?,
             access: options
                 .authorization_kubeconfig
                 .as_deref()
                 .map(client)
-                .transpose()?
-                .map(Api::all),
+                .transpose()?,
             seams: seams.clone(),
         })
     }
@@ -231,29 +226,16 @@ impl Guard {
         let Some(access) = &self.access else {
             return Err(forbidden);
         };
-        let review = SubjectAccessReview {
-            spec: SubjectAccessReviewSpec {
-                user: user.username,
-                uid: user.uid,
-                groups: user.groups,
-                extra: user.extra,
-                non_resource_attributes: Some(NonResourceAttributes {
-                    path: Some(path),
-                    verb: Some("get".into()),
-                }),
-                resource_attributes: None,
-            },
-            ..SubjectAccessReview::default()
-        };
-        let review = access
-            .create(&PostParams::default(), &review)
-            .await
-            .map_err(unavailable)?;
-        review
-            .status
-            .filter(|status| status.allowed)
-            .map(drop)
-            .ok_or(forbidden)
+        let mut spec = review::subject(user);
+        spec.non_resource_attributes = Some(NonResourceAttributes {
+            path: Some(path),
+            verb: Some("get".into()),
+        });
+        match review::is_allowed(access, spec).await {
+            Ok(true) => Ok(()),
+            Ok(false) => Err(forbidden),
+            Err(error) => Err(unavailable(error)),
+        }
     }
 
     async fn authenticate(
@@ -274,23 +256,8 @@ impl Guard {
                 "system:unauthenticated",
             ));
         };
-        let review = TokenReview {
-            spec: TokenReviewSpec {
-                token,
-                audiences: None,
-            },
-            ..TokenReview::default()
-        };
-        let review = tokens
-            .create(&PostParams::default(), &review)
-            .await
-            .map_err(unavailable)?;
-        let status = review
-            .status
-            .filter(|status| status.authenticated == Some(true));
-        status
-            .and_then(|status| status.user)
-            .ok_or_else(unauthorized)
+        let user = review::authenticate(tokens, &token).await;
+        user.map_err(unavailable)?.ok_or_else(unauthorized)
     }
 }
 
