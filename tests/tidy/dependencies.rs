@@ -146,7 +146,7 @@ const TABLE: &[Row] = &[
     },
     Row {
         name: "local",
-        may: &["api", "deploy", "hosts"],
+        may: &["api", "deploy", "go-http", "hosts"],
         tests_may: &[],
     },
     Row {

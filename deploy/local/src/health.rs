@@ -7,10 +7,13 @@ use std::time::Duration;
 
 use deploy::config::values::Url;
 use deploy::pki::Pair;
+use go_http::{Body, Connection};
+use http::{Request, Response, header};
+use http_body_util::{BodyExt, Limited};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use seams::{BoxedStream, error_chain};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
@@ -19,7 +22,7 @@ use tokio_rustls::TlsConnector;
 const TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Answers are some hundred bytes, but for lists of nodes.
-const ANSWER_MAX: u64 = 64 << 20;
+const ANSWER_MAX: usize = 64 << 20;
 
 /// A list as a table of its columns.
 const TABLE: &str = "application/json;as=Table;v=v1;g=meta.k8s.io";
@@ -82,13 +85,9 @@ impl Probe {
     /// # Errors
     /// Text saying why it is not.
     pub async fn check_api(&self, url: &Url) -> Result<(), String> {
-        let answer = self.ask(url, "/readyz").await?;
-        match status(&answer).as_deref() {
-            Some("200") => Ok(()),
-            other => Err(format!(
-                "the API is not ready: {}",
-                other.unwrap_or("no answer")
-            )),
+        match self.ask(url, "/readyz").await?.status().as_u16() {
+            200 => Ok(()),
+            other => Err(format!("the API is not ready: {other}")),
         }
     }
 
@@ -120,10 +119,8 @@ impl Probe {
     }
 
     async fn table(&self, url: &Url, path: &str) -> Result<serde_json::Value, String> {
-        let answer = self.ask(url, path).await?;
-        let body = answer.windows(4).position(|bytes| bytes == b"\r\n\r\n");
-        let body = body.map_or(&answer[..0], |at| &answer[at + 4..]);
-        serde_json::from_slice(body).map_err(|error| format!("{path}: invalid response: {error}"))
+        let body = self.ask(url, path).await?.into_body();
+        serde_json::from_slice(&body).map_err(|error| format!("{path}: invalid response: {error}"))
     }
 
     /// The first of some paths at which an API server has nothing.
@@ -132,76 +129,57 @@ impl Probe {
     /// Text saying why it does not tell.
     pub async fn lacks<'p>(&self, url: &Url, paths: &[&'p str]) -> Result<Option<&'p str>, String> {
         for path in paths {
-            match status(&self.ask(url, path).await?).as_deref() {
-                Some("200") => {}
-                Some("404") => return Ok(Some(path)),
-                other => return Err(format!("{path}: {}", other.unwrap_or("no answer"))),
+            match self.ask(url, path).await?.status().as_u16() {
+                200 => {}
+                404 => return Ok(Some(path)),
+                other => return Err(format!("{path}: {other}")),
             }
         }
         Ok(None)
     }
 
-    async fn ask(&self, url: &Url, path: &str) -> Result<Vec<u8>, String> {
+    async fn ask(&self, url: &Url, path: &str) -> Result<Response<Vec<u8>>, String> {
         match timeout(TIMEOUT, self.get(url, path)).await {
             Ok(Ok(answer)) => Ok(answer),
-            Ok(Err(error)) => Err(error.to_string()),
+            Ok(Err(error)) => Err(error_chain(&error)),
             Err(_) => Err(format!("no answer within {} s", TIMEOUT.as_secs())),
         }
     }
 
-    async fn get(&self, url: &Url, path: &str) -> io::Result<Vec<u8>> {
+    async fn get(&self, url: &Url, path: &str) -> io::Result<Response<Vec<u8>>> {
         let stream = TcpStream::connect((url.host.as_str(), url.port)).await?;
-        match &self.tls {
-            None => exchange(stream, url, path).await,
-            Some(tls) => {
-                let name = ServerName::try_from(url.host.clone()).map_err(io::Error::other)?;
-                exchange(tls.connect(name, stream).await?, url, path).await
-            }
+        let mut stream: BoxedStream = Box::new(stream);
+        if let Some(tls) = &self.tls {
+            let name = ServerName::try_from(url.host.clone()).map_err(io::Error::other)?;
+            stream = Box::new(tls.connect(name, stream).await?);
         }
+        exchange(stream, &url.authority(), path).await
     }
 }
 
-async fn exchange(
-    mut stream: impl AsyncRead + AsyncWrite + Unpin,
-    url: &Url,
-    path: &str,
-) -> io::Result<Vec<u8>> {
-    let host = url.authority();
-    // In this version bodies come whole.
-    let request = format!("GET {path} HTTP/1.0\r\nHost: {host}\r\nAccept: {TABLE}, */*\r\n\r\n");
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = Vec::new();
-    match stream.take(ANSWER_MAX).read_to_end(&mut answer).await {
-        // Some servers close the connection without TLS's own farewell.
-        Err(error) if error.kind() == io::ErrorKind::UnexpectedEof && !answer.is_empty() => {}
-        read => drop(read?),
-    }
-    Ok(answer)
-}
-
-/// The code of an answer.
-fn status(answer: &[u8]) -> Option<String> {
-    let text = String::from_utf8_lossy(answer);
-    let code = text.lines().next()?.split(' ').nth(1)?;
-    Some(code.to_string())
+async fn exchange(stream: BoxedStream, host: &str, path: &str) -> io::Result<Response<Vec<u8>>> {
+    let request = Request::get(path)
+        .header(header::HOST, host)
+        .header(header::ACCEPT, format!("{TABLE}, */*"))
+        .header(header::CONNECTION, "close")
+        .body(Body::default());
+    let mut connection = Connection::open(stream).await.map_err(io::Error::other)?;
+    let response = connection.send(request.map_err(io::Error::other)?).await;
+    let response = response.map_err(|error| io::Error::other(error.into_error()))?;
+    let (head, body) = response.into_parts();
+    let (body, ()) = tokio::join!(Limited::new(body, ANSWER_MAX).collect(), connection);
+    let body = body.map_err(io::Error::other)?.to_bytes();
+    Ok(Response::from_parts(head, body.into()))
 }
 
 /// Reads `{"health":"true"}`, or the reason in `{"health":"false","reason":"…"}`.
-fn judge(answer: &[u8]) -> Result<(), String> {
-    let text = String::from_utf8_lossy(answer);
-    let (head, body) = text
-        .split_once("\r\n\r\n")
-        .ok_or("the answer is not HTTP")?;
-    let object = body
-        .find('{')
-        .zip(body.rfind('}'))
-        .map(|(from, to)| &body[from..=to]);
-    let json: Option<serde_json::Value> = object.and_then(|o| serde_json::from_str(o).ok());
+fn judge(answer: &Response<Vec<u8>>) -> Result<(), String> {
+    let json: Option<serde_json::Value> = serde_json::from_slice(answer.body()).ok();
     let field = |name: &str| Some(json.as_ref()?.get(name)?.as_str()?.to_string());
     if field("health").as_deref() == Some("true") {
         return Ok(());
     }
-    let status = head.lines().next().unwrap_or_default().to_string();
+    let status = format!("{:?} {}", answer.version(), answer.status());
     Err(field("reason")
         .filter(|reason| !reason.is_empty())
         .unwrap_or(status))
@@ -211,23 +189,23 @@ fn judge(answer: &[u8]) -> Result<(), String> {
 mod tests {
     use super::*;
 
-    #[test]
-    fn answers_are_judged() {
+    #[tokio::test]
+    async fn answers_are_judged() {
+        let read = |bytes: &'static [u8]| {
+            let stream = tokio::io::join(bytes, tokio::io::sink());
+            exchange(Box::new(stream), "member", "/health")
+        };
         let ok = b"HTTP/1.1 200 OK\r\nx: y\r\n\r\n{\"health\":\"true\",\"reason\":\"\"}";
-        assert_eq!(judge(ok), Ok(()));
-        let chunked = b"HTTP/1.1 200 OK\r\nx: y\r\n\r\n11\r\n{\"health\":\"true\"}\r\n0\r\n\r\n";
-        assert_eq!(judge(chunked), Ok(()));
+        assert_eq!(judge(&read(ok).await.unwrap()), Ok(()));
+        let chunked = b"HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n11\r\n{\"health\":\"true\"}\r\n0\r\n\r\n";
+        assert_eq!(judge(&read(chunked).await.unwrap()), Ok(()));
         let no = b"HTTP/1.1 503 Service Unavailable\r\n\r\n{\"health\":\"false\",\"reason\":\"no leader\"}";
-        assert_eq!(judge(no), Err("no leader".into()));
-        assert_eq!(
-            judge(b"HTTP/1.1 404 Not Found\r\n\r\n"),
-            Err("HTTP/1.1 404 Not Found".into())
-        );
-        assert!(judge(b"SSH-2.0").is_err());
-        assert_eq!(
-            status(b"HTTP/1.0 404 Not Found\r\n\r\n").as_deref(),
-            Some("404")
-        );
-        assert_eq!(status(b""), None);
+        assert_eq!(judge(&read(no).await.unwrap()), Err("no leader".into()));
+        let missing = read(b"HTTP/1.1 404 Not Found\r\n\r\n").await.unwrap();
+        assert_eq!(judge(&missing), Err("HTTP/1.1 404 Not Found".into()));
+        assert!(read(b"SSH-2.0").await.is_err());
+        let old = read(b"HTTP/1.0 404 Not Found\r\n\r\n").await.unwrap();
+        assert_eq!(old.status(), 404);
+        assert!(read(b"").await.is_err());
     }
 }
