@@ -3,6 +3,7 @@
 use std::error::Error;
 
 const RUNTIME: &[&str] = &["cri.proto"];
+const PLUGINS_DIR: &str = "../lib/grpc-socket/proto";
 const PLUGINS: &[&str] = &[
     "csi.proto",
     "device_plugin.proto",
@@ -14,12 +15,12 @@ const PLUGINS: &[&str] = &[
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo:rerun-if-changed=proto");
-    for (files, has_server) in [(RUNTIME, false), (PLUGINS, true)] {
+    for (dir, files, has_server) in [("proto", RUNTIME, false), (PLUGINS_DIR, PLUGINS, true)] {
+        println!("cargo:rerun-if-changed={dir}");
         tonic_prost_build::configure()
             .build_server(has_server)
             .btree_map(".")
-            .compile_fds(protox::compile(files, ["proto"])?)?;
+            .compile_fds(protox::compile(files, [dir])?)?;
     }
     Ok(())
 }

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::path::Path;
 
-const DIR: &str = "../../node/proto";
+const DIR: &str = "../grpc-socket/proto";
 
 fn main() -> Result<(), Box<dyn Error>> {
     println!("cargo:rerun-if-changed={DIR}");
@@ -11,7 +11,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for entry in Path::new(DIR).read_dir()? {
         files.push(entry?.file_name().to_string_lossy().into_owned());
     }
-    files.retain(|name| name.ends_with(".proto") && name != "cri.proto");
+    files.retain(|name| name.ends_with(".proto"));
     files.sort();
     tonic_prost_build::configure()
         .generate_default_stubs(true)

@@ -1,4 +1,4 @@
-//! Every protocol definition is compiled by its crate's build script, itself or by an import.
+//! Every protocol definition is compiled by its crate's build script or one that names its folder, itself or by an import.
 
 use std::collections::BTreeSet;
 
@@ -14,10 +14,12 @@ pub(crate) fn check(tree: &Tree) -> Vec<String> {
             .filter(|(path, _)| path.ends_with(".proto"))
             .filter_map(|(path, text)| Some((path.strip_prefix(root.as_str())?, text)))
             .collect();
-        let script = tree
-            .text(&format!("{}build.rs", member.dir))
-            .unwrap_or_default();
-        let used = reached(script, &all);
+        let scripts = tree.files().filter(|(path, text)| {
+            path.strip_suffix("build.rs").is_some_and(|dir| {
+                dir == member.dir || text.contains(&format!("../{}proto", member.dir))
+            })
+        });
+        let used = reached(&String::from_iter(scripts.map(|(_, text)| text)), &all);
         for (name, _) in all.iter().filter(|(name, _)| !used.contains(name)) {
             complaints.push(format!(
                 "{root}{name} is neither compiled by build.rs nor imported"

@@ -25,7 +25,7 @@ pub use server::Server;
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from node/proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 pub mod proto {
     include!(concat!(env!("OUT_DIR"), "/all.rs"));

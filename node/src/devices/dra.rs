@@ -47,7 +47,7 @@ use crate::spec::PodExt;
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 mod proto {
     pub mod v1 {

@@ -29,7 +29,7 @@ mod tests;
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 mod proto {
     tonic::include_proto!("v1beta1");

@@ -8,7 +8,7 @@ mod v1alpha1;
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 pub(crate) mod proto {
     tonic::include_proto!("v1");

@@ -32,7 +32,7 @@ use crate::grpc;
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 pub(crate) mod proto {
     tonic::include_proto!("csi.v1");

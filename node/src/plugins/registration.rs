@@ -21,7 +21,7 @@ use crate::grpc::{self, CallError, bounded};
     unreachable_pub,
     clippy::all,
     clippy::allow_attributes_without_reason,
-    reason = "generated from proto/"
+    reason = "generated from lib/grpc-socket/proto/"
 )]
 mod proto {
     tonic::include_proto!("pluginregistration");
