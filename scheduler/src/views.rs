@@ -191,6 +191,16 @@ impl api::quota::Amount for Requests {
         }
     }
 
+    fn add_shared(&mut self, other: &Requests) {
+        self.add(&Requests {
+            scalars: Vec::new(),
+            ..*other
+        });
+        for (name, amount) in &mut self.scalars {
+            *amount = amount.saturating_add(other.scalar(name)).min(AMOUNT_MAX);
+        }
+    }
+
     fn raise(&mut self, other: &Requests) {
         for (name, amount) in other.each() {
             if let Some(slot) = self.slot(name) {

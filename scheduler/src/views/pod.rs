@@ -679,6 +679,16 @@ mod tests {
     }
 
     #[test]
+    fn an_init_container_adds_only_the_sidecar_scalars_that_it_names() {
+        let mut init = Requests::default();
+        init.set("example.com/a", 2);
+        let mut sidecars = init.clone();
+        sidecars.set("example.com/b", 1);
+        init.add_shared(&sidecars);
+        assert_eq!(init.scalars, [("example.com/a".into(), 4)]);
+    }
+
+    #[test]
     fn pod_level_resources_stand_for_the_containers() {
         let pod = pod(
             json!({
