@@ -1,5 +1,8 @@
 //! The records through which masters coordinate in the store: versioned JSON that names its cluster.
 
+#[cfg(test)]
+mod tests;
+
 use anyhow::{Context, Result, ensure};
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::request_op::Request;
