@@ -26,3 +26,5 @@ pub mod spares;
 pub mod store_key;
 pub mod upgrade;
 pub mod vip;
+
+pub use records::Reports;

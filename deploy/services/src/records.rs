@@ -3,32 +3,52 @@
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
 use anyhow::{Context, Result, ensure};
-use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
-use raft_store::pb::etcdserverpb::request_op::Request;
-use raft_store::pb::etcdserverpb::{
-    Compare, Member, PutRequest, RangeRequest, RequestOp, TxnRequest,
-};
+use raft_store::Store;
+use raft_store::pb::etcdserverpb::{Member, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Serialize};
 
+use crate::store_key;
+
 /// A record as it is stored.
 #[derive(Serialize, Deserialize)]
 pub(crate) struct Stored<T> {
-    pub(crate) format: u32,
-    pub(crate) cluster: u64,
+    format: u32,
+    cluster: u64,
     pub(crate) value: T,
 }
 
-impl<T: Serialize> Stored<T> {
-    pub(crate) fn put(&self, key: String) -> Result<PutRequest> {
-        Ok(PutRequest {
-            key: key.into(),
-            value: serde_json::to_vec(self)?.into(),
-            ..PutRequest::default()
-        })
-    }
+/// The last report of each member, by ID.
+#[derive(Default)]
+pub struct Reports<R> {
+    prefix: String,
+    format: u32,
+    cluster: u64,
+    by_member: BTreeMap<u64, R>,
+}
+
+pub(crate) fn encode(format: u32, cluster: u64, value: &impl Serialize) -> Result<Vec<u8>> {
+    Ok(serde_json::to_vec(&Stored {
+        format,
+        cluster,
+        value,
+    })?)
+}
+
+/// `None` for an absent key, and for the record of another cluster.
+pub(crate) fn decode<T: DeserializeOwned>(
+    format: u32,
+    cluster: u64,
+    pair: Option<&KeyValue>,
+) -> Result<Option<T>> {
+    pair.map_or(Ok(None), |pair| {
+        Ok(Stored::decode(pair, format)?.of(cluster))
+    })
 }
 
 impl<T: DeserializeOwned> Stored<T> {
@@ -52,6 +72,46 @@ impl<T: DeserializeOwned> Stored<T> {
     }
 }
 
+impl<R: PartialEq + Serialize + DeserializeOwned> Reports<R> {
+    /// Those below `prefix`. A member with an unreadable report has not reported, until it replaces that.
+    pub(crate) fn decode(format: u32, cluster: u64, prefix: String, pairs: &[KeyValue]) -> Self {
+        let report = |pair: &KeyValue| {
+            let id = str::from_utf8(&pair.key).ok()?.strip_prefix(&prefix)?;
+            let id = u64::from_str_radix(id, 16).ok()?;
+            Some((id, decode(format, cluster, Some(pair)).ok()??))
+        };
+        Self {
+            by_member: pairs.iter().filter_map(report).collect(),
+            prefix,
+            format,
+            cluster,
+        }
+    }
+
+    /// Stores a master's report unless it is already there.
+    pub(crate) async fn submit(&self, store: &dyn Store, member: u64, report: &R) -> Result<()> {
+        if self.get(&member) != Some(report) {
+            let value = encode(self.format, self.cluster, report)?;
+            let put = store_key::put(report_key(&self.prefix, member), value);
+            let response = store.put(put, Default::default()).await;
+            response.context("cannot store this master's report")?;
+        }
+        Ok(())
+    }
+}
+
+impl<R> Deref for Reports<R> {
+    type Target = BTreeMap<u64, R>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.by_member
+    }
+}
+
+pub(crate) fn report_key(prefix: &str, member: u64) -> String {
+    format!("{prefix}{member:016x}")
+}
+
 /// A witness serves no clients and holds none of the keys. A member without a name has not started yet.
 pub(crate) fn is_witness(member: &Member) -> bool {
     !member.name.is_empty() && member.client_ur_ls.is_empty()
@@ -63,27 +123,5 @@ pub(crate) fn prefixed(prefix: &str) -> RangeRequest {
         key: prefix.to_string().into(),
         range_end: format!("{}0", prefix.trim_end_matches('/')).into(),
         ..RangeRequest::default()
-    }
-}
-
-/// A put that requires its key to be at a revision; 0 for an absent key.
-pub(crate) fn put_if_unchanged(put: PutRequest, revision: i64) -> TxnRequest {
-    TxnRequest {
-        compare: vec![unchanged(put.key.clone(), revision)],
-        success: vec![RequestOp {
-            request: Some(Request::RequestPut(put)),
-        }],
-        failure: Vec::new(),
-    }
-}
-
-/// The condition that a key is at a revision; 0 for an absent key.
-pub(crate) fn unchanged(key: bytes::Bytes, revision: i64) -> Compare {
-    Compare {
-        result: CompareResult::Equal.into(),
-        target: CompareTarget::Mod.into(),
-        key,
-        target_union: Some(TargetUnion::ModRevision(revision)),
-        ..Compare::default()
     }
 }

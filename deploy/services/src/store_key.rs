@@ -1,5 +1,6 @@
 //! Reads and compare-and-swap on a single key of the store.
 
+use bytes::Bytes;
 use raft_store::pb::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use raft_store::pb::etcdserverpb::request_op::Request;
 use raft_store::pb::etcdserverpb::{
@@ -30,35 +31,56 @@ pub async fn read(store: &dyn Store, key: &'static str) -> Result<Option<KeyValu
 /// the write, or `None` if the key has changed.
 pub async fn swap(
     store: &dyn Store,
-    key: &'static str,
+    key: &str,
     expected: i64,
     value: Option<Vec<u8>>,
 ) -> Result<Option<i64>> {
-    let request = match value {
-        Some(value) => Request::RequestPut(PutRequest {
-            key: key.into(),
-            value: value.into(),
-            ..PutRequest::default()
-        }),
-        None => Request::RequestDeleteRange(DeleteRangeRequest {
-            key: key.into(),
-            ..DeleteRangeRequest::default()
-        }),
-    };
-    let txn = TxnRequest {
-        compare: vec![Compare {
-            key: key.into(),
-            result: CompareResult::Equal.into(),
-            target: CompareTarget::Mod.into(),
-            target_union: Some(TargetUnion::ModRevision(expected)),
-            ..Compare::default()
-        }],
-        success: vec![RequestOp {
-            request: Some(request),
-        }],
-        failure: Vec::new(),
-    };
+    let txn = if_unchanged(key.to_owned(), expected, [write(key, value)]);
     let response = store.txn(txn, Default::default()).await?;
     let revision = response.header.map_or(0, |header| header.revision);
     Ok(response.succeeded.then_some(revision))
+}
+
+pub(crate) fn put(key: String, value: Vec<u8>) -> PutRequest {
+    PutRequest {
+        key: key.into(),
+        value: value.into(),
+        ..PutRequest::default()
+    }
+}
+
+/// A put, or a delete for `None`.
+pub(crate) fn write(key: &str, value: Option<Vec<u8>>) -> Request {
+    match value {
+        Some(value) => Request::RequestPut(put(key.into(), value)),
+        None => Request::RequestDeleteRange(DeleteRangeRequest {
+            key: key.to_owned().into(),
+            ..DeleteRangeRequest::default()
+        }),
+    }
+}
+
+/// A transaction that requires a key to be at a revision; 0 for an absent key.
+pub(crate) fn if_unchanged(
+    key: impl Into<Bytes>,
+    revision: i64,
+    writes: impl IntoIterator<Item = Request>,
+) -> TxnRequest {
+    let writes = writes.into_iter().map(Some);
+    TxnRequest {
+        compare: vec![unchanged(key.into(), revision)],
+        success: writes.map(|request| RequestOp { request }).collect(),
+        failure: Vec::new(),
+    }
+}
+
+/// The condition that a key is at a revision; 0 for an absent key.
+pub(crate) fn unchanged(key: Bytes, revision: i64) -> Compare {
+    Compare {
+        result: CompareResult::Equal.into(),
+        target: CompareTarget::Mod.into(),
+        key,
+        target_union: Some(TargetUnion::ModRevision(revision)),
+        ..Compare::default()
+    }
 }

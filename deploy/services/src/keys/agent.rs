@@ -275,7 +275,7 @@ impl Agent {
             result = led.and(result);
         }
         report.problem = result.as_ref().err().map(|error| chain(error.as_ref()));
-        board.submit(&member, member.id(), &report).await?;
+        board.reports.submit(&member, member.id(), &report).await?;
         let is_settled = report.acknowledged || report.refusal.is_some();
         let wait = match ring.phase {
             Phase::Idle if is_settled && kind == Kind::Authorities && ring.keys.len() > 1 => {

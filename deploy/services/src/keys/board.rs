@@ -1,17 +1,14 @@
 //! One ring and its reports in the store: `/trireme/keys/KIND/ring` and `/trireme/keys/KIND/reports/MEMBER`.
 
-use std::collections::BTreeMap;
-
 use anyhow::{Context, Result};
 use deploy::keys::ring::{FORMAT, Kind, Phase, Report, Ring};
 use raft_store::Store;
 use raft_store::mvcc::Mvcc;
-use raft_store::pb::etcdserverpb::{Member, PutRequest, RangeRequest};
+use raft_store::pb::etcdserverpb::{Member, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
-use crate::records::{Stored, is_witness, prefixed, put_if_unchanged};
+use crate::records::{Reports, Stored, decode, encode, is_witness, prefixed};
+use crate::store_key;
 
 /// The prefix of all keys of this module.
 pub(crate) const PREFIX: &str = "/trireme/keys/";
@@ -26,7 +23,7 @@ pub struct Board {
     /// `None` before the first rotation, and if it was stored by the cluster that this one was restored from.
     pub ring: Option<Ring>,
     /// By member ID, also of earlier rings and of removed members.
-    pub reports: BTreeMap<u64, Report>,
+    pub reports: Reports<Report>,
     /// The members that must acknowledge: all but the witnesses.
     pub masters: Vec<Member>,
     pub(super) witnesses: Vec<Member>,
@@ -43,29 +40,19 @@ impl Board {
         let prefix = format!("{PREFIX}{}/", kind.name());
         let range = store.range(prefixed(&prefix)).await;
         let range = range.context("cannot read the state of the keys")?;
-        let mut board = Board {
+        let cluster = range.header.map_or(0, |header| header.cluster_id);
+        let pair = range.kvs.iter().find(|pair| pair.key == ring_key(kind));
+        let ring = decode(FORMAT, cluster, pair)?;
+        let (witnesses, masters) = members.await?.into_iter().partition(is_witness);
+        Ok(Board {
             kind,
-            cluster: range.header.map_or(0, |header| header.cluster_id),
-            revision: 0,
-            ring: None,
-            reports: BTreeMap::new(),
-            masters: Vec::new(),
-            witnesses: Vec::new(),
-        };
-        for pair in &range.kvs {
-            let key = String::from_utf8_lossy(&pair.key);
-            let name = key.strip_prefix(&prefix).unwrap_or_default();
-            let member = name.strip_prefix("reports/");
-            if name == "ring" {
-                (board.revision, board.ring) = (pair.mod_revision, board.decode(pair)?);
-            } else if let Some(Ok(id)) = member.map(|id| u64::from_str_radix(id, 16)) {
-                // The phase waits until its master has replaced an unreadable report.
-                let report = board.decode(pair).ok().flatten();
-                board.reports.extend(report.map(|report| (id, report)));
-            }
-        }
-        (board.witnesses, board.masters) = members.await?.into_iter().partition(is_witness);
-        Ok(board)
+            cluster,
+            revision: pair.map_or(0, |pair| pair.mod_revision),
+            ring,
+            reports: Reports::decode(FORMAT, cluster, format!("{prefix}reports/"), &range.kvs),
+            masters,
+            witnesses,
+        })
     }
 
     /// A master's report on the current ring.
@@ -82,40 +69,15 @@ impl Board {
 
     /// Replaces the ring unless it has changed since it was read. Returns whether it did.
     pub async fn replace(&self, store: &dyn Store, ring: &Ring) -> Result<bool> {
-        let request = put_if_unchanged(self.put("ring", ring)?, self.revision);
-        let response = store.txn(request, Default::default()).await;
-        Ok(response
-            .context("cannot store the state of the keys")?
-            .succeeded)
+        let value = Some(encode(FORMAT, self.cluster, ring)?);
+        let written = store_key::swap(store, &ring_key(self.kind), self.revision, value).await;
+        let revision = written.context("cannot store the state of the keys")?;
+        Ok(revision.is_some())
     }
+}
 
-    /// Stores a master's report unless it is already there.
-    pub(super) async fn submit(
-        &self,
-        store: &dyn Store,
-        member: u64,
-        report: &Report,
-    ) -> Result<()> {
-        if self.reports.get(&member) != Some(report) {
-            let put = self.put(&format!("reports/{member:016x}"), report)?;
-            let response = store.put(put, Default::default()).await;
-            response.context("cannot store this master's report")?;
-        }
-        Ok(())
-    }
-
-    fn put<T: Serialize>(&self, name: &str, value: &T) -> Result<PutRequest> {
-        let stored = Stored {
-            format: FORMAT,
-            cluster: self.cluster,
-            value,
-        };
-        stored.put(format!("{PREFIX}{}/{name}", self.kind.name()))
-    }
-
-    fn decode<T: DeserializeOwned>(&self, pair: &KeyValue) -> Result<Option<T>> {
-        Ok(Stored::decode(pair, FORMAT)?.of(self.cluster))
-    }
+fn ring_key(kind: Kind) -> String {
+    format!("{PREFIX}{}/ring", kind.name())
 }
 
 /// The revision at which the last rotation or retirement of the keys in a backup ended, by a member's own state.
@@ -123,7 +85,7 @@ pub(crate) fn last_rotation(mvcc: &Mvcc) -> raft_store::Result<Option<i64>> {
     let mut last = None;
     for kind in [Kind::Secrets, Kind::Authorities] {
         let request = RangeRequest {
-            key: format!("{PREFIX}{}/ring", kind.name()).into(),
+            key: ring_key(kind).into(),
             ..RangeRequest::default()
         };
         // A ring of a later format counts as ended: that costs a backup at most.

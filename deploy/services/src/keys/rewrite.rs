@@ -11,11 +11,13 @@ use deploy::keys::encryption::prefix;
 use deploy::keys::ring::Ring;
 use futures::future::try_join_all;
 use raft_store::Store;
+use raft_store::pb::etcdserverpb::request_op::Request::RequestPut;
 use raft_store::pb::etcdserverpb::{CompactionRequest, PutRequest, RangeRequest};
 use raft_store::pb::mvccpb::KeyValue;
 
 use super::agent::{Live, Master};
-use crate::records::{prefixed, put_if_unchanged};
+use crate::records::prefixed;
+use crate::store_key::if_unchanged;
 
 const SECRETS: &str = "/registry/secrets/";
 /// Secrets per read and concurrent writes. Each may have more than a mebibyte.
@@ -134,9 +136,8 @@ async fn rewrite_one(encrypted: &Encrypted, pair: &KeyValue) -> Result<bool> {
         ..PutRequest::default()
     };
     // If it has changed meanwhile, the next pass examines it.
-    let written = encrypted
-        .txn(put_if_unchanged(put, pair.mod_revision), Default::default())
-        .await;
+    let txn = if_unchanged(pair.key.clone(), pair.mod_revision, [RequestPut(put)]);
+    let written = encrypted.txn(txn, Default::default()).await;
     written.with_context(|| format!("cannot re-encrypt {key}"))?;
     Ok(true)
 }

@@ -85,6 +85,9 @@ async fn a_ring_keeps_its_bytes_and_a_later_format_is_not_absence() {
     seed(&one, 2, store.cluster_id(), &[KEYS_REPORT]).await;
     let reports = read().await.unwrap().reports;
     assert!(reports.is_empty());
+    let report = &board.reports[&MASTER];
+    reports.submit(store, MASTER, report).await.unwrap();
+    assert_stored(&one, KEYS_REPORT).await;
     seed(&one, 2, store.cluster_id(), &[RING]).await;
     assert!(read().await.is_err());
 }
@@ -118,6 +121,11 @@ async fn settings_keep_their_bytes_and_a_restored_cluster_deletes_leftovers() {
     .await;
     let restored = read().await.unwrap();
     assert!(restored.reports.is_empty());
+    let submitted = restored
+        .reports
+        .submit(store, MASTER, &board.reports[&MASTER]);
+    submitted.await.unwrap();
+    assert_stored(&one, SETTINGS_REPORT).await;
     let replaced = restored.replace(store, &restored.record, vec![]).await;
     assert!(replaced.unwrap());
     assert_eq!(store_key::read(store, value.0).await.unwrap(), None);

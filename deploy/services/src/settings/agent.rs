@@ -186,7 +186,7 @@ impl Agent {
                 .get_or_insert_with(|| format!("it cannot apply the last change: {why}"));
             can_catch_up = false;
         }
-        board.submit(&member, member.id(), &report).await?;
+        board.reports.submit(&member, member.id(), &report).await?;
         if !can_catch_up
             && report.candidate.is_none()
             && record.change.is_none()

@@ -7,13 +7,11 @@ use anyhow::{Context, Result};
 use deploy::master::change::rollout::{FORMAT, Peer, Record, Version};
 use deploy::master::change::{Setting, Slot};
 use raft_store::Store;
-use raft_store::pb::etcdserverpb::request_op::Request;
-use raft_store::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, Member, PutRequest, RangeRequest, RequestOp,
-};
+use raft_store::pb::etcdserverpb::{Compare, Member, RangeRequest};
 use serde::{Deserialize, Serialize};
 
-use crate::records::{Stored, is_witness, prefixed, put_if_unchanged, unchanged};
+use crate::records::{Reports, Stored, encode, is_witness, prefixed, report_key};
+use crate::store_key::{if_unchanged, unchanged, write};
 
 const STATE: &str = "/trireme/settings/state/";
 pub(super) const RECORD: &str = "/trireme/settings/state/record";
@@ -27,7 +25,7 @@ pub struct Board {
     /// The members of the store, by name.
     pub members: Vec<Member>,
     /// The last report of each member that has one, by ID.
-    pub reports: BTreeMap<u64, Report>,
+    pub reports: Reports<Report>,
     /// The revision of the record; 0 if there is none.
     pub(super) revision: i64,
     store_revision: i64,
@@ -74,24 +72,21 @@ impl Board {
             ..Board::default()
         };
         board.members.sort_by(|a, b| a.name.cmp(&b.name));
-        for pair in &range.kvs {
+        let mut reports = Vec::new();
+        for pair in range.kvs {
             let key = String::from_utf8_lossy(&pair.key);
+            let is_author = |member: &Member| key == report_key(REPORTS, member.id);
             if key == RECORD {
-                let stored = Stored::<Record>::decode(pair, FORMAT)?;
+                let stored = Stored::<Record>::decode(&pair, FORMAT)?;
                 (board.revision, board.values) = (pair.mod_revision, stored.value.values());
                 board.record = stored.of(board.cluster).unwrap_or_default();
-            } else if let Some(member) = board.members.iter().find(|one| key == report_key(one.id))
-            {
-                // Its master replaces an unreadable report. Until then its settings are unknown.
-                let report = Stored::<Report>::decode(pair, FORMAT).ok();
-                let report = report.and_then(|report| report.of(board.cluster));
-                board
-                    .reports
-                    .extend(report.map(|report| (member.id, report)));
+            } else if board.members.iter().any(is_author) {
+                reports.push(pair);
             } else if key.starts_with(REPORTS) {
                 board.orphan = Some(key.into_owned());
             }
         }
+        board.reports = Reports::decode(FORMAT, board.cluster, REPORTS.into(), &reports);
         Ok(board)
     }
 
@@ -148,35 +143,20 @@ impl Board {
         record: &Record,
         values: Vec<(String, Version, Vec<u8>)>,
     ) -> Result<bool> {
-        let mut txn = put_if_unchanged(self.put(RECORD.into(), record)?, self.revision);
+        let mut writes = vec![write(RECORD, Some(encode(FORMAT, self.cluster, record)?))];
+        for (key, version, sealed) in values {
+            writes.push(write(&value_key(&key, version), Some(sealed)));
+        }
+        let needed = record.values();
+        let unused = self.values.iter().filter(|value| !needed.contains(value));
+        writes.extend(unused.map(|(key, version)| write(&value_key(key, *version), None)));
+        writes.extend(self.orphan.iter().map(|key| write(key, None)));
+        let mut txn = if_unchanged(RECORD, self.revision, writes);
         // An upgrade restarts masters too, so each begins only while the other is idle.
         if is_open(record) && !is_open(&self.record) {
             let idle = crate::upgrade::Record::read(store).await?.idle();
             txn.compare
                 .push(idle.context("an upgrade is in progress: see `trireme upgrade status`")?);
-        }
-        let mut add = |request| {
-            txn.success.push(RequestOp {
-                request: Some(request),
-            })
-        };
-        for (key, version, sealed) in values {
-            add(Request::RequestPut(PutRequest {
-                key: value_key(&key, version).into(),
-                value: sealed.into(),
-                ..PutRequest::default()
-            }));
-        }
-        let needed = record.values();
-        let unused = self.values.iter().filter(|value| !needed.contains(value));
-        for key in unused
-            .map(|(key, version)| value_key(key, *version))
-            .chain(self.orphan.clone())
-        {
-            add(Request::RequestDeleteRange(DeleteRangeRequest {
-                key: key.into(),
-                ..DeleteRangeRequest::default()
-            }));
         }
         let response = store.txn(txn, Default::default()).await;
         Ok(response
@@ -203,40 +183,10 @@ impl Board {
             .pop()
             .map(|pair| pair.value.to_vec()))
     }
-
-    /// Stores a master's report unless it is already there.
-    pub(super) async fn submit(
-        &self,
-        store: &dyn Store,
-        member: u64,
-        report: &Report,
-    ) -> Result<()> {
-        if self.reports.get(&member) != Some(report) {
-            let put = self.put(report_key(member), report)?;
-            store
-                .put(put, Default::default())
-                .await
-                .context("cannot store this master's report")?;
-        }
-        Ok(())
-    }
-
-    fn put<T: Serialize>(&self, key: String, value: &T) -> Result<PutRequest> {
-        Stored {
-            format: FORMAT,
-            cluster: self.cluster,
-            value,
-        }
-        .put(key)
-    }
 }
 
 fn is_open(record: &Record) -> bool {
     record.change.is_some() || record.turn.is_some()
-}
-
-fn report_key(member: u64) -> String {
-    format!("{REPORTS}{member:016x}")
 }
 
 fn value_key(key: &str, version: Version) -> String {

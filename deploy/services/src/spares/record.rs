@@ -7,8 +7,7 @@ use raft_store::Store;
 use raft_store::pb::etcdserverpb::{Member, RangeResponse};
 use serde::{Deserialize, Serialize};
 
-use crate::records::Stored;
-use crate::store_key;
+use crate::{records, store_key};
 
 pub(super) const KEY: &str = "/trireme/spares";
 const FORMAT: u32 = 1;
@@ -74,22 +73,11 @@ impl Record {
 
     /// Empty after a restore or recovery, since members get new IDs.
     pub(super) fn decode(range: &RangeResponse, cluster: u64) -> Result<Record> {
-        let stored = range
-            .kvs
-            .first()
-            .map(|pair| Stored::<Record>::decode(pair, FORMAT));
-        Ok(stored
-            .transpose()?
-            .and_then(|stored| stored.of(cluster))
-            .unwrap_or_default())
+        Ok(records::decode(FORMAT, cluster, range.kvs.first())?.unwrap_or_default())
     }
 
-    pub(super) fn encode(&self, cluster: u64) -> serde_json::Result<Vec<u8>> {
-        serde_json::to_vec(&Stored {
-            format: FORMAT,
-            cluster,
-            value: self,
-        })
+    pub(super) fn encode(&self, cluster: u64) -> Result<Vec<u8>> {
+        records::encode(FORMAT, cluster, self)
     }
 
     /// Drops removed masters, and moves the pending swap into the history if it took effect. `members` must be

@@ -9,16 +9,14 @@ use deploy::config::PublicKeys;
 use raft_store::Store;
 use raft_store::member::Member;
 use raft_store::pb::etcdserverpb::request_op::Request;
-use raft_store::pb::etcdserverpb::{
-    Compare, DeleteRangeRequest, RangeRequest, RequestOp, TxnRequest,
-};
+use raft_store::pb::etcdserverpb::{Compare, DeleteRangeRequest, RangeRequest, TxnRequest};
 use raft_store::pb::mvccpb::KeyValue;
 use seams::lock;
 use upgrader::{FORMAT, Machine, Report, Rollout, Signature, SignatureError, State};
 
 use super::admission::Admission;
-use crate::records::{Stored, prefixed, put_if_unchanged, unchanged};
-use crate::store_key::{self, local_read};
+use crate::records::{Stored, decode, encode, prefixed};
+use crate::store_key::{self, if_unchanged, local_read, unchanged, write};
 
 const RECORD: &str = "/trireme/upgrade/record";
 /// Written with a new record, and read after it. As a field, members of 0.2.0 would drop it when they advance the record.
@@ -81,11 +79,8 @@ impl Record {
         signature: Option<KeyValue>,
         cluster: u64,
     ) -> Result<Record> {
-        let stored = pair
-            .map(|pair| Stored::<Rollout>::decode(pair, FORMAT))
-            .transpose()?;
         Ok(Record {
-            rollout: stored.and_then(|stored| stored.of(cluster)),
+            rollout: decode(FORMAT, cluster, pair)?,
             signature,
             revision: pair.map_or(0, |pair| pair.mod_revision),
             cluster,
@@ -112,7 +107,8 @@ impl Record {
 
     /// Replaces the record unless it has changed, and returns whether it did.
     pub async fn replace(&self, store: &dyn Store, rollout: &Rollout) -> Result<bool> {
-        commit(store, self.swap(rollout)?).await
+        let writes = [self.put(rollout)?];
+        commit(store, if_unchanged(RECORD, self.revision, writes)).await
     }
 
     /// Like [`Record::replace`] for a new rollout, under a further condition. It deletes the old reports.
@@ -123,34 +119,20 @@ impl Record {
         signature: Option<&Signature>,
         condition: Compare,
     ) -> Result<bool> {
-        let (mut txn, RangeRequest { key, range_end, .. }) =
-            (self.swap(rollout)?, prefixed(REPORTS));
+        let RangeRequest { key, range_end, .. } = prefixed(REPORTS);
         let delete = DeleteRangeRequest {
             key,
             range_end,
             ..DeleteRangeRequest::default()
         };
+        let signature = signature.map(|value| encode(FORMAT, self.cluster, value));
+        let writes = [
+            self.put(rollout)?,
+            Request::RequestDeleteRange(delete),
+            write(SIGNATURE, signature.transpose()?),
+        ];
+        let mut txn = if_unchanged(RECORD, self.revision, writes);
         txn.compare.push(condition);
-        txn.success.push(RequestOp {
-            request: Some(Request::RequestDeleteRange(delete)),
-        });
-        let request = match signature {
-            Some(value) => {
-                let stored = Stored {
-                    format: FORMAT,
-                    cluster: self.cluster,
-                    value,
-                };
-                Request::RequestPut(stored.put(SIGNATURE.into())?)
-            }
-            None => Request::RequestDeleteRange(DeleteRangeRequest {
-                key: SIGNATURE.into(),
-                ..DeleteRangeRequest::default()
-            }),
-        };
-        txn.success.push(RequestOp {
-            request: Some(request),
-        });
         commit(store, txn).await
     }
 
@@ -168,13 +150,8 @@ impl Record {
             .then(|| unchanged(RECORD.into(), self.revision))
     }
 
-    fn swap(&self, rollout: &Rollout) -> Result<TxnRequest> {
-        let stored = Stored {
-            format: FORMAT,
-            cluster: self.cluster,
-            value: rollout,
-        };
-        Ok(put_if_unchanged(stored.put(RECORD.into())?, self.revision))
+    fn put(&self, rollout: &Rollout) -> Result<Request> {
+        Ok(write(RECORD, Some(encode(FORMAT, self.cluster, rollout)?)))
     }
 }
 
@@ -230,12 +207,8 @@ impl Cache {
 
 /// Stores a report unless it is already there. Machines repeat theirs, which repairs a write that arrived late.
 pub(super) async fn submit(member: &Member, machine: &Machine, report: &Report) -> Result<()> {
-    let stored = Stored {
-        format: FORMAT,
-        cluster: member.cluster_id(),
-        value: report,
-    };
-    let put = stored.put(report_key(machine))?;
+    let value = encode(FORMAT, member.cluster_id(), report)?;
+    let put = store_key::put(report_key(machine), value);
     let known = member.mvcc().range(&RangeRequest {
         key: put.key.clone(),
         ..RangeRequest::default()
