@@ -1,16 +1,14 @@
 //! A small value that survives restarts in a JSON file.
 
-use std::fs::{self, DirBuilder};
-use std::io::{self, ErrorKind};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::io;
 use std::sync::{Arc, Mutex};
 
-use seams::{Disk, Tasks, lock};
+use seams::{Tasks, lock};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use crate::context::Context;
+use crate::state_file::StateFile;
 
 /// A value that is loaded on first use and written atomically when it changes. A missing file is
 /// the default value; an unreadable one is an error.
@@ -20,8 +18,7 @@ pub(crate) struct Checkpoint<T> {
 }
 
 struct File<T> {
-    path: PathBuf,
-    disk: Arc<dyn Disk>,
+    stored: StateFile<T>,
     value: Mutex<Option<T>>,
 }
 
@@ -32,8 +29,7 @@ where
     /// The file is `checkpoints/NAME.json` in the root directory.
     pub(crate) fn new(ctx: &Context, name: &str) -> Self {
         let file = File {
-            path: ctx.config.checkpoints_dir().join(format!("{name}.json")),
-            disk: ctx.seams.disk.clone(),
+            stored: StateFile::new(ctx.config.checkpoints_dir().join(format!("{name}.json"))),
             value: Mutex::new(None),
         };
         Self {
@@ -47,23 +43,15 @@ where
         &self,
         change: impl FnOnce(&mut T) -> R + Send + 'static,
     ) -> io::Result<R> {
-        self.with_file(move |file| file.update(change)).await
+        let file = self.file.clone();
+        self.tasks.blocking(move || file.update(change)).await
     }
 
     /// Stores a value, also in place of an unreadable file.
     pub(crate) async fn replace(&self, value: T) -> io::Result<()> {
-        self.with_file(move |file| file.store(&mut lock(&file.value), value))
-            .await
-    }
-
-    async fn with_file<R: Send + 'static>(
-        &self,
-        work: impl FnOnce(&File<T>) -> io::Result<R> + Send + 'static,
-    ) -> io::Result<R> {
         let file = self.file.clone();
-        let result = self.tasks.blocking(move || work(&file)).await;
-        let path = self.file.path.display();
-        result.map_err(|error| io::Error::new(error.kind(), format!("{path}: {error}")))
+        let store = move || file.store(&mut lock(&file.value), value);
+        self.tasks.blocking(store).await
     }
 }
 
@@ -72,7 +60,7 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> File<T> {
         let mut cached = lock(&self.value);
         let stored = match &mut *cached {
             Some(stored) => stored,
-            empty => empty.insert(self.load()?),
+            empty => empty.insert(self.stored.read()?.unwrap_or_default()),
         };
         let mut value = stored.clone();
         let result = change(&mut value);
@@ -82,34 +70,22 @@ impl<T: Clone + Default + PartialEq + Serialize + DeserializeOwned> File<T> {
 
     fn store(&self, cached: &mut Option<T>, value: T) -> io::Result<()> {
         if cached.as_ref() != Some(&value) {
-            let directory = seams::disk::parent(&self.path);
-            DirBuilder::new()
-                .recursive(true)
-                .mode(0o700)
-                .create(directory)?;
-            self.disk
-                .write_atomic(&self.path, &serde_json::to_vec(&value)?)?;
+            self.stored.write_synced(&value)?;
             *cached = Some(value);
         }
         Ok(())
-    }
-
-    fn load(&self) -> io::Result<T> {
-        match fs::read(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => Ok(T::default()),
-            bytes => Ok(client::from_slice(&bytes?)?),
-        }
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
-    fn open(path: PathBuf) -> File<u32> {
+    fn open(path: std::path::PathBuf) -> File<u32> {
         File {
-            path,
-            disk: Arc::new(seams::RealDisk),
+            stored: StateFile::new(path),
             value: Mutex::new(None),
         }
     }

@@ -21,7 +21,7 @@
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
 //!   for tests of scale. They share `conditions` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
-//!   `keyed_semaphore`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
+//!   `keyed_semaphore`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
 //!
 //! It leaves choosing the node to `scheduler`.
@@ -73,6 +73,7 @@ mod runtime;
 mod server;
 mod shutdown;
 mod spec;
+mod state_file;
 mod stats;
 #[cfg(test)]
 mod test_node;

@@ -5,12 +5,9 @@ use std::path::Path;
 use std::time::Duration;
 
 use client::{Informer, View};
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 use tokio::time::{Instant, timeout, timeout_at};
 
 use crate::context::Context;
-use crate::files;
 
 /// The DNS files carry the version of their format.
 pub(crate) const DNS_ADDRESSES: &str = "dns-addresses.v1.json";
@@ -78,22 +75,6 @@ where
         Ok(()) => Source::Informer,
         Err(_) => Source::Unavailable,
     }
-}
-
-/// `None` only if the file does not exist.
-pub(crate) fn read<T: DeserializeOwned>(path: &Path) -> io::Result<Option<T>> {
-    let Some(bytes) = files::if_exists(std::fs::read(path))? else {
-        return Ok(None);
-    };
-    Ok(Some(client::from_slice(&bytes)?))
-}
-
-/// Replaces a file atomically. Only root can read it. Callers serialize writes to one path.
-pub(crate) fn write(path: &Path, value: &impl Serialize) -> io::Result<()> {
-    files::create_dirs(&seams::disk::parent(path), 0o700)?;
-    let temporary = path.with_extension("tmp");
-    files::write(&temporary, &serde_json::to_vec(value)?, 0o600)?;
-    std::fs::rename(temporary, path)
 }
 
 #[cfg(test)]

@@ -14,6 +14,7 @@ use crate::network::Family;
 use crate::network::netlink::{self, LOOPBACK};
 use crate::network::nft::{Field, Hook, Loaded, Object, Statement, Table};
 use crate::network::views::Protocol;
+use crate::state_file::StateFile;
 
 const TABLE: Table = Table {
     family: None,
@@ -60,10 +61,9 @@ pub(super) async fn release(ctx: Context, mut addresses: watch::Receiver<Vec<IpA
 
 /// Removes the addresses that a stopped agent has recorded, and their rules.
 pub(crate) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
-    let path = config.run_dir.join(super::copy::ADDRESSES);
-    let read = move || crate::files::if_exists(std::fs::read(path));
-    if let Some(json) = tasks.blocking(read).await? {
-        set_on_loopback(&client::from_slice::<Vec<IpAddr>>(&json)?, &[]).await?;
+    let file = StateFile::<Vec<IpAddr>>::new(config.run_dir.join(super::copy::ADDRESSES));
+    if let Some(addresses) = tasks.blocking(move || file.read()).await? {
+        set_on_loopback(&addresses, &[]).await?;
     }
     TABLE.remove(tasks).await
 }

@@ -1,18 +1,16 @@
 //! Copies of the DNS state, which serve a restart without the API.
 
-use std::io::{self, ErrorKind};
 use std::path::PathBuf;
 
-use seams::{Disk, RealDisk};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::watch;
 
 use crate::config::Config;
 use crate::context::Context;
-use crate::files;
 use crate::network::retry;
 pub(super) use crate::run_state::{DNS_ADDRESSES as ADDRESSES, DNS_ZONE as ZONE};
+use crate::state_file::StateFile;
 
 pub(super) const SETTINGS: &str = "dns-settings.v1.json";
 
@@ -29,16 +27,12 @@ pub(super) async fn load<T>(ctx: &Context, name: &str) -> Option<T>
 where
     T: DeserializeOwned + Send + 'static,
 {
-    let path = path(&ctx.config, name);
-    let read = move || io::Result::Ok(client::from_slice(&std::fs::read(path)?)?);
-    match ctx.tasks.blocking(read).await {
-        Ok(value) => Some(value),
-        Err(error) if error.kind() == ErrorKind::NotFound => None,
-        Err(error) => {
-            tracing::warn!(%error, file = name, "cannot read the saved DNS state");
-            None
-        }
-    }
+    let file = StateFile::new(path(&ctx.config, name));
+    let read = ctx.tasks.blocking(move || file.read()).await;
+    read.unwrap_or_else(|error| {
+        tracing::warn!(%error, file = name, "cannot read the saved DNS state");
+        None
+    })
 }
 
 /// Saves what `snapshot` returns, retrying until it succeeds.
@@ -47,11 +41,9 @@ where
     T: Serialize + Send + 'static,
 {
     retry(ctx, "save the DNS state", || {
-        let (path, value) = (path(&ctx.config, name), snapshot());
-        ctx.tasks.blocking(move || {
-            files::create_dirs(&seams::disk::parent(&path), 0o700)?;
-            RealDisk.write_atomic(&path, &serde_json::to_vec(&value)?)
-        })
+        let file = StateFile::new(path(&ctx.config, name));
+        let value = snapshot();
+        ctx.tasks.blocking(move || file.write_synced(&value))
     })
     .await;
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,6 +16,7 @@ use crate::context::Context;
 use crate::run_state::{self, Source};
 use crate::spec::PodExt;
 use crate::spec::is_static;
+use crate::state_file::StateFile;
 
 /// The least time between two writes of the saved copy, which holds all Services.
 const SAVE_INTERVAL: Duration = Duration::from_secs(5);
@@ -126,8 +126,8 @@ impl ServiceLinks {
         let source = if is_static(pod) {
             Source::Informer
         } else {
-            let path = self.path();
-            let load = move || run_state::read(&path);
+            let file = self.file();
+            let load = move || file.read();
             run_state::choose(&self.ctx, &self.services, self.started, load).await
         };
         let links = match source {
@@ -142,8 +142,8 @@ impl ServiceLinks {
         Ok(variables(pod, &links))
     }
 
-    fn path(&self) -> PathBuf {
-        self.ctx.config.run_dir.join(run_state::SERVICE_LINKS)
+    fn file(&self) -> StateFile<Vec<Link>> {
+        StateFile::new(self.ctx.config.run_dir.join(run_state::SERVICE_LINKS))
     }
 
     async fn save_changes(self) {
@@ -152,8 +152,9 @@ impl ServiceLinks {
         let notify = changed.clone();
         let _subscription = self.services.on_change(move |_, _| notify.notify_one());
         loop {
-            let (path, services) = (self.path(), self.services.list());
-            let save = move || run_state::write(&path, &links(services));
+            let file = self.file();
+            let services = self.services.list();
+            let save = move || file.write_unsynced(&links(services));
             if let Err(error) = self.ctx.tasks.blocking(save).await {
                 tracing::warn!(%error, "cannot save the service links");
                 changed.notify_one();

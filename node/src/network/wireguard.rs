@@ -193,7 +193,7 @@ impl WireGuard {
         let configured = self.configure(plan, ctx.node_ips()[0], &mut saved).await;
         self.saved = Some(saved.clone());
         if self.on_disk != self.saved {
-            saved::store(&ctx.config, &ctx.tasks, &saved).await?;
+            saved::store(&ctx.config, &ctx.tasks, saved.clone()).await?;
             self.on_disk = Some(saved);
         }
         configured.and(guarded.map_err(WireGuardError::Guard))

@@ -23,6 +23,7 @@ use crate::context::Context;
 use crate::files;
 use crate::keyed_semaphore::KeyedSemaphore;
 use crate::run_state::{self, Source};
+use crate::state_file::StateFile;
 use crate::volumes::requests;
 
 /// The objects of one kind that are watched for one pod. Each takes a watch, even if it does not exist.
@@ -113,9 +114,9 @@ impl<K: Data> Cache<K> {
             let (namespace, name) = (namespace.into(), name.into());
             return Err(ObjectError::Unregistered { namespace, name });
         };
-        let paths = self.copies(&key);
+        let files = self.copies(&key);
         let load = move || {
-            let mut copies = paths.iter().map(|path| run_state::read::<Option<K>>(path));
+            let mut copies = files.iter().map(StateFile::read);
             copies.find_map(Result::transpose).transpose()
         };
         match run_state::choose(&self.ctx, &informer, started, load).await {
@@ -154,11 +155,10 @@ impl<K: Data> Cache<K> {
         watched: Arc<Watched<K>>,
     ) -> Result<Option<Arc<K>>, ObjectError> {
         let _permit = self.reads.acquire(&key.namespace, MAX_TRANSFERS).await;
-        let paths = self.copies(key);
+        let files = self.copies(key);
         // An older copy could undo an update of a volume. A damaged one is only a cache miss.
         let find_copy = move || {
-            let read = |path: &PathBuf| run_state::read::<Option<K>>(path).ok()??;
-            let mut copies = paths.iter().filter_map(read);
+            let mut copies = files.iter().filter_map(|file| file.read().ok()??);
             copies.find(|copy| copy.meta().resource_version == watched.meta().resource_version)
         };
         let object = match self.ctx.tasks.blocking(find_copy).await {
@@ -185,12 +185,13 @@ impl<K: Data> Cache<K> {
         fetched.map_err(|error| ObjectError::Fetch(error.to_string()))
     }
 
-    /// The paths of an object's copies, one for each of its pods.
-    fn copies(&self, key: &Key) -> Vec<PathBuf> {
+    /// An object's copies, one for each of its pods.
+    fn copies(&self, key: &Key) -> Vec<StateFile<Option<K>>> {
         let name = file_name(key);
         let watches = lock(&self.watches);
         let users = watches.get(key).into_iter().flat_map(|watch| &watch.users);
-        users.map(|uid| self.directory(uid).join(&name)).collect()
+        let paths = users.map(|uid| self.directory(uid).join(&name));
+        paths.map(StateFile::new).collect()
     }
 
     fn watch(self: &Arc<Self>, key: &Key) -> Watch<K> {
@@ -276,7 +277,7 @@ impl<K: Data> Cache<K> {
             let path = directory.join(file_name(key));
             let write = move || {
                 if let Some(object) = current {
-                    run_state::write(&path, &object.as_deref())?;
+                    StateFile::new(path.clone()).write_unsynced(&object.as_deref())?;
                 }
                 keep_if_it_fits(&path, bytes)
             };

@@ -3,7 +3,6 @@
 //! Files are not synced. They matter most within one boot, and a file that a power cut damaged is
 //! rebuilt from the pod's status and the runtime.
 
-use std::fs;
 use std::io;
 use std::path::PathBuf;
 
@@ -13,66 +12,54 @@ use serde::{Deserialize, Serialize};
 use super::record::Record;
 use crate::context::Context;
 use crate::files;
+use crate::state_file::StateFile;
 
 const FORMAT: u32 = 1;
 
 #[derive(Serialize, Deserialize)]
-struct File<R> {
+struct File {
     format: u32,
-    record: R,
+    record: Record,
 }
 
 fn directory(ctx: &Context) -> PathBuf {
     ctx.config.root_dir.join("records")
 }
 
-fn path(ctx: &Context, uid: &str) -> PathBuf {
-    directory(ctx).join(format!("{uid}.json"))
+fn file(ctx: &Context, uid: &str) -> StateFile<File> {
+    StateFile::new(directory(ctx).join(format!("{uid}.json")))
 }
 
 pub(super) async fn save(ctx: &Context, record: &Record) -> io::Result<()> {
-    let bytes = serde_json::to_vec(&File {
+    let file = file(ctx, record.pod.uid());
+    let value = File {
         format: FORMAT,
-        record,
-    })?;
-    let (directory, path) = (directory(ctx), path(ctx, record.pod.uid()));
-    let write = move || {
-        files::create_dirs(&directory, 0o700)?;
-        let temporary = path.with_extension("tmp");
-        fs::write(&temporary, bytes)?;
-        fs::rename(temporary, path)
+        record: record.clone(),
     };
+    let write = move || file.write_unsynced(&value);
     ctx.tasks.blocking(write).await
 }
 
 /// `None` if there is no record, or if it is unreadable, which is logged.
 pub(super) async fn load(ctx: &Context, uid: &str) -> Option<Record> {
-    let path = path(ctx, uid);
-    let read = ctx.tasks.blocking(move || decode(&fs::read(path)?)).await;
-    match read {
-        Ok(record) => Some(record),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => {
-            tracing::warn!(uid, %error, "cannot read the pod's record; rebuilding it from the API and the runtime");
-            None
-        }
-    }
+    let file = file(ctx, uid);
+    let read = move || file.read()?.map(decode).transpose();
+    ctx.tasks.blocking(read).await.unwrap_or_else(|error| {
+        tracing::warn!(uid, %error, "cannot read the pod's record; rebuilding it from the API and the runtime");
+        None
+    })
 }
 
-fn decode(bytes: &[u8]) -> io::Result<Record> {
-    match client::from_slice(bytes)? {
-        File {
-            format: FORMAT,
-            record,
-        } => Ok(record),
-        File { format, .. } => Err(io::Error::other(format!("unknown format {format}"))),
+fn decode(file: File) -> io::Result<Record> {
+    match file.format {
+        FORMAT => Ok(file.record),
+        format => Err(io::Error::other(format!("unknown format {format}"))),
     }
 }
 
 pub(super) async fn remove(ctx: &Context, uid: &str) -> io::Result<()> {
-    let path = path(ctx, uid);
-    let removed = ctx.tasks.blocking(move || fs::remove_file(path)).await;
-    files::if_exists(removed).map(drop)
+    let file = file(ctx, uid);
+    ctx.tasks.blocking(move || file.remove()).await
 }
 
 /// The UIDs of all records.
@@ -92,7 +79,7 @@ mod tests {
 
     #[test]
     fn format_1_opens_whole() {
-        let record = decode(FORMAT_1.as_bytes()).unwrap();
+        let record = decode(client::from_slice(FORMAT_1.as_bytes()).unwrap()).unwrap();
         assert_eq!(record.run("web").unwrap().attempt, 1);
         let saved = serde_json::to_value(File {
             format: FORMAT,
@@ -108,9 +95,7 @@ mod tests {
     #[test]
     fn a_later_format_is_rejected() {
         let later = FORMAT_1.replace("\"format\": 1", "\"format\": 2");
-        assert_eq!(
-            decode(later.as_bytes()).unwrap_err().to_string(),
-            "unknown format 2"
-        );
+        let error = decode(client::from_slice(later.as_bytes()).unwrap()).unwrap_err();
+        assert_eq!(error.to_string(), "unknown format 2");
     }
 }

@@ -27,6 +27,7 @@ use crate::metrics::{NODE_PROBES, UNREACHABLE_NODES};
 use crate::network::CHECK_INTERVAL;
 use crate::network::views::{NodeView, SliceView};
 use crate::run_state;
+use crate::state_file::StateFile;
 
 /// In larger clusters only peers in use are probed, or a node with the only endpoints would get
 /// the probes of all others.
@@ -51,8 +52,8 @@ impl Liveness {
     pub(super) async fn start(ctx: &Context) -> Self {
         let (sender, results) = watch::channel(Addresses::new());
         if ctx.config.dead_node_detection {
-            let path = ctx.config.run_dir.join(run_state::UNREACHABLE_ENDPOINTS);
-            match ctx.tasks.blocking(move || run_state::read(&path)).await {
+            let file = saved_results(ctx);
+            match ctx.tasks.blocking(move || file.read()).await {
                 Ok(saved) => publish(&sender, saved.unwrap_or_default()),
                 Err(error) => tracing::warn!(%error, "cannot read the saved unreachable endpoints"),
             }
@@ -102,6 +103,10 @@ impl Liveness {
             abandoned(&before, &self.unreachable, &slices),
         )
     }
+}
+
+fn saved_results(ctx: &Context) -> StateFile<Addresses> {
+    StateFile::new(ctx.config.run_dir.join(run_state::UNREACHABLE_ENDPOINTS))
 }
 
 /// The addresses whose unanswered connections should move: those that have become unreachable, and those that
@@ -263,12 +268,7 @@ impl Prober {
         if *self.results.borrow() == addresses {
             return;
         }
-        let path = self
-            .ctx
-            .config
-            .run_dir
-            .join(run_state::UNREACHABLE_ENDPOINTS);
-        if let Err(error) = run_state::write(&path, &addresses) {
+        if let Err(error) = saved_results(&self.ctx).write_unsynced(&addresses) {
             self.warn("save its results", &error);
         }
         self.results.send_replace(addresses);

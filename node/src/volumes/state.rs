@@ -1,7 +1,7 @@
 //! The state of one pod's volumes, and its record in `run_dir`.
 
 use std::collections::BTreeMap;
-use std::io::{self, ErrorKind::InvalidData, ErrorKind::UnexpectedEof};
+use std::io::{self, ErrorKind::InvalidData};
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex};
@@ -20,6 +20,7 @@ use super::{Cause, handles};
 use crate::config::Config;
 use crate::context::Context;
 use crate::run_state;
+use crate::state_file::StateFile;
 
 /// A volume that containers can mount.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -166,11 +167,9 @@ impl PodState {
     pub(super) async fn adopt(&self) -> Result<(), Cause> {
         let path = self.record_path.clone();
         let load = move || -> io::Result<Record> {
-            let mut record: Record = match run_state::read(&path) {
+            let mut record: Record = match StateFile::new(path).read() {
                 // Set-up is idempotent, so a damaged record only costs requests to the API server.
-                Err(error) if matches!(error.kind(), InvalidData | UnexpectedEof) => {
-                    Record::default()
-                }
+                Err(error) if error.kind() == InvalidData => Record::default(),
                 result => result?.unwrap_or_default(),
             };
             for (name, volume) in std::mem::take(&mut record.volumes) {
@@ -192,7 +191,7 @@ impl PodState {
         let this = self.clone();
         let save = move || {
             let record = lock(&this.record).clone();
-            run_state::write(&this.record_path, &record)
+            StateFile::new(this.record_path.clone()).write_unsynced(&record)
         };
         self.on_disk(save).await
     }

@@ -1,17 +1,17 @@
 //! The file with the private key, and with the state that must hold after a reboot without a master.
 //! It exists while encryption is on, and only root can read it.
 
-use std::path::{Path, PathBuf};
-use std::{fs, io};
+use std::io;
+use std::path::PathBuf;
 
 use client::pod_encryption::Mode;
-use seams::{Disk, RealDisk, Tasks};
+use seams::Tasks;
 use serde::{Deserialize, Serialize};
 
 use super::Ranges;
 use super::peers::Key;
 use crate::config::Config;
-use crate::files::{create_dirs, if_exists};
+use crate::state_file::StateFile;
 
 const VERSION: u32 = 1;
 
@@ -37,18 +37,12 @@ impl Saved {
         }
     }
 
-    /// A clone of another node's disk does not get that node's key.
-    pub(super) fn decode(bytes: &[u8], node: &str) -> io::Result<Self> {
-        // The parser's message could quote the key.
-        let saved = client::from_slice::<Self>(bytes)
-            .ok()
-            .filter(|it| it.version == VERSION);
-        let mut saved =
-            saved.ok_or_else(|| io::Error::other("it is damaged, or of a later release"))?;
-        if saved.node != node {
-            (saved.node, saved.private_key) = (node.into(), None);
+    /// A clone of another node's disk does not get that node's key. `None` for another version.
+    pub(super) fn for_node(mut self, node: &str) -> Option<Self> {
+        if self.node != node {
+            (self.node, self.private_key) = (node.into(), None);
         }
-        Ok(saved)
+        (self.version == VERSION).then_some(self)
     }
 }
 
@@ -58,37 +52,20 @@ pub(super) fn path(config: &Config) -> PathBuf {
 
 pub(super) async fn load(config: &Config, tasks: &Tasks) -> io::Result<Option<Saved>> {
     let node = config.name.clone();
-    with_file(config, tasks, move |path| {
-        let bytes = if_exists(fs::read(path))?;
-        bytes.map(|bytes| Saved::decode(&bytes, &node)).transpose()
-    })
-    .await
+    let file = StateFile::new(path(config));
+    let read = move || {
+        let check = |saved: Saved| saved.for_node(&node).ok_or_else(|| file.invalid());
+        file.read()?.map(check).transpose()
+    };
+    tasks.blocking(read).await
 }
 
-pub(super) async fn store(config: &Config, tasks: &Tasks, saved: &Saved) -> io::Result<()> {
-    let bytes = serde_json::to_vec(saved)?;
-    with_file(config, tasks, move |path| {
-        create_dirs(&seams::disk::parent(path), 0o700)?;
-        RealDisk.write_atomic(path, &bytes)
-    })
-    .await
+pub(super) async fn store(config: &Config, tasks: &Tasks, saved: Saved) -> io::Result<()> {
+    let file = StateFile::new(path(config));
+    tasks.blocking(move || file.write_synced(&saved)).await
 }
 
 pub(super) async fn remove(config: &Config, tasks: &Tasks) -> io::Result<()> {
-    with_file(config, tasks, |path| {
-        if_exists(fs::remove_file(path)).map(drop)
-    })
-    .await
-}
-
-async fn with_file<T: Send + 'static>(
-    config: &Config,
-    tasks: &Tasks,
-    work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static,
-) -> io::Result<T> {
-    let path = path(config);
-    let named = move || {
-        work(&path).map_err(|it| io::Error::new(it.kind(), format!("{}: {it}", path.display())))
-    };
-    tasks.blocking(named).await
+    let file = StateFile::<Saved>::new(path(config));
+    tasks.blocking(move || file.remove()).await
 }

@@ -181,15 +181,13 @@ fn a_learned_endpoint_stays_while_its_session_lasts() {
 fn version_1_of_the_file_opens() {
     let file = r#"{"version":1,"node":"n1","privateKey":"1AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=","mode":"regions",
         "ranges":{"own":["10.244.1.0/24"],"protected":["fd44:2::/64"],"cluster":["10.244.0.0/16"],"services":["10.96.0.0/12"]}}"#;
-    let saved = Saved::decode(file.as_bytes(), "n1").unwrap();
+    let parse = |text: &str| client::from_slice::<Saved>(text.as_bytes()).unwrap();
+    let saved = parse(file).for_node("n1").unwrap();
     assert_eq!(
         (saved.mode, saved.private_key),
         (Mode::Regions, Key::parse(&key(1)))
     );
     assert_eq!(json!(saved), file.parse::<Value>().unwrap());
-    assert_eq!(
-        Saved::decode(file.as_bytes(), "clone").unwrap().private_key,
-        None
-    );
-    assert!(Saved::decode(file.replace(":1,", ":2,").as_bytes(), "n1").is_err());
+    assert_eq!(parse(file).for_node("clone").unwrap().private_key, None);
+    assert!(parse(&file.replace(":1,", ":2,")).for_node("n1").is_none());
 }
