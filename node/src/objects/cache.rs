@@ -114,12 +114,17 @@ impl<K: Data> Cache<K> {
             let (namespace, name) = (namespace.into(), name.into());
             return Err(ObjectError::Unregistered { namespace, name });
         };
-        let files = self.copies(&key);
-        let load = move || {
-            let mut copies = files.iter().map(StateFile::read);
-            copies.find_map(Result::transpose).transpose()
+        let source = if informer.is_synced() {
+            Source::Informer
+        } else {
+            let files = self.copies(&key);
+            let load = move || {
+                let mut copies = files.iter().map(StateFile::read);
+                copies.find_map(Result::transpose).transpose()
+            };
+            run_state::choose(&self.ctx, &informer, started, load).await
         };
-        match run_state::choose(&self.ctx, &informer, started, load).await {
+        match source {
             Source::Informer if informer.is_unreadable(namespace, name) => {
                 let (kind, name) = (K::KIND.to_lowercase(), name.to_string());
                 Err(ObjectError::Unreadable { kind, name })
