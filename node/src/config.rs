@@ -257,7 +257,7 @@ impl Config {
             image_gc_high_percent: 85,
             image_gc_low_percent: 80,
             credential_providers: None,
-            max_restart_backoff: Duration::from_secs(300),
+            max_restart_backoff: crate::restart::DEFAULT_MAX_BACKOFF,
             shutdown_grace_periods: BTreeMap::new(),
             allowed_unsafe_sysctls: Vec::new(),
             seccomp_default: false,

@@ -19,7 +19,7 @@
 //! - `protected`: the paths to the masters, which no Service, host port or pod range may capture.
 //! - [`announcer`]: load balancers on bare metal: a node answers for their addresses in its networks.
 //! - [`hollow`]: nodes without containers, thousands in one process, for trying a control plane and
-//!   for tests of scale. They share `conditions` and `node_objects` with real nodes.
+//!   for tests of scale. They share `conditions`, `restart` and `node_objects` with real nodes.
 //! - Shared by the parts: `context`, `clock`, `command`, `pod_table`, `spec`, `paths`, `files`, `node_selector`,
 //!   `keyed_semaphore`, `state_file`, `checkpoint` and `run_state` (state that survives a restart), `test_node`
 //!   (a context for tests).
@@ -68,6 +68,7 @@ mod probes;
 mod protected;
 mod proxy;
 mod resources;
+mod restart;
 mod run_state;
 mod runtime;
 mod server;

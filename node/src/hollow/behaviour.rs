@@ -7,6 +7,7 @@ use regex::Regex;
 
 use super::pod::{Container, Pod};
 use super::script::Script;
+use crate::restart::Role;
 
 /// The prefix of annotations that a hollow node minds.
 const PREFIX: &str = "hollow.trireme.io/";
@@ -72,7 +73,7 @@ impl Behaviour {
         &self,
         pod: &Pod,
         container: &Container,
-        kind: Kind,
+        kind: Role,
     ) -> Option<Duration> {
         let given = pod.annotation(&key("run-for"));
         if let Some(given) = given.and_then(|text| for_container(text, container, kind)) {
@@ -80,9 +81,9 @@ impl Behaviour {
         }
         match (container.script, kind) {
             (Some(Script { runs, .. }), _) => runs,
-            (None, Kind::Init) => Some(Duration::ZERO),
-            (None, Kind::Sidecar | Kind::Ephemeral) => None,
-            (None, Kind::Main) => {
+            (None, Role::Init) => Some(Duration::ZERO),
+            (None, Role::Sidecar | Role::Ephemeral) => None,
+            (None, Role::Regular) => {
                 let image = container.image.as_str();
                 let is_short = self.short_lived.as_ref().is_some_and(|r| r.is_match(image));
                 (is_short || pod.is_of_a_job()).then_some(self.job_runs_for)
@@ -91,7 +92,7 @@ impl Behaviour {
     }
 
     /// With which code a container ends by itself.
-    pub(super) fn exit_code(&self, pod: &Pod, container: &Container, kind: Kind) -> i32 {
+    pub(super) fn exit_code(&self, pod: &Pod, container: &Container, kind: Role) -> i32 {
         let given = pod.annotation(&key("exit-code"));
         let given = given.and_then(|text| for_container(text, container, kind)?.parse().ok());
         given.unwrap_or_else(|| container.script.map_or(0, |script| script.code))
@@ -100,19 +101,6 @@ impl Behaviour {
     pub(super) fn is_pullable(&self, container: &Container) -> bool {
         !self.unpullable.is_match(&container.image)
     }
-}
-
-/// What part a container plays.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Kind {
-    /// Runs to its end before the next one.
-    Init,
-    /// Starts among the init containers and goes on.
-    Sidecar,
-    /// What the pod is for.
-    Main,
-    /// Added for debugging.
-    Ephemeral,
 }
 
 /// What may be wrong with a node, by its annotation `hollow.trireme.io/failure`.
@@ -160,10 +148,10 @@ fn span(pod: &Pod, name: &str) -> Option<Duration> {
 }
 
 /// The part of `VALUE` or `NAME=VALUE,…` that is for a container; a bare value is for main ones.
-fn for_container<'a>(text: &'a str, container: &Container, kind: Kind) -> Option<&'a str> {
+fn for_container<'a>(text: &'a str, container: &Container, kind: Role) -> Option<&'a str> {
     let mut parts = text.split(',').map(str::trim);
     if !text.contains('=') {
-        return parts.next().filter(|_| kind == Kind::Main);
+        return parts.next().filter(|_| kind == Role::Regular);
     }
     parts.find_map(|part| {
         let (name, value) = part.split_once('=')?;
@@ -196,10 +184,10 @@ mod tests {
             ..Container::default()
         };
         let of = |text, name: &str, kind| for_container(text, &container(name), kind);
-        assert_eq!(of("5s", "a", Kind::Main), Some("5s"));
-        assert_eq!(of("5s", "a", Kind::Init), None);
-        assert_eq!(of("a=1, b=2", "b", Kind::Init), Some("2"));
-        assert_eq!(of("a=1", "b", Kind::Main), None);
+        assert_eq!(of("5s", "a", Role::Regular), Some("5s"));
+        assert_eq!(of("5s", "a", Role::Init), None);
+        assert_eq!(of("a=1, b=2", "b", Role::Init), Some("2"));
+        assert_eq!(of("a=1", "b", Role::Regular), None);
     }
 
     #[test]

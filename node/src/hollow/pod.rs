@@ -2,15 +2,13 @@
 
 use std::fmt;
 
+use k8s_openapi::api::core::v1::ContainerRestartRule;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 
 use super::probes::{Probe, Probes};
 use super::script::Script;
-
-/// The action by which one container's end is that of all.
-const RESTART_ALL: &str = "RestartAllContainers";
 
 /// The condition of pods that have to wait for more resources.
 pub(super) const RESIZE_PENDING: &str = "PodResizePending";
@@ -49,7 +47,7 @@ pub(super) struct Container {
     pub(super) name: String,
     pub(super) image: String,
     pub(super) restart_policy: Option<String>,
-    pub(super) restart_rules: Box<[Rule]>,
+    pub(super) restart_rules: Box<[ContainerRestartRule]>,
     pub(super) resources: Option<Json>,
     pub(super) probes: Probes,
     /// What its command would do, as far as that is plain to see.
@@ -64,7 +62,7 @@ impl<'de> Deserialize<'de> for Container {
             name: String,
             image: String,
             restart_policy: Option<String>,
-            restart_policy_rules: Box<[Rule]>,
+            restart_policy_rules: Box<[ContainerRestartRule]>,
             resources: Option<Json>,
             command: Vec<String>,
             args: Vec<String>,
@@ -87,32 +85,6 @@ impl<'de> Deserialize<'de> for Container {
             resources: raw.resources.filter(|json| !json.is_empty()),
             script,
         })
-    }
-}
-
-/// What follows when a container ends with some codes.
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Rule {
-    action: String,
-    exit_codes: ExitCodes,
-}
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-struct ExitCodes {
-    operator: String,
-    values: Vec<i32>,
-}
-
-impl Rule {
-    fn is_about(&self, code: i32) -> bool {
-        let is_listed = self.exit_codes.values.contains(&code);
-        match &*self.exit_codes.operator {
-            "In" => is_listed,
-            "NotIn" => !is_listed,
-            _ => false,
-        }
     }
 }
 
@@ -315,40 +287,9 @@ impl Pod {
             .iter()
             .any(|owner| owner.kind == "Job" && owner.controller == Some(true))
     }
-
-    /// Whether a container that ends is started again.
-    pub(super) fn restarts(&self, container: &Container, code: i32) -> bool {
-        if container.rule(code).is_some() {
-            return true;
-        }
-        let own = container.restart_policy.as_deref();
-        match own.or(self.spec.restart_policy.as_deref()) {
-            Some("Never") => false,
-            Some("OnFailure") => code != 0,
-            _ => true,
-        }
-    }
 }
 
 impl Container {
-    /// Which action a rule says should follow an end, where its policy alone does not decide.
-    fn rule(&self, code: i32) -> Option<&str> {
-        let rule = self.restart_rules.iter().find(|rule| rule.is_about(code))?;
-        Some(&*rule.action).filter(|action| matches!(*action, "Restart" | RESTART_ALL))
-    }
-
-    /// Whether all containers of the pod begin anew when it ends so.
-    pub(super) fn restarts_all(&self, code: i32) -> bool {
-        self.rule(code) == Some(RESTART_ALL)
-    }
-
-    /// Whether it may ever come to that.
-    pub(super) fn may_restart_all(&self) -> bool {
-        self.restart_rules
-            .iter()
-            .any(|rule| rule.action == RESTART_ALL)
-    }
-
     /// Whether an init container goes on beside the others.
     pub(super) fn is_sidecar(&self) -> bool {
         self.restart_policy.as_deref() == Some("Always")

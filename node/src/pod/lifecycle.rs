@@ -13,20 +13,15 @@ use super::record::{
     Exit, Failure, Record, Run, SHUTDOWN_REASON, Termination, after, seconds, shifted, until,
 };
 use super::resize::{self, Allocation};
-use super::roles::{self, Member, OnExit, Role};
+use super::roles::{self, Member};
 use crate::probes::Kind;
+use crate::restart::{INITIAL_BACKOFF, OnExit, RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role};
 use crate::runtime::cri::ContainerState;
 use crate::spec::{PodExt, is_static};
 
-/// The back-off of the second restart; the first has none.
-const INITIAL_BACKOFF: Duration = Duration::from_secs(10);
 /// A run of this length resets the back-off.
 const STABLE_RUN: Duration = Duration::from_secs(600);
 const DEFAULT_GRACE_SECONDS: i64 = 30;
-
-pub(super) const RESTARTING_ALL: &str = "RestartingAllContainers";
-pub(super) const RESTARTING_ALL_MESSAGE: &str =
-    "The container is removed because RestartAllContainers in place";
 
 /// An event about the pod or one of its containers.
 #[derive(Debug, Clone, PartialEq)]

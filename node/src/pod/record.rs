@@ -14,10 +14,11 @@ use seams::Backoff;
 use serde::{Deserialize, Serialize};
 
 use super::resize::{Allocation, PendingResize};
-use super::roles::{Member, OnExit};
+use super::roles::Member;
 use crate::conditions::is_terminal;
 use crate::pod_table::PodEntry;
 use crate::policy::PodUpdate;
+use crate::restart::OnExit;
 use crate::spec::{PodExt, awaits_exit, runtime_id, statuses};
 
 const START_RETRY: Backoff = Backoff::new(Duration::from_millis(500), Duration::from_secs(10));

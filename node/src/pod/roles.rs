@@ -4,30 +4,14 @@ use std::borrow::Cow;
 
 use k8s_openapi::api::core::v1::{Container, ContainerRestartRule, EphemeralContainer, Pod};
 
+use crate::restart::{self, OnExit, Role};
 use crate::spec::{PodExt, is_sidecar};
-
-/// The part that a container plays in its pod.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Role {
-    Init,
-    Sidecar,
-    Regular,
-    Ephemeral,
-}
 
 /// A container's spec and role.
 #[derive(Debug, Clone)]
 pub(super) struct Member<'p> {
     pub(super) role: Role,
     pub(super) spec: Cow<'p, Container>,
-}
-
-/// The response to a container's exit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum OnExit {
-    Stay,
-    Restart,
-    RestartAll,
 }
 
 /// All containers: init containers and sidecars in order, then regular ones, then ephemeral ones.
@@ -89,58 +73,20 @@ impl Member<'_> {
         matches!(self.role, Role::Sidecar | Role::Regular)
     }
 
-    /// The container's rules come first, then its own policy, then the pod's.
     pub(super) fn on_exit(&self, pod: &Pod, code: i32) -> OnExit {
-        if self.role == Role::Ephemeral
-            || (self.role == Role::Init && code == 0 && !self.restarts_all_on(0))
-        {
-            return OnExit::Stay;
-        }
-        if self.restarts_all_on(code) {
-            return OnExit::RestartAll;
-        }
-        let restarts = match self.policy(pod) {
-            _ if self.rule(code).is_some() => true,
-            "Never" => false,
-            "OnFailure" => code != 0,
-            _ => true,
-        };
-        if restarts {
-            OnExit::Restart
-        } else {
-            OnExit::Stay
-        }
+        restart::on_exit(self.role, self.policy(pod), self.rules(), code)
     }
 
     pub(super) fn policy<'a>(&'a self, pod: &'a Pod) -> &'a str {
         let own = self.spec.restart_policy.as_deref();
-        own.or(pod.pod_spec().restart_policy.as_deref())
-            .unwrap_or("Always")
+        restart::policy(own, pod.pod_spec().restart_policy.as_deref())
     }
 
     pub(super) fn may_restart_all(&self) -> bool {
-        self.rules().any(restarts_all)
+        self.rules().iter().any(restart::restarts_all)
     }
 
-    fn restarts_all_on(&self, code: i32) -> bool {
-        self.rule(code).is_some_and(restarts_all)
+    fn rules(&self) -> &[ContainerRestartRule] {
+        self.spec.restart_policy_rules.as_deref().unwrap_or(&[])
     }
-
-    fn rules(&self) -> impl Iterator<Item = &ContainerRestartRule> {
-        self.spec.restart_policy_rules.iter().flatten()
-    }
-
-    /// The first rule that matches an exit code.
-    fn rule(&self, code: i32) -> Option<&ContainerRestartRule> {
-        self.rules().find(|rule| {
-            rule.exit_codes.as_ref().is_some_and(|codes| {
-                let is_listed = codes.values.iter().flatten().any(|one| *one == code);
-                is_listed == (codes.operator == "In")
-            })
-        })
-    }
-}
-
-fn restarts_all(rule: &ContainerRestartRule) -> bool {
-    rule.action == "RestartAllContainers"
 }

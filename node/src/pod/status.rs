@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use client::View;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{
     ContainerState, ContainerStateRunning, ContainerStateTerminated, ContainerStateWaiting,
@@ -14,13 +13,14 @@ use k8s_openapi::api::core::v1::{
 use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 
-use super::lifecycle::{self, RESTARTING_ALL, RESTARTING_ALL_MESSAGE};
+use super::lifecycle;
 use super::record::{Exit, Failure, History, Record, Run, SHUTDOWN_REASON};
 use super::resize::Allocation;
-use super::roles::{self, Member, Role};
+use super::roles::{self, Member};
 use crate::conditions::{self, Verdict};
 use crate::resources::amounts::qos_class;
 use crate::resources::totals::{Side, Totals};
+use crate::restart::{RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role, backoff_message};
 use crate::spec::{EXIT_UNREPORTED, PodExt, is_resizing, statuses};
 
 /// The conditions that only the node writes.
@@ -465,15 +465,7 @@ fn waiting(
         return None;
     }
     if history.backoff_end(member).is_some_and(|end| end > now) {
-        let nanos = i64::try_from(history.backoff.as_nanos()).unwrap_or(i64::MAX);
-        let message = format!(
-            "back-off {} restarting failed container={} pod={}_{}({})",
-            api::values::duration::format(nanos),
-            member.name(),
-            pod.name(),
-            pod.namespace(),
-            pod.uid(),
-        );
+        let message = backoff_message(&**pod, member.name(), history.backoff);
         return Some(state("CrashLoopBackOff", Some(message)));
     }
     let restarting = || state(RESTARTING_ALL, Some(RESTARTING_ALL_MESSAGE.into()));

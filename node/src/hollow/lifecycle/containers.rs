@@ -5,27 +5,18 @@ use std::time::Duration;
 use jiff::Timestamp;
 use seams::Backoff;
 
-use super::super::behaviour::Kind;
 use super::super::pod::{self, Container, ContainerStatus, Json, Pod};
 use super::{Alarm, Situation, later};
+use crate::restart::{self, DEFAULT_MAX_BACKOFF, INITIAL_BACKOFF, OnExit, RESTARTING_ALL, Role};
 
 /// How long a pull that failed is retried before the container backs off.
 const PULL_RETRY: Duration = Duration::from_secs(10);
-
-/// The first pause between restarts, which doubles each time.
-const BACKOFF: Duration = Duration::from_secs(10);
-
-/// The longest one.
-const BACKOFF_MAX: Duration = Duration::from_secs(300);
 
 /// A container can change several times in one moment: created, run to its end, waiting for a restart.
 const CHANGES_MAX: usize = 4;
 
 /// Of a container that had to be killed.
 const KILLED: i32 = 137;
-
-/// Why a container is gone, and waits, when all begin anew.
-pub(super) const BEGINS_ANEW: &str = "RestartingAllContainers";
 
 /// How a container ended.
 #[derive(Debug, Clone, PartialEq)]
@@ -50,7 +41,7 @@ pub(super) enum State {
 #[derive(Debug)]
 pub(super) struct Live<'a> {
     pub(super) spec: &'a Container,
-    pub(super) kind: Kind,
+    pub(super) kind: Role,
     /// What it is given.
     pub(super) resources: Option<&'a Json>,
     pub(super) state: State,
@@ -78,12 +69,12 @@ impl<'a> Containers<'a> {
     pub(super) fn observe(pod: &'a Pod, is_short: bool) -> Containers<'a> {
         let (spec, status) = (&pod.spec, &pod.status);
         let is_behind = pod.may_be_resized();
-        let observe = |specs, statuses, kind: fn(&Container) -> Kind| {
+        let observe = |specs, statuses, kind: fn(&Container) -> Role| {
             observe(specs, statuses, kind, is_behind, is_short)
         };
         let init = |container: &Container| match container.is_sidecar() {
-            true => Kind::Sidecar,
-            false => Kind::Init,
+            true => Role::Sidecar,
+            false => Role::Init,
         };
         let (specs, statuses) = (
             &spec.ephemeral_containers,
@@ -91,8 +82,10 @@ impl<'a> Containers<'a> {
         );
         Containers {
             init: observe(&spec.init_containers, &status.init_container_statuses, init),
-            main: observe(&spec.containers, &status.container_statuses, |_| Kind::Main),
-            ephemeral: observe(specs, statuses, |_| Kind::Ephemeral),
+            main: observe(&spec.containers, &status.container_statuses, |_| {
+                Role::Regular
+            }),
+            ephemeral: observe(specs, statuses, |_| Role::Ephemeral),
         }
     }
 
@@ -112,7 +105,7 @@ impl<'a> Containers<'a> {
     /// Whether a main container has ever been started, since all began anew if they did.
     pub(super) fn has_begun(&self) -> bool {
         let began = |one: &Live<'_>| match one.state {
-            State::New | State::Waiting(BEGINS_ANEW) => false,
+            State::New | State::Waiting(RESTARTING_ALL) => false,
             State::Waiting(_) => one.last.is_some(),
             State::Running(_) | State::Ended(_) => true,
         };
@@ -130,7 +123,7 @@ impl<'a> Containers<'a> {
         };
         let mut is_next = is_started;
         for one in &mut self.init {
-            if begun && one.kind == Kind::Init {
+            if begun && one.kind == Role::Init {
                 continue;
             }
             one.advance(at, alarm, is_next || begun, "PodInitializing");
@@ -143,7 +136,7 @@ impl<'a> Containers<'a> {
             one.advance(at, alarm, is_started, "ContainerCreating");
         }
         if at.pod.metadata.deletion_timestamp.is_none() {
-            self.begin_anew(at.now);
+            self.begin_anew(at.pod, at.now);
         }
         let is_failed = self.init.iter().any(|one| one.has_failed(at.pod));
         if is_failed || self.main.iter().all(|one| one.is_over(at.pod)) {
@@ -154,9 +147,11 @@ impl<'a> Containers<'a> {
     }
 
     /// A container may end in a way that ends all others with it, after which they begin anew.
-    fn begin_anew(&mut self, now: Timestamp) {
-        let ends_all =
-            |one: &Live<'_>| one.end().is_some_and(|end| one.spec.restarts_all(end.code));
+    fn begin_anew(&mut self, pod: &Pod, now: Timestamp) {
+        let ends_all = |one: &Live<'_>| {
+            one.end()
+                .is_some_and(|end| one.on_exit(pod, end) == OnExit::RestartAll)
+        };
         if self.init.iter().chain(&self.main).any(ends_all) {
             let all = self.init.iter_mut().chain(&mut self.main);
             all.for_each(|one| one.begin_anew(now));
@@ -180,7 +175,7 @@ impl<'a> Containers<'a> {
 fn observe<'a>(
     specs: &'a [Container],
     statuses: &'a [ContainerStatus],
-    kind: fn(&Container) -> Kind,
+    kind: fn(&Container) -> Role,
     is_behind: bool,
     is_short: bool,
 ) -> Vec<Live<'a>> {
@@ -202,7 +197,7 @@ impl<'a> Live<'a> {
     fn observe(
         spec: &'a Container,
         status: Option<&ContainerStatus>,
-        kind: Kind,
+        kind: Role,
         is_behind: bool,
     ) -> Live<'a> {
         let Some(status) = status else {
@@ -261,25 +256,25 @@ impl<'a> Live<'a> {
     /// Whether the init containers after it may start.
     pub(super) fn is_passed(&self) -> bool {
         match self.kind {
-            Kind::Sidecar => self.started,
+            Role::Sidecar => self.started,
             _ => self.end().is_some_and(|end| end.code == 0),
         }
     }
 
     /// Whether it is started again after an end.
     pub(super) fn comes_back(&self, pod: &Pod, end: &End) -> bool {
-        end.reason == BEGINS_ANEW || pod.restarts(self.spec, end.code)
+        end.reason == RESTARTING_ALL || self.on_exit(pod, end) != OnExit::Stay
     }
 
     /// Whether it has ended for good.
     fn is_over(&self, pod: &Pod) -> bool {
         self.end()
-            .is_some_and(|end| !pod.restarts(self.spec, end.code))
+            .is_some_and(|end| self.on_exit(pod, end) == OnExit::Stay)
     }
 
     /// Whether it keeps the pod from ever starting.
     pub(super) fn has_failed(&self, pod: &Pod) -> bool {
-        self.kind == Kind::Init && self.is_over(pod) && !self.is_passed()
+        self.kind == Role::Init && self.is_over(pod) && !self.is_passed()
     }
 
     fn set(&mut self, state: State) {
@@ -325,7 +320,7 @@ impl<'a> Live<'a> {
                     self.set(State::Running(at.now));
                 }
             }
-            State::Waiting(BEGINS_ANEW) => {
+            State::Waiting(RESTARTING_ALL) => {
                 // All were counted as restarted when they ended.
                 if alarm.due(self.restarts_at(at, self.restarts - 1)) {
                     self.set(State::Running(at.now));
@@ -348,7 +343,7 @@ impl<'a> Live<'a> {
                 }
             }
             State::Ended(end) => {
-                if self.is_started_again(at.pod, end.code) && may_start {
+                if self.is_started_again(at.pod, end) && may_start {
                     self.last = Some(end.clone());
                     self.set(State::Waiting("CrashLoopBackOff"));
                 }
@@ -356,16 +351,15 @@ impl<'a> Live<'a> {
         }
     }
 
-    fn is_started_again(&self, pod: &Pod, code: i32) -> bool {
-        match self.kind {
-            // All are, and not this one alone.
-            _ if self.spec.restarts_all(code) => false,
-            Kind::Ephemeral => false,
-            Kind::Init => code != 0 && pod.restarts(self.spec, code),
-            Kind::Main | Kind::Sidecar => {
-                pod.metadata.deletion_timestamp.is_none() && pod.restarts(self.spec, code)
-            }
-        }
+    fn is_started_again(&self, pod: &Pod, end: &End) -> bool {
+        self.on_exit(pod, end) == OnExit::Restart
+            && (self.kind == Role::Init || pod.metadata.deletion_timestamp.is_none())
+    }
+
+    fn on_exit(&self, pod: &Pod, end: &End) -> OnExit {
+        let own = self.spec.restart_policy.as_deref();
+        let policy = restart::policy(own, pod.spec.restart_policy.as_deref());
+        restart::on_exit(self.kind, policy, &self.spec.restart_rules, end.code)
     }
 
     /// When it runs again after so many restarts. The first one is at once.
@@ -409,13 +403,13 @@ impl<'a> Live<'a> {
         };
         self.last = Some(End {
             code: KILLED,
-            reason: BEGINS_ANEW,
+            reason: RESTARTING_ALL,
             started,
             finished: Some(now),
         });
         self.restarts += 1;
         (self.started, self.ready) = (false, false);
-        self.set(State::Waiting(BEGINS_ANEW));
+        self.set(State::Waiting(RESTARTING_ALL));
     }
 
     /// Whether it has started and is ready, now that its state is known.
@@ -429,9 +423,9 @@ impl<'a> Live<'a> {
             _ => false,
         };
         let ready = match (&self.state, self.kind) {
-            (_, Kind::Ephemeral) => false,
-            (State::Ended(end), Kind::Init) => end.code == 0,
-            (State::Running(since), Kind::Main | Kind::Sidecar) => {
+            (_, Role::Ephemeral) => false,
+            (State::Ended(end), Role::Init) => end.code == 0,
+            (State::Running(since), Role::Regular | Role::Sidecar) => {
                 let own = at.behaviour.ready_after(at.pod);
                 let span = own.zip(probes.ready.0).map(|(own, probed)| own.max(probed));
                 self.ready || alarm.due(span.map(|span| later(*since, span)))
@@ -447,7 +441,7 @@ impl<'a> Live<'a> {
 fn pause(restarts: i32) -> Duration {
     match u32::try_from(restarts).unwrap_or(0) {
         0 => Duration::ZERO,
-        n => Backoff::new(BACKOFF, BACKOFF_MAX).nth(n - 1),
+        n => Backoff::new(INITIAL_BACKOFF, DEFAULT_MAX_BACKOFF).nth(n - 1),
     }
 }
 
@@ -485,7 +479,7 @@ fn end(seen: &pod::Terminated) -> End {
 /// The reasons that a hollow node gives.
 fn known_reason(text: &str) -> &'static str {
     const KNOWN: [&str; 8] = [
-        BEGINS_ANEW,
+        RESTARTING_ALL,
         "CrashLoopBackOff",
         "Completed",
         "Error",

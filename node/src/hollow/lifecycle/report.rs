@@ -6,14 +6,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use seams::{Rng, SeededRng};
 use serde_json::{Map, Value, json};
 
-use super::super::behaviour::Kind;
 use super::super::pod::{Pod, RESIZE_PENDING};
 use super::Situation;
-use super::containers::{BEGINS_ANEW, Containers, End, Live, State};
+use super::containers::{Containers, End, Live, State};
 use crate::conditions::{self, Verdict};
-
-/// What is said of containers while all begin anew.
-const REMOVED: &str = "The container is removed because RestartAllContainers in place";
+use crate::restart::{RESTARTING_ALL, RESTARTING_ALL_MESSAGE, Role, backoff_message, restarts_all};
 
 /// Why a pod ends before its containers do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,7 +110,7 @@ fn phase(pod: &Pod, containers: &Containers<'_>, ending: Ending) -> &'static str
     }
     let begun = containers.has_begun();
     let is_pending = |one: &Live<'_>| match one.kind {
-        Kind::Sidecar => !one.started && !begun,
+        Role::Sidecar => !one.started && !begun,
         _ => one.last.is_none() && one.end().is_none(),
     };
     if ending == Ending::No && !begun && containers.init.iter().any(is_pending) {
@@ -164,7 +161,7 @@ fn conditions(
         ("ContainersReady", containers_ready(containers, phase)),
     ];
     let mut specs = containers.init.iter().chain(&containers.main);
-    if specs.any(|one| one.spec.may_restart_all()) {
+    if specs.any(|one| one.spec.restart_rules.iter().any(restarts_all)) {
         // They are gone in the moment in which it is decided.
         all.push(("AllContainersRestarting", conditions::inactive(phase)));
     }
@@ -242,7 +239,7 @@ fn containers_ready(containers: &Containers<'_>, phase: &str) -> Verdict {
     let sidecars = containers
         .init
         .iter()
-        .filter(|one| one.kind == Kind::Sidecar);
+        .filter(|one| one.kind == Role::Sidecar);
     let unready = sidecars.chain(&containers.main).filter(|one| !one.ready);
     let unready: Vec<&str> = unready.map(|one| one.spec.name.as_str()).collect();
     conditions::containers_ready(phase, &unready)
@@ -328,31 +325,16 @@ fn waiting_message(pod: &Pod, one: &Live<'_>, reason: &str) -> Option<String> {
         "ImagePullBackOff" => Some(format!(
             "Back-off pulling image \"{image}\": ErrImagePull: {failure}"
         )),
-        BEGINS_ANEW => Some(REMOVED.to_string()),
-        "CrashLoopBackOff" => Some(format!(
-            "back-off {} restarting failed container={} pod={}_{}({})",
-            pause(one.pause().as_secs()),
-            one.spec.name,
-            pod.name(),
-            pod.namespace(),
-            pod.uid(),
-        )),
+        RESTARTING_ALL => Some(RESTARTING_ALL_MESSAGE.to_string()),
+        "CrashLoopBackOff" => Some(backoff_message(pod, &one.spec.name, one.pause())),
         _ => None,
-    }
-}
-
-/// Seconds as Go writes them.
-fn pause(seconds: u64) -> String {
-    match seconds / 60 {
-        0 => format!("{seconds}s"),
-        minutes => format!("{minutes}m{}s", seconds % 60),
     }
 }
 
 fn terminated(end: &End) -> Value {
     let mut document = json!({ "exitCode": end.code, "reason": end.reason });
-    if end.reason == BEGINS_ANEW {
-        document["message"] = REMOVED.into();
+    if end.reason == RESTARTING_ALL {
+        document["message"] = RESTARTING_ALL_MESSAGE.into();
     }
     for (field, moment) in [("startedAt", end.started), ("finishedAt", end.finished)] {
         if let Some(moment) = moment {
