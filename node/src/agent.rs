@@ -78,6 +78,7 @@ pub enum StartError {
 pub async fn start(
     config: Config,
     client: kube::Client,
+    informers: client::Informers,
     masters: Masters,
     protection: &Protection,
     seams: &Seams,
@@ -96,6 +97,7 @@ pub async fn start(
             .map_or_else(StartError::Machine, StartError::Cpus)
     })?;
     let mut ctx = Context::new(config, client, seams, tasks);
+    ctx.informers = informers;
     ctx.addresses.send_replace(node_ips);
     protection.start_for_agent(&mut ctx).await;
     slack::restore(&ctx, masters.remote.clone()).await;

@@ -73,11 +73,11 @@ impl Announcer {
     pub fn new(
         node: String,
         client: kube::Client,
+        informers: Informers,
         protection: &Protection,
         seams: &Seams,
         tasks: &Tasks,
     ) -> Announcer {
-        let informers = Informers::new(client.clone(), seams, tasks);
         let services = informers.of::<Service>();
         let changed = Arc::new(Notify::new());
         let (wake, name) = (changed.clone(), node.clone());

@@ -12,7 +12,7 @@ use std::path::Path;
 
 use anyhow::Result;
 use api::values::ip::Cidr;
-use client::Identity;
+use client::{Identity, Informers};
 use deploy::config::values::Span;
 use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources};
 use deploy::kubeconfig;
@@ -43,12 +43,20 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
         telemetry::notices(config::review_upgraded::<NodeConfig>(&sources));
         let client = process.access.client(&Identity::Component, None);
         let (seams, tasks) = (&process.seams, &process.tasks);
+        let informers = Informers::new(client.clone(), seams, tasks);
         let protection = protection::of(&config, process)?;
         if let Some(node) = config.announce_as.clone() {
             if real.is_none() {
                 protection.start(client.clone(), seams, tasks).await;
             }
-            let announcer = Announcer::new(node, client.clone(), &protection, seams, tasks);
+            let announcer = Announcer::new(
+                node,
+                client.clone(),
+                informers.clone(),
+                &protection,
+                seams,
+                tasks,
+            );
             let ends = tasks.clone();
             tasks.core("announcer", async move { announcer.run(&ends).await });
         }
@@ -61,7 +69,16 @@ pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
                 remote: process.remote.clone(),
                 urls: process.masters.clone(),
             };
-            node::agent::start(real, client.clone(), masters, &protection, seams, tasks).await?;
+            node::agent::start(
+                real,
+                client.clone(),
+                informers,
+                masters,
+                &protection,
+                seams,
+                tasks,
+            )
+            .await?;
             if notify::is_service() {
                 let (remote, masters) = (process.remote.clone(), process.masters.clone());
                 services::upgrade::follow_as_node(client, remote, masters, seams.clone(), tasks);

@@ -44,6 +44,7 @@ async fn the_first_address_of_a_node_is_not_announced() {
     let announcer = Announcer::new(
         "node".into(),
         ctx.client.clone(),
+        ctx.informers.clone(),
         &protection,
         &ctx.seams,
         &ctx.tasks,
