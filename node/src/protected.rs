@@ -40,8 +40,10 @@ pub struct LocalMaster {
     pub addresses: Vec<IpAddr>,
     /// The ports on which it may dial members that are not known yet.
     pub peer_ports: Vec<u16>,
-    /// The peer and client URLs of the store's other members, witnesses included. `None` if they cannot be read.
-    pub members: Option<Vec<String>>,
+    /// The peer and client URLs of the store's other members, witnesses included.
+    pub members: Vec<String>,
+    /// A member record cannot be read, so `members` may be incomplete.
+    pub is_record_unreadable: bool,
     /// Its `cluster-cidr`.
     pub pod_ranges: Vec<String>,
 }
@@ -74,7 +76,8 @@ impl Default for LocalMaster {
             listeners: [6443, 2379, 2380].map(everywhere).into(),
             addresses: Vec::new(),
             peer_ports: vec![2379, 2380],
-            members: Some(Vec::new()),
+            members: Vec::new(),
+            is_record_unreadable: false,
             pod_ranges: Vec::new(),
         }
     }

@@ -188,9 +188,7 @@ impl Follower {
     }
 
     fn members(&self) -> impl Iterator<Item = &String> {
-        self.settings
-            .iter()
-            .flat_map(|it| it.members.iter().flatten())
+        self.settings.iter().flat_map(|it| &it.members)
     }
 
     fn names(&self) -> Vec<(String, u16)> {
@@ -298,7 +296,7 @@ impl Follower {
             || self
                 .settings
                 .as_ref()
-                .is_some_and(|it| it.members.is_none())
+                .is_some_and(|it| it.is_record_unreadable)
         {
             current.extend(self.seen.servers());
         }

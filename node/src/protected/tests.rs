@@ -207,10 +207,12 @@ async fn follow(
 #[tokio::test]
 async fn members_are_followed_and_kept_while_their_record_is_unreadable() {
     let mut node = TestNode::start().await;
-    let (members, record) = watch::channel(None);
+    let (members, record) = watch::channel(Vec::new());
     let read: ReadLocalMaster = Arc::new(move || {
+        let members = record.borrow().clone();
         Ok(Some(LocalMaster {
-            members: record.borrow().clone(),
+            is_record_unreadable: members.is_empty(),
+            members,
             ..LocalMaster::default()
         }))
     });
@@ -219,7 +221,7 @@ async fn members_are_followed_and_kept_while_their_record_is_unreadable() {
     assert!(has("198.51.100.2:2390"));
 
     let joined = ["https://203.0.113.3:2391", "https://localhost:2392"];
-    members.send_replace(Some(joined.map(String::from).into()));
+    members.send_replace(joined.map(String::from).into());
     urls.send_replace(Vec::new());
     until("the new members are protected", || async {
         has("203.0.113.3:2391") && has("127.0.0.1:2392")

@@ -1,7 +1,7 @@
 //! Tells the node where its masters are, from its kubeconfig and from the settings and member record of a master beside it.
 
 use std::net::{Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use anyhow::{Context, Result};
@@ -10,6 +10,7 @@ use deploy::config::values::Url;
 use deploy::config::{ConfigError, NodeConfig, ServerConfig};
 use deploy::master;
 use node::{LocalMaster, Protection};
+use raft_store::member::config::RecordConfig;
 use raft_store::member::recorded_urls;
 use seams::Disk;
 
@@ -39,21 +40,34 @@ fn read_master(disk: &dyn Disk, dir: &Path) -> Result<Option<LocalMaster>, Confi
         return Ok(None);
     }
     let settings = master::settings(dir)?;
-    let members = match recorded_urls(disk, &store::record(&settings.store, Some(&file))) {
-        // It has yet to join.
-        Ok(urls) if urls.is_empty() => {
-            Some(settings.store.join.iter().map(Url::to_string).collect())
-        }
-        Ok(urls) => Some(urls),
-        Err(error) => {
-            tracing::warn!(%error, "cannot read the member record of the master on this machine; restart that master");
-            None
-        }
-    };
-    Ok(Some(local_master(&settings, members)))
+    let mut master = local_master(&settings);
+    let record = store::record(&settings.store, Some(&file));
+    read_members(disk, &record.files, &mut master);
+    // It has yet to join.
+    if master.members.is_empty() && !master.is_record_unreadable {
+        master.members = settings.store.join.iter().map(Url::to_string).collect();
+    }
+    Ok(Some(master))
 }
 
-fn local_master(settings: &ServerConfig, members: Option<Vec<String>>) -> LocalMaster {
+/// Any of the files may be the current record, so each counts by itself, readable or not.
+fn read_members(disk: &dyn Disk, files: &[PathBuf], master: &mut LocalMaster) {
+    for path in files {
+        let record = RecordConfig {
+            files: vec![path.clone()],
+            ..RecordConfig::default()
+        };
+        match recorded_urls(disk, &record) {
+            Ok(urls) => master.members.extend(urls),
+            Err(error) => {
+                tracing::warn!(?path, %error, "cannot read the member record of the master on this machine; restart that master");
+                master.is_record_unreadable = true;
+            }
+        }
+    }
+}
+
+fn local_master(settings: &ServerConfig) -> LocalMaster {
     let ServerConfig { api, store, .. } = settings;
     let listeners = (store.listen_client_urls.iter())
         .chain(&store.listen_peer_urls)
@@ -71,7 +85,8 @@ fn local_master(settings: &ServerConfig, members: Option<Vec<String>>) -> LocalM
         listeners: listeners.map(listener).collect(),
         addresses: (advertised.filter_map(Url::ip).chain(settings.vip.vip)).collect(),
         peer_ports: peers.map(|url| url.port).collect(),
-        members,
+        members: Vec::new(),
+        is_record_unreadable: false,
         pod_ranges: settings.control_plane.controllers.cluster_cidr.clone(),
     }
 }
@@ -115,7 +130,7 @@ mod tests {
         settings.store.listen_peer_urls = vec![url("https://10.1.0.1:7380")];
         settings.store.initial_advertise_peer_urls = vec![url("https://10.2.0.1:8380")];
         settings.vip.vip = "10.0.0.100".parse().ok();
-        let master = local_master(&settings, None);
+        let master = local_master(&settings);
         assert_eq!(
             format!("{:?} {:?}", master.listeners, master.addresses),
             "[10.1.0.1:7380, 0.0.0.0:7443] [10.2.0.1, 10.0.0.100]"
@@ -127,7 +142,7 @@ mod tests {
     fn member_records_of_all_releases_are_read_and_damage_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("m1.member");
-        let record = raft_store::member::config::RecordConfig {
+        let record = RecordConfig {
             files: vec![dir.path().join("absent.member"), file.clone()],
             ..Default::default()
         };
@@ -141,5 +156,20 @@ mod tests {
         let new = old.replace('}', r#","client_urls":["https://m2:2389"]}"#);
         assert_eq!(read(&new).unwrap(), ["https://m2:2390", "https://m2:2389"]);
         read("{").unwrap_err();
+    }
+
+    #[test]
+    fn a_damaged_member_record_does_not_hide_a_good_one() {
+        let dir = tempfile::tempdir().unwrap();
+        let files = ["first", "fallback"].map(|name| dir.path().join(name));
+        let good = r#"{"format":1,"cluster_id":1,"member_id":2,"peer_urls":["https://m2:2390"]}"#;
+        for (first, fallback) in [(good, "{"), ("{", good)] {
+            std::fs::write(&files[0], first).unwrap();
+            std::fs::write(&files[1], fallback).unwrap();
+            let mut master = LocalMaster::default();
+            read_members(&seams::RealDisk, &files, &mut master);
+            assert_eq!(master.members, ["https://m2:2390"]);
+            assert!(master.is_record_unreadable);
+        }
     }
 }
