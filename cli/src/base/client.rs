@@ -10,6 +10,7 @@ use raft_store::remote::{Login, RemoteConfig, RemoteStore};
 use raft_store::server::tls::{ClientFiles, ClientTls};
 use seams::{Seams, Tasks};
 use tokio_util::sync::DropGuard;
+use tonic::Code;
 
 use crate::base::run;
 use crate::base::this_master::ThisMaster;
@@ -309,11 +310,14 @@ pub(crate) fn describe(member: &Member) -> String {
 /// Whether the store has failed in a way that may pass, unlike a rejection of the caller or of the request.
 pub(crate) fn is_outage(error: &anyhow::Error) -> bool {
     use raft_store::Error::{InvalidArgument, NotSupportedForLearner, Remote};
-    /// gRPC's InvalidArgument, PermissionDenied and Unauthenticated.
-    const REJECTIONS: [i32; 3] = [3, 7, 16];
+    const REJECTIONS: [Code; 3] = [
+        Code::InvalidArgument,
+        Code::PermissionDenied,
+        Code::Unauthenticated,
+    ];
     match error.downcast_ref() {
         None | Some(InvalidArgument(_) | NotSupportedForLearner) => false,
-        Some(Remote { code, .. }) => !REJECTIONS.contains(code),
+        Some(Remote { code, .. }) => !REJECTIONS.contains(&Code::from_i32(*code)),
         Some(_) => true,
     }
 }
