@@ -36,14 +36,6 @@ impl Saved {
             ranges: Ranges::default(),
         }
     }
-
-    /// A clone of another node's disk does not get that node's key. `None` for another version.
-    pub(super) fn for_node(mut self, node: &str) -> Option<Self> {
-        if self.node != node {
-            (self.node, self.private_key) = (node.into(), None);
-        }
-        (self.version == VERSION).then_some(self)
-    }
 }
 
 pub(super) fn path(config: &Config) -> PathBuf {
@@ -53,11 +45,20 @@ pub(super) fn path(config: &Config) -> PathBuf {
 pub(super) async fn load(config: &Config, tasks: &Tasks) -> io::Result<Option<Saved>> {
     let node = config.name.clone();
     let file = StateFile::new(path(config));
-    let read = move || {
-        let check = |saved: Saved| saved.for_node(&node).ok_or_else(|| file.invalid());
-        file.read()?.map(check).transpose()
-    };
-    tasks.blocking(read).await
+    tasks.blocking(move || read(&file, node)).await
+}
+
+/// A clone of another node's disk does not get that node's key.
+pub(super) fn read(file: &StateFile<Saved>, node: String) -> io::Result<Option<Saved>> {
+    match file.read()? {
+        Some(saved) if saved.version != VERSION => Err(file.invalid()),
+        Some(saved) if saved.node != node => Ok(Some(Saved {
+            node,
+            private_key: None,
+            ..saved
+        })),
+        saved => Ok(saved),
+    }
 }
 
 pub(super) async fn store(config: &Config, tasks: &Tasks, saved: Saved) -> io::Result<()> {

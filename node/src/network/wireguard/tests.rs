@@ -181,13 +181,21 @@ fn a_learned_endpoint_stays_while_its_session_lasts() {
 fn version_1_of_the_file_opens() {
     let file = r#"{"version":1,"node":"n1","privateKey":"1AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=","mode":"regions",
         "ranges":{"own":["10.244.1.0/24"],"protected":["fd44:2::/64"],"cluster":["10.244.0.0/16"],"services":["10.96.0.0/12"]}}"#;
-    let parse = |text: &str| client::from_slice::<Saved>(text.as_bytes()).unwrap();
-    let saved = parse(file).for_node("n1").unwrap();
+    let dir = tempfile::tempdir().unwrap();
+    let read = |text: &str, node: &str| {
+        let path = dir.path().join("wireguard.json");
+        std::fs::write(&path, text).unwrap();
+        super::saved::read(
+            &crate::state_file::StateFile::<Saved>::new(path),
+            node.into(),
+        )
+    };
+    let saved = read(file, "n1").unwrap().unwrap();
     assert_eq!(
         (saved.mode, saved.private_key),
         (Mode::Regions, Key::parse(&key(1)))
     );
     assert_eq!(json!(saved), file.parse::<Value>().unwrap());
-    assert_eq!(parse(file).for_node("clone").unwrap().private_key, None);
-    assert!(parse(&file.replace(":1,", ":2,")).for_node("n1").is_none());
+    assert_eq!(read(file, "clone").unwrap().unwrap().private_key, None);
+    assert!(read(&file.replace(":1,", ":2,"), "n1").is_err());
 }
