@@ -36,7 +36,8 @@ impl Grants {
         let Some(found) = found.context("cannot read the join secrets from the store")? else {
             return Ok((Grants::default(), 0));
         };
-        let grants = serde_json::from_slice(&found.value);
+        // The parser's error could quote a key.
+        let grants = serde_json::from_slice(&found.value).ok();
         let grants = grants.with_context(|| format!("the store's key {KEY} is damaged"))?;
         Ok((grants, found.mod_revision))
     }
