@@ -1,33 +1,32 @@
 //! The command line. Every subcommand explains itself with examples, which a test parses.
 
-mod apiserver;
 mod archive;
 mod backup;
 mod config;
 mod console;
-mod control_plane;
 mod dev_machine;
 mod explain;
 mod groups;
 mod join;
 mod keys;
 mod kubeconfig;
-mod node;
 mod region;
+mod role;
 mod setup;
-mod store;
 mod support_bundle;
 mod undo;
 mod upgrade;
-mod upstream;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
 
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use clap_complete::Shell;
+use deploy::config::{
+    ApiServerConfig, CloudConfig, ControllerManagerConfig, NodeConfig, SchedulerConfig,
+    ServerConfig, StandaloneStoreConfig,
+};
 
-pub(crate) use apiserver::{ApiServerArguments, ServerArguments};
 pub(crate) use archive::{ArchiveArguments, ListArguments, S3Arguments};
 pub(crate) use backup::{
     BackupArguments, BackupCommand, DEFAULT_MEMBER, FromKubeadmArguments, MigrateArguments,
@@ -35,7 +34,6 @@ pub(crate) use backup::{
 };
 pub(crate) use config::{ConfigArguments, ConfigCommand, NewValues, RolloutArguments};
 pub(crate) use console::ConsoleArguments;
-pub(crate) use control_plane::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
 pub(crate) use dev_machine::{DevMachineArguments, MachineOperation};
 pub(crate) use explain::ExplainArguments;
 pub(crate) use groups::with_groups;
@@ -45,10 +43,9 @@ pub(crate) use join::{
 };
 pub(crate) use keys::{RotationCommand, SecretsArguments, SecretsCommand};
 pub(crate) use kubeconfig::KubeconfigArguments;
-pub(crate) use node::NodeArguments;
 pub(crate) use region::{RegionArguments, RegionCommand};
+pub(crate) use role::RoleArguments;
 pub(crate) use setup::SetupArguments;
-pub(crate) use store::StoreArguments;
 pub(crate) use support_bundle::SupportBundleArguments;
 pub(crate) use undo::{GetArguments, ObjectFormat};
 pub(crate) use upgrade::{UpgradeApplyArguments, UpgradeArguments, UpgradeCommand};
@@ -80,30 +77,56 @@ pub(crate) enum Command {
     /// Runs until SIGTERM or Ctrl-C. Flags override environment variables, which override the
     /// configuration file: the key `data-dir` is the variable TRIREME_DATA_DIR and the flag --data-dir.
     /// Durations look like 100ms, 5s, 1h30m or 7d, sizes like 512MiB or 16GiB.
-    Store(Box<StoreArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme store --config /etc/trireme/store.yaml
+  trireme store --insecure --data-dir /tmp/a
+  trireme store --config /etc/trireme/store.yaml --join https://10.0.0.1:2380")]
+    Store(RoleArguments<StandaloneStoreConfig>),
     /// Run a master: store member, API server, controllers and scheduler in one process
     ///
     /// Runs until SIGTERM or Ctrl-C. Takes the settings of `trireme store`, `trireme apiserver` and
     /// `trireme controller-manager`. The controllers and the scheduler are leader-elected across the
     /// masters.
-    Server(Box<ServerArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme server --config /etc/trireme/server.yaml
+  trireme server --config /etc/trireme/server.yaml --listen-api-url https://10.0.0.1:6443")]
+    Server(RoleArguments<ServerConfig>),
     /// Run a standalone API server
     ///
     /// Any number of replicas can serve at once, backed by `trireme store` or etcd.
-    Apiserver(Box<ApiServerArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme apiserver --config /etc/trireme/apiserver.yaml
+  trireme apiserver --config /etc/trireme/apiserver.yaml --etcd-servers https://10.0.0.1:2379,https://10.0.0.2:2379")]
+    Apiserver(RoleArguments<ApiServerConfig>),
     /// Run a standalone controller manager
     ///
     /// Replicas elect a leader; the others stand by.
-    ControllerManager(Box<ControllerManagerArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme controller-manager --kubeconfig /etc/trireme/controller-manager.kubeconfig
+  trireme controller-manager --config /etc/trireme/controller-manager.yaml --controllers '*,-ttl'
+  trireme controller-manager --kubeconfig k --servers https://10.0.0.1:6443,https://10.0.0.2:6443")]
+    ControllerManager(RoleArguments<ControllerManagerConfig>),
     /// Run the cloud controllers: nodes, routes and load balancers
     ///
     /// The provider is `local` (bare metal: load balancer addresses come from pools) or an external
     /// process that implements the gRPC provider protocol.
-    CloudControllerManager(Box<CloudArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme cloud-controller-manager --kubeconfig k --load-balancer-pools 192.0.2.0/24,198.51.100.10-198.51.100.20
+  trireme cloud-controller-manager --kubeconfig k --cloud-provider grpc --cloud-provider-address 127.0.0.1:7000")]
+    CloudControllerManager(RoleArguments<CloudConfig>),
     /// Run a standalone scheduler
     ///
     /// Replicas elect a leader; the others stand by.
-    Scheduler(Box<SchedulerArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme scheduler --kubeconfig /etc/trireme/scheduler.kubeconfig
+  trireme scheduler --kubeconfig k --scheduler-config profiles.yaml")]
+    Scheduler(RoleArguments<SchedulerConfig>),
     /// Run a node: kubelet, kube-proxy and cluster DNS in one process
     ///
     /// --container-runtime-endpoint selects a real node, which needs root. Containers keep running
@@ -113,7 +136,14 @@ pub(crate) enum Command {
     /// thousands fit in one process. Annotations control their pods: hollow.trireme.io/start-after,
     /// ready-after, run-for, stop-after (durations) and exit-code; and the nodes:
     /// hollow.trireme.io/failure (crash, not-ready or slow=TIME).
-    Node(Box<NodeArguments>),
+    #[command(after_help = "\
+Examples:
+  trireme node --kubeconfig node.kubeconfig --container-runtime-endpoint unix:///run/containerd/containerd.sock
+  trireme node --hollow 3 --kubeconfig ~/.local/state/trireme/dev/kubeconfig
+  trireme node --hollow 5000 --kubeconfig k --pod-start-after 500ms --pod-stop-after 1s
+  trireme node --config /etc/trireme/node.yaml
+  trireme node --announce-as $(hostname) --kubeconfig /etc/kubernetes/kubelet.conf")]
+    Node(RoleArguments<NodeConfig>),
     /// Run a cluster on this machine
     ///
     /// Runs in the foreground until Ctrl-C or SIGTERM, and prints the line `ready` once all masters

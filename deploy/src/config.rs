@@ -5,12 +5,16 @@
 //! `TRIREME_DATA_DIR` and the flag `--data-dir`. A name that no setting has is an error in all
 //! three, and every complaint says which setting it is about, where the value came from and what
 //! would be right.
+//!
+//! Each setting is declared once, with the macro in `declare`.
 
 mod apiserver;
 mod backup;
 mod control_plane;
+mod declare;
 mod edit;
 mod ingress;
+mod kind;
 mod machines;
 mod max_staleness;
 mod memory_limit;
@@ -19,6 +23,7 @@ mod placement;
 mod public_keys;
 mod spares;
 mod store;
+mod table;
 mod trial;
 mod units;
 mod upgraded;
@@ -46,6 +51,7 @@ pub use control_plane::{
     ProcessConfig, SchedulerConfig,
 };
 pub use edit::edit;
+pub use kind::Syntax;
 pub use machines::MachinesConfig;
 pub use max_staleness::MaxStaleness;
 pub use memory_limit::MemoryLimit;
@@ -54,6 +60,8 @@ pub use placement::REGION_LABEL;
 pub use public_keys::{PublicKeys, PublicKeysError};
 pub use spares::SparesConfig;
 pub use store::{AutoCompaction, MemoryShares, StoreConfig};
+pub(crate) use table::{Change, Scope};
+pub use table::{Declared, Setting};
 pub use units::BareNumber;
 pub(crate) use units::migrate;
 pub use upgraded::{UNITS_NOTE, review_upgraded};
@@ -86,7 +94,7 @@ pub const OTHER_VARIABLES: [&str; 11] = [
 ];
 
 /// The settings of a role.
-pub trait Settings: Serialize + DeserializeOwned + Default {
+pub trait Settings: Declared + Serialize + DeserializeOwned + Default {
     /// Other names of settings: `(alias, key)`.
     const ALIASES: &'static [(&'static str, &'static str)] = &[];
 
@@ -249,7 +257,7 @@ fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), 
     let mode = merged.get(units::COMPACTION_MODE).and_then(Value::as_str);
     origins.retain(|key, _| !units::counts_revisions(key, mode));
     let implausible = Vec::from_iter(origins.into_iter().filter_map(|(key, origin)| {
-        let message = units::check(&key, merged.get(key.as_str())?).err()?;
+        let message = units::check(S::setting(&key)?.unit?, merged.get(key.as_str())?).err()?;
         Some(ConfigError::Value {
             key,
             origin,
@@ -261,13 +269,7 @@ fn merge<S: Settings>(sources: &Sources) -> Result<(Mapping, Vec<ConfigError>), 
 
 /// The names of all settings of a role.
 pub fn keys<S: Settings>() -> Vec<String> {
-    match serde_yaml_ng::to_value(S::default()) {
-        Ok(Value::Mapping(defaults)) => defaults
-            .keys()
-            .filter_map(|key| Some(key.as_str()?.to_string()))
-            .collect(),
-        _ => Vec::new(),
-    }
+    Vec::from_iter(S::table().iter().map(|setting| setting.key.clone()))
 }
 
 /// Checks that a role has a setting.

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use serde::Serialize;
 use services::archive::Point;
 
 use super::Format;
@@ -46,34 +45,4 @@ pub(crate) struct S3Arguments {
     /// CA bundle that verifies the S3 service [default: the machine's]
     #[arg(long, value_name = "FILE", help_heading = "S3")]
     pub(crate) s3_ca_file: Option<PathBuf>,
-}
-
-/// The settings of `trireme server`. All values are texts here: the configuration validates them.
-#[derive(Debug, Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct BackupFlags {
-    /// A directory, s3://BUCKET/PREFIX or none [default: DATA-DIR-backups after `init` or `join`, otherwise none]
-    #[arg(long, value_name = "TARGET", help_heading = "Backups")]
-    backup_target: Option<String>,
-    /// Time between backups [default: 12h]
-    #[arg(long, value_name = "DURATION", help_heading = "Backups")]
-    backup_interval: Option<String>,
-    /// Number of backups to keep [default: 5]
-    #[arg(long, value_name = "N", help_heading = "Backups")]
-    backup_retention: Option<String>,
-    /// How far back any point in time can be restored; 0 turns the continuous archive off [default: 24h]
-    #[arg(long, value_name = "DURATION", help_heading = "Backups")]
-    backup_history: Option<String>,
-    /// Backup secret of a master that `init` or `join` did not set up
-    #[arg(long, value_name = "FILE", help_heading = "Backups")]
-    backup_secret_file: Option<String>,
-    /// URL of the S3 service; credentials come from AWS_* variables [default: AWS_ENDPOINT_URL, or Amazon's]
-    #[arg(long, value_name = "URL", help_heading = "Backups")]
-    backup_s3_endpoint: Option<String>,
-    /// Region of the bucket [default: AWS_REGION, or us-east-1]
-    #[arg(long, value_name = "REGION", help_heading = "Backups")]
-    backup_s3_region: Option<String>,
-    /// CA bundle that verifies the S3 service [default: the machine's]
-    #[arg(long, value_name = "FILE", help_heading = "Backups")]
-    backup_s3_ca_file: Option<String>,
 }

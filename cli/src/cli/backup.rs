@@ -5,7 +5,6 @@ use std::path::PathBuf;
 
 use clap::{ArgGroup, Args, Subcommand};
 use deploy::config::values::Url;
-use serde::Serialize;
 
 use super::Format;
 use super::archive::S3Arguments;
@@ -261,21 +260,4 @@ pub(crate) struct ReconnectArguments {
         default_value = "/etc/trireme/node.kubeconfig"
     )]
     pub(crate) kubeconfig: PathBuf,
-}
-
-/// The setting of `trireme server` that `backup restore --trial` writes.
-#[derive(Debug, Args, Serialize)]
-pub(super) struct TrialFlags {
-    /// Run as a trial copy of another cluster, which opens no connections [default: false]
-    #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Backups")]
-    trial: Option<String>,
-}
-
-/// The settings of `trireme server` that its certificates follow.
-#[derive(Debug, Args, Serialize)]
-#[serde(rename_all = "kebab-case")]
-pub(super) struct CertificateFlags {
-    /// Additional names and addresses in the API's serving certificate, if it is from `init` or `join`
-    #[arg(long, value_name = "NAME,...", help_heading = "API")]
-    tls_san: Vec<String>,
 }

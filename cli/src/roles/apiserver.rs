@@ -37,19 +37,15 @@ use crate::base::notify;
 use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
-use crate::cli::ApiServerArguments;
+use crate::cli::RoleArguments;
 pub(crate) use options::{services as service_ranges, tls_policy};
 
 /// How long a webhook may take to answer.
 const WEBHOOK_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Runs an API server until it is told to stop.
-pub(crate) fn run(arguments: Box<ApiServerArguments>) -> Result<()> {
-    run_from(&Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    })
+pub(crate) fn run(arguments: RoleArguments<ApiServerConfig>) -> Result<()> {
+    run_from(&arguments.sources(run::environment()))
 }
 
 /// As [`run()`], with settings from any sources.
@@ -57,7 +53,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     let config: ApiServerConfig = config::load(sources)?;
     let settings = telemetry::Settings::for_api_server(&config);
     run::serving(
-        runtimes::for_component("api", config.worker_threads)?,
+        runtimes::for_component("api", config.worker_threads.0)?,
         &settings,
         alone(&config),
     )
@@ -335,9 +331,9 @@ fn audit(config: &ApiConfig, seams: &Seams) -> Result<Option<audit::Config>> {
         .clone()
         .map(|path| audit::log::Config {
             path,
-            max_megabytes: config.audit_log_maxsize,
+            max_megabytes: config.audit_log_maxsize.0,
             max_backups: config.audit_log_maxbackup,
-            max_days: config.audit_log_maxage,
+            max_days: config.audit_log_maxage.0,
         });
     let webhook = match &config.audit_webhook_config_file {
         None => None,

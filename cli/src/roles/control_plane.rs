@@ -35,7 +35,6 @@ use controllers::{Row, Settings};
 use deploy::config::values::Span;
 use deploy::config::{
     self, CloudConfig, ControllerManagerConfig, ElectionConfig, SchedulerConfig, ServerConfig,
-    Sources,
 };
 use raft_store::member::Member;
 use scheduler::metrics::Metrics;
@@ -46,7 +45,7 @@ use tokio::time::sleep;
 
 use crate::base::run;
 use crate::base::telemetry;
-use crate::cli::{CloudArguments, ControllerManagerArguments, SchedulerArguments};
+use crate::cli::RoleArguments;
 use crate::roles::process::{self, Process, https};
 
 /// Components: their Leases, and whose changes objects say theirs are.
@@ -63,12 +62,8 @@ const SCHEDULER_PORT: u16 = 10259;
 const BOOTSTRAP_LOOK: Duration = Duration::from_millis(100);
 
 /// `trireme controller-manager`.
-pub(crate) fn run_controllers(arguments: Box<ControllerManagerArguments>) -> Result<()> {
-    let config: ControllerManagerConfig = config::load(&Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    })?;
+pub(crate) fn run_controllers(arguments: RoleArguments<ControllerManagerConfig>) -> Result<()> {
+    let config: ControllerManagerConfig = config::load(&arguments.sources(run::environment()))?;
     settings::check(CONTROLLERS, &config.controllers.controllers)?;
     let services = settings::blocks("service-cluster-ip-range", &config.service_cluster_ip_range)?;
     process::run_async(
@@ -96,12 +91,8 @@ pub(crate) fn run_controllers(arguments: Box<ControllerManagerArguments>) -> Res
 }
 
 /// `trireme cloud-controller-manager`.
-pub(crate) fn run_cloud(arguments: Box<CloudArguments>) -> Result<()> {
-    let config: CloudConfig = config::load(&Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    })?;
+pub(crate) fn run_cloud(arguments: RoleArguments<CloudConfig>) -> Result<()> {
+    let config: CloudConfig = config::load(&arguments.sources(run::environment()))?;
     settings::check(cloud::CONTROLLERS, &config.controllers)?;
     let settings = settings::cloud(&config)?;
     process::run(&config.process, CLOUD_CONTROLLER_MANAGER, |process| {
@@ -112,12 +103,8 @@ pub(crate) fn run_cloud(arguments: Box<CloudArguments>) -> Result<()> {
 }
 
 /// `trireme scheduler`.
-pub(crate) fn run_scheduler(arguments: Box<SchedulerArguments>) -> Result<()> {
-    let config: SchedulerConfig = config::load(&Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    })?;
+pub(crate) fn run_scheduler(arguments: RoleArguments<SchedulerConfig>) -> Result<()> {
+    let config: SchedulerConfig = config::load(&arguments.sources(run::environment()))?;
     process::run_async(&config.process, SCHEDULER, async |process: &Process| {
         telemetry::notices(config.options.notices());
         let scheduling = settings::scheduler(config.scheduler_config.as_deref(), &process.seams)?;

@@ -9,12 +9,12 @@ use std::path::Path;
 use anyhow::Result;
 use apiserver::discovery::Build;
 use clap::{Arg, ArgAction, Args, Command};
-use deploy::config::{self, Sources, StandaloneStoreConfig};
+use deploy::config::{self, ApiServerConfig, Sources, StandaloneStoreConfig};
 use raft_store::server::ETCD_VERSION;
 
 use crate::base::output::{complain, say};
 use crate::base::run::environment;
-use crate::cli::{ApiServerArguments, StoreArguments};
+use crate::cli::RoleArguments;
 
 pub(crate) const ETCD: &str = "etcd";
 pub(crate) const KUBE_APISERVER: &str = "kube-apiserver";
@@ -57,7 +57,7 @@ pub(crate) fn run() -> Option<Result<()>> {
 }
 
 fn etcd() -> Result<()> {
-    let Some(arguments) = parse::<StoreArguments>(ETCD, &[]) else {
+    let Some(arguments) = parse::<RoleArguments<StandaloneStoreConfig>>(ETCD, &[]) else {
         say(&format!(
             "etcd Version: {ETCD_VERSION}\nTrireme: {}",
             crate::embedded::version()
@@ -65,7 +65,7 @@ fn etcd() -> Result<()> {
         return Ok(());
     };
     let mut flags = etcd_variables(environment());
-    flags.extend(arguments.flags());
+    flags.extend(arguments.flags);
     if arguments.config.is_none() {
         set_etcd_defaults(&mut flags);
     }
@@ -82,15 +82,13 @@ fn etcd() -> Result<()> {
 }
 
 fn kube_apiserver() -> Result<()> {
-    let Some(arguments) = parse::<ApiServerArguments>(KUBE_APISERVER, &IGNORED_API_FLAGS) else {
+    let Some(arguments) =
+        parse::<RoleArguments<ApiServerConfig>>(KUBE_APISERVER, &IGNORED_API_FLAGS)
+    else {
         say(&format!("Kubernetes {}", Build::default().git_version()));
         return Ok(());
     };
-    super::apiserver::run_from(&Sources {
-        flags: arguments.flags(),
-        environment: Vec::new(),
-        file: arguments.config,
-    })
+    super::apiserver::run_from(&arguments.sources(Vec::new()))
 }
 
 /// Parses the command line; `None` for `--version`. Exits after printing help or a usage error.

@@ -14,7 +14,7 @@ use anyhow::Result;
 use api::values::ip::Cidr;
 use client::{Identity, Informers};
 use deploy::config::values::Span;
-use deploy::config::{self, ConfigError, NodeConfig, Problem, Sources};
+use deploy::config::{self, ConfigError, NodeConfig, Problem};
 use deploy::kubeconfig;
 use node::announcer::Announcer;
 use node::config::KeyUpdates;
@@ -23,19 +23,15 @@ use regex::Regex;
 use serde_json::{Value, json};
 
 use crate::base::{notify, run, telemetry};
-use crate::cli::NodeArguments;
+use crate::cli::RoleArguments;
 use crate::roles::process::{self, Process};
 
 /// The component whose work it is: objects remember it as their manager.
 const KUBELET: &str = "kubelet";
 
 /// Runs what the settings name until the process is told to stop.
-pub(crate) fn run(arguments: Box<NodeArguments>) -> Result<()> {
-    let sources = Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    };
+pub(crate) fn run(arguments: RoleArguments<NodeConfig>) -> Result<()> {
+    let sources = arguments.sources(run::environment());
     let config: NodeConfig = config::load(&sources)?;
     let hollow = hollow_config(&config)?;
     let real = agent::config(&config)?;

@@ -58,7 +58,7 @@ pub(crate) fn run_async(
 ) -> Result<()> {
     let settings = telemetry::Settings::for_process(config, agent);
     run::serving(
-        runtimes::for_component("worker", config.worker_threads)?,
+        runtimes::for_component("worker", config.worker_threads.0)?,
         &settings,
         alone(config, agent, start),
     )

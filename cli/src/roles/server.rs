@@ -7,7 +7,7 @@ use std::sync::Arc;
 use ::apiserver::instance::Placement;
 use anyhow::Result;
 use deploy::backup::{Secret, secret_notice};
-use deploy::config::{self, ServerConfig, Sources};
+use deploy::config::{self, ServerConfig};
 use deploy::keys::local::Local;
 use deploy::master::local_kubeconfig;
 use deploy::pki::front_proxy;
@@ -21,7 +21,7 @@ use tokio::runtime::Handle;
 use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
-use crate::cli::ServerArguments;
+use crate::cli::RoleArguments;
 use crate::roles::apiserver;
 use crate::roles::control_plane::ControlPlane;
 use crate::roles::majority_clock;
@@ -33,22 +33,18 @@ use crate::roles::store_metrics::StoreMetrics;
 use crate::roles::trial;
 
 /// Runs a master until it is told to stop.
-pub(crate) fn run(arguments: Box<ServerArguments>) -> Result<()> {
+pub(crate) fn run(arguments: RoleArguments<ServerConfig>) -> Result<()> {
     let lifecycle = Lifecycle::begin()?;
     lifecycle.end(run_once(arguments, &lifecycle))
 }
 
-fn run_once(arguments: Box<ServerArguments>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
-    let sources = Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    };
+fn run_once(arguments: RoleArguments<ServerConfig>, lifecycle: &Arc<Lifecycle>) -> Result<()> {
+    let sources = arguments.sources(run::environment());
     let (mut config, managed) = lifecycle.load(&sources)?;
     let settings = telemetry::Settings::for_store(&config.store);
     let record = store::record(&config.store, arguments.config.as_deref());
     let restart = Restart::new(&config.store.data_dir);
-    let workers = config.store.worker_threads;
+    let workers = config.store.worker_threads.0;
     let store = runtimes::for_store(workers)?;
     let done = run::serving(runtimes::for_component("api", workers)?, &settings, async {
         telemetry::notices(config::review_upgraded::<ServerConfig>(&sources));

@@ -17,19 +17,15 @@ use crate::base::notify;
 use crate::base::run::{self, Signals};
 use crate::base::runtimes;
 use crate::base::telemetry;
-use crate::cli::StoreArguments;
+use crate::cli::RoleArguments;
 use crate::roles::restart::{self, Restart};
 
 /// The size of the preallocated WAL segments of a store for tests, of which many run side by side.
 const TEST_SEGMENT_BYTES: u64 = 4 << 20;
 
 /// Runs a member until it is told to stop.
-pub(crate) fn run(arguments: Box<StoreArguments>) -> Result<()> {
-    run_from(&Sources {
-        file: arguments.config.clone(),
-        environment: run::environment(),
-        flags: arguments.flags(),
-    })
+pub(crate) fn run(arguments: RoleArguments<StandaloneStoreConfig>) -> Result<()> {
+    run_from(&arguments.sources(run::environment()))
 }
 
 /// As [`run()`], with settings from any sources.
@@ -48,7 +44,7 @@ pub(crate) fn run_from(sources: &Sources) -> Result<()> {
     let settings = telemetry::Settings::for_store(&config);
     let restart = Restart::new(&config.data_dir);
     let done = run::serving(
-        runtimes::for_store(config.worker_threads)?,
+        runtimes::for_store(config.worker_threads.0)?,
         &settings,
         async {
             telemetry::notices(config::review_upgraded::<StandaloneStoreConfig>(sources));

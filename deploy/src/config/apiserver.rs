@@ -3,21 +3,10 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
+use super::declare::settings;
 use super::max_staleness::MaxStaleness;
-use super::store::CLIENT_PORT;
-use super::values::{LogFormat, Span, Url, text, texts};
+use super::values::{Days, LogFormat, Mebibytes, Span, Threads, Url};
 use super::{ApiOptions, ControlPlaneConfig, MemoryLimit, Problem, Settings, StoreConfig};
-
-/// By which of their addresses nodes are reached, the preferred ones first.
-const ADDRESS_TYPES: [&str; 5] = [
-    "Hostname",
-    "InternalDNS",
-    "InternalIP",
-    "ExternalDNS",
-    "ExternalIP",
-];
 
 /// A master's default `cluster-cidr`, by family. Each has room for 256 nodes.
 const CLUSTER_CIDR_V4: &str = "10.244.0.0/16";
@@ -26,242 +15,170 @@ const CLUSTER_CIDR_V6: &str = "fd00:10:244::/56";
 /// Who may be asked what users may do.
 const MODES: [&str; 5] = ["AlwaysAllow", "AlwaysDeny", "Node", "RBAC", "Webhook"];
 
-/// What an API server needs besides its store.
-///
-/// `docs/settings.md` has the table of defaults and meanings.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ApiConfig {
-    /// Where clients of the API connect. Default: `https://0.0.0.0:6443`.
-    #[serde(with = "text")]
-    pub listen_api_url: Url,
-    /// Where other machines reach this server. Default: the listen URL.
-    #[serde(with = "texts")]
-    pub advertise_api_urls: Vec<Url>,
-    /// The certificate that clients of the API see.
-    pub tls_cert_file: Option<PathBuf>,
-    /// Its key.
-    pub tls_private_key_file: Option<PathBuf>,
-    /// The authorities of client certificates.
-    pub api_client_ca_file: Option<PathBuf>,
-    /// The key that signs tokens of service accounts; public keys in it are believed too.
-    pub service_account_key_file: Option<PathBuf>,
-    /// The issuer of those tokens. Default: `https://kubernetes.default.svc.cluster.local`.
-    #[serde(with = "text")]
-    pub service_account_issuer: String,
-    /// Tokens and who they stand for, as kube-apiserver reads them.
-    pub token_auth_file: Option<PathBuf>,
-    /// Whether requests without credentials are let through to authorization. Default: true.
-    #[serde(with = "text")]
-    pub anonymous_auth: bool,
-    /// Identity providers, and where requests without credentials are let through: an
-    /// AuthenticationConfiguration. Instead of `oidc-…`.
-    pub authentication_config: Option<PathBuf>,
-    /// A server that knows further tokens, as a kubeconfig. Default: none.
-    pub authentication_token_webhook_config_file: Option<PathBuf>,
-    /// The version of its TokenReviews: v1 or v1beta1. Default: v1.
-    pub authentication_token_webhook_version: String,
-    /// How long its answers hold. Default: 2m.
-    #[serde(with = "text")]
-    pub authentication_token_webhook_cache_ttl: Span,
-    /// An identity provider. Default: none.
-    pub oidc_issuer_url: Option<String>,
-    /// For whom its tokens must be.
-    pub oidc_client_id: Option<String>,
-    /// Its authorities. Default: the machine's.
-    pub oidc_ca_file: Option<PathBuf>,
-    /// The claim that is the user's name. Default: `sub`.
-    #[serde(with = "text")]
-    pub oidc_username_claim: String,
-    /// What stands before the name; `-` is nothing. Default: the issuer and `#`, but for `email`.
-    pub oidc_username_prefix: Option<String>,
-    /// The claim with the user's groups. Default: none.
-    pub oidc_groups_claim: Option<String>,
-    /// What stands before groups. Default: nothing.
-    pub oidc_groups_prefix: Option<String>,
-    /// The algorithms of signatures. Default: `RS256`.
-    #[serde(with = "texts")]
-    pub oidc_signing_algs: Vec<String>,
-    /// `KEY=VALUE` pairs that tokens must have.
-    #[serde(with = "texts")]
-    pub oidc_required_claim: Vec<String>,
-    /// The authorities of front proxies, which say in headers who asks. Default: none.
-    pub requestheader_client_ca_file: Option<PathBuf>,
-    /// Their common names; none means all of the authorities.
-    #[serde(with = "texts")]
-    pub requestheader_allowed_names: Vec<String>,
-    /// Headers with the user's name. Default: `X-Remote-User`.
-    #[serde(with = "texts")]
-    pub requestheader_username_headers: Vec<String>,
-    /// Headers with the user's UID. Default: `X-Remote-Uid`.
-    #[serde(with = "texts")]
-    pub requestheader_uid_headers: Vec<String>,
-    /// Headers with groups. Default: `X-Remote-Group`.
-    #[serde(with = "texts")]
-    pub requestheader_group_headers: Vec<String>,
-    /// What headers with extra values start with. Default: `X-Remote-Extra-`.
-    #[serde(with = "texts")]
-    pub requestheader_extra_headers_prefix: Vec<String>,
-    /// Who says what users may do, in order. Default: `Node,RBAC`.
-    #[serde(with = "texts")]
-    pub authorization_mode: Vec<String>,
-    /// An AuthorizationConfiguration, in place of the modes and the webhook's settings.
-    pub authorization_config: Option<PathBuf>,
-    /// The server that mode Webhook asks, as a kubeconfig.
-    pub authorization_webhook_config_file: Option<PathBuf>,
-    /// The version of its SubjectAccessReviews: v1 or v1beta1. Default: v1.
-    pub authorization_webhook_version: String,
-    /// How long it is believed when it allows. Default: 5m.
-    #[serde(with = "text")]
-    pub authorization_webhook_cache_authorized_ttl: Span,
-    /// How long it is believed when it does not. Default: 30s.
-    #[serde(with = "text")]
-    pub authorization_webhook_cache_unauthorized_ttl: Span,
-    /// The network of Services. Default: `10.96.0.0/12`.
-    #[serde(with = "text")]
-    pub service_cluster_ip_range: String,
-    /// How many HTTP/2 requests in one make their client connect anew, so that clients spread over
-    /// all servers; up to 0.02. Default: 0.
-    #[serde(with = "text")]
-    pub goaway_chance: f64,
-    /// How far the past reaches: the servers together have the store forget what is older. 0 leaves that to
-    /// others. Default: 5 min.
-    #[serde(with = "text")]
-    pub etcd_compaction_interval: Span,
-    /// The greatest age of the data for reads with `resourceVersion=0`. Default: `none`.
-    #[serde(with = "text")]
-    pub max_staleness: MaxStaleness,
-    /// How nodes treat NetworkPolicies. Default: `audit`; new clusters are created with `enforce`.
-    #[serde(with = "text")]
-    pub network_policy: network_policy::Mode,
-    /// Not a setting: a master's `allocate-node-cidrs`, which admission needs.
-    #[serde(skip)]
-    pub allocates_pod_ranges: bool,
-    /// How long the server goes on, not ready any more, when it is told to stop. Default: 0.
-    #[serde(with = "text")]
-    pub shutdown_delay_duration: Span,
-    /// With the next one, how many requests may run at once; priority levels share them. Default: 400.
-    #[serde(with = "text")]
-    pub max_requests_inflight: u32,
-    /// See the last one. Default: 200.
-    #[serde(with = "text")]
-    pub max_mutating_requests_inflight: u32,
-    /// While the process needs more memory, large lists, new watches and new objects are refused with 429;
-    /// 0 is no limit. Default: `auto`.
-    #[serde(with = "text")]
-    pub memory_limit: MemoryLimit,
-    /// What is encrypted at rest, and how. Default: nothing.
-    pub encryption_provider_config: Option<PathBuf>,
-    /// The PodSecurity configuration and the credentials for admission webhooks. Default: none.
-    pub admission_control_config_file: Option<PathBuf>,
-    /// What of requests is recorded. Default: nothing.
-    pub audit_policy_file: Option<PathBuf>,
-    /// Where it is recorded; `-` means standard output. Default: nowhere.
-    pub audit_log_path: Option<PathBuf>,
-    /// The size in megabytes at which the audit log is put aside; 0 means 100. Default: 0.
-    #[serde(
-        serialize_with = "text::serialize",
-        deserialize_with = "super::values::mebibytes"
-    )]
-    pub audit_log_maxsize: u64,
-    /// How many old audit logs are kept; 0 means all. Default: 0.
-    #[serde(with = "text")]
-    pub audit_log_maxbackup: usize,
-    /// How many days old audit logs are kept; 0 means forever. Default: 0.
-    #[serde(
-        serialize_with = "text::serialize",
-        deserialize_with = "super::values::days"
-    )]
-    pub audit_log_maxage: u64,
-    /// The server that audit events are sent to, as a kubeconfig. Default: none.
-    pub audit_webhook_config_file: Option<PathBuf>,
-    /// The client certificate for aggregated API servers. Default: one that the master creates.
-    pub proxy_client_cert_file: Option<PathBuf>,
-    /// Its key.
-    pub proxy_client_key_file: Option<PathBuf>,
-    /// The certificate that the server shows to kubelets.
-    pub kubelet_client_certificate: Option<PathBuf>,
-    /// Its key.
-    pub kubelet_client_key: Option<PathBuf>,
-    /// The authorities of kubelets' certificates. Without any, all certificates will do.
-    pub kubelet_certificate_authority: Option<PathBuf>,
-    /// By which of their addresses nodes are reached. Default: as kube-apiserver; in a master
-    /// `InternalIP` comes first.
-    #[serde(with = "texts")]
-    pub kubelet_preferred_address_types: Vec<String>,
-    /// Further flags of kube-apiserver.
-    #[serde(flatten)]
-    pub options: ApiOptions,
-}
+settings! {
+    /// What an API server needs besides its store.
+    pub struct ApiConfig;
 
-impl Default for ApiConfig {
-    fn default() -> Self {
-        Self {
-            listen_api_url: Url {
-                secure: true,
-                host: "0.0.0.0".into(),
-                port: 6443,
-            },
-            advertise_api_urls: Vec::new(),
-            tls_cert_file: None,
-            tls_private_key_file: None,
-            api_client_ca_file: None,
-            service_account_key_file: None,
-            service_account_issuer: "https://kubernetes.default.svc.cluster.local".into(),
-            token_auth_file: None,
-            anonymous_auth: true,
-            authentication_config: None,
-            authentication_token_webhook_config_file: None,
-            authentication_token_webhook_version: "v1".into(),
-            authentication_token_webhook_cache_ttl: Span::from_millis(120_000),
-            oidc_issuer_url: None,
-            oidc_client_id: None,
-            oidc_ca_file: None,
-            oidc_username_claim: "sub".into(),
-            oidc_username_prefix: None,
-            oidc_groups_claim: None,
-            oidc_groups_prefix: None,
-            oidc_signing_algs: vec!["RS256".into()],
-            oidc_required_claim: Vec::new(),
-            requestheader_client_ca_file: None,
-            requestheader_allowed_names: Vec::new(),
-            requestheader_username_headers: vec!["X-Remote-User".into()],
-            requestheader_uid_headers: vec!["X-Remote-Uid".into()],
-            requestheader_group_headers: vec!["X-Remote-Group".into()],
-            requestheader_extra_headers_prefix: vec!["X-Remote-Extra-".into()],
-            authorization_mode: vec!["Node".into(), "RBAC".into()],
-            authorization_config: None,
-            authorization_webhook_config_file: None,
-            authorization_webhook_version: "v1".into(),
-            authorization_webhook_cache_authorized_ttl: Span::from_millis(300_000),
-            authorization_webhook_cache_unauthorized_ttl: Span::from_millis(30_000),
-            service_cluster_ip_range: "10.96.0.0/12".into(),
-            goaway_chance: 0.0,
-            etcd_compaction_interval: Span::from_millis(300_000),
-            max_staleness: MaxStaleness::default(),
-            network_policy: network_policy::Mode::default(),
-            allocates_pod_ranges: false,
-            shutdown_delay_duration: Span::from_millis(0),
-            max_requests_inflight: 400,
-            max_mutating_requests_inflight: 200,
-            memory_limit: MemoryLimit::Auto,
-            encryption_provider_config: None,
-            admission_control_config_file: None,
-            audit_policy_file: None,
-            audit_log_path: None,
-            audit_log_maxsize: 0,
-            audit_log_maxbackup: 0,
-            audit_log_maxage: 0,
-            audit_webhook_config_file: None,
-            proxy_client_cert_file: None,
-            proxy_client_key_file: None,
-            kubelet_client_certificate: None,
-            kubelet_client_key: None,
-            kubelet_certificate_authority: None,
-            kubelet_preferred_address_types: ADDRESS_TYPES.map(str::to_string).to_vec(),
-            options: ApiOptions::default(),
-        }
-    }
+    section "API" {
+        /// The URL to listen on for the API.
+        pub listen_api_url: Url = "https://0.0.0.0:6443", scope: Local;
+        /// URLs to advertise to other machines.
+        pub advertise_api_urls: Vec<Url>, scope: Local, shown_default: "the listen URL";
+        /// The serving certificate. Reloaded when it changes.
+        pub tls_cert_file: Option<PathBuf>, scope: Local;
+        /// The private key of `tls-cert-file`. Reloaded when it changes.
+        pub tls_private_key_file: Option<PathBuf>, scope: Local;
+    },
+    section "Authentication" {
+        /// The CA bundle that verifies client certificates (in `trireme apiserver` also `client-ca-file`; in
+        /// `trireme server` that flag is the store's). Reloaded when it changes. Do not use the store's CA, or API
+        /// users can access the store directly.
+        pub api_client_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The key that signs service account tokens (ECDSA or RSA, PEM), the same on all masters. Public keys in the
+        /// file also verify tokens.
+        pub service_account_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The issuer of service account tokens.
+        pub service_account_issuer: String = "https://kubernetes.default.svc.cluster.local", value_name: "URL",
+            change: Change::BREAKS_TOKENS;
+        /// Static tokens and their users, in kube-apiserver's format.
+        pub token_auth_file: Option<PathBuf>;
+        /// Whether requests without credentials proceed to authorization, as `system:anonymous`. `AlwaysAllow`
+        /// [turns it off](#settings-that-depend-on-each-other).
+        pub anonymous_auth: bool = true, scope: SharedWithTrials;
+        /// An AuthenticationConfiguration: JWT authenticators, with claims or CEL expressions in their mappings and
+        /// rules, and the paths that allow anonymous requests. Excludes the `oidc-*` settings. Read at start.
+        pub authentication_config: Option<PathBuf>;
+        /// The kubeconfig of a token authentication webhook.
+        pub authentication_token_webhook_config_file: Option<PathBuf>;
+        /// The version of the TokenReviews that it is sent: `v1` or `v1beta1` (upstream's default).
+        pub authentication_token_webhook_version: String = "v1", value_name: "VERSION";
+        /// How long the token webhook's responses are cached.
+        pub authentication_token_webhook_cache_ttl: Span = "2m", unit: Millis(1_000, "1m");
+        /// The OIDC issuer, an HTTPS URL other than `service-account-issuer`.
+        pub oidc_issuer_url: Option<String>, value_name: "URL";
+        /// The audience that OIDC tokens must have.
+        pub oidc_client_id: Option<String>, value_name: "ID";
+        /// The CA bundle that verifies the issuer.
+        pub oidc_ca_file: Option<PathBuf>, shown_default: "the system's";
+        /// The claim to use as the user name.
+        pub oidc_username_claim: String = "sub", value_name: "CLAIM";
+        /// The prefix of OIDC user names; `-` for none, and empty for the default.
+        pub oidc_username_prefix: Option<String>, value_name: "TEXT",
+            shown_default: "the issuer and `#`; none for the claim `email`";
+        /// The claim to use as the groups.
+        pub oidc_groups_claim: Option<String>, value_name: "CLAIM";
+        /// The prefix of OIDC group names.
+        pub oidc_groups_prefix: Option<String>, value_name: "TEXT";
+        /// The accepted signing algorithms: `RS`, `PS` or `ES` with 256, 384 or 512. `authentication-config` accepts
+        /// all.
+        pub oidc_signing_algs: Vec<String> = "RS256", value_name: "ALGORITHM,...";
+        /// Claims that tokens must have, as `KEY=VALUE`.
+        pub oidc_required_claim: Vec<String>, value_name: "KEY=VALUE,...";
+        /// The CA bundle that verifies authenticating front proxies. Reloaded when it changes.
+        pub requestheader_client_ca_file: Option<PathBuf>;
+        /// The allowed common names of front proxies.
+        pub requestheader_allowed_names: Vec<String>, shown_default: "all";
+        /// The headers in which front proxies pass the user's name.
+        pub requestheader_username_headers: Vec<String> = "X-Remote-User", value_name: "HEADER,...";
+        /// The headers with the user's UID.
+        pub requestheader_uid_headers: Vec<String> = "X-Remote-Uid", value_name: "HEADER,...";
+        /// The headers with the user's groups.
+        pub requestheader_group_headers: Vec<String> = "X-Remote-Group", value_name: "HEADER,...";
+        /// The prefixes of headers with extra user attributes.
+        pub requestheader_extra_headers_prefix: Vec<String> = "X-Remote-Extra-", value_name: "PREFIX,...";
+        /// The client certificate for [aggregated API servers](aggregation.md#the-front-proxys-certificate).
+        pub proxy_client_cert_file: Option<PathBuf>, shown_default: "created by the master";
+        /// The private key of `proxy-client-cert-file`.
+        pub proxy_client_key_file: Option<PathBuf>, shown_default: "created by the master";
+    },
+    section "Authorization" {
+        /// The authorizers, in order: `AlwaysAllow`, `AlwaysDeny`, `Node`, `RBAC`, `Webhook`.
+        pub authorization_mode: Vec<String> = "Node,RBAC", value_name: "MODE,...";
+        /// An AuthorizationConfiguration: the authorizers in order, with any number of webhooks, each with its timeout,
+        /// failure policy and CEL match conditions. Replaces the other `authorization-*` settings. Read at start;
+        /// `InClusterConfig` and `ABAC` are not supported.
+        pub authorization_config: Option<PathBuf>;
+        /// The kubeconfig of the authorization webhook.
+        pub authorization_webhook_config_file: Option<PathBuf>;
+        /// The version of the SubjectAccessReviews that it is sent: `v1` or `v1beta1` (upstream's default).
+        pub authorization_webhook_version: String = "v1", value_name: "VERSION";
+        /// How long the webhook's allow decisions are cached.
+        pub authorization_webhook_cache_authorized_ttl: Span = "5m", unit: Millis(1_000, "1m");
+        /// How long its other decisions are cached.
+        pub authorization_webhook_cache_unauthorized_ttl: Span = "30s", unit: Millis(1_000, "1m");
+    },
+    section "API" {
+        /// The CIDR of Service cluster IPs.
+        pub service_cluster_ip_range: String = "10.96.0.0/12", value_name: "CIDR", scope: SharedWithTrials,
+            change: Hazardous("existing Services keep their addresses");
+        /// The fraction of HTTP/2 requests that get a GOAWAY, so that clients rebalance across servers; at most 0.02.
+        /// Above 0, the clients of a load balancer also reconnect once after a server joins or restarts.
+        pub goaway_chance: f64 = 0, value_name: "SHARE",
+            shown_default: "`0`; `0.001` in what `trireme init` and `trireme join` write";
+        /// The interval between compactions of the store, and so the lifetime of continue tokens. 0 disables them.
+        pub etcd_compaction_interval: Span = "5m", unit: Millis(5_000, "5m");
+        /// The greatest age of the data for reads with `resourceVersion=0`, such as `30s`; a server that cannot catch
+        /// up answers 503. See [bounded staleness](multi-region.md#reads-of-bounded-staleness).
+        pub max_staleness: MaxStaleness = "none", unit: Millis(500, "10s");
+        /// How nodes treat [NetworkPolicies](network-policy.md): `enforce`, `audit` or `off`. `init` and new `dev`
+        /// clusters set `enforce`.
+        pub network_policy: network_policy::Mode = "audit", scope: SharedWithTrials;
+        /// How long the server keeps serving, with `/readyz` failing, after SIGTERM.
+        pub shutdown_delay_duration: Span = 0, unit: Millis(500, "10s");
+        /// Its sum with `max-mutating-requests-inflight` is the concurrency limit that API Priority and Fairness
+        /// divides among the priority levels.
+        pub max_requests_inflight: u32 = 400;
+        /// Added to `max-requests-inflight`.
+        pub max_mutating_requests_inflight: u32 = 200;
+        /// Above this resident memory, creates, large lists and new watches get 429; see
+        /// [operations](operations.md#memory). `auto` is 80 % of the cgroup's limit or the machine's memory; 0 is no
+        /// limit.
+        pub memory_limit: MemoryLimit = "auto", scope: Local, unit: Bytes(32 << 20, "4GiB");
+        /// An EncryptionConfiguration for [encryption at rest](operations.md#encryption-at-rest); `init` and
+        /// `secrets enable` set it. Reloaded when it changes.
+        pub encryption_provider_config: Option<PathBuf>,
+            change: Refused("a rollback could lose the key of stored Secrets: \
+                use `trireme secrets`, or edit the file on each master");
+        /// An AdmissionConfiguration with [the default Pod Security level](security.md#pod-security) and
+        /// [the credentials for admission webhooks](admission.md#credentials).
+        pub admission_control_config_file: Option<PathBuf>;
+    },
+    section "Audit" {
+        /// An audit Policy (`audit.k8s.io/v1`).
+        pub audit_policy_file: Option<PathBuf>;
+        /// The audit log, one event per line; `-` is standard output. While it is 4 MiB behind, audited requests wait,
+        /// and fail with 503 after 30 s.
+        pub audit_log_path: Option<PathBuf>;
+        /// The size in megabytes at which the log is rotated; `1GiB` works too. 0 means 100.
+        pub audit_log_maxsize: Mebibytes = 0, unit: AtMost(1_000_000, "megabytes", "100"), shown_default: "`100`";
+        /// The number of rotated logs to keep; 0 keeps all.
+        pub audit_log_maxbackup: usize = 0;
+        /// The maximum age of rotated logs in days; `30d` works too. 0 is forever.
+        pub audit_log_maxage: Days = 0, unit: AtMost(36_500, "days", "30");
+        /// The kubeconfig of the audit webhook.
+        pub audit_webhook_config_file: Option<PathBuf>;
+    },
+    section "Connections to kubelets" {
+        /// The client certificate for kubelets. Reloaded when it changes.
+        pub kubelet_client_certificate: Option<PathBuf>, scope: Local;
+        /// The private key of `kubelet-client-certificate`. Reloaded when it changes.
+        pub kubelet_client_key: Option<PathBuf>, scope: Local;
+        /// The CA bundle that verifies kubelets. Without it, any certificate is accepted. Trireme's node agents are
+        /// verified by the [node serving authority](#connections-to-kubelets).
+        pub kubelet_certificate_authority: Option<PathBuf>;
+        /// The node address types to reach kubelets by, in order of preference. In `trireme server` the default has
+        /// `InternalIP` first, unless `kubelet-certificate-authority` is set.
+        pub kubelet_preferred_address_types: Vec<String> = "Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP",
+            value_name: "TYPE,...";
+    },
+    include {
+        /// Further flags of kube-apiserver.
+        pub options: ApiOptions;
+    },
+    derived {
+        /// Not a setting: a master's `allocate-node-cidrs`, which admission needs.
+        pub allocates_pod_ranges: bool;
+    },
 }
 
 impl ApiConfig {
@@ -345,37 +262,35 @@ impl ApiConfig {
     }
 }
 
-/// The settings of a master: a member of the store with an API server, controllers and scheduler.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default)]
-pub struct ServerConfig {
-    /// Additional names and addresses in the API's serving certificate. Default: none.
-    #[serde(rename = "tls-san", with = "texts")]
-    pub tls_san: Vec<String>,
-    /// Whether the master is a trial copy of another cluster, which opens no connections. Default: false.
-    #[serde(with = "text")]
-    pub trial: bool,
-    /// The member of the store.
-    #[serde(flatten)]
-    pub store: StoreConfig,
-    /// The API server.
-    #[serde(flatten)]
-    pub api: ApiConfig,
-    /// The controllers and the scheduler.
-    #[serde(flatten)]
-    pub control_plane: ControlPlaneConfig,
-    /// The machine provider, and what uses it.
-    #[serde(flatten)]
-    pub machines: super::MachinesConfig,
-    /// Spare masters.
-    #[serde(flatten)]
-    pub spares: super::SparesConfig,
-    /// The virtual IP address of the API.
-    #[serde(flatten)]
-    pub vip: super::VipConfig,
-    /// Scheduled backups and the continuous archive.
-    #[serde(flatten)]
-    pub backup: super::BackupConfig,
+settings! {
+    /// The settings of a master: a member of the store with an API server, controllers and scheduler.
+    pub struct ServerConfig;
+
+    include {
+        /// The member of the store.
+        pub store: StoreConfig;
+        /// The API server.
+        pub api: ApiConfig;
+        /// The controllers and the scheduler.
+        pub control_plane: ControlPlaneConfig;
+        /// The machine provider, and what uses it.
+        pub machines: super::MachinesConfig;
+        /// Spare masters.
+        pub spares: super::SparesConfig;
+        /// The virtual IP address of the API.
+        pub vip: super::VipConfig;
+        /// Scheduled backups and the continuous archive.
+        pub backup: super::BackupConfig;
+    },
+    section "API" {
+        /// Masters only: additional names and addresses in the serving certificate from `init` or `join`.
+        pub tls_san: Vec<String>;
+    },
+    section "Backups" {
+        /// Written by [`backup restore --trial`](backups.md#a-trial-restore): the master opens no connections, and
+        /// rejects `vip`, a `backup-target` and bootstrap tokens.
+        pub trial: bool = false, change: Change::FIXED;
+    },
 }
 
 impl Settings for ServerConfig {
@@ -430,58 +345,36 @@ impl Settings for ServerConfig {
     }
 }
 
-/// The settings of an API server whose store is elsewhere.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ApiServerConfig {
-    /// The server's name; unique in the cluster. Default: `default`.
-    #[serde(with = "text")]
-    pub name: String,
-    /// The members of the store, or of any etcd. Default: `https://127.0.0.1:2379`.
-    #[serde(with = "texts")]
-    pub etcd_servers: Vec<Url>,
-    /// The authorities of the store's certificates.
-    pub etcd_cafile: Option<PathBuf>,
-    /// The certificate to connect to the store with.
-    pub etcd_certfile: Option<PathBuf>,
-    /// Its key.
-    pub etcd_keyfile: Option<PathBuf>,
-    /// What is logged. Default: `info`.
-    #[serde(with = "text")]
-    pub log_level: String,
-    /// How log lines look. Default: text.
-    #[serde(with = "text")]
-    pub log_format: LogFormat,
-    /// Where traces are sent by OTLP over gRPC. Default: nowhere.
-    pub otlp_endpoint: Option<String>,
-    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
-    #[serde(with = "super::values::small_number")]
-    pub worker_threads: u8,
-    /// The API server.
-    #[serde(flatten)]
-    pub api: ApiConfig,
-    /// The flags that test frameworks pass.
-    #[serde(flatten)]
-    pub standalone: super::StandaloneApiOptions,
-}
+settings! {
+    /// The settings of an API server whose store is elsewhere.
+    pub struct ApiServerConfig;
 
-impl Default for ApiServerConfig {
-    fn default() -> Self {
-        let store = StoreConfig::default();
-        Self {
-            name: "default".into(),
-            etcd_servers: vec![Url::loopback(true, CLIENT_PORT)],
-            etcd_cafile: None,
-            etcd_certfile: None,
-            etcd_keyfile: None,
-            log_level: store.log_level,
-            log_format: store.log_format,
-            otlp_endpoint: None,
-            worker_threads: 0,
-            api: ApiConfig::default(),
-            standalone: super::StandaloneApiOptions::default(),
-        }
-    }
+    section "Standalone API server" {
+        /// The server's name; unique in the cluster.
+        pub name: String = "default";
+        /// The client URLs of the store, or of etcd.
+        pub etcd_servers: Vec<Url> = "https://127.0.0.1:2379";
+        /// The CA bundle that verifies the store.
+        pub etcd_cafile: Option<PathBuf>;
+        /// The client certificate for the store.
+        pub etcd_certfile: Option<PathBuf>;
+        /// The private key of `etcd-certfile`.
+        pub etcd_keyfile: Option<PathBuf>;
+        /// The log level or filter.
+        pub log_level: String = "info", value_name: "LEVEL";
+        /// `text` or `json`; to stderr.
+        pub log_format: LogFormat = "text";
+        /// The OTLP/gRPC endpoint for traces.
+        pub otlp_endpoint: Option<String>, value_name: "URL";
+        /// The worker threads of each async runtime; 0 follows the number of cores.
+        pub worker_threads: Threads = 0;
+    },
+    include {
+        /// The API server.
+        pub api: ApiConfig;
+        /// The flags that test frameworks pass.
+        pub standalone: super::StandaloneApiOptions;
+    },
 }
 
 impl Settings for ApiServerConfig {
@@ -615,7 +508,10 @@ cluster-signing-key-file: /etc/trireme/pki/api-ca.key
     fn standalone_components_keep_upstream_s_defaults() {
         let tls = [("tls-cert-file", "c"), ("tls-private-key-file", "k")];
         let server: ApiServerConfig = load(&Sources::of_flags(&tls)).unwrap();
-        assert_eq!(server.api.kubelet_preferred_address_types, ADDRESS_TYPES);
+        assert_eq!(
+            server.api.kubelet_preferred_address_types.join(","),
+            "Hostname,InternalDNS,InternalIP,ExternalDNS,ExternalIP"
+        );
         let manager: ControllerManagerConfig =
             load(&Sources::of_flags(&[("kubeconfig", "k")])).unwrap();
         assert!(!manager.controllers.allocate_node_cidrs);

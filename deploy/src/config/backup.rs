@@ -5,56 +5,41 @@ use std::path::{Path, PathBuf};
 use std::str::FromStr;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
 use super::Problem;
-use super::values::{Span, text};
+use super::declare::settings;
+use super::values::Span;
 
 /// The value of `backup-target` that turns backups off.
 const NONE: &str = "none";
-const HOUR_MILLIS: u64 = 3_600_000;
 /// The longest interval and history; it keeps date arithmetic in range.
 const SPAN_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 
-/// Scheduled backups and the continuous archive.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct BackupConfig {
-    /// An absolute directory, `s3://BUCKET/PREFIX` or `none`. Default: `DATA-DIR-backups` on a master that
-    /// `init` or `join` set up, otherwise `none`.
-    pub backup_target: Option<String>,
-    /// The time between backups. Default: 12h.
-    #[serde(with = "text")]
-    pub backup_interval: Span,
-    /// The number of backups to keep. Default: 5.
-    #[serde(with = "text")]
-    pub backup_retention: u32,
-    /// How far back any point in time can be restored; 0 turns the continuous archive off. Default: 24h.
-    #[serde(with = "text")]
-    pub backup_history: Span,
-    /// The backup secret of a master that `init` or `join` did not set up.
-    pub backup_secret_file: Option<PathBuf>,
-    /// The URL of the S3 service. Default: Amazon's.
-    pub backup_s3_endpoint: Option<String>,
-    /// The region of the bucket. Default: `AWS_REGION`, or `us-east-1`.
-    pub backup_s3_region: Option<String>,
-    /// The CA bundle that verifies the S3 service. Default: the machine's.
-    pub backup_s3_ca_file: Option<PathBuf>,
-}
+settings! {
+    /// Scheduled backups and the continuous archive.
+    pub struct BackupConfig;
 
-impl Default for BackupConfig {
-    fn default() -> Self {
-        Self {
-            backup_target: None,
-            backup_interval: Span::from_millis(12 * HOUR_MILLIS),
-            backup_retention: 5,
-            backup_history: Span::from_millis(24 * HOUR_MILLIS),
-            backup_secret_file: None,
-            backup_s3_endpoint: None,
-            backup_s3_region: None,
-            backup_s3_ca_file: None,
-        }
-    }
+    section "Backups" {
+        /// An absolute directory, `s3://BUCKET/PREFIX` or `none`.
+        pub backup_target: Option<String>, value_name: "TARGET",
+            shown_default: "`DATA-DIR-backups` after `init` or `join`, otherwise `none`";
+        /// The time between backups.
+        pub backup_interval: Span = "12h", unit: Millis(60_000, "12h");
+        /// The number of backups to keep. Those younger than that many intervals, or needed for `backup-history`, are
+        /// kept too. See [retention](backups.md#retention).
+        pub backup_retention: u32 = 5;
+        /// How far back any point can be restored. `0` turns the continuous archive off.
+        pub backup_history: Span = "24h", unit: Millis(60_000, "7d");
+        /// For a master that `init` or `join` did not set up: a file with 64 random hexadecimal digits. Its backups
+        /// hold no keys.
+        pub backup_secret_file: Option<PathBuf>,
+            change: Refused("replace the secret with `trireme backup secret --rotate`");
+        /// The URL of the S3 service. Credentials come from the `AWS_*` variables.
+        pub backup_s3_endpoint: Option<String>, value_name: "URL", shown_default: "`AWS_ENDPOINT_URL`, or Amazon's";
+        /// The region of the bucket.
+        pub backup_s3_region: Option<String>, value_name: "REGION", shown_default: "`AWS_REGION`, or `us-east-1`";
+        /// The CA bundle that verifies the service.
+        pub backup_s3_ca_file: Option<PathBuf>, shown_default: "the machine's CAs";
+    },
 }
 
 impl BackupConfig {

@@ -2,40 +2,27 @@
 //! processes of their own. Named as the flags of kube-controller-manager and kube-scheduler.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
+use super::declare::settings;
+use super::values::{CloudProvider, Ingress, LogFormat, Span, Threads, Url};
+use super::{ComponentOptions, GoDuration, Problem, Settings};
 
-use super::values::{CloudProvider, Ingress, LogFormat, Span, Url, text, texts};
-use super::{ComponentOptions, GoDuration, Problem, Settings, StoreConfig};
+settings! {
+    /// What is elected, and how fast.
+    pub struct ElectionConfig;
 
-/// What is elected, and how fast.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ElectionConfig {
-    /// Whether a standalone process waits for its Lease before it acts. Default: true.
-    #[serde(with = "text")]
-    pub leader_elect: bool,
-    /// For so long after its last renewal others leave a leader's Lease alone. Default: 15 s.
-    #[serde(with = "text")]
-    pub leader_elect_lease_duration: Span,
-    /// A leader that could not renew its Lease for so long leads no more. Default: 10 s.
-    #[serde(with = "text")]
-    pub leader_elect_renew_deadline: Span,
-    /// Between renewals. Default: 2 s.
-    #[serde(with = "text")]
-    pub leader_elect_retry_period: Span,
-}
-
-impl Default for ElectionConfig {
-    fn default() -> Self {
-        Self {
-            leader_elect: true,
-            leader_elect_lease_duration: Span::from_millis(15_000),
-            leader_elect_renew_deadline: Span::from_millis(10_000),
-            leader_elect_retry_period: Span::from_millis(2_000),
-        }
-    }
+    section "Election" {
+        /// With `false`, a standalone process acts without a Lease and without fencing: run only one. It has no effect
+        /// on a master.
+        pub leader_elect: bool = true;
+        /// How long candidates wait after the last renewal. The Lease of a master that is known to be dead is taken at
+        /// once.
+        pub leader_elect_lease_duration: Span = "15s", unit: Millis(1_000, "40s");
+        /// How long a leader tries to renew its Lease before it stops leading.
+        pub leader_elect_renew_deadline: Span = "10s", unit: Millis(500, "10s");
+        /// The interval between attempts to acquire or renew the Lease.
+        pub leader_elect_retry_period: Span = "2s", unit: Millis(100, "2s");
+    },
 }
 
 impl ElectionConfig {
@@ -60,73 +47,55 @@ impl ElectionConfig {
     }
 }
 
-/// The controllers.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ControllersConfig {
-    /// Which run: names, `-name` for not, `*` for all that are on by default. Default: `*`.
-    #[serde(with = "texts")]
-    pub controllers: Vec<String>,
-    /// The name of the cluster. Default: `kubernetes`.
-    #[serde(with = "text")]
-    pub cluster_name: String,
-    /// The authorities of API servers' certificates, which pods are told. Default: pods are told none.
-    pub root_ca_file: Option<PathBuf>,
-    /// The authority that signs certificates which are asked for. Default: nobody does.
-    pub cluster_signing_cert_file: Option<PathBuf>,
-    /// Its key.
-    pub cluster_signing_key_file: Option<PathBuf>,
-    /// The longest that its certificates live. Default: a year.
-    #[serde(with = "text")]
-    pub cluster_signing_duration: Span,
-    /// The key that signs tokens of service accounts which are kept in secrets. Default: of a master,
-    /// `service-account-key-file`; elsewhere nobody signs them.
-    pub service_account_private_key_file: Option<PathBuf>,
-    /// So many pods that have ended are kept; 0 keeps all. Default: 12500.
-    #[serde(with = "text")]
-    pub terminated_pod_gc_threshold: usize,
-    /// Whether nodes are given blocks of `cluster-cidr` for their pods. Default: false; true in a master.
-    #[serde(with = "text")]
-    pub allocate_node_cidrs: bool,
-    /// The pod ranges. Those of one IP family are used in order.
-    #[serde(with = "texts")]
-    pub cluster_cidr: Vec<String>,
-    /// The length of the prefix of a node's block of IPv4. Default: 24.
-    #[serde(with = "text")]
-    pub node_cidr_mask_size_ipv4: u8,
-    /// The same of IPv6. Default: 64.
-    #[serde(with = "text")]
-    pub node_cidr_mask_size_ipv6: u8,
-    /// The pod traffic that nodes encrypt. Default: the cluster keeps its mode, which is `off` at first.
-    pub pod_encryption: Option<client::pod_encryption::Mode>,
-    /// A node without a heartbeat for this long is marked unreachable. Default: 50 s.
-    #[serde(with = "text")]
-    pub node_monitor_grace_period: GoDuration,
-    /// Whether an unready node keeps its mounted volumes until it is tainted `out-of-service`. Default: false.
-    #[serde(with = "text")]
-    pub disable_force_detach_on_timeout: bool,
-}
+settings! {
+    /// The controllers.
+    pub struct ControllersConfig;
 
-impl Default for ControllersConfig {
-    fn default() -> Self {
-        Self {
-            controllers: vec!["*".into()],
-            cluster_name: "kubernetes".into(),
-            root_ca_file: None,
-            cluster_signing_cert_file: None,
-            cluster_signing_key_file: None,
-            cluster_signing_duration: Span::from_millis(365 * 24 * 3_600_000),
-            service_account_private_key_file: None,
-            terminated_pod_gc_threshold: 12_500,
-            allocate_node_cidrs: false,
-            cluster_cidr: Vec::new(),
-            node_cidr_mask_size_ipv4: 24,
-            node_cidr_mask_size_ipv6: 64,
-            pod_encryption: None,
-            node_monitor_grace_period: GoDuration(Duration::from_secs(50)),
-            disable_force_detach_on_timeout: false,
-        }
-    }
+    section "Controllers" {
+        /// The controllers to run: `NAME` enables one, `-NAME` disables one, `*` enables all but
+        /// `selinux-warning-controller`. `*` includes `kube-dns-service-controller`, `pod-encryption-controller`,
+        /// `node-addresses-lb-controller` and `local-path-provisioner` ([storage](storage.md)) in `trireme server`
+        /// only.
+        pub controllers: Vec<String> = "*", syntax: SignedList, scope: SharedWithTrials;
+        /// The name of the cluster.
+        pub cluster_name: String = "kubernetes";
+        /// The CA bundle published to pods as `kube-root-ca.crt`.
+        pub root_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The CA that signs CertificateSigningRequests.
+        pub cluster_signing_cert_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The private key of that CA.
+        pub cluster_signing_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The maximum lifetime of the certificates that it signs.
+        pub cluster_signing_duration: Span = "8760h", unit: Millis(600_000, "365d");
+        /// The key that signs service account token Secrets.
+        pub service_account_private_key_file: Option<PathBuf>, change: Change::BY_ROTATION,
+            shown_default: "a master's `service-account-key-file`";
+        /// The number of terminated pods kept before garbage collection; 0 keeps all.
+        pub terminated_pod_gc_threshold: usize = 12_500, scope: SharedWithTrials;
+        /// Whether nodes get a podCIDR from `cluster-cidr`.
+        pub allocate_node_cidrs: bool = false, scope: SharedWithTrials, change: Change::KEEPS_POD_CIDRS,
+            shown_default: "`false`; `true` in `trireme server`";
+        /// The [pod ranges](networking.md#adding-a-pod-range); those of one IP family are used in order.
+        /// `trireme server` defaults to `10.244.0.0/16`, with `fd00:10:244::/56` for an IPv6 Service range: room for
+        /// 256 nodes. Further nodes get the event `CIDRNotAvailable` and wait for a free block; hollow nodes use their
+        /// own `pod-cidr` meanwhile.
+        pub cluster_cidr: Vec<String>, value_name: "CIDR,...", scope: SharedWithTrials;
+        /// The prefix length of a node's IPv4 podCIDR.
+        pub node_cidr_mask_size_ipv4: u8 = 24, value_name: "BITS", scope: SharedWithTrials,
+            change: Change::KEEPS_POD_CIDRS;
+        /// The prefix length of a node's IPv6 podCIDR.
+        pub node_cidr_mask_size_ipv6: u8 = 64, value_name: "BITS", scope: SharedWithTrials,
+            change: Change::KEEPS_POD_CIDRS;
+        /// The pod traffic that nodes [encrypt](pod-encryption.md) with WireGuard: `off`, `regions` or `all`.
+        pub pod_encryption: Option<client::pod_encryption::Mode>, shown_default: "the cluster's mode, at first `off`";
+        /// The time without a heartbeat after which a node is marked unreachable. Nodes send one every 10 s. It needs a
+        /// unit.
+        pub node_monitor_grace_period: GoDuration = "50s";
+        /// By default a volume is detached from an unready node 6 minutes after its last pod was deleted, even if it is
+        /// still mounted. With `true` that needs the taint `node.kubernetes.io/out-of-service`, or the deletion of the
+        /// Node.
+        pub disable_force_detach_on_timeout: bool = false;
+    },
 }
 
 impl ControllersConfig {
@@ -166,50 +135,38 @@ impl ControllersConfig {
     }
 }
 
-/// What acts on objects in a master.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ControlPlaneConfig {
-    /// Whether the controllers run. Default: true.
-    #[serde(with = "text")]
-    pub enable_controllers: bool,
-    /// Whether the scheduler runs. Default: true.
-    #[serde(with = "text")]
-    pub enable_scheduler: bool,
-    /// The controllers.
-    #[serde(flatten)]
-    pub controllers: ControllersConfig,
-    /// A KubeSchedulerConfiguration. Default: upstream's defaults.
-    pub scheduler_config: Option<PathBuf>,
-    /// A directory of manifests that is kept applied. Default: none.
-    pub manifests_dir: Option<PathBuf>,
-    /// Addresses for Services of type LoadBalancer, as CIDRs or `FROM-TO`. Default: none.
-    #[serde(with = "texts")]
-    pub load_balancer_pools: Vec<String>,
-    /// The built-in ingress controller. Default: unmanaged.
-    #[serde(with = "text")]
-    pub ingress: Ingress,
-    /// Its image. Default: the one that this release pins.
-    pub ingress_image: Option<String>,
-    /// How all of them are elected.
-    #[serde(flatten)]
-    pub election: ElectionConfig,
-}
+settings! {
+    /// What acts on objects in a master.
+    pub struct ControlPlaneConfig;
 
-impl Default for ControlPlaneConfig {
-    fn default() -> Self {
-        Self {
-            enable_controllers: true,
-            enable_scheduler: true,
-            controllers: ControllersConfig::default(),
-            scheduler_config: None,
-            manifests_dir: None,
-            ingress: Ingress::Unmanaged,
-            ingress_image: None,
-            load_balancer_pools: Vec::new(),
-            election: ElectionConfig::default(),
-        }
-    }
+    section "Master" {
+        /// Whether the controllers run in this process.
+        pub enable_controllers: bool = true, scope: Local;
+        /// Whether the scheduler runs in this process.
+        pub enable_scheduler: bool = true, scope: Local;
+        /// A directory of manifests (`*.yaml`, `*.yml`, `*.json`) to keep applied. One elected master applies it, so
+        /// keep it the same on all; see [manifests](machines.md#manifests).
+        pub manifests_dir: Option<PathBuf>, value_name: "DIR";
+        /// [Addresses for Services of type LoadBalancer](machines.md#load-balancers-on-bare-metal), as `10.0.1.0/28` or
+        /// `10.0.1.1-10.0.1.9`.
+        pub load_balancer_pools: Vec<String>, value_name: "CIDR|FROM-TO,...";
+        /// The [built-in ingress controller](ingress.md). `traefik` runs it, `none` deletes it, and `unmanaged` does
+        /// neither.
+        pub ingress: Ingress = "unmanaged";
+        /// The image of the built-in ingress controller.
+        pub ingress_image: Option<String>, value_name: "IMAGE", shown_default: "`traefik:v3.7.1`";
+    },
+    include {
+        /// The controllers.
+        pub controllers: ControllersConfig;
+        /// How all of them are elected.
+        pub election: ElectionConfig;
+    },
+    section "Scheduler" {
+        /// A KubeSchedulerConfiguration (`kubescheduler.config.k8s.io/v1`). Its `leaderElection` durations override
+        /// `leader-elect-…`.
+        pub scheduler_config: Option<PathBuf>, shown_default: "upstream's defaults";
+    },
 }
 
 impl ControlPlaneConfig {
@@ -218,48 +175,30 @@ impl ControlPlaneConfig {
     }
 }
 
-/// How a process of its own reaches the API and is looked at.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ProcessConfig {
-    /// The name of the process; unique in the cluster. Default: the machine's name.
-    pub name: Option<String>,
-    /// The API and who asks, as kubectl reads it.
-    pub kubeconfig: Option<PathBuf>,
-    /// All API servers, in place of the one that the kubeconfig names.
-    #[serde(with = "texts")]
-    pub servers: Vec<Url>,
-    /// Where `/healthz`, `/livez`, `/readyz` and `/metrics` are served in plain text; on loopback only.
-    /// Default: nowhere.
-    #[serde(with = "texts")]
-    pub listen_metrics_urls: Vec<Url>,
-    /// What is logged. Default: `info`.
-    #[serde(with = "text")]
-    pub log_level: String,
-    /// How log lines look. Default: text.
-    #[serde(with = "text")]
-    pub log_format: LogFormat,
-    /// Where traces are sent by OTLP over gRPC. Default: nowhere.
-    pub otlp_endpoint: Option<String>,
-    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
-    #[serde(with = "super::values::small_number")]
-    pub worker_threads: u8,
-}
+settings! {
+    /// How a process of its own reaches the API and is looked at.
+    pub struct ProcessConfig;
 
-impl Default for ProcessConfig {
-    fn default() -> Self {
-        let store = StoreConfig::default();
-        Self {
-            name: None,
-            kubeconfig: None,
-            servers: Vec::new(),
-            listen_metrics_urls: Vec::new(),
-            log_level: store.log_level,
-            log_format: store.log_format,
-            otlp_endpoint: None,
-            worker_threads: 0,
-        }
-    }
+    section "Process" {
+        /// The name of the process; unique in the cluster.
+        pub name: Option<String>, shown_default: "the host name";
+        /// The [kubeconfig](#kubeconfigs) with the API server's address and credentials.
+        pub kubeconfig: Option<PathBuf>;
+        /// URLs of all API servers. The client fails over within two seconds
+        /// ([later in a large cluster](performance.md#slack)), and discovers later masters unless the URL is a load
+        /// balancer's.
+        pub servers: Vec<Url>, shown_default: "the kubeconfig's";
+        /// URLs that serve `/healthz`, `/livez`, `/readyz` and `/metrics` over plain HTTP; on loopback only.
+        pub listen_metrics_urls: Vec<Url>;
+        /// The log level or filter.
+        pub log_level: String = "info", value_name: "LEVEL";
+        /// `text` or `json`; to stderr.
+        pub log_format: LogFormat = "text";
+        /// The OTLP/gRPC endpoint for traces.
+        pub otlp_endpoint: Option<String>, value_name: "URL";
+        /// The worker threads of each async runtime; 0 follows the number of cores.
+        pub worker_threads: Threads = 0;
+    },
 }
 
 impl ProcessConfig {
@@ -285,41 +224,26 @@ impl ProcessConfig {
     }
 }
 
-/// `trireme controller-manager`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ControllerManagerConfig {
-    /// The Service network, which no node's podCIDR may overlap.
-    #[serde(with = "texts")]
-    pub service_cluster_ip_range: Vec<String>,
-    /// Each controller has its own service account, whatever this says.
-    #[serde(with = "text")]
-    pub use_service_account_credentials: bool,
-    /// The HTTPS port, feature gates and verbosity.
-    #[serde(flatten)]
-    pub options: ComponentOptions,
-    /// How it reaches the API and is looked at.
-    #[serde(flatten)]
-    pub process: ProcessConfig,
-    /// The controllers.
-    #[serde(flatten)]
-    pub controllers: ControllersConfig,
-    /// How it is elected.
-    #[serde(flatten)]
-    pub election: ElectionConfig,
-}
+settings! {
+    /// `trireme controller-manager`.
+    pub struct ControllerManagerConfig;
 
-impl Default for ControllerManagerConfig {
-    fn default() -> Self {
-        Self {
-            service_cluster_ip_range: Vec::new(),
-            use_service_account_credentials: true,
-            options: ComponentOptions::default(),
-            process: ProcessConfig::default(),
-            controllers: ControllersConfig::default(),
-            election: ElectionConfig::default(),
-        }
-    }
+    include {
+        /// How it reaches the API and is looked at.
+        pub process: ProcessConfig;
+        /// The controllers.
+        pub controllers: ControllersConfig;
+        /// How it is elected.
+        pub election: ElectionConfig;
+        /// The HTTPS port, feature gates and verbosity.
+        pub options: ComponentOptions;
+    },
+    section "Controllers" {
+        /// For `trireme controller-manager`: the Service network, which no podCIDR overlaps.
+        pub service_cluster_ip_range: Vec<String>, value_name: "CIDR,...";
+        /// For `trireme controller-manager`. Each controller always has its own service account.
+        pub use_service_account_credentials: bool = true;
+    },
 }
 
 impl Settings for ControllerManagerConfig {
@@ -339,21 +263,23 @@ impl Settings for ControllerManagerConfig {
     }
 }
 
-/// `trireme scheduler`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct SchedulerConfig {
-    /// The HTTPS port, feature gates and verbosity.
-    #[serde(flatten)]
-    pub options: ComponentOptions,
-    /// How it reaches the API and is looked at.
-    #[serde(flatten)]
-    pub process: ProcessConfig,
-    /// A KubeSchedulerConfiguration. Default: upstream's defaults.
-    pub scheduler_config: Option<PathBuf>,
-    /// How it is elected.
-    #[serde(flatten)]
-    pub election: ElectionConfig,
+settings! {
+    /// `trireme scheduler`.
+    pub struct SchedulerConfig;
+
+    include {
+        /// How it reaches the API and is looked at.
+        pub process: ProcessConfig;
+        /// How it is elected.
+        pub election: ElectionConfig;
+        /// The HTTPS port, feature gates and verbosity.
+        pub options: ComponentOptions;
+    },
+    section "Scheduler" {
+        /// A KubeSchedulerConfiguration (`kubescheduler.config.k8s.io/v1`). Its `leaderElection` durations override
+        /// `leader-elect-…`.
+        pub scheduler_config: Option<PathBuf>, shown_default: "upstream's defaults";
+    },
 }
 
 impl Settings for SchedulerConfig {
@@ -373,49 +299,30 @@ impl Settings for SchedulerConfig {
     }
 }
 
-/// `trireme cloud-controller-manager`.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct CloudConfig {
-    /// How it reaches the API and is looked at.
-    #[serde(flatten)]
-    pub process: ProcessConfig,
-    /// Which controllers run: names, `-name` for not, `*` for all that are on by default. Default: `*`.
-    #[serde(with = "texts")]
-    pub controllers: Vec<String>,
-    /// The name of the cluster. Default: `kubernetes`.
-    #[serde(with = "text")]
-    pub cluster_name: String,
-    /// The network of pods, one block per family of addresses: nodes have routes to their parts of it.
-    #[serde(with = "texts")]
-    pub cluster_cidr: Vec<String>,
-    /// Which place the cluster runs in: local or grpc. Default: local.
-    #[serde(with = "text")]
-    pub cloud_provider: CloudProvider,
-    /// Of local: addresses for Services of type LoadBalancer, as blocks or `FROM-TO`.
-    #[serde(with = "texts")]
-    pub load_balancer_pools: Vec<String>,
-    /// Of grpc: where the provider listens, as `HOST:PORT`.
-    pub cloud_provider_address: Option<String>,
-    /// How it is elected.
-    #[serde(flatten)]
-    pub election: ElectionConfig,
-}
+settings! {
+    /// `trireme cloud-controller-manager`.
+    pub struct CloudConfig;
 
-impl Default for CloudConfig {
-    fn default() -> Self {
-        let controllers = ControllersConfig::default();
-        Self {
-            process: ProcessConfig::default(),
-            controllers: controllers.controllers,
-            cluster_name: controllers.cluster_name,
-            cluster_cidr: Vec::new(),
-            cloud_provider: CloudProvider::Local,
-            load_balancer_pools: Vec::new(),
-            cloud_provider_address: None,
-            election: ElectionConfig::default(),
-        }
-    }
+    include {
+        /// How it reaches the API and is looked at.
+        pub process: ProcessConfig;
+        /// How it is elected.
+        pub election: ElectionConfig;
+    },
+    section "Cloud" {
+        /// The controllers to run: `NAME` enables one, `-NAME` disables one, `*` enables the defaults.
+        pub controllers: Vec<String> = "*", syntax: SignedList;
+        /// The name of the cluster.
+        pub cluster_name: String = "kubernetes";
+        /// The pod network, one CIDR per IP family. If set, a cloud route is created for each node's podCIDR.
+        pub cluster_cidr: Vec<String>, value_name: "CIDR,...";
+        /// `local`: bare metal, with address pools for load balancers. `grpc`: an external provider.
+        pub cloud_provider: CloudProvider = "local";
+        /// For `local`: addresses for Services of type LoadBalancer, as `10.0.1.0/28` or `10.0.1.1-10.0.1.9`.
+        pub load_balancer_pools: Vec<String>, value_name: "CIDR|FROM-TO,...";
+        /// For `grpc`: the provider's `HOST:PORT`.
+        pub cloud_provider_address: Option<String>, value_name: "HOST:PORT";
+    },
 }
 
 impl Settings for CloudConfig {

@@ -3,44 +3,29 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::values::{Span, text};
+use super::declare::settings;
+use super::values::Span;
 use super::{Problem, ServerConfig};
 
 /// Heartbeats are up to 12 s apart, and the probe of an overdue node takes 7 s.
 const FENCING_DELAY_MIN: Duration = Duration::from_secs(20);
 
-/// The machine provider, and what uses it.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct MachinesConfig {
-    /// A MachineProviderConfiguration. Default: no provider.
-    pub machine_provider_config: Option<PathBuf>,
-    /// Whether silent nodes are powered off. Default: false.
-    #[serde(with = "text")]
-    pub fencing: bool,
-    /// The time since a node's last heartbeat after which it is powered off. Default: 20 s.
-    #[serde(with = "text")]
-    pub fencing_delay: Span,
-    /// The limit of open and recently ended fences. Default: 3.
-    #[serde(with = "text")]
-    pub fencing_budget: usize,
-    /// Fencing pauses if more nodes are silent at once. Default: 1.
-    #[serde(with = "text")]
-    pub fencing_max_silent: usize,
-}
+settings! {
+    /// The machine provider, and what uses it.
+    pub struct MachinesConfig;
 
-impl Default for MachinesConfig {
-    fn default() -> Self {
-        Self {
-            machine_provider_config: None,
-            fencing: false,
-            fencing_delay: Span(FENCING_DELAY_MIN),
-            fencing_budget: 3,
-            fencing_max_silent: 1,
-        }
-    }
+    section "Fencing" {
+        /// The file of a [machine provider](machine-providers.md), for fencing and node pools.
+        pub machine_provider_config: Option<PathBuf>;
+        /// [Power off silent nodes](fencing.md), so that their StatefulSet pods and volumes move.
+        pub fencing: bool = false;
+        /// The time since a node's last heartbeat after which it is powered off; at least `20s`.
+        pub fencing_delay: Span = "20s", unit: Millis(1_000, "30s");
+        /// The limit of open and recently ended fences.
+        pub fencing_budget: usize = 3;
+        /// Fencing pauses if more nodes are silent at once.
+        pub fencing_max_silent: usize = 1;
+    },
 }
 
 pub(super) fn problems(config: &ServerConfig) -> Vec<Problem> {

@@ -5,9 +5,8 @@ mod agent;
 use std::fmt;
 use std::str::FromStr;
 
-use serde::{Deserialize, Serialize};
-
-use super::values::{Span, Url, text, texts};
+use super::declare::settings;
+use super::values::{Span, Url};
 use super::{Problem, ProcessConfig, Settings, placement};
 pub use agent::{AgentConfig, runtime_socket};
 
@@ -40,121 +39,76 @@ impl fmt::Display for Label {
     }
 }
 
-/// The settings of a process that runs a real node or hollow nodes, or only announces load balancers.
-///
-/// `docs/settings.md` has the table of defaults and meanings.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct NodeConfig {
-    /// How it reaches the API and is looked at.
-    #[serde(flatten)]
-    pub process: ProcessConfig,
-    /// The settings of a real node.
-    #[serde(flatten)]
-    pub agent: AgentConfig,
-    /// How many hollow nodes. Default: 0.
-    #[serde(with = "text")]
-    pub hollow: u32,
-    /// Names of nodes are this, a dash and a number. Default: `node`.
-    #[serde(with = "text")]
-    pub node_prefix: String,
-    /// The number of the first one. Default: 1.
-    #[serde(with = "text")]
-    pub first_node: u32,
-    /// The name of the single node that the kubeconfig authenticates. Default: the host name for a
-    /// real node, else none.
-    pub hostname_override: Option<String>,
-    /// The node for which the addresses of load balancers are announced; empty for none. Default:
-    /// `hostname-override`.
-    pub announce_as: Option<String>,
-    /// Further servers that nothing in the cluster may hide from this machine. Default: none.
-    #[serde(with = "texts")]
-    pub protected_urls: Vec<Url>,
-    /// Whether requests of nodes impersonate them, over connections that all share; otherwise the
-    /// kubeconfig is the only node's own. Default: true.
-    #[serde(with = "text")]
-    pub impersonate: bool,
-    /// Labels of all nodes.
-    #[serde(with = "texts")]
-    pub node_labels: Vec<Label>,
-    /// The label `topology.kubernetes.io/region` of all nodes. Default: none.
-    #[serde(with = "text")]
-    pub region: String,
-    /// The label `topology.kubernetes.io/zone` of all nodes. Default: none.
-    #[serde(with = "text")]
-    pub zone: String,
-    /// Taints of all nodes, as `key=value:Effect`.
-    #[serde(with = "texts")]
-    pub register_with_taints: Vec<String>,
-    /// What each node has of each resource, over the default of 8 CPUs, 32Gi, 110 pods.
-    #[serde(with = "texts")]
-    pub node_capacity: Vec<Label>,
-    /// Where nodes are. Default: `198.18.0.0/15`.
-    #[serde(with = "text")]
-    pub node_cidr: String,
-    /// Where their pods are, a /24 each, unless Nodes say otherwise. Default: `10.128.0.0/9`.
-    #[serde(with = "text")]
-    pub pod_cidr: String,
-    /// How long containers take to start. Default: 0.
-    #[serde(with = "text")]
-    pub pod_start_after: Span,
-    /// How long they then take to be ready. Default: 0.
-    #[serde(with = "text")]
-    pub pod_ready_after: Span,
-    /// How long they take to stop. Default: their grace period.
-    pub pod_stop_after: Option<String>,
-    /// How long containers of Jobs run whose commands do not tell. Default: 1 s.
-    #[serde(with = "text")]
-    pub job_run_time: Span,
-    /// A regular expression for images that cannot be pulled. Default: those of Kubernetes' own tests.
-    pub unpullable_images: Option<String>,
-    /// A regular expression for images whose containers end by themselves. Default: none.
-    pub short_lived_images: Option<String>,
-    /// What is wrong with the nodes: none, crash, not-ready or slow=TIME. Default: none.
-    #[serde(with = "text")]
-    pub failure: String,
-    /// Between signs of life in the Node's status. Default: 5 min.
-    #[serde(with = "text")]
-    pub node_status_report_frequency: Span,
-    /// For so long a renewal of a node's Lease holds. Default: 40 s.
-    #[serde(with = "text")]
-    pub node_lease_duration: Span,
-    /// How many writes are under way at a time. Default: 64.
-    #[serde(with = "text")]
-    pub writers: usize,
-}
+settings! {
+    /// The settings of a process that runs a real node or hollow nodes, or only announces load balancers.
+    pub struct NodeConfig;
 
-impl Default for NodeConfig {
-    fn default() -> Self {
-        Self {
-            process: ProcessConfig::default(),
-            agent: AgentConfig::default(),
-            hollow: 0,
-            node_prefix: "node".into(),
-            first_node: 1,
-            hostname_override: None,
-            announce_as: None,
-            protected_urls: Vec::new(),
-            impersonate: true,
-            node_labels: Vec::new(),
-            region: String::new(),
-            zone: String::new(),
-            register_with_taints: Vec::new(),
-            node_capacity: Vec::new(),
-            node_cidr: "198.18.0.0/15".into(),
-            pod_cidr: "10.128.0.0/9".into(),
-            pod_start_after: Span::from_millis(0),
-            pod_ready_after: Span::from_millis(0),
-            pod_stop_after: None,
-            job_run_time: Span::from_millis(1_000),
-            unpullable_images: None,
-            short_lived_images: None,
-            failure: "none".into(),
-            node_status_report_frequency: Span::from_millis(300_000),
-            node_lease_duration: Span::from_millis(40_000),
-            writers: 64,
-        }
-    }
+    section "Node" {
+        /// The name of the single node that the kubeconfig authenticates. Without `container-runtime-endpoint` it is a
+        /// hollow node.
+        pub hostname_override: Option<String>, shown_default: "for a real node, the host name";
+        /// The node for which load balancer addresses are [announced](machines.md#load-balancers-on-bare-metal) on this
+        /// machine's networks; empty for none.
+        pub announce_as: Option<String>, shown_default: "the node's name";
+        /// Further servers that no Service, host port or pod range may
+        /// [hide from this machine](networking.md#protected-paths), such as the `etcd-servers` of an API server on it.
+        pub protected_urls: Vec<Url>;
+        /// Additional labels of the Node, as `KEY=VALUE`.
+        pub node_labels: Vec<Label>;
+        /// The label `topology.kubernetes.io/region`.
+        pub region: String;
+        /// The label `topology.kubernetes.io/zone`.
+        pub zone: String;
+        /// Taints at registration, as `KEY=VALUE:EFFECT`.
+        pub register_with_taints: Vec<String>, value_name: "KEY=VALUE:EFFECT,...";
+        /// The interval of status reports when nothing changes.
+        pub node_status_report_frequency: Span = "5m", unit: Millis(5_000, "5m");
+        /// The duration of the node's Lease.
+        pub node_lease_duration: Span = "40s", unit: Millis(1_000, "40s");
+    },
+    include {
+        /// How it reaches the API and is looked at.
+        pub process: ProcessConfig;
+        /// The settings of a real node.
+        pub agent: AgentConfig;
+    },
+    section "Hollow nodes" {
+        /// The number of hollow nodes.
+        pub hollow: u32 = 0;
+        /// Nodes are named `PREFIX-NUMBER`.
+        pub node_prefix: String = "node";
+        /// The number of the first node.
+        pub first_node: u32 = 1;
+        /// Whether nodes are impersonated over shared connections, which the kubeconfig's user must be allowed to do.
+        /// Otherwise the kubeconfig authenticates the only node.
+        pub impersonate: bool = true;
+        /// The capacity of each node: `RESOURCE=QUANTITY`.
+        pub node_capacity: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities,
+            shown_default: "`cpu=8,memory=32Gi,ephemeral-storage=100Gi,pods=110`";
+        /// The range of node addresses.
+        pub node_cidr: String = "198.18.0.0/15", value_name: "CIDR";
+        /// The range of pod addresses. A Node without a `podCIDR` uses a /24 of it.
+        pub pod_cidr: String = "10.128.0.0/9", value_name: "CIDR";
+        /// A simulated failure: `crash`, `not-ready` or `slow=TIME`.
+        pub failure: String = "none", value_name: "FAILURE";
+    },
+    section "Pods of hollow nodes" {
+        /// The time containers take to start.
+        pub pod_start_after: Span = 0, unit: Millis(1, "1s");
+        /// The time they then take to become ready.
+        pub pod_ready_after: Span = 0, unit: Millis(1, "1s");
+        /// The time they take to stop.
+        pub pod_stop_after: Option<String>, value_name: "TIME", unit: Millis(1, "1s"),
+            shown_default: "their grace period";
+        /// The run time of a Job's containers, unless their command implies one.
+        pub job_run_time: Span = "1s", unit: Millis(100, "2s");
+        /// A regular expression for images that cannot be pulled.
+        pub unpullable_images: Option<String>, value_name: "REGEX", shown_default: "those of Kubernetes' tests";
+        /// A regular expression for images whose containers exit like those of Jobs.
+        pub short_lived_images: Option<String>, value_name: "REGEX";
+        /// The number of concurrent writes of pods. Lease renewals never wait for them.
+        pub writers: usize = 64;
+    },
 }
 
 impl Settings for NodeConfig {

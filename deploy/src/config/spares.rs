@@ -2,35 +2,25 @@
 
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
-use super::values::{Span, text};
+use super::declare::settings;
+use super::values::Span;
 use super::{Problem, StoreConfig};
 
-/// Longer than most reboots, and than a restart for new settings or an upgrade.
-const DEFAULT_TIMEOUT: Span = Span::from_millis(300_000);
 /// A new leader needs a round of probes to hear from every voter.
 const MIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Whether a master joins as a spare, and when a spare replaces a voter.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct SparesConfig {
-    /// With `join`: join without a vote. From then on the membership has the role. Default: false.
-    #[serde(with = "text")]
-    pub spare: bool,
-    /// How long a voter is silent before a spare replaces it; 0 for never. Default: 5 min.
-    #[serde(with = "text")]
-    pub dead_voter_timeout: Span,
-}
+settings! {
+    /// Whether a master joins as a spare, and when a spare replaces a voter.
+    pub struct SparesConfig;
 
-impl Default for SparesConfig {
-    fn default() -> Self {
-        Self {
-            spare: false,
-            dead_voter_timeout: DEFAULT_TIMEOUT,
-        }
-    }
+    section "Spare masters" {
+        /// For `trireme server` with `join`: join as a [spare master](spare-masters.md), which has no vote until a
+        /// voter is dead. It does not change the role of an existing member.
+        pub spare: bool = false, scope: Local;
+        /// For `trireme server`: how long a voter is silent before a spare replaces it. At least `5s`; `0s` for never.
+        // The default is longer than most reboots, and than a restart for new settings or an upgrade.
+        pub dead_voter_timeout: Span = "5m", unit: Millis(5_000, "5m");
+    },
 }
 
 impl SparesConfig {

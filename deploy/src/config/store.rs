@@ -3,194 +3,130 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use serde::{Deserialize, Serialize};
-
+use super::declare::settings;
 use super::values::{
-    ByteSize, CompactionMode, ElectionTimeout, InitialMember, LogFormat, Span, Url, text, texts,
+    ByteSize, CompactionMode, ElectionTimeout, InitialMember, LogFormat, Span, Threads, Url,
 };
 use super::{Problem, PublicKeys, Settings, placement};
 
-/// The settings of a store member.
-///
-/// `docs/settings.md` has the table of defaults and meanings.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
-pub struct StoreConfig {
-    /// The member's name; unique in the cluster. Default: `default`.
-    #[serde(with = "text")]
-    pub name: String,
-    /// Where the member keeps everything. Default: `/var/lib/trireme/store`.
-    pub data_dir: PathBuf,
-    /// The member record, which keeps a member whose data was lost from founding an empty cluster. Default:
-    /// `NAME.member` beside the configuration file, or else `DATA-DIR.member`.
-    pub member_file: Option<PathBuf>,
-    /// Where clients connect. Default: `https://127.0.0.1:2379`, `http://` if insecure.
-    #[serde(with = "texts")]
-    pub listen_client_urls: Vec<Url>,
-    /// What clients are told to connect to. Default: the listen URLs.
-    #[serde(with = "texts")]
-    pub advertise_client_urls: Vec<Url>,
-    /// Where peers connect. Default: `https://127.0.0.1:2380`, `http://` if insecure.
-    #[serde(with = "texts")]
-    pub listen_peer_urls: Vec<Url>,
-    /// Where health and metrics are served in plain text, on loopback only. Default: nowhere.
-    #[serde(with = "texts")]
-    pub listen_metrics_urls: Vec<Url>,
-    /// What peers are told to connect to, when the member enters the cluster. Default: the listen
-    /// URLs.
-    #[serde(with = "texts")]
-    pub initial_advertise_peer_urls: Vec<Url>,
-    /// The founding members of a new cluster, this one included; passed over once the data
-    /// directory holds a member. Default: this member alone.
-    #[serde(with = "texts")]
-    pub initial_cluster: Vec<InitialMember>,
-    /// Tells clusters with equal member URLs apart. Default: `trireme`.
-    #[serde(with = "text")]
-    pub initial_cluster_token: String,
-    /// Peer URLs of a running cluster to join; passed over once the data directory holds a member.
-    /// Wins over `initial-cluster`.
-    #[serde(with = "texts")]
-    pub join: Vec<Url>,
-    /// With `join`: stay a learner instead of becoming a voter when caught up. Default: false.
-    #[serde(with = "text")]
-    pub learner: bool,
-    /// The member's region. Default: none.
-    #[serde(with = "text")]
-    pub region: String,
-    /// The member's zone. Default: none.
-    #[serde(with = "text")]
-    pub zone: String,
-    /// The regions in which the leader should be, the best first. Equal on all members. Default: none, which prefers
-    /// the voter nearest to a majority.
-    #[serde(with = "texts")]
-    pub leader_regions: Vec<String>,
-    /// Vote and keep the data, but lead only until another voter has caught up, and listen for no clients unless
-    /// `listen-client-urls` is set. Default: false.
-    #[serde(with = "text")]
-    pub witness: bool,
-    /// The keys of which one must have signed a package of `trireme upgrade apply`. Default: none, which accepts any.
-    pub upgrade_public_keys: PublicKeys,
+settings! {
+    /// The settings of a store member.
+    #[derive(Eq)]
+    #[serde(deny_unknown_fields)]
+    pub struct StoreConfig;
 
-    /// The certificate that clients see.
-    pub cert_file: Option<PathBuf>,
-    /// Its key.
-    pub key_file: Option<PathBuf>,
-    /// The authorities whose client certificates are let in.
-    pub trusted_ca_file: Option<PathBuf>,
-    /// The certificate that peers see, as server and as client.
-    pub peer_cert_file: Option<PathBuf>,
-    /// Its key.
-    pub peer_key_file: Option<PathBuf>,
-    /// The authorities whose peers are let in and connected to.
-    pub peer_trusted_ca_file: Option<PathBuf>,
-    /// Plain text on loopback addresses, for trials. Default: false.
-    #[serde(with = "text")]
-    pub insecure: bool,
-
-    /// How often a leader tells the others that it is alive. Default: 150 ms.
-    #[serde(with = "text")]
-    pub heartbeat_interval: Span,
-    /// How long a leader may be silent before others stand for election. Equal on all members. Default:
-    /// `auto`, the larger of 450 ms and five round trips to the farthest voter.
-    #[serde(with = "text")]
-    pub election_timeout: ElectionTimeout,
-    /// Live bytes from which on writes are refused. Default: 16 GiB.
-    #[serde(with = "text")]
-    pub quota_backend_bytes: ByteSize,
-    /// Disk kept in reserve, to be given up when the rest is used; at most 1/16 of what is free.
-    /// Default: 256 MiB.
-    #[serde(with = "text")]
-    pub reserve_bytes: ByteSize,
-    /// Bytes per second at which the member sends snapshots to its peers. Default: 64 MiB.
-    #[serde(with = "text")]
-    pub snapshot_rate_limit: ByteSize,
-    /// What the retention counts. Default: periodic.
-    #[serde(with = "text")]
-    pub auto_compaction_mode: CompactionMode,
-    /// History to keep: a span (a bare number is hours) or a number of revisions; 0 leaves
-    /// compaction to clients. Default: 0.
-    #[serde(with = "text")]
-    pub auto_compaction_retention: String,
-    /// Memory for the caches together. Default: 56 MiB.
-    #[serde(with = "text")]
-    pub memory_budget: ByteSize,
-    /// The largest request that clients may send. Default: 1.5 MiB, which clients rely on.
-    #[serde(with = "text")]
-    pub max_request_bytes: ByteSize,
-    /// The most operations that clients may put into one transaction. Default: 128.
-    #[serde(with = "text")]
-    pub max_txn_ops: usize,
-    /// How often idle watches that asked for it are told of progress. Default: 5 s.
-    #[serde(with = "text")]
-    pub watch_progress_notify_interval: Span,
-    /// How often members compare the hashes of their data. Default: 1 min.
-    #[serde(with = "text")]
-    pub corrupt_check_time: Span,
-    /// How long requests under way and the hand-over of leadership may take when the process is
-    /// told to stop. Default: 10 s.
-    #[serde(with = "text")]
-    pub shutdown_timeout: Span,
-
-    /// What is logged: `error`, `warn`, `info`, `debug`, `trace`, or a filter such as
-    /// `info,raft_store::wal=debug`. Default: `info`.
-    #[serde(with = "text")]
-    pub log_level: String,
-    /// How log lines look. Default: text.
-    #[serde(with = "text")]
-    pub log_format: LogFormat,
-    /// Where traces are sent by OTLP over gRPC, such as `http://127.0.0.1:4317`. Default: nowhere.
-    pub otlp_endpoint: Option<String>,
-    /// The worker threads of each async runtime. Default: 0, which follows the number of cores.
-    #[serde(with = "super::values::small_number")]
-    pub worker_threads: u8,
-}
-
-impl Default for StoreConfig {
-    fn default() -> StoreConfig {
-        StoreConfig {
-            name: "default".into(),
-            data_dir: "/var/lib/trireme/store".into(),
-            member_file: None,
-            listen_client_urls: Vec::new(),
-            advertise_client_urls: Vec::new(),
-            listen_peer_urls: Vec::new(),
-            listen_metrics_urls: Vec::new(),
-            initial_advertise_peer_urls: Vec::new(),
-            initial_cluster: Vec::new(),
-            initial_cluster_token: "trireme".into(),
-            join: Vec::new(),
-            learner: false,
-            region: String::new(),
-            zone: String::new(),
-            leader_regions: Vec::new(),
-            witness: false,
-            upgrade_public_keys: PublicKeys::default(),
-            cert_file: None,
-            key_file: None,
-            trusted_ca_file: None,
-            peer_cert_file: None,
-            peer_key_file: None,
-            peer_trusted_ca_file: None,
-            insecure: false,
-            heartbeat_interval: Span::from_millis(150),
-            election_timeout: ElectionTimeout::Auto,
-            quota_backend_bytes: ByteSize::mib(16 * 1024),
-            reserve_bytes: ByteSize::mib(256),
-            snapshot_rate_limit: ByteSize::mib(64),
-            auto_compaction_mode: CompactionMode::Periodic,
-            auto_compaction_retention: "0".into(),
-            memory_budget: ByteSize::mib(56),
-            max_request_bytes: ByteSize(1536 << 10),
-            max_txn_ops: 128,
-            watch_progress_notify_interval: Span::from_millis(5_000),
-            corrupt_check_time: Span::from_millis(60_000),
-            shutdown_timeout: Span::from_millis(10_000),
-            log_level: "info".into(),
-            log_format: LogFormat::Text,
-            otlp_endpoint: None,
-            worker_threads: 0,
-        }
-    }
+    section "Member" {
+        /// The member's name; unique in the cluster.
+        pub name: String = "default", scope: Local;
+        /// The data directory.
+        pub data_dir: PathBuf = "/var/lib/trireme/store", value_name: "DIR", scope: Local;
+        /// The [member record](operations.md#a-lost-data-directory), which keeps a member that lost its data from
+        /// founding an empty cluster. Put it on another disk than the data.
+        pub member_file: Option<PathBuf>, scope: Local,
+            shown_default: "`NAME.member` beside the configuration file; \
+                `DATA-DIR.member` if that is read-only or there is none";
+        /// URLs to listen on for clients.
+        pub listen_client_urls: Vec<Url>, scope: Local,
+            shown_default: "`https://127.0.0.1:2379`; `http://` if `insecure`";
+        /// Client URLs to advertise.
+        pub advertise_client_urls: Vec<Url>, scope: Local, shown_default: "the listen URLs";
+        /// URLs to listen on for peers.
+        pub listen_peer_urls: Vec<Url>, scope: Local,
+            shown_default: "`https://127.0.0.1:2380`; `http://` if `insecure`";
+        /// URLs that serve `/health` and `/metrics` over plain HTTP, for probes without a certificate; on loopback
+        /// only.
+        pub listen_metrics_urls: Vec<Url>, scope: Local;
+    },
+    section "Cluster" {
+        /// Peer URLs to advertise; applied at every start.
+        pub initial_advertise_peer_urls: Vec<Url>, scope: Local, shown_default: "the listen URLs";
+        /// The initial members of a new cluster, `NAME=PEER-URL,…`. Ignored once the data directory is initialized.
+        pub initial_cluster: Vec<InitialMember>, scope: Local, shown_default: "only this member";
+        /// Distinguishes clusters with the same member URLs.
+        pub initial_cluster_token: String = "trireme", value_name: "TOKEN", scope: Local;
+        /// Peer URLs of a running cluster to join, as a learner that is promoted once it has caught up. Overrides
+        /// `initial-cluster`; ignored once the data directory is initialized.
+        pub join: Vec<Url>, scope: Local;
+        /// With `join`: stay a learner instead of being promoted after catching up.
+        pub learner: bool = false, scope: Local;
+        /// The member's [region](multi-region.md), as a label value. `trireme status` shows which losses the cluster
+        /// survives.
+        pub region: String, scope: Local;
+        /// The member's zone.
+        pub zone: String, scope: Local;
+        /// The regions in which the [leader should be](multi-region.md#where-the-leaders-are), the best first; the same
+        /// on all members. Without it, the voter nearest to a majority is preferred.
+        pub leader_regions: Vec<String>;
+        /// For `trireme store`: a [witness](multi-region.md#two-masters-and-a-witness), which votes and keeps the data,
+        /// but avoids leading. It listens for no clients unless `listen-client-urls` is set.
+        pub witness: bool = false, scope: Local;
+        /// Minisign public keys, bare or as the contents of their files. `trireme upgrade apply` then accepts only
+        /// packages that one of them has [signed](upgrading.md#require-signed-packages).
+        pub upgrade_public_keys: PublicKeys;
+    },
+    section "Certificates" {
+        /// The serving certificate for clients.
+        pub cert_file: Option<PathBuf>, scope: Local;
+        /// The private key of `cert-file`.
+        pub key_file: Option<PathBuf>, scope: Local;
+        /// The CA bundle that verifies client certificates (also `client-ca-file`).
+        pub trusted_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The peer certificate, used as server and as client.
+        pub peer_cert_file: Option<PathBuf>, scope: Local;
+        /// The private key of `peer-cert-file`.
+        pub peer_key_file: Option<PathBuf>, scope: Local;
+        /// The CA bundle that verifies peer certificates (also `peer-client-ca-file`).
+        pub peer_trusted_ca_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// Serve plain text instead of TLS, on loopback only; for testing. For `trireme store`, `http://` listen URLs
+        /// on loopback imply it if no certificate is set and the data was not created with TLS. `reserve-bytes` then
+        /// defaults to 0 unless a reserve file exists, and the log grows in steps of 4 MiB.
+        pub insecure: bool = false, change: Change::FIXED;
+    },
+    section "Tuning" {
+        /// The interval between Raft heartbeats.
+        pub heartbeat_interval: Span = "150ms", unit: Millis(10, "150ms");
+        /// The time without a heartbeat before an election starts: at least three heartbeats, or `auto` for five round
+        /// trips to the farthest voter.
+        pub election_timeout: ElectionTimeout = "auto", unit: Millis(50, "1s");
+        /// The storage quota in live bytes. Above it writes are rejected; deletes and compactions are always accepted.
+        pub quota_backend_bytes: ByteSize = "16GiB", scope: SharedWithTrials, unit: Bytes(1 << 20, "16GiB");
+        /// The size of a file that is released when the disk fills up, so that deletes and compactions still work. At
+        /// most 1/16 of the free space; 0 for none.
+        pub reserve_bytes: ByteSize = "256MiB", scope: Local, unit: Bytes(1 << 20, "256MiB");
+        /// The bytes per second at which a member sends snapshots to peers that have fallen behind or join, all
+        /// transfers together. At least `1MiB`.
+        pub snapshot_rate_limit: ByteSize = "64MiB", unit: Bytes(1 << 20, "256MiB");
+        /// The unit of the retention: `periodic` (time) or `revision`.
+        pub auto_compaction_mode: CompactionMode = "periodic";
+        /// History to keep: `5m`, `1h`, a bare number of hours, or a number of revisions. 0 leaves compaction to
+        /// clients, as Kubernetes expects.
+        pub auto_compaction_retention: String = 0, value_name: "TIME|N", unit: AtMost(90 * 24, "hours", "1h or 7d");
+        /// Memory for all caches: 4/7 block cache and write buffers, 2/7 recent events for watches, 1/7 recent log
+        /// entries.
+        pub memory_budget: ByteSize = "56MiB", scope: Local, unit: Bytes(1 << 20, "256MiB");
+        /// The maximum request size.
+        pub max_request_bytes: ByteSize = "1536KiB", scope: SharedWithTrials, unit: Bytes(64 << 10, "1536KiB");
+        /// The maximum number of operations in a transaction.
+        pub max_txn_ops: usize = 128, scope: SharedWithTrials;
+        /// The interval between progress notifications on idle watches that request them.
+        pub watch_progress_notify_interval: Span = "5s", unit: Millis(1_000, "5s");
+        /// The interval between corruption checks, which compare the members' hashes.
+        pub corrupt_check_time: Span = "1m", unit: Millis(5_000, "5m");
+        /// The timeout of a graceful shutdown.
+        pub shutdown_timeout: Span = "10s", unit: Millis(500, "10s");
+        /// The worker threads of each async runtime, up to 255, in any role. A master has three runtimes, and does not
+        /// pass the setting on to those that join. 0 means `TOKIO_WORKER_THREADS`, or else one per core, and one fewer
+        /// for the store.
+        pub worker_threads: Threads = 0, scope: Local;
+    },
+    section "Telemetry" {
+        /// `error`, `warn`, `info`, `debug`, `trace`, or a filter such as `info,raft_store::wal=debug`.
+        pub log_level: String = "info", value_name: "FILTER", scope: Local;
+        /// `text` or `json`; to stderr.
+        pub log_format: LogFormat = "text";
+        /// The OTLP/gRPC endpoint for traces, such as `http://127.0.0.1:4317`.
+        pub otlp_endpoint: Option<String>, value_name: "URL";
+    },
 }
 
 /// History that a member compacts by itself.
@@ -214,7 +150,7 @@ pub struct MemoryShares {
 }
 
 /// Where clients connect unless somebody says otherwise, as to etcd.
-pub(super) const CLIENT_PORT: u16 = 2379;
+const CLIENT_PORT: u16 = 2379;
 /// Where peers do.
 const PEER_PORT: u16 = 2380;
 

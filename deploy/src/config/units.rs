@@ -7,13 +7,11 @@ use std::collections::BTreeMap;
 
 use serde_yaml_ng::Value;
 
-use self::BareNumber::{AtMost, Bytes, Millis};
+use self::BareNumber::{AtMost, Bytes, Millis, Quantities};
+use super::{Declared, ServerConfig};
 
 pub(super) const COMPACTION_MODE: &str = "auto-compaction-mode";
 const COMPACTION_RETENTION: &str = "auto-compaction-retention";
-const SECOND: u32 = 1_000;
-const MINUTE: u32 = 60 * SECOND;
-const MIB: u32 = 1 << 20;
 
 /// The bare numbers that a setting or flag accepts, and an example of a right value.
 #[derive(Debug, Clone, Copy)]
@@ -24,56 +22,11 @@ pub enum BareNumber {
     Bytes(u32, &'static str),
     /// At most so many of the named unit.
     AtMost(u32, &'static str, &'static str),
+    /// A list of `NAME=QUANTITY` or `NAME<QUANTITY`, in which amounts of bytes are at least a megabyte.
+    Quantities,
 }
 
-/// A test fails for a duration or size that is missing here.
-fn rule(key: &str) -> Option<BareNumber> {
-    Some(match key {
-        "pod-start-after" | "pod-ready-after" | "pod-stop-after" => Millis(1, "1s"),
-        "heartbeat-interval" => Millis(10, "150ms"),
-        "election-timeout" => Millis(50, "1s"),
-        "leader-elect-retry-period" | "job-run-time" => Millis(100, "2s"),
-        "max-staleness"
-        | "shutdown-delay-duration"
-        | "shutdown-timeout"
-        | "leader-elect-renew-deadline" => Millis(500, "10s"),
-        "watch-progress-notify-interval" => Millis(SECOND, "5s"),
-        "leader-elect-lease-duration" | "node-lease-duration" => Millis(SECOND, "40s"),
-        "authentication-token-webhook-cache-ttl"
-        | "authorization-webhook-cache-authorized-ttl"
-        | "authorization-webhook-cache-unauthorized-ttl"
-        | "eviction-pressure-transition-period"
-        | "max-container-restart-period" => Millis(SECOND, "1m"),
-        "corrupt-check-time" | "etcd-compaction-interval" | "node-status-report-frequency" => {
-            Millis(5 * SECOND, "5m")
-        }
-        "shutdown-grace-period" | "shutdown-grace-period-critical-pods" => Millis(SECOND, "30s"),
-        "backup-interval" => Millis(MINUTE, "12h"),
-        "dead-voter-timeout" => Millis(5 * SECOND, "5m"),
-        "fencing-delay" => Millis(SECOND, "30s"),
-        "backup-history" => Millis(MINUTE, "7d"),
-        "cluster-signing-duration" => Millis(10 * MINUTE, "365d"),
-        "container-log-max-size" => Bytes(8 << 10, "10MiB"),
-        "max-request-bytes" => Bytes(64 << 10, "1536KiB"),
-        "reserve-bytes" | "snapshot-rate-limit" | "memory-budget" => Bytes(MIB, "256MiB"),
-        "quota-backend-bytes" => Bytes(MIB, "16GiB"),
-        "memory-limit" => Bytes(32 * MIB, "4GiB"),
-        "audit-log-maxsize" => AtMost(1_000_000, "megabytes", "100"),
-        "audit-log-maxage" => AtMost(36_500, "days", "30"),
-        COMPACTION_RETENTION => AtMost(90 * 24, "hours", "1h or 7d"),
-        _ => return None,
-    })
-}
-
-/// Settings that list quantities, as `NAME=QUANTITY` or `NAME<QUANTITY`.
-const QUANTITY_LISTS: [&str; 5] = [
-    "system-reserved",
-    "node-capacity",
-    "eviction-hard",
-    "eviction-soft",
-    "eviction-minimum-reclaim",
-];
-/// The names in those lists whose quantities are bytes.
+/// The names in lists of quantities whose quantities are bytes.
 const BYTE_QUANTITIES: [&str; 5] = [
     "memory",
     "ephemeral-storage",
@@ -88,6 +41,9 @@ impl BareNumber {
     /// # Errors
     /// If it is an implausible bare number. The message has an example.
     pub fn check(self, text: &str) -> Result<(), String> {
+        if let Quantities = self {
+            return check_quantities(text);
+        }
         let text = text.trim();
         let Some(number) = text.parse::<f64>().ok().filter(|number| *number > 0.0) else {
             return Ok(());
@@ -110,19 +66,16 @@ impl BareNumber {
 }
 
 /// Checks the value of any setting.
-pub(super) fn check(key: &str, value: &Value) -> Result<(), String> {
+pub(super) fn check(rule: BareNumber, value: &Value) -> Result<(), String> {
     match value {
-        Value::Number(number) => check_text(key, &number.to_string()),
-        Value::String(text) => check_text(key, text),
-        Value::Sequence(items) => items.iter().try_for_each(|item| check(key, item)),
+        Value::Number(number) => rule.check(&number.to_string()),
+        Value::String(text) => rule.check(text),
+        Value::Sequence(items) => items.iter().try_for_each(|item| check(rule, item)),
         _ => Ok(()),
     }
 }
 
-fn check_text(key: &str, text: &str) -> Result<(), String> {
-    if !QUANTITY_LISTS.contains(&key) {
-        return rule(key).map_or(Ok(()), |rule| rule.check(text));
-    }
+fn check_quantities(text: &str) -> Result<(), String> {
     let pairs = text
         .split(',')
         .filter_map(|pair| pair.trim().split_once(['=', '<']));
@@ -147,13 +100,14 @@ pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
         let text = value
             .as_str()
             .map_or_else(|| value.to_string(), |text| text.trim().into());
-        let rule = rule(key).filter(|_| !counts_revisions(key, mode.as_str()));
+        let rule = ServerConfig::setting(key).and_then(|setting| setting.unit);
+        let rule = rule.filter(|_| !counts_revisions(key, mode.as_str()));
         *value = match rule.filter(|rule| rule.check(&text).is_err()) {
             Some(Millis(..)) => format!("{text}ms").into(),
             Some(Bytes(..)) => format!("{text}B").into(),
             Some(AtMost(..)) if key == COMPACTION_RETENTION => format!("{text}h").into(),
             Some(AtMost(most, ..)) => most.into(),
-            None => continue,
+            Some(Quantities) | None => continue,
         };
     }
 }
@@ -161,7 +115,6 @@ pub(crate) fn migrate(settings: &mut BTreeMap<String, serde_json::Value>) {
 #[cfg(test)]
 mod tests {
     use super::super::*;
-    use super::rule;
     use crate::master::{Master, Ports, Shared, Start};
 
     fn read<S: Settings>(setting: &str) -> Result<(), String> {
@@ -172,20 +125,20 @@ mod tests {
     }
 
     /// The settings that take a duration or a size, also as a bare number.
-    fn with_default_unit<S: Settings>() -> Vec<String> {
+    fn with_default_unit<S: Settings>() -> Vec<Setting> {
         let takes = |key: &str, value: &str| read::<S>(&format!("{key}={value}")).is_ok();
-        let mut keys = keys::<S>();
-        keys.retain(|key| {
+        let mut settings = S::table().to_vec();
+        settings.retain(|Setting { key, .. }| {
             (takes(key, "5s") || takes(key, "5MiB"))
                 && takes(key, "600000000")
                 && !takes(key, "word")
         });
-        keys
+        settings
     }
 
     #[test]
     fn every_duration_and_size_has_a_rule() {
-        let mut keys = [
+        let settings = [
             with_default_unit::<ServerConfig>(),
             with_default_unit::<StandaloneStoreConfig>(),
             with_default_unit::<ApiServerConfig>(),
@@ -195,9 +148,10 @@ mod tests {
             with_default_unit::<NodeConfig>(),
         ]
         .concat();
-        assert!(keys.len() > 30, "{keys:?}");
-        keys.retain(|key| rule(key).is_none());
-        assert_eq!(keys, [""; 0]);
+        assert!(settings.len() > 30, "{settings:?}");
+        for setting in settings {
+            assert!(setting.unit.is_some(), "{}", setting.key);
+        }
     }
 
     #[test]
@@ -265,7 +219,10 @@ mod tests {
             "{audit-log-maxage: 30, audit-log-maxsize: 1024}",
         ] {
             let api: ApiConfig = serde_yaml_ng::from_str(text).unwrap();
-            assert_eq!((api.audit_log_maxage, api.audit_log_maxsize), (30, 1024));
+            assert_eq!(
+                (api.audit_log_maxage.0, api.audit_log_maxsize.0),
+                (30, 1024)
+            );
         }
     }
 

@@ -22,10 +22,9 @@ mod values;
 
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
-
 use super::Problem;
-use super::values::texts;
+use super::declare::settings;
+use super::kind::kinds;
 pub use api::ApiOptions;
 pub use component::ComponentOptions;
 pub use etcd::StandaloneStoreConfig;
@@ -33,28 +32,37 @@ use gates::Gate;
 pub use standalone::StandaloneApiOptions;
 use tls::{CipherSuite, TlsVersion};
 pub use values::GoDuration;
-use values::optional;
 
-/// The settings that all of Kubernetes' components have.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct CommonOptions {
-    /// The address to serve HTTPS on.
-    #[serde(with = "optional")]
-    pub bind_address: Option<IpAddr>,
-    /// The port to serve HTTPS on.
-    #[serde(with = "optional")]
-    pub secure_port: Option<u16>,
-    #[serde(with = "optional")]
-    tls_min_version: Option<TlsVersion>,
-    #[serde(with = "texts")]
-    tls_cipher_suites: Vec<CipherSuite>,
-    #[serde(with = "texts")]
-    feature_gates: Vec<Gate>,
-    #[serde(with = "optional")]
-    profiling: Option<bool>,
-    #[serde(with = "optional")]
-    v: Option<u32>,
+kinds!(text, Single:
+    GoDuration = "TIME", values::PortRange = "LOW-HIGH", TlsVersion = "VERSION", CipherSuite = "SUITE",
+    Gate = "NAME=BOOL", runtime::Switch = "KEY=BOOL"
+);
+
+settings! {
+    /// The settings that all of Kubernetes' components have.
+    pub struct CommonOptions;
+
+    section "All components" {
+        /// The address of the API, in place of `listen-api-url`. In a controller manager or scheduler, it opens
+        /// [the HTTPS port](#standalone-processes).
+        pub bind_address: Option<IpAddr>, scope: Local, shown_default: "`0.0.0.0`";
+        /// The port of the API, in place of `listen-api-url`. In a controller manager or scheduler, it opens the HTTPS
+        /// port.
+        pub secure_port: Option<u16>, value_name: "PORT", scope: Local,
+            shown_default: "`6443`; `10257` in a controller manager, `10259` in a scheduler";
+        /// The oldest TLS version of that port: `VersionTLS12` or `VersionTLS13`. The store's ports are not affected.
+        tls_min_version: Option<TlsVersion>, shown_default: "`VersionTLS12`";
+        /// Its TLS 1.2 cipher suites, by Go's names. Only those with ECDHE and GCM or ChaCha20 are ever offered.
+        tls_cipher_suites: Vec<CipherSuite>, shown_default: "all";
+        /// `NAME=BOOL,…`. `MutatingAdmissionPolicy` and `PodTopologyLabelsAdmission` can be turned off. Gates of the
+        /// kubelet and of upstream's watch cache have no effect. All others are locked to their defaults in Kubernetes
+        /// 1.36.
+        feature_gates: Vec<Gate>, scope: SharedWithTrials;
+        /// Has no effect: `/debug/pprof` is not served.
+        profiling: Option<bool>;
+        /// klog's verbosity, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
+        v: Option<u32>, scope: Local, shown_default: "`0`";
+    },
 }
 
 impl CommonOptions {

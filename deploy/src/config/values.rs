@@ -387,29 +387,41 @@ pub mod text {
     }
 }
 
+/// A number of threads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Threads(
+    #[serde(serialize_with = "text::serialize", deserialize_with = "small_number")] pub u8,
+);
+
+/// A number of days.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Days(#[serde(serialize_with = "text::serialize", deserialize_with = "days")] pub u64);
+
+/// A number of MiB.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct Mebibytes(
+    #[serde(serialize_with = "text::serialize", deserialize_with = "mebibytes")] pub u64,
+);
+
 /// As [`text`] for a `u8`, with an error that names the range.
-pub mod small_number {
-    use serde::{Deserializer, de::Error};
-
-    pub use super::text::serialize;
-
-    /// Reads the number from a scalar.
-    pub fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u8, D::Error> {
-        let text: String = super::text::deserialize(deserializer)?;
-        text.parse().map_err(|_| {
-            D::Error::custom(format!("`{text}` is not a number from 0 to {}", u8::MAX))
-        })
-    }
+fn small_number<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u8, D::Error> {
+    let text: String = text::deserialize(from)?;
+    text.parse().map_err(|_| {
+        serde::de::Error::custom(format!("`{text}` is not a number from 0 to {}", u8::MAX))
+    })
 }
 
 /// Reads a number of days, or a [`Span`] of whole days.
-pub(super) fn days<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+fn days<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     let millis = |span: Span| span.0.as_millis() as u64;
     count(from, DAY.1, millis, "days, such as 30 or 30d")
 }
 
 /// Reads a number of MiB, or a [`ByteSize`] of whole MiB.
-pub(super) fn mebibytes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
+fn mebibytes<'de, D: serde::Deserializer<'de>>(from: D) -> Result<u64, D::Error> {
     count(
         from,
         1 << 20,

@@ -2,18 +2,20 @@
 
 use std::net::IpAddr;
 
-use serde::{Deserialize, Serialize};
-
+use super::declare::settings;
 use super::{ApiConfig, Problem};
 
-/// An address for the API that moves between the masters.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct VipConfig {
-    /// The address; the same on all masters. Default: none.
-    pub vip: Option<IpAddr>,
-    /// The interface that gets it. Default: the one whose subnet contains it.
-    pub vip_interface: Option<String>,
+settings! {
+    /// An address for the API that moves between the masters.
+    pub struct VipConfig;
+
+    section "Virtual IP" {
+        /// For `trireme server`: the [virtual IP](virtual-ip.md) of the API, an unused address in the masters' subnet
+        /// that one ready master holds.
+        pub vip: Option<IpAddr>, change: HazardousOnceSet("kubeconfigs and join commands name the current address");
+        /// The interface that gets `vip`.
+        pub vip_interface: Option<String>, scope: Local, shown_default: "the one whose subnet contains it";
+    },
 }
 
 impl VipConfig {

@@ -13,7 +13,7 @@ use thiserror::Error;
 
 use crate::SealingKey;
 use crate::config::{self, ApiConfig};
-use crate::master::shared::LOCAL_SETTINGS;
+use crate::master::shared::is_local;
 use crate::master::{self, ENCRYPTION_FILE, MasterError, Shared};
 
 /// The key that opens a bundle: 32 bytes, written as 64 hexadecimal digits.
@@ -139,7 +139,7 @@ impl Bundle {
             if let Some(value) = running.get(&key)
                 && *value != in_file
                 && defaults.get(&key) != Some(value)
-                && !LOCAL_SETTINGS.contains(&key.as_str())
+                && !is_local(&key)
             {
                 bundle.shared.set(&key, value.as_str().into())?;
             }

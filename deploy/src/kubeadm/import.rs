@@ -13,7 +13,7 @@ use super::flags::{Component, Flags, items};
 use super::{KUBERNETES_DIR, KubeadmError, Stored, failed, malformed};
 use crate::config::values::Url;
 use crate::config::{self, ServerConfig, Sources};
-use crate::master::shared::{LOCAL_SETTINGS, names_file};
+use crate::master::shared::{is_local, names_file};
 use crate::master::{MasterError, Shared, alternative_names};
 use crate::{kubeconfig, yaml};
 
@@ -178,7 +178,7 @@ impl Import {
                 self.left_out.extend(values.into_iter().map(left_out));
                 continue;
             }
-            let value = match defaults.get(key).filter(|_| !LOCAL_SETTINGS.contains(&key)) {
+            let value = match defaults.get(key).filter(|_| !is_local(key)) {
                 None => {
                     self.left_out.extend(values.into_iter().map(left_out));
                     continue;

@@ -9,7 +9,7 @@ use nix::fcntl::{Flock, FlockArg};
 use serde_json::Value;
 use serde_yaml_ng::Mapping;
 
-use super::shared::{self, LOCAL_SETTINGS, names_file};
+use super::shared::{self, is_local, names_file};
 use super::{
     AUTHORITIES, ENCRYPTION_FILE, Master, MasterError, SERVICE_ACCOUNT_KEY, Shared, address,
     failed, gone, unwritable,
@@ -96,7 +96,7 @@ impl Master {
                     Value::String(theirs) => theirs == value,
                     theirs => value.parse::<Value>().is_ok_and(|ours| ours == *theirs),
                 });
-            if !is_equal && !LOCAL_SETTINGS.contains(&key.as_str()) {
+            if !is_equal && !is_local(key) {
                 return Err(MasterError::NotLocal(key.clone()));
             }
         }

@@ -5,29 +5,8 @@ use std::net::IpAddr;
 
 use super::{ENCRYPTION_FILE, Shared};
 use crate::config::values::Url;
+use crate::config::{Declared, Scope, ServerConfig};
 
-/// The settings that a trial inherits: they say how to interpret the data, and name no address, file or credential.
-const TRIAL_SETTINGS: &[&str] = &[
-    "service-cluster-ip-range",
-    "service-node-port-range",
-    "cluster-cidr",
-    "allocate-node-cidrs",
-    "node-cidr-mask-size-ipv4",
-    "node-cidr-mask-size-ipv6",
-    "runtime-config",
-    "feature-gates",
-    "enable-admission-plugins",
-    "disable-admission-plugins",
-    "allow-privileged",
-    "anonymous-auth",
-    "controllers",
-    "event-ttl",
-    "network-policy",
-    "terminated-pod-gc-threshold",
-    "quota-backend-bytes",
-    "max-request-bytes",
-    "max-txn-ops",
-];
 /// The names under which the two fields that are no settings can be dropped, as their flags have them.
 const CONTROL_PLANE: &str = "control-plane";
 const NAMES: &str = "names";
@@ -37,7 +16,7 @@ impl Shared {
     #[must_use]
     pub fn for_trial(&self) -> Shared {
         let mut settings = self.settings.clone();
-        settings.retain(|key, _| TRIAL_SETTINGS.contains(&key.as_str()));
+        settings.retain(|key, _| is_for_trials(key));
         settings.extend([
             ("trial".into(), true.into()),
             ("backup-target".into(), "none".into()),
@@ -119,12 +98,16 @@ impl Shared {
     }
 }
 
+fn is_for_trials(key: &str) -> bool {
+    ServerConfig::setting(key).is_some_and(|setting| setting.scope == Scope::SharedWithTrials)
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::config::{self, ServerConfig};
+    use crate::config;
     use crate::master::shared::names_file;
 
     fn original() -> Shared {
@@ -152,12 +135,8 @@ mod tests {
             "trial",
         ];
         assert_eq!(trial.inherited(), kept);
-        let known = config::keys::<ServerConfig>();
-        for key in TRIAL_SETTINGS {
-            assert!(
-                known.contains(&key.to_string()) && !names_file(key),
-                "{key}"
-            );
+        for key in config::keys::<ServerConfig>() {
+            assert!(!(is_for_trials(&key) && names_file(&key)), "{key}");
         }
     }
 

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::{ENCRYPTION_FILE, MasterError, failed, kubeconfigs, references};
-use crate::config::{self, ServerConfig};
+use crate::config::{self, Declared, Scope, ServerConfig};
 use crate::files;
 use crate::pki::API_NAMES;
 
@@ -29,52 +29,6 @@ pub const PKI_FILES: &[&str] = &[
     "service-accounts.key",
     "backup.secret",
     "keyring.json",
-];
-
-/// The settings that describe one machine. All others are shared.
-pub const LOCAL_SETTINGS: &[&str] = &[
-    // Identity and placement.
-    "name",
-    "region",
-    "zone",
-    "witness",
-    "learner",
-    "spare",
-    "join",
-    "initial-cluster",
-    "initial-cluster-token",
-    // Addresses.
-    "listen-client-urls",
-    "advertise-client-urls",
-    "listen-peer-urls",
-    "initial-advertise-peer-urls",
-    "listen-metrics-urls",
-    "listen-api-url",
-    "advertise-api-urls",
-    "bind-address",
-    "secure-port",
-    "advertise-address",
-    "vip-interface",
-    // Its own certificates.
-    "cert-file",
-    "key-file",
-    "peer-cert-file",
-    "peer-key-file",
-    "tls-cert-file",
-    "tls-private-key-file",
-    "kubelet-client-certificate",
-    "kubelet-client-key",
-    // Resources and roles.
-    "data-dir",
-    "member-file",
-    "reserve-bytes",
-    "memory-budget",
-    "memory-limit",
-    "worker-threads",
-    "enable-controllers",
-    "enable-scheduler",
-    "log-level",
-    "v",
 ];
 
 /// Copies of files from outside a master's directory are below this one, under their original paths.
@@ -136,7 +90,7 @@ impl Shared {
         }
         for (key, value) in config::given::<ServerConfig>(&sources)? {
             let key = key.as_str().unwrap_or_default();
-            if !LOCAL_SETTINGS.contains(&key) {
+            if !is_local(key) {
                 let value = serde_json::to_value(value).map_err(super::unwritable)?;
                 shared.set_from(Some(dir), key, value)?;
             }
@@ -264,6 +218,11 @@ impl std::fmt::Debug for Shared {
             .field("settings", &self.settings.keys())
             .finish_non_exhaustive()
     }
+}
+
+/// Whether a setting describes one machine. All others are shared.
+pub(crate) fn is_local(key: &str) -> bool {
+    ServerConfig::setting(key).is_some_and(|setting| setting.scope == Scope::Local)
 }
 
 /// Whether the value of a setting is the path of an input file or directory.

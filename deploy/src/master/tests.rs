@@ -275,9 +275,8 @@ fn every_setting_that_is_a_path_is_copied_or_local() {
         let is_path = ["-file", "-dir", "-path", "-key", "-certificate"]
             .iter()
             .any(|end| key.ends_with(end));
-        let is_known = shared::names_file(&key)
-            || shared::LOCAL_SETTINGS.contains(&&*key)
-            || outputs.contains(&&*key);
+        let is_known =
+            shared::names_file(&key) || shared::is_local(&key) || outputs.contains(&&*key);
         assert!(!is_path || is_known, "{key}: is it shared or local?");
     }
 }

@@ -94,7 +94,7 @@ fn local_master(settings: &ServerConfig) -> LocalMaster {
 #[cfg(test)]
 mod tests {
     use clap::Parser;
-    use deploy::config::{Sources, load};
+    use deploy::config::load;
 
     use super::*;
     use crate::cli::{Cli, Command};
@@ -105,10 +105,7 @@ mod tests {
         let Command::Node(arguments) = Cli::parse_from(line.split(' ')).command else {
             panic!("another command");
         };
-        let sources = Sources {
-            flags: arguments.flags(),
-            ..Sources::default()
-        };
+        let sources = arguments.sources(Vec::new());
         assert_eq!(
             other_urls(&load(&sources).unwrap(), Some("socks5://proxy".into())),
             ["socks5://proxy", "https://a:1", "http://[fd00::1]:2"]

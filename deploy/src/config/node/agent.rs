@@ -1,214 +1,133 @@
 //! The settings of a real node. Names are those of the kubelet and kube-proxy where they have the
 //! setting.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::path::PathBuf;
 
 use ipnet::IpNet;
-use serde::{Deserialize, Serialize};
 
 use super::Label;
 use crate::config::Problem;
-use crate::config::values::{ByteSize, PodNetwork, Span, text, texts};
+use crate::config::declare::settings;
+use crate::config::values::{ByteSize, PodNetwork, Span};
 
 /// Linux's `PID_MAX_LIMIT`. It rejects a higher `pids.max`, so no pod would start.
 const PIDS_MAX: i64 = 4 << 20;
 
-/// The settings of a real node; `docs/settings.md` has the table of defaults.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct AgentConfig {
-    /// The CRI socket, as `unix:///PATH` or `/PATH`. Setting it selects a real node.
-    pub container_runtime_endpoint: Option<String>,
-    /// The node's addresses, at most one per family. Empty: the source address of the default route.
-    #[serde(with = "texts")]
-    pub node_ip: Vec<IpAddr>,
-    /// Pod directories, volumes and records.
-    pub root_dir: PathBuf,
-    /// A tmpfs directory for state that outlives the agent but must not reach a disk.
-    pub run_dir: PathBuf,
-    /// The parent of the `pods` and `containers` log directories.
-    pub log_dir: PathBuf,
-    /// The directory of static pod manifests.
-    pub pod_manifest_path: Option<PathBuf>,
-    /// The cgroup below which `kubepods` is created.
-    #[serde(with = "text")]
-    pub cgroup_root: String,
-    /// The node's pod capacity.
-    #[serde(with = "text")]
-    pub max_pods: u32,
-    /// The most processes and threads of each pod; no limit unless positive.
-    #[serde(with = "text")]
-    pub pod_max_pids: i64,
-    /// Resources that are not allocatable to pods, as `RESOURCE=QUANTITY`.
-    #[serde(with = "texts")]
-    pub system_reserved: Vec<Label>,
-    /// The CPUs of the system, as IDs and ranges.
-    #[serde(with = "texts")]
-    pub reserved_cpus: Vec<String>,
-    /// `none`, or `static` for exclusive CPUs.
-    #[serde(with = "text")]
-    pub cpu_manager_policy: String,
-    /// The options of the static policy, as `NAME=BOOL`.
-    #[serde(with = "texts")]
-    pub cpu_manager_policy_options: Vec<Label>,
-    /// The data directory of a master on this machine, which the node then protects from its pods.
-    pub master_data_dir: Option<PathBuf>,
-    /// Hard eviction thresholds, as `SIGNAL<QUANTITY` or `SIGNAL<PERCENT%`.
-    #[serde(with = "texts")]
-    pub eviction_hard: Vec<String>,
-    /// Thresholds that evict only after a grace period.
-    #[serde(with = "texts")]
-    pub eviction_soft: Vec<String>,
-    /// How long each signal must stay below its soft threshold.
-    #[serde(with = "texts")]
-    pub eviction_soft_grace_period: Vec<Label>,
-    /// The cap in seconds of a pod's grace period in a soft eviction; no cap if negative.
-    #[serde(with = "text")]
-    pub eviction_max_pod_grace_period: i32,
-    /// The amounts beyond their thresholds to which eviction restores signals.
-    #[serde(with = "texts")]
-    pub eviction_minimum_reclaim: Vec<Label>,
-    /// How long a pressure condition outlasts its cause.
-    #[serde(with = "text")]
-    pub eviction_pressure_transition_period: Span,
-    /// The disk usage in percent at which unused images are removed.
-    #[serde(with = "text")]
-    pub image_gc_high_threshold: u8,
-    /// The disk usage in percent down to which they are removed.
-    #[serde(with = "text")]
-    pub image_gc_low_threshold: u8,
-    /// A `CredentialProviderConfig`, or a directory of them.
-    pub image_credential_provider_config: Option<PathBuf>,
-    /// The directory of the credential providers' executables.
-    pub image_credential_provider_bin_dir: Option<PathBuf>,
-    /// The cap of the restart back-off.
-    #[serde(with = "text")]
-    pub max_container_restart_period: Span,
-    /// The time that pods get to stop when the machine shuts down; 0 turns that off.
-    #[serde(with = "text")]
-    pub shutdown_grace_period: Span,
-    /// The last part of it, which is for critical pods.
-    #[serde(with = "text")]
-    pub shutdown_grace_period_critical_pods: Span,
-    /// Instead of those two, the time of each group of pods, as `PRIORITY=TIME`.
-    #[serde(with = "texts")]
-    pub shutdown_grace_period_by_pod_priority: Vec<Label>,
-    /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
-    #[serde(with = "texts")]
-    pub allowed_unsafe_sysctls: Vec<String>,
-    /// Whether containers that name no seccomp profile get the runtime's default one.
-    #[serde(with = "text")]
-    pub seccomp_default: bool,
-    /// The size at which a container log is rotated.
-    #[serde(with = "text")]
-    pub container_log_max_size: ByteSize,
-    /// The number of log files kept per container.
-    #[serde(with = "text")]
-    pub container_log_max_files: u32,
-    /// The address of the kubelet API.
-    #[serde(with = "text")]
-    pub address: IpAddr,
-    /// The port of the kubelet API.
-    #[serde(with = "text")]
-    pub port: u16,
-    /// The authorities of the kubelet API's client certificates. Default: those of the kubeconfig.
-    pub client_ca_file: Option<PathBuf>,
-    /// The transport of pod traffic between nodes.
-    #[serde(with = "text")]
-    pub pod_network: PodNetwork,
-    /// The directory from which the runtime reads CNI configuration.
-    pub cni_conf_dir: PathBuf,
-    /// The ranges of all pod addresses. Empty: the union of the nodes' pod CIDRs.
-    #[serde(with = "texts")]
-    pub cluster_cidr: Vec<IpNet>,
-    /// Whether the agent opens reverse tunnels to the masters.
-    #[serde(with = "text")]
-    pub tunnel: bool,
-    /// Whether the agent adds accept rules for pods to host firewalls.
-    #[serde(with = "text")]
-    pub edit_host_firewall: bool,
-    /// Whether the agent implements Services.
-    #[serde(with = "text")]
-    pub service_proxy: bool,
-    /// Whether Services avoid the endpoints on nodes that do not answer probes.
-    #[serde(with = "text")]
-    pub dead_node_detection: bool,
-    /// Whether the agent serves cluster DNS.
-    #[serde(with = "text")]
-    pub dns: bool,
-    /// The name servers of `ClusterFirst` pods. Empty: the addresses of the Service `kube-dns`.
-    #[serde(with = "texts")]
-    pub cluster_dns: Vec<IpAddr>,
-    /// The DNS suffix of Services.
-    #[serde(with = "text")]
-    pub cluster_domain: String,
-    /// Name servers of single domains, as `DOMAIN=IP`; a domain may be repeated.
-    #[serde(with = "texts")]
-    pub dns_stub_domains: Vec<Label>,
-    /// The resolver configuration of the node.
-    pub resolv_conf: PathBuf,
-}
+settings! {
+    /// The settings of a real node.
+    pub struct AgentConfig;
 
-impl Default for AgentConfig {
-    fn default() -> Self {
-        let eviction_hard = [
-            "memory.available<100Mi",
-            "nodefs.available<10%",
-            "nodefs.inodesFree<5%",
-            "imagefs.available<15%",
-            "imagefs.inodesFree<5%",
-        ];
-        Self {
-            container_runtime_endpoint: None,
-            node_ip: Vec::new(),
-            root_dir: "/var/lib/kubelet".into(),
-            run_dir: "/run/trireme-node".into(),
-            log_dir: "/var/log".into(),
-            pod_manifest_path: None,
-            cgroup_root: "/".into(),
-            max_pods: 110,
-            pod_max_pids: -1,
-            system_reserved: Vec::new(),
-            reserved_cpus: Vec::new(),
-            cpu_manager_policy: "none".into(),
-            cpu_manager_policy_options: Vec::new(),
-            master_data_dir: None,
-            eviction_hard: eviction_hard.map(String::from).into(),
-            eviction_soft: Vec::new(),
-            eviction_soft_grace_period: Vec::new(),
-            eviction_max_pod_grace_period: 0,
-            eviction_minimum_reclaim: Vec::new(),
-            eviction_pressure_transition_period: Span::from_millis(300_000),
-            image_gc_high_threshold: 85,
-            image_gc_low_threshold: 80,
-            image_credential_provider_config: None,
-            image_credential_provider_bin_dir: None,
-            max_container_restart_period: Span::from_millis(300_000),
-            shutdown_grace_period: Span::from_millis(0),
-            shutdown_grace_period_critical_pods: Span::from_millis(0),
-            shutdown_grace_period_by_pod_priority: Vec::new(),
-            allowed_unsafe_sysctls: Vec::new(),
-            seccomp_default: false,
-            container_log_max_size: ByteSize::mib(10),
-            container_log_max_files: 5,
-            address: Ipv4Addr::UNSPECIFIED.into(),
-            port: 10250,
-            client_ca_file: None,
-            pod_network: PodNetwork::Vxlan,
-            cni_conf_dir: "/etc/cni/net.d".into(),
-            cluster_cidr: Vec::new(),
-            tunnel: true,
-            edit_host_firewall: true,
-            service_proxy: true,
-            dead_node_detection: true,
-            dns: true,
-            cluster_dns: Vec::new(),
-            cluster_domain: "cluster.local".into(),
-            dns_stub_domains: Vec::new(),
-            resolv_conf: "/etc/resolv.conf".into(),
-        }
-    }
+    section "Real node" {
+        /// The CRI socket, such as `unix:///run/containerd/containerd.sock`. It selects a real node.
+        pub container_runtime_endpoint: Option<String>, value_name: "SOCKET";
+        /// The node's addresses, at most one per family. The default
+        /// [follows the machine](networking.md#the-nodes-addresses).
+        pub node_ip: Vec<IpAddr>, shown_default: "the source address of the default route";
+        /// Pod directories, volumes and records.
+        pub root_dir: PathBuf = "/var/lib/kubelet", value_name: "DIR";
+        /// A tmpfs directory for cached Secrets, ConfigMaps, tokens and DNS data.
+        pub run_dir: PathBuf = "/run/trireme-node", value_name: "DIR";
+        /// The parent of the `pods` and `containers` log directories.
+        pub log_dir: PathBuf = "/var/log", value_name: "DIR";
+        /// The directory of static pod manifests.
+        pub pod_manifest_path: Option<PathBuf>, value_name: "DIR";
+        /// The cgroup below which `kubepods` is created.
+        pub cgroup_root: String = "/", value_name: "CGROUP";
+        /// The node's pod capacity.
+        pub max_pods: u32 = 110;
+        /// The most processes and threads of [each pod](node-resources.md#cgroups), up to 4194304; no limit if 0 or
+        /// negative.
+        pub pod_max_pids: i64 = -1;
+        /// Resources that are not allocatable to pods: `cpu=500m,memory=1Gi`.
+        pub system_reserved: Vec<Label>, value_name: "RESOURCE=QUANTITY,...", unit: Quantities;
+        /// The IDs of the system's CPUs: `0-1,8`. Their number replaces `cpu` in `system-reserved`.
+        pub reserved_cpus: Vec<String>, value_name: "ID,...";
+        /// `none`, or `static`, which gives Guaranteed containers with whole CPUs
+        /// [exclusive CPUs](node-resources.md#exclusive-cpus).
+        pub cpu_manager_policy: String = "none", value_name: "POLICY";
+        /// Options of the static policy, as `NAME=true`: `full-pcpus-only`, `strict-cpu-reservation`,
+        /// `prefer-align-cpus-by-uncorecache`.
+        pub cpu_manager_policy_options: Vec<Label>, value_name: "NAME=BOOL,...";
+        /// The `data-dir` of a master on this machine, which the node then [protects](node-resources.md#on-a-master),
+        /// with defaults for `system-reserved`. `--node` sets it.
+        pub master_data_dir: Option<PathBuf>, value_name: "DIR";
+        /// Eviction thresholds; `pid.available` is a signal too. A value replaces the whole default.
+        pub eviction_hard: Vec<String> = "memory.available<100Mi, nodefs.available<10%, nodefs.inodesFree<5%, \
+            imagefs.available<15%, imagefs.inodesFree<5%",
+            value_name: "SIGNAL<AMOUNT,...", unit: Quantities;
+        /// [Soft thresholds](node-resources.md#soft-thresholds), which evict only after a grace period:
+        /// `memory.available<1Gi`.
+        pub eviction_soft: Vec<String>, value_name: "SIGNAL<AMOUNT,...", unit: Quantities;
+        /// How long each soft threshold must be crossed: `memory.available=1m30s`.
+        pub eviction_soft_grace_period: Vec<Label>, value_name: "SIGNAL=TIME,...";
+        /// The cap in seconds of a pod's grace period in a soft eviction; no cap if negative.
+        pub eviction_max_pod_grace_period: i32 = 0, value_name: "SECONDS";
+        /// The amounts beyond their thresholds to which eviction restores signals: `nodefs.available=1Gi`.
+        pub eviction_minimum_reclaim: Vec<Label>, value_name: "SIGNAL=AMOUNT,...", unit: Quantities;
+        /// How long a pressure condition outlasts its cause.
+        pub eviction_pressure_transition_period: Span = "5m", unit: Millis(1_000, "1m");
+        /// The disk usage in percent at which unused images are removed.
+        pub image_gc_high_threshold: u8 = 85, value_name: "PERCENT";
+        /// The disk usage in percent down to which they are removed.
+        pub image_gc_low_threshold: u8 = 80, value_name: "PERCENT";
+        /// The configuration file or directory of the [credential providers](nodes.md#credential-providers).
+        pub image_credential_provider_config: Option<PathBuf>, value_name: "PATH";
+        /// The directory of the credential providers' executables.
+        pub image_credential_provider_bin_dir: Option<PathBuf>, value_name: "DIR";
+        /// The cap of the container restart back-off.
+        pub max_container_restart_period: Span = "5m", unit: Millis(1_000, "1m");
+        /// The time that pods get to stop when [the machine shuts down](nodes.md#graceful-node-shutdown); 0 turns that
+        /// off.
+        pub shutdown_grace_period: Span = 0, unit: Millis(1_000, "30s");
+        /// The last part of `shutdown-grace-period`, which is for critical pods.
+        pub shutdown_grace_period_critical_pods: Span = 0, unit: Millis(1_000, "30s");
+        /// Instead of those two, the time of each group of pods, by its lowest priority: `0=60s,100000=20s`.
+        pub shutdown_grace_period_by_pod_priority: Vec<Label>, value_name: "PRIORITY=TIME,...";
+        /// Unsafe sysctls that pods may set; a trailing `*` matches a prefix.
+        pub allowed_unsafe_sysctls: Vec<String>;
+        /// Containers for which neither they nor their pod name a seccomp profile get `RuntimeDefault` instead of
+        /// `Unconfined`, from their next start. Privileged containers stay unconfined.
+        pub seccomp_default: bool = false;
+        /// The size at which a container log is rotated.
+        pub container_log_max_size: ByteSize = "10MiB", unit: Bytes(8 << 10, "10MiB");
+        /// The number of log files kept per container.
+        pub container_log_max_files: u32 = 5;
+        /// The address of the [kubelet API](kubelet-api.md).
+        pub address: IpAddr = "0.0.0.0";
+        /// The port of the kubelet API.
+        pub port: u16 = 10250, value_name: "PORT";
+        /// The CA of the kubelet API's client certificates.
+        pub client_ca_file: Option<PathBuf>, shown_default: "the kubeconfig's CA";
+    },
+    section "Network of a real node" {
+        /// The transport between nodes: `vxlan`, `direct`, or `none` for another CNI plugin.
+        pub pod_network: PodNetwork = "vxlan";
+        /// The directory from which the runtime reads CNI configuration.
+        pub cni_conf_dir: PathBuf = "/etc/cni/net.d", value_name: "DIR";
+        /// The ranges of all pod addresses.
+        pub cluster_cidr: Vec<IpNet>, shown_default: "the nodes' pod CIDRs";
+        /// Whether the node opens [tunnels](networking.md#from-masters-to-nodes-and-pods) to the masters. Without them,
+        /// masters need routes to the node and its pods.
+        pub tunnel: bool = true;
+        /// Whether the node adds accept rules for pods to [host firewalls](networking.md#host-firewalls).
+        pub edit_host_firewall: bool = true;
+        /// Whether the node implements Services.
+        pub service_proxy: bool = true;
+        /// Whether the node keeps Service traffic away from [dead nodes](networking.md#dead-nodes).
+        pub dead_node_detection: bool = true;
+        /// Whether the node serves cluster DNS.
+        pub dns: bool = true;
+        /// The name servers of `ClusterFirst` pods.
+        pub cluster_dns: Vec<IpAddr>, shown_default: "the addresses of the Service `kube-dns`";
+        /// The DNS suffix of Services.
+        pub cluster_domain: String = "cluster.local", value_name: "DOMAIN";
+        /// Name servers of single domains: `corp.example=10.0.0.2,corp.example=10.0.0.3`. For all nodes, use the
+        /// [ConfigMap](networking.md#stub-domains-hosts-and-aliases).
+        pub dns_stub_domains: Vec<Label>, value_name: "DOMAIN=IP,...";
+        /// The node's resolver configuration.
+        pub resolv_conf: PathBuf = "/etc/resolv.conf";
+    },
 }
 
 /// The path of the socket that a CRI endpoint names.

@@ -64,7 +64,7 @@ fn the_example_for_operators_is_right_but_for_its_certificates() {
 #[test]
 fn the_error_for_too_many_workers_names_the_limit() {
     let parse = serde_yaml_ng::from_str::<StoreConfig>;
-    assert_eq!(parse("worker-threads: 255").unwrap().worker_threads, 255);
+    assert_eq!(parse("worker-threads: 255").unwrap().worker_threads.0, 255);
     let error = parse("worker-threads: 300").unwrap_err().to_string();
     assert!(
         error.contains("`300` is not a number from 0 to 255"),

@@ -6,13 +6,13 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use api::resources::resources;
-use serde::{Deserialize, Serialize};
 
 use super::gates::{self, PLUGIN_GATES};
 use super::runtime::{self, Switch};
-use super::values::{GoDuration, PortRange, optional};
+use super::values::{GoDuration, PortRange};
 use super::{CommonOptions, plugins, problem};
-use crate::config::values::{Url, text, texts};
+use crate::config::declare::settings;
+use crate::config::values::Url;
 use crate::config::{ApiConfig, ControlPlaneConfig, Problem};
 
 /// The scheduler places no pod until it has listed these.
@@ -23,55 +23,42 @@ const SCHEDULER_INPUTS: &str = "pods bindings nodes namespaces services replicat
 /// The store's limit for a lease, less the time for which Events share one.
 const EVENT_TTL_MAX: Duration = Duration::from_secs(8_999_999_000);
 
-/// Part of [`ApiConfig`]. `docs/settings.md` has the defaults and meanings.
-#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ApiOptions {
-    /// The settings that all components have.
-    #[serde(flatten)]
-    pub common: CommonOptions,
-    #[serde(with = "optional")]
-    advertise_address: Option<IpAddr>,
-    /// The key that signs service account tokens; `service-account-key-file` then only verifies them.
-    pub service_account_signing_key_file: Option<PathBuf>,
-    #[serde(with = "texts")]
-    api_audiences: Vec<String>,
-    /// Whether bootstrap tokens authenticate.
-    #[serde(with = "text")]
-    pub enable_bootstrap_token_auth: bool,
-    /// Whether containers may be privileged.
-    #[serde(with = "text")]
-    pub allow_privileged: bool,
-    /// Admission plugins that run in addition to the defaults.
-    #[serde(with = "texts")]
-    pub enable_admission_plugins: Vec<String>,
-    #[serde(with = "texts")]
-    pub(super) disable_admission_plugins: Vec<String>,
-    #[serde(with = "texts")]
-    runtime_config: Vec<Switch>,
-    #[serde(with = "text")]
-    service_node_port_range: PortRange,
-    /// The time to live of Events; zero keeps them forever.
-    #[serde(with = "text")]
-    pub event_ttl: GoDuration,
-}
+settings! {
+    /// Part of [`ApiConfig`].
+    pub struct ApiOptions;
 
-impl Default for ApiOptions {
-    fn default() -> Self {
-        Self {
-            common: CommonOptions::default(),
-            advertise_address: None,
-            service_account_signing_key_file: None,
-            api_audiences: Vec::new(),
-            enable_bootstrap_token_auth: true,
-            allow_privileged: true,
-            enable_admission_plugins: Vec::new(),
-            disable_admission_plugins: Vec::new(),
-            runtime_config: Vec::new(),
-            service_node_port_range: PortRange::default(),
-            event_ttl: GoDuration(Duration::from_secs(3600)),
-        }
-    }
+    section "API" {
+        /// The address to advertise, in place of `advertise-api-urls`.
+        advertise_address: Option<IpAddr>, scope: Local;
+        /// Whether pods and pod templates may have privileged containers.
+        pub allow_privileged: bool = true, scope: SharedWithTrials;
+        /// Admission plugins to run in addition to [the defaults](admission.md#built-in-plugins).
+        pub enable_admission_plugins: Vec<String>, value_name: "PLUGIN,...", scope: SharedWithTrials;
+        /// Default admission plugins not to run.
+        pub(super) disable_admission_plugins: Vec<String>, value_name: "PLUGIN,...", scope: SharedWithTrials;
+        /// `KEY=BOOL,…`: the built-in APIs to serve, by `api/all`, `GROUP/VERSION` or `GROUP/VERSION/RESOURCE`. Alpha
+        /// and beta APIs cannot be enabled. Objects of a disabled API stay in the store; disable its `controllers` too.
+        /// A master rejects disabling what its scheduler reads.
+        runtime_config: Vec<Switch>, scope: SharedWithTrials;
+        /// The ports of NodePort Services: `LOW-HIGH` or `LOW+OFFSET`.
+        service_node_port_range: PortRange = "30000-32767", scope: SharedWithTrials;
+        /// How long Events are kept; 0 is forever. It needs a unit.
+        pub event_ttl: GoDuration = "1h", scope: SharedWithTrials;
+    },
+    section "Authentication" {
+        /// The key that signs service account tokens, as in kube-apiserver; `service-account-key-file` then holds the
+        /// keys that verify.
+        pub service_account_signing_key_file: Option<PathBuf>, change: Change::BY_ROTATION;
+        /// The audiences that the API accepts, and the default audiences of new tokens.
+        api_audiences: Vec<String>, value_name: "AUDIENCE,...", change: Change::BREAKS_TOKENS,
+            shown_default: "`service-account-issuer`";
+        /// Whether bootstrap tokens authenticate. `trireme join` needs them.
+        pub enable_bootstrap_token_auth: bool = true;
+    },
+    include {
+        /// The settings that all components have.
+        pub common: CommonOptions;
+    },
 }
 
 impl ApiOptions {

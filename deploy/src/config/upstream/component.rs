@@ -3,29 +3,32 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
 use super::{CommonOptions, problem};
 use crate::config::Problem;
+use crate::config::declare::settings;
 
-/// Part of the settings of a standalone controller manager or scheduler.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct ComponentOptions {
-    /// The settings that all components have.
-    #[serde(flatten)]
-    pub common: CommonOptions,
-    /// The serving certificate. Default: a self-signed one.
-    pub tls_cert_file: Option<PathBuf>,
-    /// Its key.
-    pub tls_private_key_file: Option<PathBuf>,
-    /// The CA bundle that verifies client certificates.
-    pub client_ca_file: Option<PathBuf>,
-    requestheader_client_ca_file: Option<PathBuf>,
-    /// Credentials for TokenReviews. Without them, tokens are ignored.
-    pub authentication_kubeconfig: Option<PathBuf>,
-    /// Credentials for SubjectAccessReviews. Without them, only `system:masters` may read the metrics.
-    pub authorization_kubeconfig: Option<PathBuf>,
+settings! {
+    /// Part of the settings of a standalone controller manager or scheduler.
+    pub struct ComponentOptions;
+
+    include {
+        /// The settings that all components have.
+        pub common: CommonOptions;
+    },
+    section "HTTPS" {
+        /// The serving certificate for health and metrics.
+        pub tls_cert_file: Option<PathBuf>, shown_default: "self-signed";
+        /// The private key of `tls-cert-file`.
+        pub tls_private_key_file: Option<PathBuf>;
+        /// The CA bundle that verifies client certificates.
+        pub client_ca_file: Option<PathBuf>;
+        /// Has no effect: identity headers are never trusted on this port.
+        requestheader_client_ca_file: Option<PathBuf>;
+        /// The credentials for TokenReviews. Without them, tokens are ignored.
+        pub authentication_kubeconfig: Option<PathBuf>;
+        /// The credentials for SubjectAccessReviews. Without them, only `system:masters` may read the metrics.
+        pub authorization_kubeconfig: Option<PathBuf>;
+    },
 }
 
 impl ComponentOptions {

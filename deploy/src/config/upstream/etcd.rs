@@ -5,12 +5,12 @@ use std::{fmt, fs, io};
 
 use raft_store::member::identity::{IDENTITY_FILE, Identity};
 use raft_store::member::space::RESERVE_FILE;
-use serde::{Deserialize, Serialize};
 
 use super::gates::Gate;
-use super::values::optional;
 use super::{problem, set_log_level};
-use crate::config::values::{ByteSize, texts};
+use crate::config::declare::settings;
+use crate::config::kind::kinds;
+use crate::config::values::ByteSize;
 use crate::config::{Problem, Settings, StoreConfig};
 
 /// The gates of etcd 3.6. None restricts access.
@@ -26,29 +26,34 @@ const GATES: [&str; 9] = [
     "TxnModeWriteWithSharedBuffer",
 ];
 
-/// The settings of `trireme store`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct StandaloneStoreConfig {
-    /// The member.
-    #[serde(flatten)]
-    pub store: StoreConfig,
-    #[serde(with = "optional")]
-    initial_cluster_state: Option<ClusterState>,
-    #[serde(with = "optional")]
-    client_cert_auth: Option<bool>,
-    #[serde(with = "optional")]
-    peer_client_cert_auth: Option<bool>,
-    #[serde(with = "optional")]
-    snapshot_count: Option<u64>,
-    #[serde(with = "texts")]
-    feature_gates: Vec<Gate>,
-    #[serde(with = "optional")]
-    v: Option<u32>,
-    #[serde(with = "optional")]
-    unsafe_no_fsync: Option<bool>,
-    #[serde(skip)]
-    is_for_tests: bool,
+settings! {
+    /// The settings of `trireme store`.
+    pub struct StandaloneStoreConfig;
+
+    include {
+        /// The member.
+        pub store: StoreConfig;
+    },
+    section "Flags of etcd" {
+        /// `existing` joins the other members of `initial-cluster`, as `join` does.
+        initial_cluster_state: Option<ClusterState>, shown_default: "`new`";
+        /// Client certificates are required unless [authentication](store-users.md) is on, and with `true` even then.
+        /// `false` is logged. `true` is rejected with `insecure`.
+        client_cert_auth: Option<bool>;
+        /// Peers always need a certificate; `false` is logged. `true` is rejected with `insecure`.
+        peer_client_cert_auth: Option<bool>, shown_default: "`true`";
+        /// Logged; it has no effect.
+        snapshot_count: Option<u64>;
+        /// etcd's gates. Logged; they have no effect.
+        feature_gates: Vec<Gate>;
+        /// klog's verbosity, unless `log-level` is set: 4 is `debug`, and 6 is `trace`.
+        v: Option<u32>, shown_default: "`0`";
+        /// Logged; every write is synced.
+        unsafe_no_fsync: Option<bool>;
+    },
+    derived {
+        is_for_tests: bool;
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +61,8 @@ enum ClusterState {
     New,
     Existing,
 }
+
+kinds!(text, Single: ClusterState = "STATE");
 
 impl FromStr for ClusterState {
     type Err = String;

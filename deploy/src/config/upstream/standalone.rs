@@ -2,27 +2,30 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
-
-use super::values::optional;
 use super::{ApiOptions, problem};
+use crate::config::declare::settings;
 use crate::config::{ApiConfig, Problem};
 
 /// A concurrency limit that no server reaches.
 const UNLIMITED_SEATS: u32 = 1_000_000;
 
-/// Part of the settings of `trireme apiserver`.
-#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
-#[serde(default, rename_all = "kebab-case")]
-pub struct StandaloneApiOptions {
-    /// The directory of the serving certificate. Cleared if `tls-cert-file` or its key is set.
-    pub cert_dir: Option<PathBuf>,
-    etcd_prefix: Option<String>,
-    /// Cleared once it is translated into the enabled and disabled plugins.
-    admission_control: Option<String>,
-    #[serde(with = "optional")]
-    enable_priority_and_fairness: Option<bool>,
-    endpoint_reconciler_type: Option<String>,
+settings! {
+    /// Part of the settings of `trireme apiserver`.
+    pub struct StandaloneApiOptions;
+
+    section "Standalone API server" {
+        /// The directory of `apiserver.crt` and `apiserver.key`, unless `tls-cert-file` is set. If both are missing, a
+        /// self-signed pair is created.
+        pub cert_dir: Option<PathBuf>, value_name: "DIR";
+        /// The prefix of all keys. Any but the default is rejected.
+        etcd_prefix: Option<String>, value_name: "PREFIX", shown_default: "`/registry`";
+        /// The only admission plugins to run, in place of `enable-` and `disable-admission-plugins`.
+        admission_control: Option<String>, value_name: "PLUGIN,...";
+        /// With `false`, an in-flight limit of 0 means no limit. Requests are still classified.
+        enable_priority_and_fairness: Option<bool>, shown_default: "`true`";
+        /// Any type but the default is logged, and has no effect.
+        endpoint_reconciler_type: Option<String>, value_name: "TYPE", shown_default: "`lease`";
+    },
 }
 
 impl StandaloneApiOptions {
@@ -44,7 +47,8 @@ impl StandaloneApiOptions {
         notices
     }
 
-    /// Translates the flags into the settings that every API server has.
+    /// Translates the flags into the settings that every API server has. It clears `cert_dir` if a certificate is
+    /// set, and `admission_control` once that is translated.
     pub(crate) fn apply(&mut self, api: &mut ApiConfig) {
         if api.tls_cert_file.is_some() || api.tls_private_key_file.is_some() {
             self.cert_dir = None;

@@ -92,32 +92,3 @@ pub(super) fn parse_bool(text: &str) -> Result<bool, String> {
         )),
     }
 }
-
-/// [`text`](crate::config::values::text) for a setting that may be absent.
-pub(super) mod optional {
-    use std::fmt::Display;
-    use std::str::FromStr;
-
-    use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-    use crate::config::values::text;
-
-    #[derive(Deserialize)]
-    #[serde(transparent, bound = "T: FromStr<Err: Display>")]
-    struct Text<T>(#[serde(with = "text")] T);
-
-    pub(crate) fn deserialize<'de, D, T>(deserializer: D) -> Result<Option<T>, D::Error>
-    where
-        D: Deserializer<'de>,
-        T: FromStr<Err: Display>,
-    {
-        Ok(Option::<Text<T>>::deserialize(deserializer)?.map(|text| text.0))
-    }
-
-    pub(crate) fn serialize<S: Serializer, T: Display>(
-        value: &Option<T>,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        value.as_ref().map(T::to_string).serialize(serializer)
-    }
-}

@@ -10,8 +10,8 @@ use serde::{Deserialize, Serialize};
 use crate::backup::Secret;
 use crate::config::{self, ConfigError, ServerConfig, Sources};
 use crate::master::shared::{
-    ENCRYPTION_SETTING, LOCAL_SETTINGS, MANIFESTS_SETTING, PKI_FILES, beside, manifests,
-    names_file, normalized, read_bounded,
+    ENCRYPTION_SETTING, MANIFESTS_SETTING, PKI_FILES, beside, is_local, manifests, names_file,
+    normalized, read_bounded,
 };
 use crate::master::{MasterError, references, unwritable};
 use crate::pki::front_proxy;
@@ -85,7 +85,7 @@ impl Snapshot {
         let given = config::given::<ServerConfig>(sources)?;
         let mut snapshot = Snapshot::default();
         for (key, value) in config::listed(&config) {
-            if LOCAL_SETTINGS.contains(&key.as_str()) {
+            if is_local(&key) {
                 continue;
             }
             let is_file = names_file(&key) && !value.is_empty();
