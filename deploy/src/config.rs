@@ -22,6 +22,7 @@ mod node;
 mod placement;
 mod public_keys;
 mod spares;
+mod spelling;
 mod store;
 mod table;
 mod trial;
@@ -332,8 +333,8 @@ fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError>
         source,
     })?;
     // A value such as `yes` or `1_000` is a string, unless the setting takes only the boolean or number.
-    let entries = parse_file(path, &bytes, Scalars::Core)?;
-    let others = parse_file(path, &bytes, Scalars::Kubernetes).unwrap_or_default();
+    let entries = parse_file::<S>(path, &bytes, Scalars::Core)?;
+    let others = parse_file::<S>(path, &bytes, Scalars::Kubernetes).unwrap_or_default();
     let fits = |entry: &Entry| check_alone::<S>(canonical::<S>(&entry.key), entry).is_ok();
     let choose = |mut entry: Entry| {
         let other = others.iter().find(|other| other.key == entry.key);
@@ -345,16 +346,21 @@ fn file_layer<S: Settings>(sources: &Sources) -> Result<Vec<Entry>, ConfigError>
     Ok(entries.into_iter().map(choose).collect())
 }
 
-fn parse_file(path: &Path, bytes: &[u8], scalars: Scalars) -> Result<Vec<Entry>, ConfigError> {
+fn parse_file<S: Settings>(
+    path: &Path,
+    bytes: &[u8],
+    scalars: Scalars,
+) -> Result<Vec<Entry>, ConfigError> {
     let syntax = |message: String| ConfigError::Syntax {
         path: path.to_path_buf(),
         message,
     };
-    let mapping = match yaml::value(bytes, scalars).map_err(syntax)? {
+    let mut mapping = match yaml::value(bytes, scalars).map_err(syntax)? {
         Value::Null => Mapping::new(),
         Value::Mapping(mapping) => mapping,
         _ => return Err(syntax("it holds a single value".into())),
     };
+    spelling::restore::<S>(&mut mapping, bytes);
     let mut entries = Vec::new();
     for (key, value) in mapping {
         let Value::String(key) = key else {

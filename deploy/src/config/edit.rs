@@ -3,6 +3,7 @@
 use api::codec::yaml::Scalars;
 use serde_yaml_ng::{Mapping, Value};
 
+use super::{NodeConfig, ServerConfig, spelling};
 use crate::yaml;
 
 /// The text with these settings; a null value removes one. A file that does not have one setting per line, such as
@@ -34,7 +35,11 @@ pub fn edit(text: &str, changes: &Mapping) -> Result<String, String> {
 fn parse(text: &str) -> Result<Mapping, String> {
     match yaml::value(text.as_bytes(), Scalars::Core)? {
         Value::Null => Ok(Mapping::new()),
-        Value::Mapping(settings) => Ok(settings),
+        Value::Mapping(mut settings) => {
+            spelling::restore::<ServerConfig>(&mut settings, text.as_bytes());
+            spelling::restore::<NodeConfig>(&mut settings, text.as_bytes());
+            Ok(settings)
+        }
         _ => Err("it holds a single value".into()),
     }
 }
@@ -102,6 +107,7 @@ mod tests {
             assert_eq!(edited(text, "b: 3"), "# c\na: 1\nb: 3\n");
         }
         assert_eq!(edited("b: &x 1\na: *x\n", "b: 3"), "a: 1\nb: 3\n");
+        assert_eq!(edited("{zone: 1.10}", "a: 1"), "zone: \"1.10\"\na: 1\n");
         edit("text", &Mapping::new()).unwrap_err();
     }
 }

@@ -1,5 +1,7 @@
 //! The properties of settings. The loader, the flags, `docs/settings.md` and the rules for masters all read them here.
 
+use std::any::TypeId;
+
 use super::BareNumber;
 use super::kind::{Kind, Syntax};
 
@@ -33,6 +35,7 @@ pub struct Setting {
     pub(crate) change: Change,
     /// A test fails for a duration or size that has none.
     pub(super) unit: Option<BareNumber>,
+    pub(super) is_text: bool,
 }
 
 /// The machines that get the value of a master's setting.
@@ -68,7 +71,7 @@ impl Change {
 }
 
 impl Setting {
-    pub(super) fn new<T: Kind>(
+    pub(super) fn new<T: Kind + 'static>(
         field: &str,
         section: &'static str,
         help: &'static str,
@@ -90,6 +93,12 @@ impl Setting {
             scope: Scope::Shared,
             change: Change::Allowed,
             unit: None,
+            is_text: [
+                TypeId::of::<String>(),
+                TypeId::of::<Option<String>>(),
+                TypeId::of::<Vec<String>>(),
+            ]
+            .contains(&TypeId::of::<T>()),
         }
     }
 }

@@ -160,6 +160,21 @@ fn files_are_read_as_editors_save_them() {
 }
 
 #[test]
+fn text_is_read_as_it_was_typed() {
+    for file in [
+        "zone: 1.10 # 2\nleader-regions:\n- 1e3\n- 0x10\nmax-txn-ops: 0x10\nname: a:1",
+        "{<<: {zone: 1.10}, leader-regions: [1e3,&n 0x10], max-txn-ops: *n, name: a:1}",
+        r#"{"zone":1.10,"leader-regions":[1e3,"0x10"],"max-txn-ops":16,"name":"a:1"}"#,
+    ] {
+        let config = with(file, &[], &[]).unwrap();
+        assert_eq!(config.zone, "1.10", "{file}");
+        assert_eq!(config.leader_regions, ["1e3", "0x10"]);
+        assert_eq!(config.max_txn_ops, 16);
+        assert_eq!(config.name, "a:1");
+    }
+}
+
+#[test]
 fn a_file_that_is_no_mapping_is_refused() {
     assert!(matches!(
         with("just words", &[], &[]),
